@@ -45,7 +45,8 @@ impl Context {
     /// The target for a writer in a pod.
     pub(crate) fn target(&self, pod: &str) -> Target {
         let (namespace, container) = (NAMESPACE.to_owned(), APPLICATION.to_owned());
-        Target { cluster: self.cluster.clone(), namespace, pod: pod.to_owned(), container: Some(container) }
+        let cluster = self.cluster.clone().into();
+        Target { cluster, namespace, pod: pod.to_owned(), container: Some(container) }
     }
 
     /// Like [`Context::exec`], with `input` on its standard input.

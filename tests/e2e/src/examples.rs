@@ -26,10 +26,8 @@ impl Test {
         run::output(Command::new(root().join("tests/e2e/example-image")).arg(name).arg(&folder)).or_panic();
         let dockerfile = fs::read_to_string(root().join("examples").join(name).join("Dockerfile"));
         let image_spec = image_spec(name, &folder, &dockerfile.expect("each recipe has a Dockerfile"));
-        let loaded = image_spec.write(&root().join("target/images")).and_then(|image| {
-            self.cluster.load_images(std::slice::from_ref(&image)).map(|()| image.reference)
-        });
-        loaded.or_panic()
+        let image = image_spec.write(&root().join("target/images")).or_panic();
+        self.cluster.load_image(&image).or_panic()
     }
 
     /// Applies the manifest of an example as it is, except for the image, and waits until its log has three voters.

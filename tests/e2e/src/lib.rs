@@ -11,9 +11,12 @@
 //! If there is no cluster, a test fails and is not skipped. The name of a test that disturbs a node starts
 //! with `node_fault`, and of one that disturbs the operator or needs the whole machine with `exclusive`: nextest
 //! then runs no other test at the same time.
+//!
+//! `make test-external` runs the tests on any other cluster: see [`TestCluster`].
 
 pub mod bench;
 pub mod chaos;
+mod cluster;
 pub mod examples;
 pub mod external;
 pub mod load;
@@ -30,6 +33,7 @@ use std::cell::RefCell;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+pub use cluster::TestCluster;
 use report::Row;
 use serde_json::Value;
 use synod_cluster::images::{Profile, ProjectImage};
@@ -38,7 +42,7 @@ use synod_cluster::{Cluster, images, run};
 /// A test's namespace in the cluster. It is removed at the end; if the test fails, its content is printed.
 pub struct Test {
     /// The cluster.
-    pub cluster: Cluster,
+    pub cluster: TestCluster,
     /// The namespace of this test.
     pub namespace: String,
     began: Instant,
@@ -53,20 +57,26 @@ impl Test {
     /// # Panics
     /// If the cluster does not run; the message says how to start it.
     pub fn new(name: &str) -> Self {
-        Test::on(cluster().or_panic(), name)
+        Test::on(TestCluster::shared().or_panic(), name)
     }
 
     /// As [`Test::new`], on a cluster other than the shared one.
-    pub fn on(cluster: Cluster, name: &str) -> Self {
+    pub fn on(cluster: impl Into<TestCluster>, name: &str) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         let namespace = format!("e2e-{name}-{:x}", now & 0xff_ffff);
-        let test = Test { cluster, namespace, began: Instant::now(), row: Mutex::default() };
+        let test = Test { cluster: cluster.into(), namespace, began: Instant::now(), row: Mutex::default() };
         test.apply(&format!(
             "{{apiVersion: v1, kind: Namespace, metadata: {{name: {}, labels: \
              {{pod-security.kubernetes.io/enforce: restricted}}}}}}",
             test.namespace
         ));
         test
+    }
+
+    /// The local cluster: see [`TestCluster::local`].
+    #[track_caller]
+    pub fn local(&self) -> &Cluster {
+        self.cluster.local()
     }
 
     /// Adds the results of a load to the test's row in the report.
@@ -167,15 +177,12 @@ impl Test {
         }
     }
 
-    /// The reference of one of the project's images, as loaded on every node.
+    /// The reference of one of the project's images, which every node has or can pull.
     ///
     /// # Panics
     /// If the images are not built.
     pub fn image(&self, name: &str) -> String {
-        let list = images::last_built(&root()).or_panic();
-        let prefix = format!("localhost/{name}:");
-        let found = list.into_iter().find(|image| image.reference.starts_with(&prefix));
-        found.unwrap_or_else(|| panic!("no image is named {name}")).reference
+        self.cluster.project_image(name).or_panic()
     }
 
     /// Loads the image of one of the project's programs under another name on every node, as if it were the next
@@ -187,8 +194,7 @@ impl Test {
         let product = ProjectImage { bin: program, image };
         let folder = root().join("target/e2e/images");
         let list = images::pack(&root(), &[product], Profile::Dev, &folder).or_panic();
-        self.cluster.load_images(&list).or_panic();
-        list.into_iter().map(|image| image.reference).collect()
+        list.iter().map(|image| self.cluster.load_image(image).or_panic()).collect()
     }
 
     /// Loads a sidecar image that also reads the format level that exists only in tests, as the next version would, and returns
@@ -203,8 +209,7 @@ impl Test {
         let environment = vec![("SYNOD_TEST_FORMAT_LEVEL".to_owned(), "true".to_owned())];
         let folder = root().join("target/e2e/next-level");
         let image = images::pack_program(&program, &product, Profile::Dev, environment, &folder).or_panic();
-        self.cluster.load_images(std::slice::from_ref(&image)).or_panic();
-        image.reference
+        self.cluster.load_image(&image).or_panic()
     }
 
     /// The node on which a pod runs.
@@ -251,11 +256,11 @@ impl Drop for Test {
     }
 }
 
-/// The cluster that all tests share.
+/// The local cluster that all tests share.
 ///
 /// # Errors
 /// If it does not run; the message says how to start it.
-pub fn cluster() -> synod_cluster::Result<Cluster> {
+pub fn local_cluster() -> synod_cluster::Result<Cluster> {
     let hint = "cargo run -p synod-cluster -- up --name test` and `cargo run -p synod-cluster -- images \
                 --load test` (`make test-kubernetes` does both)";
     let name = std::env::var("SYNOD_TEST_CLUSTER").unwrap_or_else(|_| "test".into());

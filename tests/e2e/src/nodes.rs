@@ -29,7 +29,7 @@ impl NodeGuard<'_> {
 
 impl Drop for NodeGuard<'_> {
     fn drop(&mut self) {
-        let cluster = &self.test.cluster;
+        let cluster = self.test.local();
         let back = (self.start)(cluster, &self.node)
             .and_then(|()| cluster.wait_node(&self.node, true, Duration::from_secs(120)));
         match back {
@@ -49,8 +49,8 @@ impl PolicyEnforcement<'_> {
     /// # Panics
     /// If they cannot be built or started.
     pub fn start(test: &Test) -> PolicyEnforcement<'_> {
-        let enforcement = PolicyEnforcement(&test.cluster);
-        test.cluster.enforce_policies().or_panic();
+        let enforcement = PolicyEnforcement(test.local());
+        test.local().enforce_policies().or_panic();
         enforcement
     }
 }

@@ -87,6 +87,5 @@ fn load_image(test: &Test) -> String {
         ..ImageSpec::default()
     };
     let image = spec.write(&root().join("target/images")).or_panic();
-    test.cluster.load_images(std::slice::from_ref(&image)).or_panic();
-    image.reference
+    test.cluster.load_image(&image).or_panic()
 }

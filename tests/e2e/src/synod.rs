@@ -245,10 +245,11 @@ impl Test {
                 command.env(name, value);
             }
         }
-        let folder = Path::new(kubectl.get_program()).parent().map(|p| p.display().to_string());
+        let folder = Path::new(kubectl.get_program()).parent().filter(|folder| folder.is_absolute());
+        let prefix = folder.map(|folder| format!("{}:", folder.display())).unwrap_or_default();
         let path = std::env::var("PATH").unwrap_or_default();
         let plugin = root().join("target/debug");
-        command.env("PATH", format!("{}:{}:{path}", folder.unwrap_or_default(), plugin.display()));
+        command.env("PATH", format!("{prefix}{}:{path}", plugin.display()));
         command
     }
 }
@@ -425,7 +426,7 @@ impl Test {
     /// If the volume is not writable, or the member does not run.
     pub fn empty_disk(&self, pod: &str) {
         self.empty_volume(pod);
-        self.cluster.kill_container(&self.namespace, pod, "synod").expect("the member runs");
+        self.local().kill_container(&self.namespace, pod, "synod").expect("the member runs");
     }
 
     /// Deletes all files on a pod's local volume.
@@ -496,6 +497,8 @@ impl Test {
 /// # Panics
 /// If its volume is not local.
 pub fn volume(test: &Test, pvc: &str) -> std::path::PathBuf {
+    // The path of an external cluster's volume must not be used on this machine.
+    test.local();
     let pvc = test.get("pvc", pvc);
     let volume = pvc["spec"]["volumeName"].as_str().unwrap_or_default();
     let volume = test.get("pv", volume);

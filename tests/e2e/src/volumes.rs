@@ -36,7 +36,7 @@ impl<'a> StaticVolume<'a> {
     /// If the node does not run.
     pub fn small_with_class(test: &'a Test, pod: &str, node: &str, class: &str, mebibytes: u64) -> Self {
         let name = format!("{}-{pod}", test.namespace);
-        let path = test.cluster.mount_small_disk(node, &name, mebibytes).expect("the node runs");
+        let path = test.local().mount_small_disk(node, &name, mebibytes).expect("the node runs");
         let mut target = local_volume_spec(&path, "kubernetes.io/hostname", node);
         target["storageClassName"] = class.into();
         // Kubernetes does not bind a PVC to a PV with a smaller declared capacity.
@@ -49,7 +49,7 @@ impl<'a> StaticVolume<'a> {
     /// # Panics
     /// If the node does not run, or the file system cannot be made.
     pub fn disk(test: &'a Test, pod: &str, node: &str, mebibytes: u64) -> Self {
-        let found = test.cluster.node(node).expect("the node exists");
+        let found = test.local().node(node).expect("the node exists");
         let at = found.state.join("volumes").join(format!("{}-{pod}", test.namespace));
         let image = at.with_extension("image");
         fs::create_dir_all(&at).expect("the node's folder is writable");
@@ -115,7 +115,7 @@ impl FrozenDisk {
     /// If the pod has no such volume.
     pub fn new(test: &Test, pod: &str) -> FrozenDisk {
         let at = crate::synod::volume(test, &format!("data-{pod}"));
-        let node = test.cluster.node(&test.node_of(pod)).expect("the pod's node exists");
+        let node = test.local().node(&test.node_of(pod)).expect("the pod's node exists");
         let freezing =
             command_on_node(node, "bash").args(["-c", FREEZE_SCRIPT]).arg(&at).stdin(Stdio::piped()).spawn();
         FrozenDisk(freezing.expect("bash can be run"))

@@ -17,7 +17,7 @@ fn assert_all_owned(test: &Test) {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn orphans_are_adopted_without_a_restart() {
     let test = Test::with_log("orphans");
     let load = Load::start_on_host(&test, &PODS[..2]);

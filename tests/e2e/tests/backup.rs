@@ -94,7 +94,7 @@ impl BackedUpLog {
     fn kill_and_destroy(&self) -> u64 {
         let test = &self.test;
         let pids =
-            PODS.map(|pod| test.cluster.container(&test.namespace, pod, "synod").unwrap().pid.to_string());
+            PODS.map(|pod| test.local().container(&test.namespace, pod, "synod").unwrap().pid.to_string());
         let signal =
             |name: &str| assert!(Command::new("kill").arg(name).args(&pids).status().unwrap().success());
         // Frozen until their pods are terminating, so that they neither handle SIGTERM nor are restarted.
@@ -153,7 +153,7 @@ fn one_manifest_restores_a_deleted_namespace() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn one_manifest_survives_three_hard_disasters() {
     let (log, load) = BackedUpLog::start("killed");
     let test = &log.test;
@@ -184,7 +184,7 @@ fn one_manifest_survives_three_hard_disasters() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn lost_volumes_are_restored_in_place_and_a_choice_counts_once() {
     let (test, s3) = &small_log("in-place");
     append_and_flush(test, "bad");
@@ -231,13 +231,13 @@ fn restore_to_a_time_before_a_bad_entry_runs_beside_the_original() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn failing_store_is_reported_without_its_credentials() {
     let (log, load) = BackedUpLog::start("outage");
     let (test, store) = (&log.test, &log.s3.test);
     // New connections are refused, and the open ones hang.
     store.kubectl(&["label", "pod", "s3", "app-"]);
-    store.cluster.isolate_pod(&store.namespace, "s3").unwrap();
+    store.local().isolate_pod(&store.namespace, "s3").unwrap();
     let started = Instant::now();
     test.wait_condition("BackupReady", "BackupFailing", "cannot archive to s3://backups/synod");
     println!("reported after {:?}", started.elapsed());
@@ -252,7 +252,7 @@ fn failing_store_is_reported_without_its_credentials() {
         let text = std::fs::read_to_string(&file).unwrap();
         assert!(!text.contains(SECRET_KEY) && !text.contains(ENCRYPTION_KEY), "{}", file.display());
     }
-    store.cluster.reconnect_pod(&store.namespace, "s3").unwrap();
+    store.local().reconnect_pod(&store.namespace, "s3").unwrap();
     store.kubectl(&["label", "pod", "s3", "app=s3"]);
     test.wait_condition("BackupReady", "AsDesired", "");
     load.finish(test, &PODS);

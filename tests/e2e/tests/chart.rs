@@ -8,7 +8,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use synod_cluster::{Programs, run};
-use synod_e2e::root;
+use synod_e2e::{TestCluster, root};
 
 /// A non-default value for each key of values.yaml, to be applied with all of `monitoring` enabled.
 fn non_default_values() -> BTreeMap<&'static str, Value> {
@@ -48,7 +48,11 @@ fn non_default_values() -> BTreeMap<&'static str, Value> {
 
 /// What Helm makes of the chart with these values.
 fn render(values: &Value) -> synod_cluster::Result<String> {
-    let mut helm = std::process::Command::new(Programs::cached()?.path("helm"));
+    let mut helm = match TestCluster::shared() {
+        Ok(cluster) => cluster.helm(),
+        // Rendering needs no cluster.
+        Err(_) => std::process::Command::new(Programs::cached()?.path("helm")),
+    };
     helm.current_dir(root()).args(["template", "synod", "charts/synod", "--namespace", "synod-system"]);
     helm.args(["--api-versions", "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy"]);
     run::output_with_input(helm.args(["--values", "-"]), values.to_string().as_bytes())

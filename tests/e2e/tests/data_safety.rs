@@ -11,7 +11,7 @@ use synod_e2e::synod::{PODS, log_manifest, volume};
 /// `Retain` takes effect even if it is set just before the deletion, and the log is hibernated, paused or without a
 /// quorum. With `Delete`, a new resource of the same name starts empty.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn when_deleted_policy_is_read_at_deletion() {
     let test = Test::new("keep");
     test.install_operator();
@@ -19,7 +19,7 @@ fn when_deleted_policy_is_read_at_deletion() {
     let pause = || test.patch("paxos", "log", &json!({"spec": {"paused": true}}));
     let isolate = || {
         for pod in &PODS[1..] {
-            test.cluster.isolate_pod(&test.namespace, pod).expect("the pod runs");
+            test.local().isolate_pod(&test.namespace, pod).expect("the pod runs");
         }
         test.wait_condition("Available", "QuorumLost", "");
     };
@@ -48,7 +48,7 @@ fn when_deleted_policy_is_read_at_deletion() {
 
 /// The status reports the corruption and gives the command, which works although automatic replacement is disabled.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn member_with_a_corrupt_disk_is_replaced_manually() {
     let test = Test::new("replace");
     test.install_operator();
@@ -62,7 +62,7 @@ fn member_with_a_corrupt_disk_is_replaced_manually() {
     let folder = volume(&test, "data-log-2");
     let damaged = corrupt_files(&folder);
     assert!(damaged > 0, "no file in {}", folder.display());
-    test.cluster.kill_container(&test.namespace, "log-2", "synod").unwrap();
+    test.local().kill_container(&test.namespace, "log-2", "synod").unwrap();
     test.wait_condition("Ready", "CrashLooping", "`kubectl synod replace log log-2`");
     // The command in that message has the file, and what is wrong with it.
     test.wait("the reason why the member ended", 60, || {
@@ -79,17 +79,17 @@ fn member_with_a_corrupt_disk_is_replaced_manually() {
 }
 
 #[test]
-#[ignore = "suite: kubernetes"]
+#[ignore = "suite: kubernetes, needs: node faults"]
 fn eviction_is_denied_while_a_voter_is_partitioned() {
     let test = Test::with_log("drain");
     let load = Load::start_on_host(&test, &PODS[..1]);
     test.wait_budget(1);
-    test.cluster.isolate_pod(&test.namespace, "log-2").unwrap();
+    test.local().isolate_pod(&test.namespace, "log-2").unwrap();
     test.wait_budget(0);
     let rejected = test.evict("log-1").unwrap_err().to_string();
     assert!(rejected.contains("disruption budget"), "{rejected}");
     load.wait_for_progress(&test);
-    test.cluster.reconnect_pod(&test.namespace, "log-2").unwrap();
+    test.local().reconnect_pod(&test.namespace, "log-2").unwrap();
     test.wait_budget(1);
     test.wait_log("log", 3);
     load.finish(&test, &PODS);

@@ -21,7 +21,7 @@ fn f1_most_pods_are_deleted_at_once() {
 
 /// F2: a member returns with an empty disk. It is replaced by one with another id, while the log continues.
 #[test]
-#[ignore = "suite: kubernetes"]
+#[ignore = "suite: kubernetes, needs: node faults"]
 fn f2_a_member_with_an_empty_disk_is_replaced() {
     let test = Test::new("empty");
     let load = Load::with_new_log(&test, "");
@@ -94,7 +94,7 @@ fn f9_the_leaders_pod_is_evicted() {
 
 /// F12: the log survives scaling to zero, the deletion of its StatefulSet and a restart of the operator.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn exclusive_f12_hibernated_log_resumes_with_five_members() {
     let test = Test::with_log("nothing");
     assert_eq!(test.append("log-1", &["one", "two"]), [1, 2]);
@@ -127,7 +127,7 @@ fn f20_scale_up_is_reverted_midway() {
 
 /// F22: the application crashes in every pod. The log still works, and evictions cannot break its quorum.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn f22_crashing_application_does_not_affect_the_log() {
     let test = Test::new("crash");
     test.install_operator();
@@ -205,7 +205,7 @@ fn deleted_secrets_are_reissued() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn hibernated_log_changes_its_tls_mode() {
     let test = Test::with_log("mode");
     let load = Load::start_on_host(&test, &PODS[..1]);
@@ -222,7 +222,7 @@ fn hibernated_log_changes_its_tls_mode() {
 
 /// F17: two nodes are drained while the pods are rolled: the second drain waits, and no request fails.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn node_fault_f17_two_drains_and_a_roll() {
     let test = Test::new("drains");
     let load = Load::with_new_log(&test, "");

@@ -14,7 +14,7 @@ use synod_e2e::synod::{PODS, SYSTEM, log_manifest, volume};
 const PEER_PORT: u16 = 7400;
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn a_learner_is_promoted_while_a_quota_denies_the_new_pvc() {
     let test = Test::new("quota");
     test.install_operator();
@@ -40,7 +40,7 @@ fn a_learner_is_promoted_while_a_quota_denies_the_new_pvc() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn unmountable_volume_is_reported_and_replaced() {
     let test = Test::with_log("mount");
     test.append("log-0", &["one"]);
@@ -55,7 +55,7 @@ fn unmountable_volume_is_reported_and_replaced() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn node_fault_not_ready_node_is_reported_and_its_member_replaced() {
     let test = Test::new("not-ready");
     test.install_operator();
@@ -66,7 +66,7 @@ fn node_fault_not_ready_node_is_reported_and_its_member_replaced() {
     let pod = PODS.into_iter().find(|pod| test.node_of(pod) != operator).unwrap();
     let (node, old) = (test.node_of(pod), test.members("log")[pod].clone());
     let gone = NodeGuard { test: &test, node: node.clone(), start: Cluster::start_node };
-    test.cluster.stop_node(&node).unwrap();
+    test.local().stop_node(&node).unwrap();
     test.wait_condition("Ready", "NodeNotReady", &format!("{pod}: node {node} is not ready"));
     test.follow_advice("kubectl delete node");
     test.wait_member_replaced(pod, &old, 240);
@@ -75,7 +75,7 @@ fn node_fault_not_ready_node_is_reported_and_its_member_replaced() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn node_fault_rollout_skips_the_pod_on_a_cordoned_node() {
     let test = Test::with_log("cordon");
     let load = Load::start_on_host(&test, &PODS[..1]);
@@ -95,10 +95,10 @@ fn node_fault_rollout_skips_the_pod_on_a_cordoned_node() {
 
 /// Prints the times that docs/operator.md gives under "Drains".
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn exclusive_budget_closes_after_each_kind_of_partition() {
     let test = Test::with_log("window");
-    let (cluster, namespace) = (&test.cluster, &test.namespace);
+    let (cluster, namespace) = (test.local(), &test.namespace);
     for (is_leader, is_whole_pod) in [(false, false), (false, true), (true, false), (true, true)].repeat(3) {
         test.wait_log("log", 3);
         test.wait_budget(1);

@@ -17,7 +17,7 @@ use synod_e2e::volumes::StaticVolume;
 /// F4: the log scales from one member to three, and the last pod is unschedulable. It gets no vote and does not keep
 /// the first member from restarting.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn f4_first_member_restarts_while_the_third_is_pending() {
     let test = Test::new("first");
     test.install_operator();
@@ -61,7 +61,7 @@ fn f11_rollout_resumes_after_a_bad_image_is_fixed() {
 
 /// F14: the application's readiness probe fails in every pod. A member with a wiped disk is still replaced.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn f14_unready_pods_do_not_block_repair() {
     let test = Test::new("unready");
     test.install_operator();
@@ -120,7 +120,7 @@ fn third_node(test: &Test) -> String {
 /// F15: the kubelet and the Node object are gone, but the force-deleted pod's process is still an active member, so
 /// nothing counts as lost. After a manual replacement the old process has no vote.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn node_fault_f15_force_deleted_pod_that_still_runs_gets_no_vote() {
     let test = Test::new("elsewhere");
     let load = Load::with_new_log(&test, "");
@@ -131,10 +131,10 @@ fn node_fault_f15_force_deleted_pod_that_still_runs_gets_no_vote() {
     }
     let node = third_node(&test);
     let old = test.members("log")["log-2"].clone();
-    let process = test.cluster.container(&test.namespace, "log-2", "synod").unwrap();
+    let process = test.local().container(&test.namespace, "log-2", "synod").unwrap();
     let runs = || Path::new(&format!("/proc/{}", process.pid)).exists();
     let gone = NodeGuard { test: &test, node: node.clone(), start: Cluster::start_kubelet };
-    test.cluster.stop_kubelet(&node).unwrap();
+    test.local().stop_kubelet(&node).unwrap();
     test.kubectl(&["delete", "node", &node]);
     test.kubectl(&["delete", "pod", "log-2", "--force", "--grace-period=0"]);
     test.wait("a pod that finds no node", 120, || {
@@ -158,14 +158,14 @@ fn node_fault_f15_force_deleted_pod_that_still_runs_gets_no_vote() {
 
 /// F21: a node and its local volume are permanently lost. The replacement runs on another node.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn node_fault_f21_member_on_a_lost_node_is_replaced() {
     let test = Test::new("gone");
     let load = Load::with_new_log(&test, ", replaceLost: {after: 20s}");
     let node = third_node(&test);
     let old = test.members("log")["log-2"].clone();
     let gone = NodeGuard { test: &test, node: node.clone(), start: Cluster::start_node };
-    test.cluster.stop_node(&node).unwrap();
+    test.local().stop_node(&node).unwrap();
     test.kubectl(&["delete", "node", &node]);
     test.wait_member_replaced("log-2", &old, 300);
     test.wait_log("log", 3);
@@ -179,7 +179,7 @@ fn node_fault_f21_member_on_a_lost_node_is_replaced() {
 /// A member with a network volume moves to another node. A local volume is retained for `replaceLost.after`, and is
 /// intact when the node returns.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn node_fault_deleted_node_object_loses_no_disk() {
     let test = Test::new("vanished");
     test.install_operator();
@@ -192,7 +192,7 @@ fn node_fault_deleted_node_object_loses_no_disk() {
     let [bound, "log-5"] = lost[..] else { panic!("on the node of log-5 are {lost:?}") };
     let load = Load::start(&test, &others[..2]);
     let gone = NodeGuard { test: &test, node: node.clone(), start: Cluster::start_node };
-    test.cluster.stop_node(&node).unwrap();
+    test.local().stop_node(&node).unwrap();
     // The command must not wait for unreachable members.
     let shown = test.plugin(&["status", "log"]);
     assert!(members.keys().all(|pod| shown.contains(pod)), "{shown}");
@@ -214,7 +214,7 @@ fn node_fault_deleted_node_object_loses_no_disk() {
 /// Each log waits until the previous one is healthy, and reports that it waits. A bad version stops at the first log,
 /// even across a restart of the operator.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn node_fault_operator_upgrade_restarts_one_log_at_a_time() {
     let test = Test::new("upgrade");
     test.install_operator();
@@ -296,7 +296,7 @@ impl Drop for PausedProcess {
 
 /// F19: it resumes while its successor changes the log.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn node_fault_f19_paused_operator_resumes_after_losing_its_lease() {
     let test = Test::new("two");
     let load = Load::with_new_log(&test, "");
@@ -307,7 +307,7 @@ fn node_fault_f19_paused_operator_resumes_after_losing_its_lease() {
     };
     scale(2);
     let first = test.leading_operator();
-    let process = test.cluster.container(SYSTEM, &first, "operator").unwrap();
+    let process = test.local().container(SYSTEM, &first, "operator").unwrap();
     test.kubectl(&["scale", "paxos/log", "--replicas=5"]);
     let paused = PausedProcess::new(process.pid);
     // Before its kubelet notices.

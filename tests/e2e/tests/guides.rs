@@ -40,7 +40,7 @@ kubectl() {
 "#;
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: the local cluster"]
 fn guides_work_on_kubernetes() {
     let test = Test::new("guides");
     test.install_operator();
@@ -53,7 +53,7 @@ fn guides_work_on_kubernetes() {
         root.join("target/debug").display().to_string(),
         std::env::var("PATH").unwrap(),
     ];
-    let config = test.cluster.kubeconfig().display().to_string();
+    let config = test.local().kubeconfig().display().to_string();
     let environment =
         [("PATH", path.join(":")), ("KUBECONFIG", config), ("NAMESPACE", test.namespace.clone())];
     let journal = test.image("journal");
@@ -62,7 +62,7 @@ fn guides_work_on_kubernetes() {
     let pods = format!("/namespaces/{}/pods/", test.namespace);
     let s3 = S3Server::start("guides");
     let image_command =
-        format!("synod-cluster --root {} image --name {}", root.display(), test.cluster.layout().name);
+        format!("synod-cluster --root {} image --name {}", root.display(), test.local().layout().name);
     let known = |text: &str| {
         text.replace("REGISTRY/journal:0.2.0", &journal)
             .replace("REGISTRY/kv:0.2.0", &kv)

@@ -16,7 +16,7 @@ impl SecondCluster {
     fn up() -> SecondCluster {
         let root = synod_e2e::root();
         // Its Kubernetes is that of the other tests, if their cluster runs.
-        let shared = synod_e2e::cluster().map(|cluster| cluster.layout().config.clone());
+        let shared = synod_e2e::local_cluster().map(|cluster| cluster.layout().config.clone());
         let config = ClusterConfig { domain: DOMAIN.into(), ipv6: true, ..shared.unwrap_or_default() };
         let images = images::last_built(&root).expect("`synod-cluster images` has built them");
         let options = Options { name: "ipv6".into(), nodes: 2, root, link: None, config };
@@ -43,7 +43,7 @@ fn addresses<'a>(object: &'a Value, list: &str) -> Vec<&'a str> {
 /// Members cannot resolve each other until the operator is configured with the cluster domain. It then bootstraps the
 /// log from the same disks, and scales it up.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: the local cluster"]
 fn exclusive_log_runs_on_ipv6_with_a_custom_cluster_domain() {
     let second = SecondCluster::up();
     let test = Test::on(second.0.clone(), "ipv6");

@@ -66,7 +66,7 @@ fn can_reach(test: &Test, pod: &str, other: &str) -> bool {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: the local cluster"]
 fn volumes_belong_to_the_group_and_names_resolve() {
     let test = Test::new("members");
     create_member_pods(&test);
@@ -80,7 +80,7 @@ fn volumes_belong_to_the_group_and_names_resolve() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: the local cluster"]
 fn unrestricted_pod_is_rejected() {
     let test = Test::new("restricted");
     let rejected = test
@@ -94,12 +94,12 @@ fn unrestricted_pod_is_rejected() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: the local cluster"]
 fn isolated_pod_reaches_no_peer_until_healed() {
     let test = Test::new("isolate");
     create_member_pods(&test);
     test.wait("names", 60, || can_reach(&test, "web-0", "web-1").then_some(()));
-    let cluster = &test.cluster;
+    let cluster = test.local();
     for _ in 0..2 {
         cluster.isolate_pod(&test.namespace, "web-0").unwrap();
     }
@@ -128,28 +128,28 @@ fn isolated_pod_reaches_no_peer_until_healed() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: the local cluster"]
 fn killed_container_is_restarted() {
     let test = Test::new("kill");
     create_member_pods(&test);
-    let killed = test.cluster.kill_container(&test.namespace, "web-1", "sidecar").unwrap();
+    let killed = test.local().kill_container(&test.namespace, "web-1", "sidecar").unwrap();
     let again = test.wait("another process", 60, || {
-        test.cluster.container(&test.namespace, "web-1", "sidecar").ok().filter(|found| found.id != killed.id)
+        test.local().container(&test.namespace, "web-1", "sidecar").ok().filter(|found| found.id != killed.id)
     });
     assert_eq!(again.node, killed.node);
     test.wait("a second log", 60, || {
-        let logs = test.cluster.container_logs(&test.namespace, "web-1", "sidecar");
+        let logs = test.local().container_logs(&test.namespace, "web-1", "sidecar");
         (logs.len() >= 2).then_some(())
     });
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: the local cluster"]
 fn node_fault_partitioned_node_runs_and_is_observable() {
     let test = Test::new("cut");
     create_member_pods(&test);
     let node = test.node_of("web-0");
-    let cluster = &test.cluster;
+    let cluster = test.local();
     let script = "i=0; while [ $i -lt 600 ]; do i=$((i+1)); echo $i; sleep 0.1; done";
     let mut inside = cluster
         .exec_on_node(&test.namespace, "web-0", "app", &["sh", "-c", script])
@@ -185,16 +185,16 @@ fn node_fault_partitioned_node_runs_and_is_observable() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: the local cluster"]
 fn node_fault_stopped_node_restarts_with_its_volumes() {
     let test = Test::new("stop");
     create_member_pods(&test);
     let node = test.node_of("web-2");
     test.exec("web-2", "sidecar", &["sh", "-c", "echo kept > /data/kept"]);
-    test.cluster.stop_node(&node).unwrap();
-    test.cluster.wait_node(&node, false, Duration::from_secs(60)).unwrap();
-    test.cluster.start_node(&node).unwrap();
-    test.cluster.wait_node(&node, true, Duration::from_secs(60)).unwrap();
+    test.local().stop_node(&node).unwrap();
+    test.local().wait_node(&node, false, Duration::from_secs(60)).unwrap();
+    test.local().start_node(&node).unwrap();
+    test.local().wait_node(&node, true, Duration::from_secs(60)).unwrap();
     test.wait("the pod to run again", 120, || {
         let reported =
             test.try_kubectl(&["exec", "web-2", "-c", "sidecar", "--", "cat", "/data/kept"]).ok()?;

@@ -32,7 +32,7 @@ fn unlabelled_pvcs_are_labelled_and_leftovers_are_listed() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn a_retained_pvc_keeps_two_former_logs() {
     let test = Test::new("former-logs");
     test.install_operator();

@@ -10,7 +10,7 @@ use synod_e2e::volumes::StaticVolume;
 
 /// F6: the disks of two pods are swapped while the log is hibernated.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn f6_swapped_disks_keep_their_member_ids() {
     let test = Test::new("places");
     let load = Load::with_new_log(&test, "");
@@ -30,7 +30,7 @@ fn f6_swapped_disks_keep_their_member_ids() {
 
 /// F7: the last of eleven members is replaced, then removed. Neither `log-1` nor `log-9` is confused with `log-10`.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn f7_member_ids_are_independent_of_ordinals() {
     let test = Test::new("eleven");
     test.install_operator();
@@ -75,7 +75,7 @@ impl Drop for HostnameOverride<'_> {
 /// node's name; when its member is unreachable, the node must not count as deleted. Relabelling affects other tests'
 /// volumes, too.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn node_fault_placement_follows_node_labels() {
     let test = Test::new("labels");
     test.install_operator();
@@ -98,10 +98,10 @@ fn node_fault_placement_follows_node_labels() {
     }
 
     let (members, pvc) = (test.members("log"), test.get("pvc", "data-log-2")["metadata"]["uid"].clone());
-    test.cluster.isolate_pod(&test.namespace, "log-2").unwrap();
+    test.local().isolate_pod(&test.namespace, "log-2").unwrap();
     let log = test.wait_condition("Degraded", "VoterDown", "log-2");
     assert_eq!(log["status"]["members"][2]["lostSince"], Value::Null, "its node is there");
-    test.cluster.reconnect_pod(&test.namespace, "log-2").unwrap();
+    test.local().reconnect_pod(&test.namespace, "log-2").unwrap();
     test.replace_pod("log-2");
     assert_eq!(test.members("log"), members);
     assert_eq!(test.get("pvc", "data-log-2")["metadata"]["uid"], pvc);

@@ -40,11 +40,11 @@ fn user_of_a_pod(test: &Test, wanted: Option<i64>) -> synod_cluster::Result<Valu
 /// The platform assigns users and groups and denies others, as OpenShift does. The status quotes the denial;
 /// `podSecurity: Platform` fixes it, for the log and for the chart.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn log_and_operator_run_with_platform_assigned_uids() {
     let test = Test::new("platform");
     test.install_operator();
-    let version = test.cluster.layout().config.kubernetes.mutating_policy_version();
+    let version = test.local().layout().config.kubernetes.mutating_policy_version();
     let policies = PLATFORM.replace("NAMESPACE", &test.namespace);
     let policies = policies.replace("/v1\nkind: Mutating", &format!("/{version}\nkind: Mutating"));
     let _policies = ExternalObjects::new(&test, policies);
@@ -63,7 +63,7 @@ fn log_and_operator_run_with_platform_assigned_uids() {
     test.patch("paxos", "log", &json!({"spec": {"podSecurity": "Platform"}}));
     test.wait_log("log", 3);
     for container in ["synod", "journal"] {
-        let pid = test.cluster.container(&test.namespace, "log-1", container).expect("it runs").pid;
+        let pid = test.local().container(&test.namespace, "log-1", container).expect("it runs").pid;
         let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the process runs");
         assert!(status.contains(&format!("Uid:\t{FIRST_UID}\t")), "{container}: {status}");
     }
@@ -112,7 +112,7 @@ struct Zones<'a>(&'a Test);
 
 impl Zones<'_> {
     fn new(test: &Test) -> Zones<'_> {
-        for node in test.cluster.nodes() {
+        for node in test.local().nodes() {
             let zone = format!("topology.kubernetes.io/zone=zone-of-{}", node.name);
             test.kubectl(&["label", "node", &node.name, &zone, "--overwrite"]);
         }
@@ -130,7 +130,7 @@ impl Drop for Zones<'_> {
 
 /// The status lists the zones if this Kubernetes version labels pods with them.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: the local cluster"]
 fn exclusive_voters_are_spread_over_three_zones() {
     let test = Test::new("zones");
     test.install_operator();
@@ -142,7 +142,7 @@ fn exclusive_voters_are_spread_over_three_zones() {
     let mut nodes = BTreeSet::new();
     for member in members {
         let node = test.node_of(member["pod"].as_str().expect("a member has a pod"));
-        let zone = match test.cluster.layout().config.kubernetes {
+        let zone = match test.local().layout().config.kubernetes {
             Kubernetes::V1_36 => json!(format!("zone-of-{node}")),
             Kubernetes::V1_33 | Kubernetes::V1_34 => Value::Null,
         };
@@ -153,7 +153,7 @@ fn exclusive_voters_are_spread_over_three_zones() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: the local cluster"]
 fn exclusive_leader_and_proxy_prefer_their_zones() {
     let test = Test::new("preferred-zones");
     test.install_operator();
@@ -163,7 +163,7 @@ fn exclusive_leader_and_proxy_prefer_their_zones() {
     test.wait_condition("ZoneRedundant", "Healthy", "survives");
 
     // Earlier versions do not tell a pod its zone.
-    if matches!(test.cluster.layout().config.kubernetes, Kubernetes::V1_36) {
+    if matches!(test.local().layout().config.kubernetes, Kubernetes::V1_36) {
         RemoteClients::start(&test);
         let near = PODS.into_iter().find(|pod| test.node_of(pod) == test.node_of("clients-1")).unwrap();
         for _ in 0..8 {
@@ -195,7 +195,7 @@ fn deny_all_policy(namespace: &str) -> String {
 
 /// Uses the shipped policy and `spec.networkPolicy`. Other pods reach only the health port.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: the local cluster"]
 fn exclusive_log_works_under_default_deny_policies() {
     let test = Test::new("deny");
     test.install_operator();

@@ -12,7 +12,7 @@ const PEER_PORT: u16 = 7400;
 
 /// The bootstrap members are recorded but partitioned when one loses its disk. Bootstrap completes with the new disk.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn bootstrap_member_is_lost_before_bootstrap_completes() {
     let test = Test::new("founder");
     test.install_operator();
@@ -23,9 +23,9 @@ fn bootstrap_member_is_lost_before_bootstrap_completes() {
     let bootstrap_pods = &PODS[..2];
     for pod in bootstrap_pods {
         test.wait(&format!("a member in {pod}"), 240, || {
-            test.cluster.container(&test.namespace, pod, "synod").ok()
+            test.local().container(&test.namespace, pod, "synod").ok()
         });
-        test.cluster.block_port(&test.namespace, pod, PEER_PORT).unwrap();
+        test.local().block_port(&test.namespace, pod, PEER_PORT).unwrap();
     }
     test.kubectl(&["label", "node", "node3", "--overwrite", &format!("{label}={}", test.namespace)]);
     let listed = |pod: &str| {
@@ -38,7 +38,7 @@ fn bootstrap_member_is_lost_before_bootstrap_completes() {
     test.kubectl(&["delete", "pod", "log-2", "--wait=false"]);
     test.wait("a list with the new disk", 240, || listed("log-2").filter(|member| *member != lost));
     for pod in bootstrap_pods {
-        test.cluster.unblock_port(&test.namespace, pod, PEER_PORT).unwrap();
+        test.local().unblock_port(&test.namespace, pod, PEER_PORT).unwrap();
     }
     test.wait_log("log", 3);
     assert_ne!(test.members("log")["log-2"], lost);
@@ -49,7 +49,7 @@ fn bootstrap_member_is_lost_before_bootstrap_completes() {
 
 /// Full disks may be why the quorum is lost. The log is Ready only once the volumes have their new size.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn volumes_expand_without_a_quorum() {
     let test = Test::new("enlarged");
     test.install_operator();
@@ -63,7 +63,7 @@ fn volumes_expand_without_a_quorum() {
     test.wait_log("log", 3);
     let load = Load::start_on_host(&test, &PODS[..1]);
     let cut = &PODS[1..];
-    cut.iter().for_each(|pod| test.cluster.isolate_pod(&test.namespace, pod).unwrap());
+    cut.iter().for_each(|pod| test.local().isolate_pod(&test.namespace, pod).unwrap());
     test.wait_condition("Available", "QuorumLost", "");
     test.patch("paxos", "log", &json!({"spec": {"storage": {"size": "128Mi"}}}));
     let pvcs = PODS.map(|pod| format!("data-{pod}"));
@@ -71,7 +71,7 @@ fn volumes_expand_without_a_quorum() {
         let asks = |pvc: &String| test.get("pvc", pvc)["spec"]["resources"]["requests"]["storage"] == "128Mi";
         pvcs.iter().all(asks).then_some(())
     });
-    cut.iter().for_each(|pod| test.cluster.reconnect_pod(&test.namespace, pod).unwrap());
+    cut.iter().for_each(|pod| test.local().reconnect_pod(&test.namespace, pod).unwrap());
     test.wait_condition("Available", "QuorumAvailable", "3 of 3");
     test.wait_condition("Ready", "Resizing", "data-log-0 has 64 MiB of 128 MiB");
     let grown = json!({"status": {"capacity": {"storage": "128Mi"}}}).to_string();
@@ -84,24 +84,24 @@ fn volumes_expand_without_a_quorum() {
 
 /// Its peer port is blocked. No other voter is removed until it is back, and appends continue.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn voter_reachable_only_by_the_operator_is_not_live() {
     let test = Test::with_journal("heard");
     let [writer, cut] = if test.leader("log") == "log-1" { ["log-1", "log-0"] } else { ["log-0", "log-1"] };
     let load = Load::start(&test, &[writer]);
-    test.cluster.block_port(&test.namespace, cut, PEER_PORT).unwrap();
+    test.local().block_port(&test.namespace, cut, PEER_PORT).unwrap();
     test.wait_condition("Degraded", "VoterDown", cut);
     test.kubectl(&["scale", "paxos/log", "--replicas=2"]);
     test.wait_condition("Ready", "Shrinking", "no live quorum");
     load.wait_for_progress(&test);
-    test.cluster.unblock_port(&test.namespace, cut, PEER_PORT).unwrap();
+    test.local().unblock_port(&test.namespace, cut, PEER_PORT).unwrap();
     test.wait_log("log", 2);
     load.finish(&test, &PODS[..2]);
 }
 
 /// F13: no condition reports health, and no new log is bootstrapped in place of the lost one.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn f13_not_ready_after_total_data_loss() {
     let test = Test::with_log("total");
     // Nothing can be compared after the loss.

@@ -40,7 +40,7 @@ fn destroy_two_members(test: &Test) {
 
 /// The log has three voters again afterwards, and a member that returns with its old disk gets no vote.
 #[test]
-#[ignore = "suite: kubernetes"]
+#[ignore = "suite: kubernetes, needs: node faults"]
 fn recovery_from_one_of_three_volumes_keeps_every_entry() {
     let test = Test::with_log("recovery");
     assert_eq!(test.append("log-0", &["one", "two", "three"]), [1, 2, 3]);
@@ -97,7 +97,7 @@ fn recovery_from_one_of_three_volumes_keeps_every_entry() {
     // The member that was said to be destroyed comes back with its disk.
     test.empty_volume("log-2");
     copy(&copied, &volume(&test, "data-log-2"));
-    test.cluster.kill_container(&test.namespace, "log-2", "synod").unwrap();
+    test.local().kill_container(&test.namespace, "log-2", "synod").unwrap();
     test.wait("a third member that is a new one", 240, || {
         let now = test.members("log").remove("log-2").filter(|id| !id.is_empty())?;
         (now != members["log-2"] && now != voters["log-2"]).then_some(())
@@ -109,7 +109,7 @@ fn recovery_from_one_of_three_volumes_keeps_every_entry() {
 
 /// Tries wrong commands first. Each error says what to do, and nothing changes before the command that the report prints.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn plugin_recovers_a_log() {
     let test = Test::with_log("recover");
     assert_eq!(test.append("log-0", &["one", "two", "three"]), [1, 2, 3]);

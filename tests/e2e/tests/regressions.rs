@@ -28,7 +28,7 @@ fn pod_start_history(test: &Test, pods: &[&str]) -> Vec<Value> {
 
 /// The Service has a duplicate port, which only the API server detects.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn rejected_service_is_reported_and_blocks_nothing() {
     let test = Test::with_log("refusal");
     let load = Load::start_on_host(&test, &PODS[..1]);
@@ -47,18 +47,18 @@ fn rejected_service_is_reported_and_blocks_nothing() {
 /// While an admission policy denies pod updates, the budget still protects the quorum, a lost disk is replaced, and the
 /// log scales up.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn denied_pod_labels_block_nothing() {
     let test = Test::with_log("labels");
     let load = Load::start_on_host(&test, &PODS[..1]);
     test.wait_budget(1);
     let policy = ExternalObjects::deny(&test, "UPDATE", "pods", &["label", "pod", "log-0", "some=label"]);
-    test.cluster.isolate_pod(&test.namespace, "log-2").expect("the pod runs");
+    test.local().isolate_pod(&test.namespace, "log-2").expect("the pod runs");
     test.wait_condition("Stalled", "Rejected", FORBIDDEN);
     test.wait_budget(0);
     let rejected = test.evict("log-1").expect_err("one voter would be left").to_string();
     assert!(rejected.contains("disruption budget"), "{rejected}");
-    test.cluster.reconnect_pod(&test.namespace, "log-2").expect("the pod runs");
+    test.local().reconnect_pod(&test.namespace, "log-2").expect("the pod runs");
     lose_disk(&test, "log-2");
     test.kubectl(&["scale", "paxos/log", "--replicas=4"]);
     test.wait_voters(4);
@@ -70,7 +70,7 @@ fn denied_pod_labels_block_nothing() {
 
 /// The PVCs are deleted as soon as the policy allows it.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn denied_pvc_deletion_does_not_block_scale_down() {
     let test = Test::with_log("protected");
     let load = Load::start_on_host(&test, &PODS[..1]);
@@ -88,7 +88,7 @@ fn denied_pvc_deletion_does_not_block_scale_down() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn denied_statefulset_update_does_not_block_repair() {
     let test = Test::with_log("frozen");
     let load = Load::start_on_host(&test, &PODS[..1]);
@@ -107,7 +107,7 @@ fn denied_statefulset_update_does_not_block_repair() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn rejected_volume_expansion_is_reported_and_can_be_reverted() {
     let test = Test::with_log("size");
     let load = Load::start_on_host(&test, &PODS[..1]);
@@ -120,7 +120,7 @@ fn rejected_volume_expansion_is_reported_and_can_be_reverted() {
 
 /// New pods use the last valid template.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn invalid_template_does_not_block_repair_or_scaling() {
     let test = Test::with_journal("template");
     let load = Load::start_on_host(&test, &PODS[..1]);
@@ -146,7 +146,7 @@ struct DiskFiller {
 impl DiskFiller {
     /// Writes a file of so many bytes; `u64::MAX`: up to the last byte of the disk.
     fn fill(test: &Test, pod: &str, bytes: u64) -> DiskFiller {
-        let member = test.cluster.container(&test.namespace, pod, "synod").expect("the member runs");
+        let member = test.local().container(&test.namespace, pod, "synod").expect("the member runs");
         let data = format!("/proc/{}/root/data", member.pid);
         let folder = File::open(&data).expect("the tests may read their nodes' volumes");
         let file =
@@ -174,7 +174,7 @@ impl DiskFiller {
 
 /// Covers nearly full disks, full disks, and a member that cannot start for lack of space. Appends resume once space is freed.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn full_disks_are_reported_and_lose_nothing() {
     let test = Test::new("full");
     test.install_operator();
@@ -191,11 +191,11 @@ fn full_disks_are_reported_and_lose_nothing() {
 
     fillers[1].fill_reserve();
     // The full disk may have ended it already.
-    let _ = test.cluster.kill_container(&test.namespace, "log-1", "synod");
+    let _ = test.local().kill_container(&test.namespace, "log-1", "synod");
     fillers[1].write(u64::MAX);
     test.wait_condition("Available", "DiskFull", "log-1 (it starts when there is space)");
     println!("{}", test.plugin(&["why", "log"]));
-    let process = || test.cluster.container(&test.namespace, "log-1", "synod").expect("the member runs").pid;
+    let process = || test.local().container(&test.namespace, "log-1", "synod").expect("the member runs").pid;
     let waiting = process();
     fillers.iter().for_each(|other| other.file.set_len(0).expect("a file can be emptied on a full disk"));
     test.wait_condition("Available", "QuorumAvailable", "");
@@ -207,7 +207,7 @@ fn full_disks_are_reported_and_lose_nothing() {
 
 /// A voter with a hung disk still responds to the leader and the operator. One makes the log Degraded, two make it unavailable.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn hung_disks_are_reported() {
     let test = Test::new("hang");
     test.install_operator();
@@ -228,7 +228,7 @@ fn hung_disks_are_reported() {
 
 /// With `storage.autoGrow`, all volumes grow once one is half full, up to `max`. The test plays the CSI driver.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn volumes_grow_automatically() {
     let test = Test::new("grow");
     test.install_operator();
@@ -259,7 +259,7 @@ fn volumes_grow_automatically() {
     test.wait("larger claims", 180, || (requested() == ["384Mi"; 3]).then_some(()));
     test.wait_condition("Ready", "Resizing", "log-");
     for (volume, (pod, node)) in volumes.iter().zip(PODS.iter().zip(nodes)) {
-        test.cluster.mount_small_disk(node, &volume.name, 384).expect("the node runs");
+        test.local().mount_small_disk(node, &volume.name, 384).expect("the node runs");
         let grown = json!({"capacity": {"storage": "384Mi"}});
         test.patch("pv", &volume.name, &json!({"spec": grown}));
         let grown = json!({"status": grown}).to_string();
@@ -281,7 +281,7 @@ fn volumes_grow_automatically() {
 
 /// This includes a field that the operator does not set and that conflicts with one that it does.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn statefulset_drift_is_reverted_without_a_restart() {
     let test = Test::with_log("hand");
     let load = Load::start_on_host(&test, &PODS[..1]);
@@ -303,7 +303,7 @@ fn statefulset_drift_is_reverted_without_a_restart() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn deleted_objects_are_recreated() {
     let test = Test::with_log("deleted");
     let load = Load::start_on_host(&test, &PODS[..1]);
@@ -323,7 +323,7 @@ fn deleted_objects_are_recreated() {
 
 /// The name that the template gives the volume does not matter.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn application_cannot_mount_keys_or_data() {
     let test = Test::with_log("mounts");
     let load = Load::start_on_host(&test, &PODS[..1]);
@@ -366,7 +366,7 @@ fn application_cannot_mount_keys_or_data() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn voters_are_spread_over_nodes_without_zones() {
     let test = Test::with_log("spread");
     let load = Load::start_on_host(&test, &PODS[..1]);
@@ -403,7 +403,7 @@ fn manual_statefulset_scaling_is_reverted() {
 
 /// The application crashes only after several seconds, so its pod is Ready at first.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn crashing_revision_stops_the_rollout_at_the_first_pod() {
     let test = Test::with_journal("revision");
     let load = Load::start_on_host(&test, &PODS[..1]);
@@ -445,7 +445,7 @@ fn terminating_pvcs_are_reported_and_replaced_one_by_one() {
 
 /// The status has the kubelet's message. The rollout resumes once the volume exists.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn mount_failure_is_reported_and_pauses_the_rollout() {
     let test = Test::with_journal("mount");
     let load = Load::start_on_host(&test, &PODS[..1]);

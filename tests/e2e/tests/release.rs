@@ -18,25 +18,25 @@ impl Drop for Registry {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: the local cluster"]
 fn exclusive_make_install_runs_images_from_a_registry() {
     let test = Test::new("release");
     test.uninstall_operator();
     // In the control plane's network namespace, which both this machine and the nodes can reach.
-    let layout = test.cluster.layout();
+    let layout = test.local().layout();
     let address = format!("{}:5000", layout.link.cluster());
     let crane = run::output(&mut Command::new(root().join("release/crane"))).unwrap();
     let mut serve = Command::new("ip");
     serve.args(["netns", "exec", &layout.netns(), crane.trim(), "registry", "serve", "--address", &address]);
     let _registry = Registry(serve.stderr(Stdio::null()).spawn().unwrap());
     test.wait("the registry", 30, || TcpStream::connect(&address).ok());
-    for node in test.cluster.nodes() {
+    for node in test.local().nodes() {
         let folder = node.state.join("registries").join(&address);
         fs::create_dir_all(&folder).unwrap();
         fs::write(folder.join("hosts.toml"), format!("server = \"http://{address}\"\n")).unwrap();
     }
 
-    let path = format!("{}:{}", test.cluster.tools_dir().display(), std::env::var("PATH").unwrap());
+    let path = format!("{}:{}", test.local().tools_dir().display(), std::env::var("PATH").unwrap());
     let mut make = Command::new("make");
     make.current_dir(root()).args(["install", &format!("REGISTRY={address}/team")]);
     // The test runner sets these. ring's build script watches them, so both programs would be built again.
@@ -48,7 +48,7 @@ fn exclusive_make_install_runs_images_from_a_registry() {
             make.env_remove(name);
         }
     }
-    run::output(make.env("PATH", path).env("KUBECONFIG", test.cluster.kubeconfig())).unwrap();
+    run::output(make.env("PATH", path).env("KUBECONFIG", test.local().kubeconfig())).unwrap();
 
     test.apply(&fs::read_to_string(root().join("manifests/examples/log.yaml")).unwrap());
     test.wait_log("log", 3);

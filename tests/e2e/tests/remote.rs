@@ -137,7 +137,7 @@ impl Remote {
 
     /// Installs the chart's admission policy for the clients' namespace, and waits until it is in force.
     fn install_policy(&self) -> ExternalObjects<'_> {
-        let version = self.log.cluster.layout().config.kubernetes.mutating_policy_version();
+        let version = self.log.local().layout().config.kubernetes.mutating_policy_version();
         let api = format!("admissionregistration.k8s.io/{version}/MutatingAdmissionPolicy");
         let mut values =
             Test::image_values(&self.log.image("synod-operator"), &self.log.image("synod-sidecar"));
@@ -173,7 +173,7 @@ impl Remote {
 }
 
 #[test]
-#[ignore = "suite: kubernetes"]
+#[ignore = "suite: kubernetes, needs: host access"]
 fn deployment_and_job_in_another_namespace_use_the_log() {
     let remote = Remote::new("remote", json!({}));
     let Remote { log, clients } = &remote;
@@ -201,7 +201,7 @@ fn deployment_and_job_in_another_namespace_use_the_log() {
     // A revocation ends a running subscription, and restarts no member.
     let members = log.pod_uids(&PODS);
     let follow = ["synod", "tail", "--follow", "-n", "1"];
-    let mut follow = log.cluster.exec_on_node(&clients.namespace, "granted", "cli", &follow).unwrap().command;
+    let mut follow = log.local().exec_on_node(&clients.namespace, "granted", "cli", &follow).unwrap().command;
     let mut follower = follow.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     follower.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
     log.patch("paxos", "log", &json!({ "spec": { "access": { "grants": [] } } }));
@@ -219,7 +219,7 @@ fn deployment_and_job_in_another_namespace_use_the_log() {
 
 /// Compares the pods as the API server would store them, with its defaults.
 #[test]
-#[ignore = "suite: kubernetes"]
+#[ignore = "suite: kubernetes, needs: the local cluster"]
 fn admission_policy_and_inject_make_the_same_pod() {
     let remote = Remote { log: Test::new("policy"), clients: Test::new("policy-app") };
     remote.clients.kubectl(&[
@@ -262,7 +262,7 @@ fn admission_policy_and_inject_make_the_same_pod() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn exclusive_deployment_and_log_scale_at_once_while_a_cron_job_runs() {
     let remote = Remote::new("remote-scale", json!({}));
     let _policy = remote.install_policy();
@@ -291,7 +291,7 @@ fn exclusive_deployment_and_log_scale_at_once_while_a_cron_job_runs() {
 
 /// The writers' tokens have the shortest lifetime that Kubernetes allows, and the test outlasts it.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: the local cluster"]
 fn exclusive_token_signing_key_and_ca_rotate_without_a_failed_request() {
     const TOKEN_LIFETIME: Duration = Duration::from_secs(600);
     let remote = Remote::new("remote-rotate", json!({ "access": { "caRotationDelay": "30s" } }));
@@ -305,7 +305,7 @@ fn exclusive_token_signing_key_and_ca_rotate_without_a_failed_request() {
     remote.wait_until_ready("deployment/writers");
     let issued = Instant::now();
 
-    log.cluster.rotate_signing_key().unwrap();
+    log.local().rotate_signing_key().unwrap();
     let published =
         || clients.get("configmap", &format!("synod.{}.log", log.namespace))["data"]["ca.crt"].to_string();
     let old = published();
@@ -325,7 +325,7 @@ fn exclusive_token_signing_key_and_ca_rotate_without_a_failed_request() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: the local cluster"]
 fn exclusive_clients_are_served_without_the_operator_and_the_api_server() {
     let remote = Remote::new("remote-down", json!({}));
     let Remote { log, clients } = &remote;
@@ -336,25 +336,25 @@ fn exclusive_clients_are_served_without_the_operator_and_the_api_server() {
     let load = Load::follow_pods(clients);
     let writer = clients.kubectl(&["get", "pods", "-o", "jsonpath={.items[0].metadata.name}"]);
 
-    log.cluster.stop_api_server().unwrap();
+    log.local().stop_api_server().unwrap();
     // A restarted member has only its cached keys, and the proxy must reach one.
     for (namespace, pod) in
         PODS.map(|pod| (&log.namespace, pod)).into_iter().chain([(&clients.namespace, &*writer)])
     {
-        let killed = log.cluster.kill_container(namespace, pod, "synod").unwrap();
+        let killed = log.local().kill_container(namespace, pod, "synod").unwrap();
         log.wait("the container to restart", 120, || {
-            log.cluster.container(namespace, pod, "synod").ok().filter(|now| now.id != killed.id)
+            log.local().container(namespace, pod, "synod").ok().filter(|now| now.id != killed.id)
         });
         load.wait_for_progress(log);
     }
-    log.cluster.start_api_server().unwrap();
-    log.cluster.restart_exited().unwrap();
+    log.local().start_api_server().unwrap();
+    log.local().restart_exited().unwrap();
     log.kubectl(&["-n", SYSTEM, "scale", "deployment/synod-operator", "--replicas=1"]);
     remote.finish(load);
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: the local cluster"]
 fn exclusive_only_granted_namespaces_reach_the_log_in_a_default_deny_network() {
     let remote =
         Remote::new("remote-deny", json!({ "networkPolicy": { "appIngress": [], "appEgress": [] } }));
@@ -401,7 +401,7 @@ fn exclusive_only_granted_namespaces_reach_the_log_in_a_default_deny_network() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn one_pod_uses_two_logs_and_a_direct_client_the_external_service() {
     let external = json!({ "type": "NodePort", "dnsNames": ["shop.example"] });
     let remote = Remote::new("remote-two", json!({ "access": { "external": external } }));
@@ -410,7 +410,7 @@ fn one_pod_uses_two_logs_and_a_direct_client_the_external_service() {
     let logs = ["log", "audit"].map(|name| format!("--log={}/{name}", log.namespace));
     let mut pod: Value =
         serde_yaml::from_str(&remote.inject(&remote.idle_pod("both"), &[&logs[0], &logs[1]])).unwrap();
-    let node = log.cluster.nodes()[0].address.to_string();
+    let node = log.local().nodes()[0].address.to_string();
     pod["spec"]["hostAliases"] = json!([{ "ip": node, "hostnames": ["shop.example"] }]);
     clients.apply(&pod.to_string());
     remote.wait_until_ready("pod/both");

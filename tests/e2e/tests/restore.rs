@@ -84,7 +84,7 @@ pub(crate) fn identities(test: &Test) -> (Vec<String>, [Value; 3]) {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn restore_into_another_namespace_does_not_affect_production() {
     let production = Test::with_log("production");
     production.append("log-0", &["one", "two", "three"]);

@@ -30,7 +30,7 @@ fn f10_labels_replicas_and_image_change_in_one_edit() {
 
 /// Values that can never work are rejected. Errors that only a node can detect appear in the status.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn spec_fields_are_validated_and_take_effect() {
     let test = Test::new("fields");
     test.install_operator();
@@ -72,7 +72,7 @@ fn spec_fields_are_validated_and_take_effect() {
 
 /// The error is reported on the resource itself.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn unparsable_resource_does_not_block_others() {
     let test = Test::new("unreadable");
     test.install_operator();
@@ -101,7 +101,7 @@ fn unparsable_resource_does_not_block_others() {
 
 /// The API server rejects new objects in such a namespace, and the status quotes it. The log serves as long as its pod runs.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn terminating_namespace_is_not_an_invalid_template() {
     let test = Test::new("terminating");
     test.install_operator();

@@ -31,7 +31,7 @@ fn assert_fourth_pod_blocks_nothing(test: &Test, reason: &str, why: &str, entrie
 
 /// F5: its disk is too small for the log.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn f5_learner_that_never_catches_up_blocks_nothing() {
     let test = Test::new("learner");
     let _volume = StaticVolume::small(&test, "log-3", "node1", 12);
@@ -40,7 +40,7 @@ fn f5_learner_that_never_catches_up_blocks_nothing() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn pending_pod_blocks_nothing() {
     let test = Test::new("pending");
     let _volume = StaticVolume::on_labelled_node(&test, "log-3", "e2e.synod.dev/hostname", "no-such-host");
@@ -50,7 +50,7 @@ fn pending_pod_blocks_nothing() {
 /// Another PodDisruptionBudget has the log's name. The conflict is reported only if the log needs a budget, blocks no
 /// scaling, and causes no hot loop.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn foreign_budget_is_left_unchanged() {
     let test = Test::new("budget");
     test.install_operator();
@@ -82,7 +82,7 @@ fn foreign_budget_is_left_unchanged() {
 /// The error is reported at once, but Stalled waits for the deadline so that tools tolerate a slow pull. Waiting costs
 /// few API requests.
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn missing_image_stalls_only_after_the_deadline() {
     let test = Test::new("patience");
     test.install_operator();

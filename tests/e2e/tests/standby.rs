@@ -36,7 +36,7 @@ fn wait_for_standby(test: &Test, index: u64) -> Value {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: host access"]
 fn switchover_and_back_under_remote_writers_loses_nothing() {
     let remote = Remote { log: Test::new("east"), clients: Test::new("switch-app") };
     let (east, west, s3) = (&remote.log, &Test::new("west"), S3Server::start("switch"));
@@ -131,7 +131,7 @@ fn interrupted_switchover_is_aborted_or_continued() {
 }
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: node faults"]
 fn standby_follows_a_restored_source_and_takes_over_only_by_force() {
     let (test, s3) = &small_log("failover");
     run(test, "restore log --to next --standby --apply");
@@ -147,10 +147,10 @@ fn standby_follows_a_restored_source_and_takes_over_only_by_force() {
     let set_endpoint =
         |url: &str| test.patch("paxos", "log", &json!({ "spec": { "backup": { "endpoint": url } } }));
     set_endpoint("http://127.0.0.1:1");
-    test.cluster.isolate_pod(&s3.test.namespace, "s3").unwrap();
+    test.local().isolate_pod(&s3.test.namespace, "s3").unwrap();
     std::thread::sleep(LONG_OUTAGE);
     test.append("log-0", &["three"]);
-    test.cluster.reconnect_pod(&s3.test.namespace, "s3").unwrap();
+    test.local().reconnect_pod(&s3.test.namespace, "s3").unwrap();
     wait_for_standby(test, 2);
     assert_fails(test, "switchover log --to next", "cannot write its archive");
     assert_fails(test, "promote next", "nothing is changed");

@@ -1,6 +1,6 @@
 //! The tests that the compiled executables contain, each with its suite.
 
-use crate::suite::{Suite, TOOLS};
+use crate::suite::{Declaration, Suite, TOOLS};
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -16,6 +16,9 @@ pub(crate) struct Test {
     pub(crate) name: String,
     /// `None` if the test is ignored without naming a suite.
     pub(crate) suite: Option<Suite>,
+    /// Why it cannot run on an external cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) needs: Option<&'static str>,
     /// The name of its package.
     #[serde(skip)]
     pub(crate) package_name: String,
@@ -71,16 +74,18 @@ pub(crate) fn list(program: &Path, tools: &[&str]) -> Result<Vec<Test>> {
         let suites = declared_suites(&binary)?;
         let usual = if TOOLS.contains(&binary.package_name.as_str()) { Suite::Tools } else { Suite::Default };
         for (name, case) in binary.testcases {
-            let suite = if case.ignored { suites.get(&name).copied() } else { Some(usual) };
+            let declared = suites.get(&name);
+            let needs = declared.and_then(|declared| declared.needs);
+            let suite = if case.ignored { declared.map(|declared| declared.suite) } else { Some(usual) };
             let (package_name, package) = (binary.package_name.clone(), binary.cwd.clone());
-            tests.push(Test { binary: id.clone(), name, suite, package_name, package });
+            tests.push(Test { binary: id.clone(), name, suite, needs, package_name, package });
         }
     }
     Ok(tests)
 }
 
 /// Stable libtest lists no ignore reasons. It prints them when it skips a test, so this runs only the ignored ones.
-fn declared_suites(binary: &Binary) -> Result<BTreeMap<String, Suite>> {
+fn declared_suites(binary: &Binary) -> Result<BTreeMap<String, Declaration>> {
     let ignored: Vec<_> =
         binary.testcases.iter().filter(|(_, case)| case.ignored).map(|(name, _)| name).collect();
     if ignored.is_empty() {
@@ -90,10 +95,10 @@ fn declared_suites(binary: &Binary) -> Result<BTreeMap<String, Suite>> {
     Ok(parse_reasons(&output(command.args(["--color=never", "--exact"]).args(ignored))?))
 }
 
-fn parse_reasons(output: &str) -> BTreeMap<String, Suite> {
+fn parse_reasons(output: &str) -> BTreeMap<String, Declaration> {
     let parse = |line: &str| {
         let (name, reason) = line.strip_prefix("test ")?.split_once(" ... ignored, ")?;
-        Some((name.to_owned(), Suite::from_reason(reason)?))
+        Some((name.to_owned(), Declaration::parse(reason)?))
     };
     output.lines().filter_map(parse).collect()
 }
@@ -117,6 +122,7 @@ mod tests {
     fn a_test_that_is_ignored_for_another_reason_has_no_suite() {
         let output = "running 3 tests\ntest a::slow ... ignored, suite: torture\ntest a::bare ... ignored\n\
                       test a::flaky ... ignored, fails sometimes\n\ntest result: ok. 0 passed";
-        assert_eq!(parse_reasons(output), BTreeMap::from([("a::slow".to_owned(), Suite::Torture)]));
+        let slow = Declaration { suite: Suite::Torture, needs: None };
+        assert_eq!(parse_reasons(output), BTreeMap::from([("a::slow".to_owned(), slow)]));
     }
 }

@@ -45,6 +45,9 @@ enum Action {
         /// Run only the tests whose name contains this text
         #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
         only: String,
+        /// Skip and list the tests that cannot run on an external cluster
+        #[arg(long)]
+        external: bool,
         /// Further arguments for `cargo nextest run`
         #[arg(last = true)]
         nextest_arguments: Vec<String>,
@@ -76,14 +79,26 @@ fn main() -> Result<()> {
             }
         }
         Action::Check { all } => check(&tests, all)?,
-        Action::Run { suites, only, nextest_arguments } => {
+        Action::Run { suites, only, external, nextest_arguments } => {
             let in_suites = |test: &&Test| test.suite.is_some_and(|suite| suites.contains(&suite));
-            let tests: Vec<_> =
-                tests.iter().filter(in_suites).filter(|test| test.name.contains(&only)).collect();
-            run(&arguments.nextest, &tools, &tests, &nextest_arguments)?;
+            let selected = tests.iter().filter(in_suites).filter(|test| test.name.contains(&only));
+            let (skipped, tests): (Vec<_>, Vec<_>) =
+                selected.partition(|test| external && test.needs.is_some());
+            let result = run(&arguments.nextest, &tools, &tests, &nextest_arguments);
+            print_skipped(&skipped);
+            result?;
         }
     }
     Ok(())
+}
+
+fn print_skipped(tests: &[&Test]) {
+    for Test { name, needs, .. } in tests {
+        println!("{:>12} {name}: needs {}", "SKIP", needs.unwrap_or_default());
+    }
+    if !tests.is_empty() {
+        println!("Skipped on an external cluster: {}. `make test-e2e` runs them.", tests.len());
+    }
 }
 
 fn check(tests: &[Test], has_tools: bool) -> Result<()> {
@@ -119,7 +134,7 @@ fn check(tests: &[Test], has_tools: bool) -> Result<()> {
 }
 
 fn run(nextest: &Path, tools: &[&str], tests: &[&Test], arguments: &[String]) -> Result<()> {
-    ensure!(!tests.is_empty(), "no test matches; `make suites` lists them");
+    ensure!(!tests.is_empty(), "no test that can run here matches; `make suites` lists them");
     let mut command = inventory::nextest(nextest, "run", tools);
     command.arg("--filterset").arg(inventory::filterset(tests)).args(arguments);
     let status = command.status().with_context(|| format!("cannot run {}", nextest.display()))?;

@@ -44,9 +44,31 @@ pub(crate) enum Suite {
     Tools,
 }
 
+/// What an end-to-end test may need that an external cluster does not offer (docs: decisions/0183).
+const NEEDS: [&str; 3] = ["node faults", "host access", "the local cluster"];
+
+/// The reason of an `#[ignore]` attribute: `suite: NAME`, or `suite: NAME, needs: WHAT`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Declaration {
+    pub(crate) suite: Suite,
+    /// One of [`NEEDS`].
+    pub(crate) needs: Option<&'static str>,
+}
+
+impl Declaration {
+    /// `None` if the suite or the requirement is unknown.
+    pub(crate) fn parse(reason: &str) -> Option<Declaration> {
+        let (suite, needs) = match reason.split_once(", needs: ") {
+            Some((suite, needs)) => (suite, Some(NEEDS.into_iter().find(|known| *known == needs)?)),
+            None => (reason, None),
+        };
+        Some(Declaration { suite: Suite::from_reason(suite)?, needs })
+    }
+}
+
 impl Suite {
     /// The suite that the reason of an `#[ignore]` attribute names, if it names one.
-    pub(crate) fn from_reason(reason: &str) -> Option<Suite> {
+    fn from_reason(reason: &str) -> Option<Suite> {
         let suite = Suite::from_str(reason.strip_prefix("suite: ")?, false).ok()?;
         // `make test` runs no ignored test.
         (!matches!(suite, Suite::Default | Suite::Tools)).then_some(suite)
@@ -80,6 +102,13 @@ mod tests {
         for reason in ["", "flaky", "suite: nightly", "suite: default", "e2e", "suite: e2e, flaky"] {
             assert_eq!(Suite::from_reason(reason), None, "{reason}");
         }
+    }
+
+    #[test]
+    fn only_a_known_requirement_can_be_declared() {
+        let declared = Declaration { suite: Suite::E2e, needs: Some("node faults") };
+        assert_eq!(Declaration::parse("suite: e2e, needs: node faults"), Some(declared));
+        assert_eq!(Declaration::parse("suite: e2e, needs: luck"), None);
     }
 
     #[test]

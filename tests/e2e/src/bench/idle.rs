@@ -36,7 +36,7 @@ fn resident_mib(pid: u32) -> f64 {
 
 fn operator_pid(test: &Test) -> u32 {
     let pod = test.operator_pods().pop().unwrap_or_default();
-    test.cluster.container(SYSTEM, &pod, "operator").or_panic().pid
+    test.local().container(SYSTEM, &pod, "operator").or_panic().pid
 }
 
 fn manifest(number: usize, image: &str) -> String {

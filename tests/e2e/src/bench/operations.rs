@@ -72,7 +72,7 @@ fn measure_node_replacement(test: &Test) -> f64 {
     let (node, old) = (test.node_of("log-2"), test.members("log").remove("log-2").unwrap_or_default());
     let gone = NodeGuard { test, node: node.clone(), start: Cluster::start_node };
     let began = Instant::now();
-    if let Err(error) = test.cluster.stop_node(&node) {
+    if let Err(error) = test.local().stop_node(&node) {
         panic!("{node} does not stop: {error}");
     }
     test.kubectl(&["delete", "node", &node]);

@@ -106,7 +106,7 @@ impl Reaction {
     pub fn has_happened(&self, test: &Test, wanted: &DesiredState) -> bool {
         let (pod, seen) = match self {
             Reaction::Process(pod, container, old) => {
-                let now = test.cluster.container(&test.namespace, pod, container);
+                let now = test.local().container(&test.namespace, pod, container);
                 (pod, now.is_ok_and(|now| now.pid != *old))
             }
             Reaction::Pod(pod, old) => {
@@ -117,7 +117,7 @@ impl Reaction {
                 let now = test.members("log");
                 (pod, now.get(pod).is_some_and(|now| !now.is_empty() && now != old))
             }
-            Reaction::Node(node) => return test.cluster.ready_nodes().contains(node),
+            Reaction::Node(node) => return test.local().ready_nodes().contains(node),
             Reaction::Sidecars => {
                 let [_, sidecar] = &wanted.versions[0];
                 let has_it = |pod: Value| pod["spec"]["initContainers"][0]["image"] == *sidecar;
@@ -231,7 +231,7 @@ impl Fault {
     /// If it cannot be caused now, for example because the pod does not run.
     pub fn begin(self, test: &Test, rng: &mut Rng, wanted: &mut DesiredState) -> Result<ActiveFault> {
         let pod = format!("log-{}", rng.below(wanted.replicas));
-        let (cluster, namespace) = (test.cluster.clone(), test.namespace.clone());
+        let (cluster, namespace) = (test.local().clone(), test.namespace.clone());
         Ok(match self {
             Fault::MemberKilled | Fault::ApplicationKilled => {
                 let container = if self == Fault::MemberKilled { "synod" } else { "journal" };
@@ -297,7 +297,7 @@ impl Fault {
     }
 
     fn begin_node_fault(self, test: &Test, rng: &mut Rng) -> Result<ActiveFault> {
-        let cluster = test.cluster.clone();
+        let cluster = test.local().clone();
         let nodes = cluster.nodes();
         let node = nodes[usize::try_from(rng.below(nodes.len() as u64)).unwrap_or(0)].name.clone();
         let (begin, end): (Change, Change) = match self {

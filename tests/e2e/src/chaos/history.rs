@@ -31,7 +31,7 @@ impl Recorder {
         let links: Vec<PathBuf> = PODS.iter().map(|pod| dir.path().join(pod)).collect();
         let history = History::default();
         let clients = Clients::start(&history, &links, PAUSE);
-        let (cluster, namespace) = (test.cluster.clone(), test.namespace.clone());
+        let (cluster, namespace) = (test.local().clone(), test.namespace.clone());
         let (linking, ended) = channel();
         std::thread::spawn(move || {
             // A socket's path has the pid of its container, so the clients connect through symbolic links.

@@ -169,7 +169,7 @@ impl Round<'_> {
     /// Waits, and restarts processes of the control plane that exit meanwhile, as a kubelet would.
     fn wait(&self, what: &str, bound: u64, mut is_done: impl FnMut() -> bool) {
         self.test.wait(what, bound, || {
-            if let Err(error) = self.test.cluster.restart_exited() {
+            if let Err(error) = self.test.local().restart_exited() {
                 panic!("the control plane does not start: {error}");
             }
             is_done().then_some(())

@@ -24,8 +24,7 @@ const APPLICATION: &str = "journal";
 /// Number of acknowledgements that show that the writers continue.
 const MIN_PROGRESS: usize = 50;
 
-/// The wall clock in milliseconds since 1970. The writers use the same clock, because they
-/// run on this machine.
+/// The wall clock in milliseconds since 1970. On the local cluster, the writers use the same clock.
 pub fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
@@ -95,6 +94,8 @@ impl Load {
     /// As [`Load::start`], for pods without an application that works: the writers run on this machine, and connect to the
     /// sockets in the pods.
     pub fn start_on_host(test: &Test, pods: &[&str]) -> Load {
+        // Fails here on an external cluster, and not in a writer's thread.
+        test.local();
         Load::begin(test, pods, None)
     }
 
@@ -102,7 +103,7 @@ impl Load {
     /// acknowledged. End those pods before [`Load::verify`].
     pub fn follow_pods(test: &Test) -> Load {
         let outcome_log = OutcomeLog::default();
-        let pod_writers = Some(PodWriters::follow(&test.cluster, &test.namespace, &outcome_log));
+        let pod_writers = Some(PodWriters::follow(test.local(), &test.namespace, &outcome_log));
         let load =
             Load { writers: Vec::new(), pod_writers, outcome_log, began_ms: now_ms(), container: None };
         load.wait_for_progress(test);

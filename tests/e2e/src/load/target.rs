@@ -4,13 +4,15 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use synod_cluster::images::{self, Profile};
-use synod_cluster::{Cluster, Exec, Result};
+use synod_cluster::{Exec, Result};
+
+use crate::TestCluster;
 
 /// The pod that a writer appends to, and where the writer runs.
 #[derive(Debug, Clone)]
 pub struct Target {
     /// The Kubernetes cluster.
-    pub cluster: Cluster,
+    pub cluster: TestCluster,
     /// The pod's namespace.
     pub namespace: String,
     /// The pod, which may be replaced by another one with the same name.
@@ -36,12 +38,12 @@ impl Target {
         let mut journal = match container {
             Some(container) => {
                 let args = [&["journal"], args].concat();
-                let Exec { command, terminate } = cluster.exec_on_node(namespace, pod, container, &args)?;
+                let Exec { command, terminate } = cluster.exec(namespace, pod, container, &args)?;
                 Journal { command, terminate: Some(terminate), sidecar: None }
             }
             None => {
-                let root =
-                    PathBuf::from(format!("/proc/{}/root", cluster.container(namespace, pod, "synod")?.pid));
+                let pid = cluster.local().container(namespace, pod, "synod")?.pid;
+                let root = PathBuf::from(format!("/proc/{pid}/root"));
                 let mut command = Command::new(images::program_path(&crate::root(), "journal", Profile::Dev));
                 command.args(args).env("SYNOD_SOCKET", root.join("run/synod/synod.sock"));
                 Journal { command, terminate: None, sidecar: Some(root) }

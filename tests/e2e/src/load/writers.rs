@@ -1,6 +1,6 @@
 //! Writers, which stream their outcomes to the test as they happen.
 //!
-//! Each writer is `journal write` at a [`Target`]. In a container, it is started through its node's own
+//! Each writer is `journal write` at a [`Target`]. In a container of the local cluster, it is started through its node's own
 //! socket, so that it can be followed during a partition of the node. When its container ends, the writer is
 //! restarted in the next one, beginning with the first entry without a reported outcome.
 
