@@ -1,21 +1,46 @@
 //! Two versions in one cluster under load: upgrade, downgrade and upgrade again, then raise the format level
 //! (docs/guides/upgrade.md).
 //!
-//! The newer version is this build with the format level that exists only in tests (docs: decisions/0144).
+//! The older version is the release that the script `baseline` names (docs: decisions/0185). The newer one is this
+//! build with the format level that exists only in tests (docs: decisions/0144).
+
+mod fixture;
 
 use crate::common::{Cluster, Member, stderr, until};
 use crate::torture::load::{Load, Report};
 use crate::torture::readers::Readers;
-use synod_log::Settings;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::LazyLock;
 use synod_proto::v1::MemberState;
 
-const OLD_LEVEL: u32 = Settings::FORMAT_LEVEL;
-const NEW_LEVEL: u32 = Settings::TEST_FORMAT_LEVEL;
+/// The newest format level of the baseline.
+const OLD_LEVEL: u32 = 9;
+const NEW_LEVEL: u32 = OLD_LEVEL + 1;
+
+/// The program of the baseline; `None` while this tree is that release.
+static BASELINE: LazyLock<Option<PathBuf>> =
+    LazyLock::new(|| fixture::run(&mut Command::new(file("baseline"))).lines().next().map(PathBuf::from));
+
+fn file(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/upgrade").join(name)
+}
+
+async fn start_baseline() -> Cluster {
+    let cluster = Cluster::start_with(3, |member| {
+        member.program.clone_from(&BASELINE);
+        member.log_file = Some(member.data_dir.with_extension("log"));
+    })
+    .await;
+    cluster.form().await;
+    cluster
+}
 
 /// Stops a member, and makes its next start one of the version that reads up to `level`.
 fn install_version(member: &mut Member, level: u32) {
     const FLAG: &str = "--test-format-level";
     assert_eq!(member.terminate(), Some(0), "{}: {:?}", member.name, member.log_tail());
+    member.program = if level == OLD_LEVEL { BASELINE.clone() } else { None };
     member.extra.retain(|argument| argument != FLAG);
     member.extra.extend((level == NEW_LEVEL).then(|| FLAG.to_owned()));
 }
@@ -69,9 +94,7 @@ async fn level(cluster: &Cluster, n: usize) -> Option<u32> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: upgrade"]
 async fn a_rolling_upgrade_goes_up_and_back_down_under_load() {
-    let mut cluster =
-        Cluster::start_with(3, |member| member.log_file = Some(member.data_dir.with_extension("log"))).await;
-    cluster.form().await;
+    let mut cluster = start_baseline().await;
     let load = Load::start(&cluster.members, 4);
     let readers = Readers::start(&cluster.members, &load.known);
     load.advance().await;
