@@ -6,7 +6,7 @@ SHELL := /bin/bash
 SUITES := test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade test-backup test-streams test-ui test-tools
 .PHONY: help try demo demo-down cluster cluster-down test $(SUITES) test-all suites lint verify advisories fix tools rust
 .PHONY: sdks chaos bench-operator bench bench-applications bench-page bench-backup bench-history bench-jobs bench-tiering sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
-.PHONY: fault-pairs
+.PHONY: fault-pairs try-arm64 test-external external-suite
 .PHONY: cover docs sbom release dist install
 # Targets share target/ and the local Kubernetes.
 .NOTPARALLEL:
@@ -44,6 +44,9 @@ help: ## List the targets
 try: rust ## Try Synod on this machine, without root or Kubernetes: append while the leader is killed
 	@cargo build --locked --profile try --package synod-cli --bin synod
 	@tests/try/run $(TARGET)/try
+
+try-arm64: rust ## Cross-compile for ARM64, and run the job of `make try` under qemu-user
+	@tests/try/arm64 $(TARGET)/arm64
 
 demo: rust ## Run the demo on a real three-node Kubernetes; leaves it running
 	@$(call run,synod-demo) $(VERSION)
@@ -88,7 +91,8 @@ test-sdk: sdks $(NEXTEST) ## Suite: conformance of the four SDKs; needs Go, Pyth
 	@$(call suite,sdk) -- --test-threads 5
 
 # Starts the cluster `test` with Synod's images, built with the flags $(1), until the recipe's line ends.
-test_cluster = trap '$(BIN)/synod-cluster down --quiet --name test; $(BIN)/synod-cluster down --quiet --name ipv6' EXIT; \
+test_cluster = unset SYNOD_TEST_KUBECONFIG; \
+  trap '$(BIN)/synod-cluster down --quiet --name test; $(BIN)/synod-cluster down --quiet --name ipv6' EXIT; \
   $(UP) --name test; $(BIN)/synod-cluster images $(1) --load test
 # These tests wait for Kubernetes far more than they compute, so more of them run at once than there are cores.
 WAITING := -- --test-threads 3
@@ -110,6 +114,19 @@ test-e2e: sdks $(NEXTEST) ## Suite: all end-to-end tests, on Kubernetes 1.36 or 
 	  $(call suite,kubernetes e2e) || failed=1; \
 	  $(BIN)/report; exit "$$failed"
 
+# Only the command line counts: an environment variable must not select the cluster.
+EXPLICIT_CONTEXT = $(if $(filter command line,$(origin CONTEXT)),$(CONTEXT))
+
+test-external: ## The end-to-end tests on a disposable cluster of your KUBECONFIG: CONTEXT=NAME REGISTRY=HOST/PATH
+	@tests/e2e/with-context '$(EXPLICIT_CONTEXT)' '$(REGISTRY)' $(MAKE) --no-print-directory external-suite
+
+# With ONLY, the selected tests install their own tools.
+external-suite: rust $(NEXTEST) $(if $(ONLY),,sdks)
+	@release/crane > /dev/null
+	@$(if $(ONLY),,{ sdk/rust/install; tests/e2e/tools/krew; tests/e2e/tools/olm; tests/tools/s3 gofakes3; } > /dev/null)
+	@$(CLUSTER) images
+	@$(call suite,kubernetes e2e) --external $(WAITING)
+
 test-mutants: rust $(NEXTEST) ## Suite: every mutant of the core, the operator, remote access and the tag index must be killed
 	@$(call run,synod-mutants) --build
 	@cargo build --locked --workspace --bin synod-search-mutants --features synod-search/mutants
@@ -130,7 +147,8 @@ test-interop: sdks $(NEXTEST) ## Suite: stock clients, collector, OpenAPI tester
 	  sidecar/cli/tests/stock/grpc-java "$$folder/java" > /dev/null
 	@$(call suite,interop)
 
-test-upgrade: rust $(NEXTEST) ## Suite: a rolling upgrade to the next format level, and back
+test-upgrade: rust $(NEXTEST) ## Suite: a rolling upgrade from the last release, and back
+	@sidecar/cli/tests/upgrade/baseline > /dev/null
 	@$(call suite,upgrade)
 
 test-backup: rust $(NEXTEST) ## Suite: backup and restore with two S3 servers and failing stores; needs root, Go and micromamba
