@@ -39,6 +39,8 @@ jobs:
           - chaos FOR=1h
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # test-upgrade builds the last release
           persist-credentials: false
       - uses: ./.github/actions/setup
         with:
@@ -58,3 +60,51 @@ jobs:
             target/cluster/*/log
             target/ui
             fuzz/artifacts
+
+  kind:
+    name: make test-external on kind
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+        with:
+          cache-name: kind
+      - uses: azure/setup-helm@v4
+        with:
+          version: v4.2.0
+      - name: Start kind, with Kubernetes 1.34
+        run: |
+          sudo sysctl fs.inotify.max_user_instances=1024
+          go install sigs.k8s.io/kind@v0.30.0
+          kind create cluster --config tests/e2e/kind.yaml --wait 5m
+      - name: Start a registry, which the nodes reach under the same name as the runner
+        run: |
+          docker run --detach --name registry --network kind --publish 127.0.0.1:5000:5000 registry:2
+          for node in $(kind get nodes); do
+            docker exec "$node" mkdir -p /etc/containerd/certs.d/localhost:5000
+            docker exec --interactive "$node" tee /etc/containerd/certs.d/localhost:5000/hosts.toml \
+              <<< 'server = "http://registry:5000"'
+          done
+      - run: make test-external CONTEXT=kind-kind REGISTRY=localhost:5000/synod
+      - if: failure()
+        run: kind export logs target/kind
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: kind-logs
+          path: target/kind
+
+  arm64:
+    name: make try-arm64
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install && rustup target add aarch64-unknown-linux-gnu
+      - run: sudo apt-get update && sudo apt-get install --yes gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user-binfmt
+      - run: make try-arm64
