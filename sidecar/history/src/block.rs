@@ -5,9 +5,9 @@
 //! ```
 
 use crate::cache::{BlockKey, Cache, OpenFile, Pool};
+use crate::decompress::{decompress, with_content};
 use crate::error::Error;
 use bytes::Bytes;
-use parking_lot::Mutex;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -15,16 +15,16 @@ use std::sync::{Arc, OnceLock};
 use synod_log::codec::{DecodeError, Reader, Writer};
 use synod_log::limits;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-use zstd::bulk::{Compressor, Decompressor};
+use zstd::bulk::Compressor;
 
 /// Every member compresses every entry, so speed counts for more than size.
 pub(crate) const COMPRESSION_LEVEL: i32 = 1;
 /// No block is larger, compressed or not: the largest has one entry.
-const MAX_BYTES: u64 = 2 * limits::ENTRY_BYTES as u64;
+pub(crate) const MAX_BYTES: u64 = 2 * limits::ENTRY_BYTES as u64;
 /// Bytes between two calls of a [`WriteCheck`].
 const CHECK_BYTES: u64 = 256 << 10;
-/// Decompression contexts that are kept for reuse, of about 100 KiB each.
-const IDLE_DECOMPRESSORS: usize = 8;
+/// The largest stored block that [`BlockReader::read_once`] takes, in bytes. A larger one costs too much to decompress twice.
+const SMALL_BYTES: usize = 4 << 10;
 
 /// Called before a writer's first block and then every 256 KiB. An error, such as a lack of space, ends the write.
 pub type WriteCheck = Arc<dyn Fn() -> io::Result<()> + Send + Sync>;
@@ -107,23 +107,9 @@ pub(crate) fn checksum(bytes: &[u8], offset: u64) -> [u8; 8] {
 }
 
 /// The bytes before their checksum, if that is right.
-fn strip_checksum(bytes: Bytes, offset: u64) -> Option<Bytes> {
+fn strip_checksum(bytes: &[u8], offset: u64) -> Option<&[u8]> {
     let (content, stored) = bytes.split_last_chunk()?;
-    (*stored == checksum(content, offset)).then(|| bytes.slice(..content.len()))
-}
-
-pub(crate) fn decompress(frame: &[u8]) -> io::Result<Vec<u8>> {
-    static IDLE: Mutex<Vec<Decompressor<'static>>> = Mutex::new(Vec::new());
-    let length = zstd::zstd_safe::get_frame_content_size(frame).ok().flatten();
-    let length = length.filter(|length| *length <= MAX_BYTES).ok_or(io::ErrorKind::InvalidData)?;
-    let reused = IDLE.lock().pop();
-    let mut decompressor = reused.map_or_else(Decompressor::new, Ok)?;
-    let content = decompressor.decompress(frame, length as usize)?;
-    let mut idle = IDLE.lock();
-    if idle.len() < IDLE_DECOMPRESSORS {
-        idle.push(decompressor);
-    }
-    Ok(content)
+    (*stored == checksum(content, offset)).then_some(content)
 }
 
 /// Reads the blocks of one file. Only the cache holds its descriptor.
@@ -163,21 +149,48 @@ impl BlockReader {
     pub(crate) fn read_footer(&self, length: u64) -> Result<(Bytes, u64), Error> {
         let open = self.open()?;
         let offset = open.length.checked_sub(length).ok_or_else(|| self.damaged("it is too short"))?;
-        let bytes = strip_checksum(self.read_at(&open, Pointer { offset, length })?, 0);
+        let stored = self.read_at(&open, Pointer { offset, length })?;
+        let bytes = strip_checksum(&stored, 0).map(|footer| stored.slice_ref(footer));
         Ok((bytes.ok_or_else(|| self.damaged("its footer fails its checksum"))?, open.length))
+    }
+
+    /// The file, and the block's offset in what remains of it.
+    fn locate(&self, pointer: Pointer) -> Result<(Arc<OpenFile>, u64), Error> {
+        let open = self.open()?;
+        let evicted =
+            self.tables.get().filter(|tables| tables.length == open.length).map_or(0, |tables| tables.offset);
+        Ok((open, pointer.offset.checked_sub(evicted).ok_or_else(|| self.evicted())?))
+    }
+
+    fn verify<'a>(&self, pointer: Pointer, stored: &'a [u8]) -> Result<&'a [u8], Error> {
+        strip_checksum(stored, pointer.offset)
+            .ok_or_else(|| self.damaged(format!("the block at byte {} fails its checksum", pointer.offset)))
     }
 
     pub(crate) fn read<T: Block>(&self, pointer: Pointer, access: Access) -> Result<Arc<T>, Error> {
         self.decode(pointer, access, || {
-            let open = self.open()?;
-            let evicted = self
-                .tables
-                .get()
-                .filter(|tables| tables.length == open.length)
-                .map_or(0, |tables| tables.offset);
-            let offset = pointer.offset.checked_sub(evicted).ok_or_else(|| self.evicted())?;
+            let (open, offset) = self.locate(pointer)?;
             self.read_at(&open, Pointer { offset, ..pointer })
         })
+    }
+
+    /// Passes the content of a small block of entries to `read`, unless it was requested recently. `None` if it should be
+    /// read through the cache.
+    pub(crate) fn read_once<T>(
+        &self,
+        pointer: Pointer,
+        read: impl FnOnce(Bytes) -> Result<T, DecodeError>,
+    ) -> Result<Option<T>, Error> {
+        let key = BlockKey { file: self.id, offset: pointer.offset };
+        if pointer.length > SMALL_BYTES as u64 || self.cache.admits(key) {
+            return Ok(None);
+        }
+        let (open, offset) = self.locate(pointer)?;
+        let stored = &mut [0; SMALL_BYTES][..pointer.length as usize];
+        open.file.read_exact_at(stored, offset).map_err(|error| Error::of_read(&self.path, error))?;
+        let decoded =
+            with_content(self.verify(pointer, stored)?, read).map_err(|error| self.damaged(error))?;
+        decoded.map(Some).map_err(|error| self.damaged(error))
     }
 
     /// Returns a block from the cache, or else from its `stored` bytes.
@@ -191,10 +204,7 @@ impl BlockReader {
         if let Some(block) = self.cache.get(T::POOL, key) {
             return Ok(block);
         }
-        let frame = strip_checksum(stored()?, pointer.offset).ok_or_else(|| {
-            self.damaged(format!("the block at byte {} fails its checksum", pointer.offset))
-        })?;
-        let content = decompress(&frame).map_err(|error| self.damaged(error))?;
+        let content = decompress(self.verify(pointer, &stored()?)?).map_err(|error| self.damaged(error))?;
         let block = Arc::new(T::decode(content.into()).map_err(|error| self.damaged(error))?);
         if access == Access::Lookup {
             self.cache.insert(T::POOL, key, block.clone(), block.memory());

@@ -13,6 +13,8 @@ const DEFAULT_BYTES: usize = 16 << 20;
 const OPEN_FILES: usize = 16;
 /// Approximate memory of a cached block beside its content.
 const OVERHEAD_BYTES: usize = 256;
+/// Requests that [`Cache::admits`] remembers: about as many small blocks as the cache holds.
+const RECENT_REQUESTS: usize = 2_039;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct BlockKey {
@@ -51,6 +53,8 @@ struct State {
     /// By [`Pool`].
     pools: [Blocks; 2],
     files: LruCache<u64, Arc<OpenFile>>,
+    /// A direct-mapped set of the blocks that were requested last.
+    requested: Vec<Option<BlockKey>>,
     max_bytes: usize,
     last_file: u64,
 }
@@ -69,7 +73,8 @@ impl Cache {
     /// A cache of about `max_bytes`.
     pub fn new(max_bytes: usize) -> Cache {
         let pools = std::array::from_fn(|_| Blocks { blocks: LruCache::unbounded(), bytes: 0 });
-        Cache(Arc::new(Mutex::new(State { pools, files: LruCache::unbounded(), max_bytes, last_file: 0 })))
+        let (files, requested) = (LruCache::unbounded(), vec![None; RECENT_REQUESTS]);
+        Cache(Arc::new(Mutex::new(State { pools, files, requested, max_bytes, last_file: 0 })))
     }
 
     /// Approximate memory in use, in bytes.
@@ -85,6 +90,15 @@ impl Cache {
 
     pub(crate) fn get<T: Any + Send + Sync>(&self, pool: Pool, key: BlockKey) -> Option<Arc<T>> {
         self.0.lock().pools[pool as usize].blocks.get(&key)?.value.clone().downcast().ok()
+    }
+
+    /// Records a request for a block of entries, and returns whether it is cached or was requested recently. Most blocks of
+    /// random loads would be evicted before their second use.
+    pub(crate) fn admits(&self, key: BlockKey) -> bool {
+        let mut state = self.0.lock();
+        let position = (key.offset ^ key.file) as usize % RECENT_REQUESTS;
+        state.pools[Pool::Entries as usize].blocks.contains(&key)
+            || state.requested[position].replace(key) == Some(key)
     }
 
     pub(crate) fn insert(&self, pool: Pool, key: BlockKey, value: Arc<dyn Any + Send + Sync>, bytes: usize) {

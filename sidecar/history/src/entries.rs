@@ -10,6 +10,7 @@ use crate::block::Block;
 use crate::cache::Pool;
 use crate::rows::read_after;
 use bytes::Bytes;
+use std::ops::Range;
 use std::sync::Arc;
 use synod_log::codec::{DecodeError, Reader, Writer};
 use synod_log::state_machine::grants::Owner;
@@ -81,12 +82,82 @@ impl EntryBlockWriter {
     }
 }
 
+#[derive(Clone, Copy, Default)]
 struct Header {
     index: Index,
     time: u64,
     grant: usize,
     /// The offsets in the bodies of its fields, its payload and its end.
     offsets: [u32; 3],
+}
+
+impl Header {
+    /// Its entry, with a body that `take` copies or shares.
+    #[inline]
+    fn entry(
+        &self,
+        bodies: &Bytes,
+        grants: &[Owner],
+        take: impl FnOnce(&Bytes, Range<usize>) -> Bytes,
+    ) -> Result<LogEntry, DecodeError> {
+        let [start, payload, end] = self.offsets.map(|offset| offset as usize);
+        let mut body = take(bodies, start..end);
+        let fields = body.split_to(payload - start);
+        let entry = Entry::from_parts(body, fields, grants[self.grant].clone())?;
+        Ok(LogEntry { time: self.time.checked_sub(1).map(Time), entry })
+    }
+}
+
+/// Decodes the headers of a block one by one.
+struct HeaderReader {
+    r: Reader,
+    remaining: usize,
+    bodies: Bytes,
+    grants: Vec<Owner>,
+    last: Header,
+}
+
+impl HeaderReader {
+    fn new(block: Bytes) -> Result<HeaderReader, DecodeError> {
+        let mut r = Reader::new(block);
+        let remaining = r.short_length("entries", BLOCK_BYTES / HEADER_BYTES, 5)?;
+        let bodies = r.short_bytes("bodies", u32::MAX as usize)?;
+        Ok(HeaderReader { r, remaining, bodies, grants: Vec::new(), last: Header::default() })
+    }
+
+    #[inline]
+    fn read(&mut self) -> Result<Option<Header>, DecodeError> {
+        let HeaderReader { r, remaining, bodies, grants, last } = self;
+        if *remaining == 0 {
+            return Ok(None);
+        }
+        let (index, time) = (Index(read_after(last.index.0 + 1, r)?), last.time.wrapping_add(r.varint()?));
+        let grant = r.short_length("grant", grants.len(), 0)?;
+        if grant == grants.len() {
+            grants.push(r.option(|r| r.short_text("grant", limits::GRANT_NAME_BYTES).map(Arc::new))?);
+        }
+        let start = last.offsets[2] as usize;
+        let payload = start + r.short_length("fields", bodies.len() - start, 0)?;
+        let end = payload + r.short_length("payload", bodies.len() - payload, 0)?;
+        *last = Header { index, time, grant, offsets: [start, payload, end].map(|offset| offset as u32) };
+        *remaining -= 1;
+        Ok(Some(*last))
+    }
+}
+
+/// Copies one entry out of a block, without a table of its headers.
+pub(crate) fn find_entry(block: Bytes, index: Index) -> Result<Option<LogEntry>, DecodeError> {
+    let mut headers = HeaderReader::new(block)?;
+    while let Some(header) = headers.read()? {
+        if header.index == index {
+            return header.entry(&headers.bodies, &headers.grants, copy).map(Some);
+        }
+    }
+    Ok(None)
+}
+
+fn copy(bodies: &Bytes, range: Range<usize>) -> Bytes {
+    Bytes::copy_from_slice(&bodies[range])
 }
 
 /// A block whose headers are decoded.
@@ -100,23 +171,12 @@ impl Block for EntryBlock {
     const POOL: Pool = Pool::Entries;
 
     fn decode(bytes: Bytes) -> Result<EntryBlock, DecodeError> {
-        let mut r = Reader::new(bytes);
-        let count = r.short_length("entries", BLOCK_BYTES / HEADER_BYTES, 5)?;
-        let bodies = r.short_bytes("bodies", u32::MAX as usize)?;
-        let (mut headers, mut grants) = (Vec::with_capacity(count), Vec::new());
-        let (mut index, mut time, mut end) = (0, 0_u64, 0);
-        for _ in 0..count {
-            (index, time) = (read_after(index + 1, &mut r)?, time.wrapping_add(r.varint()?));
-            let grant = r.short_length("grant", grants.len(), 0)?;
-            if grant == grants.len() {
-                grants.push(r.option(|r| r.short_text("grant", limits::GRANT_NAME_BYTES).map(Arc::new))?);
-            }
-            let (start, payload) = (end, end + r.short_length("fields", bodies.len() - end, 0)?);
-            end = payload + r.short_length("payload", bodies.len() - payload, 0)?;
-            let offsets = [start, payload, end].map(|offset| offset as u32);
-            headers.push(Header { index: Index(index), time, grant, offsets });
+        let mut reader = HeaderReader::new(bytes)?;
+        let mut headers = Vec::with_capacity(reader.remaining);
+        while let Some(header) = reader.read()? {
+            headers.push(header);
         }
-        r.end().map(|()| EntryBlock { bodies, headers, grants })
+        reader.r.end().map(|()| EntryBlock { bodies: reader.bodies, headers, grants: reader.grants })
     }
 
     fn memory(&self) -> usize {
@@ -126,17 +186,20 @@ impl Block for EntryBlock {
 
 impl EntryBlock {
     /// The positions of the entries from `first` to `last`.
-    pub(crate) fn positions(&self, first: Index, last: Index) -> std::ops::Range<usize> {
+    pub(crate) fn positions(&self, first: Index, last: Index) -> Range<usize> {
         let start = self.headers.partition_point(|header| header.index < first);
         start..self.headers.partition_point(|header| header.index <= last)
     }
 
     /// The entry at a position. It shares the block's buffer.
     pub(crate) fn get(&self, position: usize) -> Result<(Index, LogEntry), DecodeError> {
-        let Header { index, time, grant, offsets } = self.headers[position];
-        let [fields, payload, end] = offsets.map(|offset| offset as usize);
-        let (fields, payload) = (self.bodies.slice(fields..payload), self.bodies.slice(payload..end));
-        let entry = Entry::from_parts(payload, fields, self.grants[grant].clone())?;
-        Ok((index, LogEntry { time: time.checked_sub(1).map(Time), entry }))
+        let header = &self.headers[position];
+        Ok((header.index, header.entry(&self.bodies, &self.grants, Bytes::slice)?))
+    }
+
+    /// The entry at an index, with a buffer of its own.
+    pub(crate) fn find(&self, index: Index) -> Result<Option<LogEntry>, DecodeError> {
+        let position = self.positions(index, index).next();
+        position.map(|at| self.headers[at].entry(&self.bodies, &self.grants, copy)).transpose()
     }
 }

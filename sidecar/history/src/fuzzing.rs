@@ -1,7 +1,8 @@
 //! The entry point of the fuzz target.
 
-use crate::block::{Block, decompress};
-use crate::entries::{EntryBlock, EntryBlockWriter};
+use crate::block::Block;
+use crate::decompress::decompress;
+use crate::entries::{EntryBlock, EntryBlockWriter, find_entry};
 use crate::footer::Footer;
 use crate::rows::{BlockRow, TimeRow, TombstoneRow};
 use crate::table::Node;
@@ -30,7 +31,11 @@ pub fn check_decoders(data: &[u8]) {
             .map(|position| block.get(position))
             .collect::<Result<Vec<_>, _>>()
     };
-    if let Ok(entries) = read(bytes) {
+    drop(find_entry(bytes.clone(), Index(2)));
+    if let Ok(entries) = read(bytes.clone()) {
+        if let Some((index, logged)) = entries.last() {
+            assert_eq!(find_entry(bytes, *index), Ok(Some(logged.clone())));
+        }
         let mut writer = EntryBlockWriter::default();
         entries.iter().for_each(|(index, logged)| writer.push(*index, logged));
         assert_eq!(read(writer.take()), Ok(entries));

@@ -17,6 +17,7 @@
 mod block;
 mod cache;
 mod columns;
+mod decompress;
 mod entries;
 mod error;
 mod folder;

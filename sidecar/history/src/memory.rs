@@ -1,7 +1,8 @@
 //! Blocks of entries that are kept in memory, compressed as in a file.
 
-use crate::block::{Block, COMPRESSION_LEVEL, decompress};
-use crate::entries::{EntryBlock, EntryBlockWriter};
+use crate::block::{Block, COMPRESSION_LEVEL};
+use crate::decompress::with_content;
+use crate::entries::{EntryBlock, EntryBlockWriter, find_entry};
 use std::io;
 use std::sync::Arc;
 use synod_log::Index;
@@ -44,12 +45,14 @@ impl MemoryBlock {
 
     /// The entries at these indexes, up to the first one that the block does not have. Each has buffers of its own.
     pub fn entries_at(&self, indexes: &[Index]) -> Vec<LogEntry> {
-        let block = decompress(&self.frame).ok().and_then(|content| EntryBlock::decode(content.into()).ok());
-        let get = |index: &Index| {
-            let block = block.as_ref()?;
-            let (_, LogEntry { time, entry }) = block.get(block.positions(*index, *index).next()?).ok()?;
-            Some(LogEntry { time, entry: entry.copied() })
+        let count = indexes.iter().take_while(|index| (self.first..=self.last).contains(index)).count();
+        let read = |content| match &indexes[..count] {
+            [index] => Some(vec![find_entry(content, *index).ok()??]),
+            indexes => {
+                let block = EntryBlock::decode(content).ok()?;
+                indexes.iter().map(|index| block.find(*index).ok()?).collect()
+            }
         };
-        indexes.iter().map_while(get).collect()
+        with_content(&self.frame, read).ok().flatten().unwrap_or_default()
     }
 }

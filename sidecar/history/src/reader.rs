@@ -2,7 +2,7 @@
 
 use crate::block::{Access, BlockReader, Pointer};
 use crate::cache::Cache;
-use crate::entries::EntryBlock;
+use crate::entries::{EntryBlock, find_entry};
 use crate::error::Error;
 use crate::folder::path;
 use crate::footer::{FOOTER_BYTES, Footer};
@@ -164,11 +164,13 @@ impl FileReader {
     /// If a block is unreadable or damaged.
     pub fn entry(&self, index: Index) -> Result<Option<LogEntry>, Error> {
         let Some(row) = self.find_block(index)? else { return Ok(None) };
-        let block = self.read_entries(row.block, Access::Lookup)?;
-        let Some(position) = block.positions(index, index).next() else { return Ok(None) };
-        let (_, LogEntry { time, entry }) =
-            block.get(position).map_err(|error| self.blocks.damaged(error))?;
-        Ok(Some(LogEntry { time, entry: entry.copied() }))
+        if !self.is_evicted() {
+            match self.blocks.read_once(row.block, |content| find_entry(content, index)) {
+                Ok(None) | Err(Error::Evicted { .. }) => {}
+                found => return found.map(Option::flatten),
+            }
+        }
+        self.read_entries(row.block, Access::Lookup)?.find(index).map_err(|error| self.blocks.damaged(error))
     }
 
     /// Finds the entries in `span` that match any of `items`, as [`synod_index::View::search`] does.

@@ -91,6 +91,32 @@ fn files_in(dir: &Path) -> usize {
 }
 
 #[test]
+fn small_block_is_verified_at_its_first_read_and_cached_at_its_second() {
+    let (entries, cache) = (entries(12), Cache::default());
+    let (dir, file, reader) = write(&entries, &cache);
+    let (index, logged) = &entries[5];
+    let block = reader.locate(*index, Direction::Forward).unwrap().next().unwrap().unwrap();
+    let tables = cache.bytes();
+    for is_cached in [false, true] {
+        assert_eq!(reader.entry(*index).unwrap().as_ref(), Some(logged));
+        assert_eq!(cache.bytes() > tables, is_cached);
+    }
+    let first_read = |index| FileReader::open(dir.path(), &file.digest, &cache)?.entry(index);
+    for index in (100..140).map(Index) {
+        let expected = entries.iter().find(|(at, _)| *at == index).map(|(_, logged)| logged);
+        assert_eq!(first_read(index).unwrap().as_ref(), expected);
+    }
+    let path = synod_history::path(dir.path(), &file.digest);
+    let intact = std::fs::read(&path).unwrap();
+    for offset in block.bytes {
+        let mut damaged = intact.clone();
+        damaged[offset as usize] ^= 1;
+        std::fs::write(&path, damaged).unwrap();
+        assert!(matches!(first_read(*index), Err(Error::Damaged { .. })), "byte {offset}");
+    }
+}
+
+#[test]
 fn reads_equal_the_list_in_a_bounded_cache() {
     let (mut entries, cache) = (entries(3_000), Cache::new(200_000));
     // Enough blocks for a block index of two levels, and the largest entry.

@@ -85,7 +85,18 @@ impl Reader {
 
     /// Reads a number of variable length: seven bits per byte, the lowest first. Only the shortest encoding
     /// is valid.
+    #[inline]
     pub fn varint(&mut self) -> Result<u64, DecodeError> {
+        match self.bytes.first() {
+            Some(&byte @ ..0x80) => {
+                self.bytes.advance(1);
+                Ok(byte.into())
+            }
+            _ => self.long_varint(),
+        }
+    }
+
+    fn long_varint(&mut self) -> Result<u64, DecodeError> {
         let mut number = 0;
         for shift in (0..64).step_by(7) {
             let byte = self.u8()?;
@@ -158,6 +169,7 @@ impl Reader {
     }
 
     /// Like [`Reader::length`], but the length is encoded as for [`Reader::varint`].
+    #[inline]
     pub fn short_length(
         &mut self,
         what: &'static str,
@@ -168,6 +180,7 @@ impl Reader {
         self.check_length(what, found, bound, item_bytes)
     }
 
+    #[inline]
     fn check_length(
         &self,
         what: &'static str,
