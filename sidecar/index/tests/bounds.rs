@@ -36,7 +36,7 @@ fn filters_stay_within_their_memory() {
     let mut fixture = unique_keys(options, 64_000);
     for _ in 0..2 {
         let usage = fixture.index.usage();
-        let fences = (64_000 / 512 + usage.runs) * 24;
+        let fences = (64_000 / 64 + usage.runs) * 24;
         assert!(usage.memory_bytes <= 4_096 + fences && usage.runs <= 24, "{usage:?}");
         fixture.restart();
     }

@@ -1,7 +1,7 @@
 //! The file of a run. Numbers are little-endian.
 //!
 //! ```text
-//! block ...   up to 512 postings, and a checksum
+//! block ...   up to 64 postings, and a checksum
 //! filter      the Bloom filter, if any, and a checksum
 //! fence ...   for each block: its first term and index, and the offset of its end
 //! trailer     postings, terms, blocks, and a checksum of the fences and these
@@ -13,10 +13,11 @@ use crate::types::{Posting, Span};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Must change with this layout and with the hash function of terms. Files of another format are rebuilt.
-const FORMAT: &[u8] = b"synod tag index 2";
+const FORMAT: &[u8] = b"synod tag index 3";
 const SUFFIX: &str = ".run";
 
-pub(super) const BLOCK_POSTINGS: usize = 512;
+/// A lookup reads, verifies and decodes one block, so blocks are small.
+pub(super) const BLOCK_POSTINGS: usize = 64;
 pub(super) const CHECKSUM_BYTES: usize = 8;
 /// A posting takes at most a ten-byte number and a term.
 pub(super) const MAX_BLOCK_BYTES: u64 = (BLOCK_POSTINGS * 18 + CHECKSUM_BYTES) as u64;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Blocks that a sequential scan reads at once.
-const SCAN_BLOCKS: usize = 16;
+const SCAN_BLOCKS: usize = 128;
 
 /// What is in memory of a run.
 pub(crate) struct Run {
