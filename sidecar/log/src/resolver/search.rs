@@ -66,6 +66,23 @@ pub trait Source {
         budget: &mut usize,
     ) -> Result<FirstMatch, Self::Error>;
 
+    /// As [`Source::first_match`], and also the match after it.
+    ///
+    /// # Errors
+    /// If an index cannot be read.
+    fn first_two_matches(
+        &self,
+        query: &TermQuery,
+        after: Index,
+        budget: &mut usize,
+    ) -> Result<[FirstMatch; 2], Self::Error> {
+        let first = self.first_match(query, after, budget)?;
+        Ok(match first {
+            FirstMatch::Found(index) => [first, self.first_match(query, index, budget)?],
+            _ => [first; 2],
+        })
+    }
+
     /// The entry as it is stored; `None` if it was removed.
     ///
     /// # Errors
@@ -179,11 +196,11 @@ impl Search {
         }
         let fail_if = fail_if.with_tombstones();
         if *exact && checked < *after && *after <= source.through() {
-            match source.first_match(&fail_if, after.previous(), budget)? {
-                FirstMatch::Found(index) if index == *after => {}
-                FirstMatch::Clear => return Ok(FirstMatch::Found(Condition::UNKNOWN_VERSION)),
-                other => return Ok(other),
-            }
+            return Ok(match source.first_two_matches(&fail_if, after.previous(), budget)? {
+                [FirstMatch::Found(index), next] if index == *after => next,
+                [FirstMatch::Clear, _] => FirstMatch::Found(Condition::UNKNOWN_VERSION),
+                [other, _] => other,
+            });
         }
         source.first_match(&fail_if, checked.max(*after), budget)
     }

@@ -218,8 +218,20 @@ impl Searcher {
         .await
     }
 
-    fn scan_after(&self, after: Index, entries: usize) -> Scan {
-        Scan::forward(Range { after, through: self.through }, PageSize { entries, ..PageSize::ONE })
+    fn first_matches<const N: usize>(
+        &self,
+        query: &TermQuery,
+        after: Index,
+        budget: &mut usize,
+    ) -> Result<[FirstMatch; N], ReadError> {
+        let scan =
+            Scan::forward(Range { after, through: self.through }, PageSize { entries: N, ..PageSize::ONE });
+        let found = self.search(query, scan, budget)?;
+        Ok(std::array::from_fn(|at| match (found.indexes.get(at), found.resume_at) {
+            (Some(index), _) => FirstMatch::Found(Index(*index)),
+            (None, Some(_)) => FirstMatch::Exhausted,
+            (None, None) => FirstMatch::Clear,
+        }))
     }
 
     /// Runs lookups on a blocking thread.
@@ -304,12 +316,16 @@ impl Source for ResolverSource<'_> {
         after: Index,
         budget: &mut usize,
     ) -> Result<FirstMatch, ReadError> {
-        let found = self.searcher.search(query, self.searcher.scan_after(after, 1), budget)?;
-        Ok(match (found.indexes.first(), found.resume_at) {
-            (Some(index), _) => FirstMatch::Found(Index(*index)),
-            (None, Some(_)) => FirstMatch::Exhausted,
-            (None, None) => FirstMatch::Clear,
-        })
+        self.searcher.first_matches(query, after, budget).map(|[first]| first)
+    }
+
+    fn first_two_matches(
+        &self,
+        query: &TermQuery,
+        after: Index,
+        budget: &mut usize,
+    ) -> Result<[FirstMatch; 2], ReadError> {
+        self.searcher.first_matches(query, after, budget)
     }
 
     fn is_remote(&self, index: Index) -> bool {
