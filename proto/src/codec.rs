@@ -68,13 +68,8 @@ impl<E: Message + 'static> Encoder for Writer<E> {
     }
 }
 
-/// Encodes entries once for many subscribers; see [`encoded_page`].
-pub fn encode_page(entries: Vec<Entry>) -> Bytes {
-    SubscribeResponse { entries, ..SubscribeResponse::default() }.encode_to_vec().into()
-}
-
-/// Returns a placeholder for the output of [`encode_page`] in the entries of a [`SubscribeResponse`], which then must have
-/// only placeholders. [`Writer`] sends the page in its place. Its index is 0, which no entry has.
+/// Returns a placeholder for encoded entries of a [`SubscribeResponse`], which many subscribers can share. A response must have
+/// only placeholders, or none. [`Writer`] sends the page in its place. Its index is 0, which no entry has.
 pub fn encoded_page(page: Bytes) -> Entry {
     Entry { index: 0, payload: page, ..Entry::default() }
 }
@@ -151,7 +146,8 @@ mod tests {
         use tonic::codegen::{Body, tokio_stream};
 
         let entry = Entry { index: 1, payload: vec![7; 256 << 10].into(), ..Entry::default() };
-        let entries = vec![encoded_page(encode_page(vec![entry]))];
+        let page = SubscribeResponse { entries: vec![entry], ..SubscribeResponse::default() };
+        let entries = vec![encoded_page(page.encode_to_vec().into())];
         let messages = tokio_stream::once(Ok(SubscribeResponse { entries, through: 1, event: None }));
         let mut body =
             Box::pin(tonic::codec::EncodeBody::new_client(Writer(PhantomData), messages, None, None));

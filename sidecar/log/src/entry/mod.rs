@@ -181,6 +181,11 @@ impl Entry {
         !self.fields.is_empty()
     }
 
+    /// Whether the entry has headers.
+    pub fn has_headers(&self) -> bool {
+        self.fields.find(HEADERS).is_some()
+    }
+
     pub(crate) fn fields(&self) -> &Fields {
         &self.fields
     }

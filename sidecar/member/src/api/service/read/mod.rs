@@ -2,6 +2,7 @@
 
 pub(crate) mod batch;
 pub(crate) mod consistency;
+mod encoding;
 pub(crate) mod flow_control;
 pub(crate) mod pages;
 pub(crate) mod selection;

@@ -1,6 +1,6 @@
 //! The memory of pages, and the pages that subscribers share.
 
-use crate::api::convert;
+use super::encoding::encode_page;
 use crate::replica::driver::PageSize;
 use crate::replica::log_view::{ReadError, ReadView};
 use synod_index::Direction;
@@ -14,6 +14,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 pub(crate) const PAGE: PageSize = PageSize { entries: 1_024, bytes: 256 << 10 };
 /// Approximate limits of the largest page that can be requested.
 pub(crate) const MAX_PAGE: PageSize = PageSize { entries: 4_096, bytes: 1 << 20 };
+/// Those of an encoded page, whose entries take less memory.
+const ENCODED_PAGE: PageSize = PageSize { entries: 2_048, ..PAGE };
 /// Approximate memory that an entry or a header takes besides its own bytes.
 pub(super) const ITEM_OVERHEAD: usize = 96;
 
@@ -39,10 +41,8 @@ pub(super) async fn encoded_pages(view: &ReadView, range: Range) -> Result<(Vec<
         Ok((pages, last)) => return Ok((pages.into_iter().map(codec::encoded_page).collect(), last)),
         Err(through) => through,
     };
-    let page = view.read_range(Range { through, ..range }, Direction::Forward, PAGE).await?;
-    let encoded = codec::encode_page(
-        page.entries.into_iter().map(|(index, logged)| convert::entry(index.0, logged)).collect(),
-    );
+    let page = view.read_range(Range { through, ..range }, Direction::Forward, ENCODED_PAGE).await?;
+    let encoded = encode_page(page.entries);
     cache.insert(first, page.through, encoded.clone());
     Ok((vec![codec::encoded_page(encoded)], page.through))
 }

@@ -1,0 +1,114 @@
+//! Encodes the entries of a `SubscribeResponse` without building a message for each.
+
+use crate::api::convert;
+use bytes::Bytes;
+use prost::encoding::{WireType, encode_key, encode_varint, message, uint64};
+use synod_log::value::LogEntry;
+use synod_log::{Index, Time};
+
+/// The field number of `SubscribeResponse.entries`.
+const ENTRIES: u32 = 1;
+/// Field numbers of `Entry`.
+const INDEX: u32 = 1;
+const PAYLOAD: u32 = 2;
+const TIME: u32 = 3;
+const TYPE: u32 = 5;
+const TAGS: u32 = 6;
+const GRANT: u32 = 7;
+/// Bytes that are reserved for an entry's index, time and framing.
+const OVERHEAD_BYTES: usize = 32;
+
+/// Returns the encoding of a `SubscribeResponse` that has only these entries.
+pub(super) fn encode_page(entries: Vec<(Index, LogEntry)>) -> Bytes {
+    let mut page =
+        Vec::with_capacity(entries.iter().map(|(_, logged)| logged.entry.size() + OVERHEAD_BYTES).sum());
+    // The entries of a slot have one time.
+    let (mut last_time, mut time_field) = (None, Vec::new());
+    let mut body = Vec::new();
+    for (index, logged) in entries {
+        let LogEntry { time, entry } = &logged;
+        if entry.has_fields() && (entry.has_headers() || entry.marker().is_some() || entry.has_due()) {
+            message::encode(ENTRIES, &convert::entry(index.0, logged), &mut page);
+            continue;
+        }
+        if last_time != *time {
+            last_time = *time;
+            time_field.clear();
+            if let Some(Time(micros)) = last_time {
+                message::encode(TIME, &synod_proto::timestamp(micros), &mut time_field);
+            }
+        }
+        body.clear();
+        uint64::encode(INDEX, &index.0, &mut body);
+        put_bytes(PAYLOAD, &entry.payload, &mut body);
+        body.extend_from_slice(&time_field);
+        if entry.has_fields() {
+            put_bytes(TYPE, entry.event_type().unwrap_or_default().as_bytes(), &mut body);
+            entry.tags().for_each(|tag| put_bytes(TAGS, tag.as_bytes(), &mut body));
+        }
+        if let Some(grant) = &entry.grant {
+            put_bytes(GRANT, grant.as_bytes(), &mut body);
+        }
+        put_bytes(ENTRIES, &body, &mut page);
+    }
+    // Only its length counts against the bounds of the cache.
+    page.into_boxed_slice().into()
+}
+
+#[inline]
+fn put_bytes(field: u32, value: &[u8], out: &mut Vec<u8>) {
+    if !value.is_empty() {
+        encode_key(field, WireType::LengthDelimited, out);
+        encode_varint(value.len() as u64, out);
+        out.extend_from_slice(value);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use prost::Message;
+    use std::sync::Arc;
+    use synod_log::due::Due;
+    use synod_log::value::{Entry, Marker};
+    use synod_proto::v1::{self, SubscribeResponse};
+
+    #[test]
+    fn every_combination_of_fields_is_encoded_as_by_the_generated_code() {
+        // A new field fails to compile here, until the encoder and this test cover it.
+        let v1::Entry {
+            index: _,
+            payload: _,
+            time: _,
+            headers: _,
+            r#type: _,
+            tags: _,
+            grant: _,
+            tombstone: _,
+            redacted: _,
+            due_time: _,
+        } = v1::Entry::default();
+        let entry = |bits: u64| {
+            let has = |bit: u32| bits >> bit & 1 == 1;
+            let headers = has(0).then(|| ("name".to_owned(), "value".to_owned())).into_iter().collect();
+            let tags = if has(1) { vec!["a:1".to_owned(), "b:2".to_owned()] } else { Vec::new() };
+            let entry = Entry::new(vec![7; if has(2) { bits as usize } else { 0 }].into(), &headers).unwrap();
+            let mut entry = entry.with_tags(if has(3) { "paid" } else { "" }, &tags).unwrap();
+            if has(4) {
+                let mut fields = entry.clone().with_due(Due::At(Time(5))).encoded_fields().to_vec();
+                // The last byte has the flags, of which the leader sets this one when it resolves the time.
+                *fields.last_mut().unwrap() |= 2;
+                entry = Entry::from_parts(entry.payload, fields.into(), None).unwrap();
+                assert!(entry.due_time().is_some());
+            }
+            if has(5) {
+                entry = Entry::tombstone("a:1", Marker::Delete).unwrap();
+            }
+            entry.grant = has(6).then(|| Arc::new("shop".to_owned()));
+            (Index(1 + bits), LogEntry { time: has(7).then_some(Time(bits / 4 * 500_000)), entry })
+        };
+        let all = Vec::from_iter((0..512).map(entry));
+        let entries = all.iter().map(|(index, logged)| convert::entry(index.0, logged.clone())).collect();
+        assert_eq!(encode_page(all), SubscribeResponse { entries, ..Default::default() }.encode_to_vec());
+    }
+}
