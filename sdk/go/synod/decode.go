@@ -2,6 +2,8 @@ package synod
 
 import (
 	"bytes"
+	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -57,11 +59,11 @@ func (p *subscribePage) decode(wire []byte) error {
 type pageBatch []*page
 
 func (b *pageBatch) decode(wire []byte) error {
-	fields := fieldScanner{rest: wire}
+	fields := fieldScanner{wire: wire}
 	for fields.next() {
 		if fields.key == itemKey {
 			next := &page{}
-			if err := next.decode(fields.bytes); err != nil {
+			if err := next.decode(fields.bytes()); err != nil {
 				return err
 			}
 			*b = append(*b, next)
@@ -75,54 +77,68 @@ var withEntryCodec = grpc.ForceCodecV2(entryCodec{encoding.GetCodecV2(grpcproto.
 
 type entryCodec struct{ encoding.CodecV2 }
 
+// wireBuffers replaces the pool of gRPC, which clears 1 MiB for every message above 32 KiB.
+var wireBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
 func (entryCodec) Unmarshal(data mem.BufferSlice, response any) error {
-	buffer := data.MaterializeToBuffer(mem.DefaultBufferPool())
-	defer buffer.Free()
-	return response.(interface{ decode([]byte) error }).decode(buffer.ReadOnlyData())
+	wire := wireBuffers.Get().(*[]byte)
+	defer wireBuffers.Put(wire)
+	*wire = slices.Grow((*wire)[:0], data.Len())[:data.Len()]
+	data.CopyTo(*wire)
+	return response.(interface{ decode([]byte) error }).decode(*wire)
 }
 
-// fieldScanner iterates over the fields of a message.
+// fieldScanner iterates over the fields of a message. It keeps offsets, because storing a slice costs a write barrier.
 type fieldScanner struct {
-	rest []byte
+	wire []byte
 	err  error
-	// The current field. Its type says which value is set.
+	// The current field and its end. The varint is its value, or the length of its bytes.
 	key, varint uint64
-	bytes       []byte
+	end         int
 }
+
+func (f *fieldScanner) bytes() []byte { return f.wire[f.end-int(f.varint) : f.end] }
 
 func (f *fieldScanner) next() bool {
-	if len(f.rest) == 0 {
+	rest := f.wire[f.end:]
+	if len(rest) == 0 {
 		return false
 	}
-	key, size := protowire.ConsumeVarint(f.rest)
+	// Most fields are bytes, with a key and a length of one byte each.
+	if len(rest) > 1 && uint64(rest[0]&0x87) == bytesField && rest[1] < 0x80 && int(rest[1]) <= len(rest)-2 {
+		f.key, f.varint, f.end = uint64(rest[0]), uint64(rest[1]), f.end+2+int(rest[1])
+		return true
+	}
+	key, size := protowire.ConsumeVarint(rest)
 	if size > 0 {
-		f.key, f.rest = key, f.rest[size:]
+		f.key, f.end, rest = key, f.end+size, rest[size:]
 		switch number, kind := protowire.DecodeTag(key); kind {
 		case protowire.VarintType:
-			f.varint, size = protowire.ConsumeVarint(f.rest)
+			f.varint, size = protowire.ConsumeVarint(rest)
 		case protowire.BytesType:
-			f.bytes, size = protowire.ConsumeBytes(f.rest)
+			rest, size = protowire.ConsumeBytes(rest)
+			f.varint = uint64(len(rest))
 		default:
-			size = protowire.ConsumeFieldValue(number, kind, f.rest)
+			size = protowire.ConsumeFieldValue(number, kind, rest)
 		}
 	}
 	if size < 0 {
 		f.err = protowire.ParseError(size)
 		return false
 	}
-	f.rest = f.rest[size:]
+	f.end += size
 	return true
 }
 
 // decodeResponse copies all that it keeps, so an entry holds no memory of its page.
 func decodeResponse(wire []byte, entries *[]Entry, others proto.Message) error {
 	count, otherFields := 0, make([]byte, 0, 32)
-	fields := fieldScanner{rest: wire}
-	for field := wire; fields.next(); field = fields.rest {
+	fields := fieldScanner{wire: wire}
+	for start := 0; fields.next(); start = fields.end {
 		if fields.key == itemKey {
 			count++
 		} else {
-			otherFields = append(otherFields, field[:len(field)-len(fields.rest)]...)
+			otherFields = append(otherFields, wire[start:fields.end]...)
 		}
 	}
 	if fields.err != nil {
@@ -130,13 +146,13 @@ func decodeResponse(wire []byte, entries *[]Entry, others proto.Message) error {
 	}
 	*entries = make([]Entry, count)
 	var decoder entryDecoder
-	for fields.rest, count = wire, 0; fields.next(); {
+	for fields.end, count = 0, 0; fields.next(); {
 		if fields.key != itemKey {
 			continue
 		}
-		if entry := &(*entries)[count]; !decoder.decode(fields.bytes, entry) {
+		if entry := &(*entries)[count]; !decoder.decode(fields.bytes(), entry) {
 			var generated synodpb.Entry
-			if err := proto.Unmarshal(fields.bytes, &generated); err != nil {
+			if err := proto.Unmarshal(fields.bytes(), &generated); err != nil {
 				return err
 			}
 			*entry = entryOf(&generated)
@@ -146,8 +162,12 @@ func decodeResponse(wire []byte, entries *[]Entry, others proto.Message) error {
 	return proto.Unmarshal(otherFields, others)
 }
 
-// entryDecoder remembers the last strings, which the next entry often repeats.
-type entryDecoder struct{ eventType, tag, grant string }
+// entryDecoder remembers the last strings and the last time, which the next entry often repeats.
+type entryDecoder struct {
+	eventType, tag, grant string
+	wireTime              []byte
+	time                  time.Time
+}
 
 func intern(last *string, text []byte) string {
 	if *last != string(text) {
@@ -158,23 +178,27 @@ func intern(last *string, text []byte) string {
 
 // decode returns false if the entry needs the generated code.
 func (d *entryDecoder) decode(wire []byte, entry *Entry) bool {
-	fields := fieldScanner{rest: wire}
+	fields := fieldScanner{wire: wire}
 	for fields.next() {
 		switch fields.key {
 		case indexKey:
 			entry.Index = fields.varint
 		case payloadKey:
-			entry.Payload = bytes.Clone(fields.bytes)
+			entry.Payload = bytes.Clone(fields.bytes())
 		case timeKey:
-			if !decodeTime(fields.bytes, &entry.Time) {
-				return false
+			if value := fields.bytes(); d.wireTime == nil || !bytes.Equal(value, d.wireTime) {
+				if !decodeTime(value, &d.time) {
+					return false
+				}
+				d.wireTime = value
 			}
+			entry.Time = d.time
 		case typeKey:
-			entry.Type = intern(&d.eventType, fields.bytes)
+			entry.Type = intern(&d.eventType, fields.bytes())
 		case tagKey:
-			entry.Tags = append(entry.Tags, intern(&d.tag, fields.bytes))
+			entry.Tags = append(entry.Tags, intern(&d.tag, fields.bytes()))
 		case grantKey:
-			entry.Grant = intern(&d.grant, fields.bytes)
+			entry.Grant = intern(&d.grant, fields.bytes())
 		default:
 			return false
 		}
@@ -184,7 +208,7 @@ func (d *entryDecoder) decode(wire []byte, entry *Entry) bool {
 
 func decodeTime(wire []byte, target *time.Time) bool {
 	var seconds, nanos int64
-	fields := fieldScanner{rest: wire}
+	fields := fieldScanner{wire: wire}
 	for fields.next() {
 		switch fields.key {
 		case secondsKey:
