@@ -14,7 +14,6 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from synod._connection import Connection
-from synod._errors import AttemptError, SynodError
 from synod._threads import Scope
 from synod.v1 import log_pb2
 
@@ -95,7 +94,8 @@ class Batcher:
         connection = self.connection
         while loads := self._take():
             request = log_pb2.ReadBatchRequest(ranges=[load.range for load in loads])
-            with suppress(AttemptError, SynodError):
+            # Each load is then sent alone, and reports its own error. This loop must go on for later loads.
+            with suppress(Exception):
                 response, _ = connection.attempt(connection.scope(), connection.log.ReadBatch, request, _TIMEOUT)
                 for load, page in zip(loads, response.pages, strict=False):
                     load.page = page
