@@ -13,8 +13,8 @@ const firstConflictDelay, maxConflictDelay = 2 * time.Millisecond, 200 * time.Mi
 
 // Aggregate says how a state is derived from the entries of a stream.
 type Aggregate[S any] struct {
-	// Initial is the state of a stream without entries.
-	Initial S
+	// Initial returns a new state for a stream without entries. If it is nil, that is the zero value.
+	Initial func() S
 	// Evolve returns the state after an entry. It must not change maps or slices of the state that it gets.
 	Evolve func(S, Entry) (S, error)
 }
@@ -60,7 +60,11 @@ func (a Aggregate[S]) Fold(ctx context.Context, stream *Stream, snapshot *Snapsh
 	if err != nil {
 		return Snapshot[S]{}, err
 	}
-	return a.evolveAll(Snapshot[S]{a.Initial, version, logID}, entries)
+	start := Snapshot[S]{Version: version, LogID: logID}
+	if a.Initial != nil {
+		start.State = a.Initial()
+	}
+	return a.evolveAll(start, entries)
 }
 
 func (a Aggregate[S]) evolveAll(result Snapshot[S], entries []Entry) (_ Snapshot[S], err error) {

@@ -45,6 +45,18 @@ func TestConflictIsDecidedAgain(t *testing.T) {
 	assertPrints(t, "true true", rejected == full, errors.Is(misused, synod.ErrInvalidArgument))
 }
 
+func TestStreamsDoNotShareTheInitialState(t *testing.T) {
+	ctx, client := t.Context(), synodtest.Start(t, 1).Client(0)
+	mutating := synod.Aggregate[*int]{
+		Initial: func() *int { return new(int) },
+		Evolve:  func(count *int, _ synod.Entry) (*int, error) { *count++; return count, nil },
+	}
+	for _, name := range []string{"a", "b"} {
+		orPanic(client.Stream(name).Append(ctx, nil))
+		assertPrints(t, "1", *orPanic(mutating.Fold(ctx, client.Stream(name), nil)).State)
+	}
+}
+
 func TestSnapshotIsUsedOnlyWhileItIsValid(t *testing.T) {
 	ctx, stream := t.Context(), synodtest.Start(t, 1).Client(0).Stream("a")
 	fold := func(snapshot synod.Snapshot[int]) int { return orPanic(counter.Fold(ctx, stream, &snapshot)).State }

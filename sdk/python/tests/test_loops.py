@@ -33,6 +33,13 @@ def test_a_conflict_is_decided_again_until_the_timeout(synod_log):
             stream.decide(COUNT, lambda _, result=result: result, **options)
 
 
+def test_streams_do_not_share_the_initial_state(synod_log):
+    mutating = Aggregate({"texts": []}, lambda state, entry: state["texts"].append(entry.text) or state)
+    for name in "ab":
+        synod_log.stream(name).append(name)
+        assert synod_log.stream(name).fold(mutating).state == {"texts": [name]}
+
+
 def test_a_snapshot_is_used_only_while_it_is_valid(synod_log):
     stream = synod_log.stream("a")
     stream.append("")

@@ -7,8 +7,8 @@ import * as validate from "./validate.js";
 
 /** How a state is derived from the entries of a stream. */
 export interface Aggregate<S> {
-  /** The state of a stream without entries. */
-  initial: S;
+  /** The state of a stream without entries. An object must come from a function, so that streams do not share it. */
+  initial: (() => S) | Exclude<S, object>;
   /** Returns the state after an entry. It is synchronous, and must not change the state that it gets. */
   evolve(state: S, entry: Entry): S;
 }
@@ -37,6 +37,13 @@ export interface Decision<S> {
   snapshot: Snapshot<S>;
   /** Undefined if the decision had no entries. */
   appended: AppendResult | undefined;
+}
+
+export function initialState<S>({ initial }: Aggregate<S>): S {
+  if (typeof initial === "object" && initial !== null) {
+    throw validate.wrongType("aggregate.initial", "a function that returns a new state, such as () => []", initial);
+  }
+  return typeof initial === "function" ? (initial as () => S)() : (initial as S);
 }
 
 export function validateSnapshot<S>(value: unknown, name: string): Snapshot<S> {

@@ -4,6 +4,7 @@ import {
   type DecideOptions,
   type Decision,
   type FoldOptions,
+  initialState,
   type Snapshot,
   validateSnapshot,
 } from "./aggregate.js";
@@ -98,6 +99,7 @@ export class EventStream {
   /** The stream's current state. With a snapshot it reads only the entries from that on. It fails as `load` does. */
   async fold<S>(aggregate: Aggregate<S>, options?: FoldOptions<S>): Promise<Snapshot<S>> {
     validate.synchronousFunction(aggregate?.evolve, "aggregate.evolve");
+    const initial = initialState(aggregate);
     const { snapshot, ...request } = validate.options(options, { ...REQUEST_OPTIONS, snapshot: validateSnapshot<S> });
     const evolve = (state: S, entry: Entry): S => aggregate.evolve(state, entry);
     const logId = await this.#log.logId(request);
@@ -107,7 +109,7 @@ export class EventStream {
       if (entries.shift()?.index === snapshot.version) return { state: entries.reduce(evolve, snapshot.state), version, logId };
     }
     const { entries, version } = await this.load(request);
-    return { state: entries.reduce(evolve, aggregate.initial), version, logId };
+    return { state: entries.reduce(evolve, initial), version, logId };
   }
 
   /**

@@ -25,6 +25,17 @@ test("racing decisions each see all earlier ones", async () => {
   await assert.rejects(stream.decide(counter, book, unchecked({ expected: 0 })), TypeError);
 });
 
+test("streams do not share the initial state", async () => {
+  await using cluster = await startCluster({ replicas: 1 });
+  const mutating: Aggregate<Set<string>> = { initial: () => new Set(), evolve: (all, entry) => all.add(entry.text) };
+  for (const name of "ab") {
+    const stream = cluster.client().stream(name);
+    await stream.append(name);
+    assert.deepEqual([...(await stream.fold(mutating)).state], [name]);
+    await assert.rejects(stream.fold(unchecked({ ...mutating, initial: new Set() })), /aggregate.initial/);
+  }
+});
+
 test("a snapshot is used only while it is valid", async () => {
   await using cluster = await startCluster({ replicas: 1 });
   const stream = cluster.client().stream("a");

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import time
 from collections.abc import Callable, Sequence
+from copy import deepcopy
 from dataclasses import dataclass
 from functools import reduce
 from typing import Any, Generic, TypeVar
@@ -23,7 +24,7 @@ S = TypeVar("S")
 class Aggregate(Generic[S]):
     """How a state is derived from the entries of a stream."""
 
-    #: The state of a stream without entries.
+    #: The state of a stream without entries. Each stream starts with a deep copy.
     initial: S
     #: Returns the state after an entry. It must not change the state that it gets.
     evolve: Callable[[S, Entry], S]
@@ -81,7 +82,7 @@ def fold(
         if entries and entries[0].index == snapshot.version:
             return Snapshot(reduce(aggregate.evolve, entries[1:], snapshot.state), version, log_id)
     entries, version = load(1)
-    return Snapshot(reduce(aggregate.evolve, entries, aggregate.initial), version, log_id)
+    return Snapshot(reduce(aggregate.evolve, entries, deepcopy(aggregate.initial)), version, log_id)
 
 
 class Attempts(Generic[S]):
