@@ -1,5 +1,8 @@
 """The fixtures that an application's tests get."""
 
+import shutil
+import subprocess
+import sys
 from datetime import timedelta
 
 import pytest
@@ -33,3 +36,11 @@ def test_retention_reaches_the_log(capfd):
     with pytest.raises(RuntimeError, match="has ended"):
         Cluster(1, retention={"maxAge": "soon"})
     assert "maxAge" in capfd.readouterr().err
+
+
+def test_the_cluster_ends_with_a_killed_test():
+    script = "import os, synod.testing as t; c = t.Cluster(1); print(c.directory, flush=True); os.kill(os.getpid(), 9)"
+    # The cluster and its member inherit standard error, so this returns only when both have ended.
+    killed = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=120, check=False)
+    assert killed.returncode == -9, killed.stderr
+    shutil.rmtree(killed.stdout.strip())

@@ -288,6 +288,7 @@ async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send
 fn start(ClusterOptions { members, retention, args, program }: ClusterOptions) -> Result<Cluster> {
     let directory = tempfile::Builder::new().prefix("synod-").tempdir()?;
     let mut command = Command::new(&program);
+    command.env("SYNOD_DEV_EXIT_WITH_PARENT", "true");
     command.args(["dev", "--replicas", &members.to_string(), "--dir"]).arg(directory.path()).args(args);
     if let Some(retention) = retention {
         let file = directory.path().join("retention.yaml");

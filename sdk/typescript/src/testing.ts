@@ -54,6 +54,7 @@ export async function startCluster(options?: ClusterOptions): Promise<Cluster> {
     args.push("--retention", join(dir, "retention.json"));
   }
   const child = spawn(program, ["dev", "--replicas", String(replicas), "--dir", dir, ...args], {
+    env: { ...process.env, SYNOD_DEV_EXIT_WITH_PARENT: "true" },
     stdio: ["ignore", "pipe", "pipe"],
   });
   const cluster = new Cluster(program, dir, replicas, child);

@@ -59,6 +59,7 @@ class Cluster:
             args = [*args, "--retention", str(file)]
         self._process = subprocess.Popen(
             [self.program, "dev", "--replicas", str(replicas), "--dir", str(self.directory), *args],
+            env={**os.environ, "SYNOD_DEV_EXIT_WITH_PARENT": "true"},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
         )

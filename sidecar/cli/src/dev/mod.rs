@@ -17,6 +17,7 @@ use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use cluster::Cluster;
 use std::fmt;
+use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -42,6 +43,9 @@ pub(super) struct Options {
     /// For a fault: the directory of the running cluster.
     #[arg(long, env = "SYNOD_DEV_DIR", global = true, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// Stop when the process that started this one has ended, such as a test that was killed.
+    #[arg(long, env = "SYNOD_DEV_EXIT_WITH_PARENT")]
+    exit_with_parent: bool,
     /// Set the retention rules in this file at the start: see `synod retention set --help`.
     #[arg(long, value_name = "FILE")]
     retention: Option<PathBuf>,
@@ -162,6 +166,7 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
 }
 
 async fn serve(options: Options) -> anyhow::Result<()> {
+    let parent = options.exit_with_parent.then(parent_id);
     start_logging(LogFormat::Text, &options.log)?;
     options.archive.config()?;
     let retention = options.retention.as_deref().map(retention::file::read).transpose()?;
@@ -189,7 +194,7 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     let (listener, bound) = listen_unix(&dir.join(CONTROL_SOCKET), 0o600).await?;
     options.remote.prepare(&dir, options.replicas).inspect_err(|_| bound.remove())?;
     let ui = synod_ui::Server::bind(options.ui_port.unwrap_or(0)).await.inspect_err(|_| bound.remove())?;
-    let mut stop = std::pin::pin!(stop_signal());
+    let mut stop = std::pin::pin!(stop_request(parent));
     let cluster = Arc::new(Cluster::start(&dir, &options).await?);
     let serving = tokio::spawn(control::serve(listener, cluster.clone()));
     let outcome = tokio::select! {
@@ -211,6 +216,23 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     serving.abort();
     cluster.stop().await;
     outcome
+}
+
+/// Waits for a signal, or until this process has another parent than the given one. It polls, because the signal that Linux
+/// offers for this is also sent when only the parent's thread ends.
+fn stop_request(parent: Option<u32>) -> impl Future<Output = anyhow::Result<()>> {
+    let signal = stop_signal();
+    let orphaned = async move {
+        while parent == Some(parent_id()) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    async move {
+        tokio::select! {
+            result = signal => result,
+            () = orphaned, if parent.is_some() => Ok(()),
+        }
+    }
 }
 
 async fn form(
