@@ -498,7 +498,7 @@ impl Member {
         match self.shared.handle().admin(AdminCommand::PrepareStop, deadline).await {
             Ok(_) => tracing::info!("this member does not lead"),
             Err(error) => {
-                tracing::warn!(%error, "leadership was not transferred: the others will elect a leader")
+                tracing::warn!(%error, "leadership was not transferred: other voters, if any, will elect a leader")
             }
         }
     }

@@ -206,7 +206,7 @@ pub enum Rejection {
     #[error("the entry could not be decoded after encoding, so nothing was appended: this is a bug in Synod")]
     Unreadable,
     /// No other member took over leadership in time.
-    #[error("the leadership transfer timed out: this member may still be the leader")]
+    #[error("no other member took over the leadership: this member may still be the leader")]
     NotTransferred,
 }
 

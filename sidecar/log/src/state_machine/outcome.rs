@@ -204,7 +204,7 @@ pub enum ApplyError {
     )]
     Recheck,
     /// A receipt in the append's acknowledgement is not valid.
-    #[error("the job at index {index} was claimed again or is settled: drop this result")]
+    #[error("the job at index {index} was claimed again, settled or deleted: drop this result")]
     LeaseLost {
         /// The job's index.
         index: Index,
