@@ -54,6 +54,7 @@ func FromConsumer(name string) Start { return Start{kind: fromConsumer, consumer
 func FromTime(at time.Time) Start { return Start{kind: fromTime, time: at} }
 
 // FromLast starts a subscription with the last count matches, at least 1, or with all if there are fewer.
+// Tombstones count.
 func FromLast(count uint64) Start { return Start{kind: fromLast, count: count} }
 
 func (s Start) validate() *Error {

@@ -15,7 +15,7 @@ import type { SubscribeRequest, SubscribeResponse } from "./wire/messages.js";
 /**
  * Where a subscription starts: at an index; at the `first` retained entry; after everything that was acknowledged before the
  * call (`now`); after the position of a registered consumer; at the first entry with this time or a later one; or with the
- * `last` so many matches, at least 1.
+ * `last` so many matches, at least 1. Tombstones count.
  */
 export type Start = number | "first" | "now" | { consumer: string } | { time: Date } | { last: number };
 

@@ -19,7 +19,7 @@ from synod.v1 import log_pb2
 
 @dataclass(frozen=True)
 class Last:
-    """The start of a subscription with the last `count` matches, at least 1, or with all if there are fewer."""
+    """The start of a subscription with the last `count` matches, at least 1, or all if there are fewer. Tombstones count."""
 
     count: int
 

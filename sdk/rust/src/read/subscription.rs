@@ -32,7 +32,7 @@ pub enum Start {
     Consumer(String),
     /// At the first entry with this time or a later one, which may still have to be appended.
     Time(SystemTime),
-    /// With the last so many matching entries, at least 1, or with all if there are fewer.
+    /// With the last so many matching entries, at least 1, or with all if there are fewer. Tombstones count.
     Last(u64),
 }
 
