@@ -220,18 +220,15 @@ async fn serve(options: Options) -> anyhow::Result<()> {
 
 /// Waits for a signal, or until this process has another parent than the given one. It polls, because the signal that Linux
 /// offers for this is also sent when only the parent's thread ends.
-fn stop_request(parent: Option<u32>) -> impl Future<Output = anyhow::Result<()>> {
-    let signal = stop_signal();
-    let orphaned = async move {
+async fn stop_request(parent: Option<u32>) -> anyhow::Result<()> {
+    let orphaned = async {
         while parent == Some(parent_id()) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    async move {
-        tokio::select! {
-            result = signal => result,
-            () = orphaned, if parent.is_some() => Ok(()),
-        }
+    tokio::select! {
+        result = stop_signal() => result,
+        () = orphaned, if parent.is_some() => Ok(()),
     }
 }
 
