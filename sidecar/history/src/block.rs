@@ -5,7 +5,7 @@
 //! ```
 
 use crate::cache::{BlockKey, Cache, OpenFile, Pool};
-use crate::decompress::{decompress, with_content};
+use crate::decompress::{MAX_BYTES, decompress, with_content};
 use crate::error::Error;
 use bytes::Bytes;
 use std::io::{self, Write};
@@ -13,14 +13,11 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use synod_log::codec::{DecodeError, Reader, Writer};
-use synod_log::limits;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 use zstd::bulk::Compressor;
 
 /// Every member compresses every entry, so speed counts for more than size.
 pub(crate) const COMPRESSION_LEVEL: i32 = 1;
-/// No block is larger, compressed or not: the largest has one entry.
-pub(crate) const MAX_BYTES: u64 = 2 * limits::ENTRY_BYTES as u64;
 /// Bytes between two calls of a [`WriteCheck`].
 const CHECK_BYTES: u64 = 256 << 10;
 /// The largest stored block that [`BlockReader::read_once`] takes, in bytes. A larger one costs too much to decompress twice.

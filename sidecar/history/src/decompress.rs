@@ -1,11 +1,13 @@
 //! Decompression with contexts and buffers that are reused.
 
-use crate::block::MAX_BYTES;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::io;
+use synod_log::limits;
 use zstd::bulk::Decompressor;
 
+/// No block is larger, compressed or not: the largest has one entry.
+pub(crate) const MAX_BYTES: u64 = 2 * limits::ENTRY_BYTES as u64;
 /// Contexts that are kept for reuse, of about 100 KiB each.
 const MAX_IDLE: usize = 8;
 /// The largest buffer that is kept with a context, in bytes.
