@@ -116,9 +116,10 @@ def test_a_waiting_asyncio_subscription_has_no_thread(synod_cluster: Cluster) ->
             opened = sockets() - before
         # grpc.aio has a task for each RPC, which ends when its poller thread has delivered the cancellation. No API
         # waits for that.
-        for task in asyncio.all_tasks() - {asyncio.current_task()}:
-            assert "_handle_status_once_received" in repr(task)
-            await asyncio.wait_for(task, 30)
+        tasks = asyncio.all_tasks() - {asyncio.current_task()}
+        # Before any wait: a Cython coroutine loses its name when it finishes.
+        assert [task for task in tasks if "_handle_status_once_received" not in repr(task)] == []
+        await asyncio.wait_for(asyncio.gather(*tasks), 30)
         # grpc.aio keeps a pair of sockets to wake the loop.
         eventually(lambda: len(sockets() & opened) <= 2)
 
