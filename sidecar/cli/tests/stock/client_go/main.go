@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/genproto/googleapis/rpc/code"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -56,7 +57,7 @@ func refused(log synod.LogClient) {
 		}
 	}
 	// The library says FailedPrecondition; the other clients say it as the specification does.
-	name := strings.ToUpper(strings.ReplaceAll(told.Code().String(), "dP", "d_P"))
+	name := code.Code(told.Code()).String()
 	fmt.Println("refused", name, reason)
 }
 
