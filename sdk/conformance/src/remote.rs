@@ -157,6 +157,9 @@ impl Remote {
     }
 
     fn access_file(&self, allow: &[String], quota: &Value) -> Value {
+        // The cases fill the tables of the log, of which a grant gets half by default.
+        let mut quota = quota.as_object().cloned().unwrap_or_default();
+        quota.entry("rowsPercent").or_insert(json!(100));
         let subjects = json!([{"issuer": ISSUER, "subject": "adapter"}]);
         let grant = json!({"name": "adapter", "subjects": subjects, "allow": allow, "allConsumers": true, "quota": quota});
         json!({
