@@ -28,7 +28,7 @@ impl Damage {
     fn apply(self, file: &Path, other: &Path) {
         let mut bytes = fs::read(file).unwrap();
         match self {
-            Damage::Flip => bytes.iter_mut().step_by(256).for_each(|byte| *byte ^= 1),
+            Damage::Flip => bytes.iter_mut().step_by(32).for_each(|byte| *byte ^= 1),
             Damage::Truncate => bytes.truncate(bytes.len() / 100),
             Damage::Delete => return fs::remove_file(file).unwrap(),
             Damage::Swap => bytes = fs::read(other).unwrap(),
