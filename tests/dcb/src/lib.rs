@@ -76,6 +76,7 @@ fn to_condition(condition: &AppendCondition) -> Result<Condition, Error> {
 fn to_entry(event: &Event) -> NewEntry {
     NewEntry {
         tombstone: None,
+        due: None,
         payload: event.data().clone(),
         headers: event
             .metadata()
