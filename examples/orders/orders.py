@@ -39,7 +39,7 @@ def evolve(orders, event):
 
 
 # The aggregate is a customer's orders, so one tombstone erases them with their timers and webhooks.
-ORDERS = Aggregate({}, evolve)
+ORDERS = Aggregate(dict, evolve)
 
 
 def new_event(type, order, **options):

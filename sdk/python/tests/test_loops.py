@@ -3,6 +3,7 @@
 import asyncio
 import threading
 from dataclasses import replace
+from types import MappingProxyType
 
 import pytest
 
@@ -34,10 +35,17 @@ def test_a_conflict_is_decided_again_until_the_timeout(synod_log):
 
 
 def test_streams_do_not_share_the_initial_state(synod_log):
-    mutating = Aggregate({"texts": []}, lambda state, entry: state["texts"].append(entry.text) or state)
+    mutating = Aggregate(list, lambda state, entry: state.append(entry.text) or state)
     for name in "ab":
         synod_log.stream(name).append(name)
-        assert synod_log.stream(name).fold(mutating).state == {"texts": [name]}
+        assert synod_log.stream(name).fold(mutating).state == [name]
+    with pytest.raises(TypeError, match="initial must be a function"):
+        Aggregate([], mutating.evolve)
+
+
+@pytest.mark.parametrize("state", [object(), MappingProxyType({})])
+def test_the_initial_state_is_not_copied(synod_log, state):
+    assert synod_log.stream("a").fold(Aggregate(lambda: state, COUNT.evolve)).state is state
 
 
 def test_a_snapshot_is_used_only_while_it_is_valid(synod_log):

@@ -5,8 +5,8 @@ from __future__ import annotations
 import inspect
 import time
 from collections.abc import Callable, Sequence
-from copy import deepcopy
 from dataclasses import dataclass
+from enum import Enum
 from functools import reduce
 from typing import Any, Generic, TypeVar
 
@@ -19,17 +19,25 @@ from synod._retry import Backoff
 
 S = TypeVar("S")
 
+#: The initial states that streams can share.
+_IMMUTABLE = (type(None), int, float, str, bytes, Enum)
+
 
 @dataclass(frozen=True)
 class Aggregate(Generic[S]):
     """How a state is derived from the entries of a stream."""
 
-    #: The state of a stream without entries. Each stream starts with a deep copy.
-    initial: S
+    #: Returns the state of a stream without entries, such as `dict`. None, a number, a str, bytes or an enum member can
+    #: be given as it is.
+    initial: Callable[[], S] | S
     #: Returns the state after an entry. It must not change the state that it gets.
     evolve: Callable[[S, Entry], S]
 
     def __post_init__(self) -> None:
+        if not isinstance(self.initial, _IMMUTABLE):
+            if not callable(self.initial):
+                raise _validate.wrong_type("initial", "a function that returns a new state, such as dict", self.initial)
+            check_synchronous("initial", self.initial)
         check_synchronous("evolve", self.evolve)
 
 
@@ -82,7 +90,8 @@ def fold(
         if entries and entries[0].index == snapshot.version:
             return Snapshot(reduce(aggregate.evolve, entries[1:], snapshot.state), version, log_id)
     entries, version = load(1)
-    return Snapshot(reduce(aggregate.evolve, entries, deepcopy(aggregate.initial)), version, log_id)
+    initial = aggregate.initial() if callable(aggregate.initial) else aggregate.initial
+    return Snapshot(reduce(aggregate.evolve, entries, initial), version, log_id)
 
 
 class Attempts(Generic[S]):
