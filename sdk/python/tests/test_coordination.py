@@ -61,3 +61,17 @@ def test_a_due_time_needs_a_time_zone(synod_log: synod.Client) -> None:
     with pytest.raises(ValueError, match="time zone"):
         synod_log.append("x", at=due.replace(tzinfo=None))
     assert next(synod_log.read(synod_log.append("x", at=due).first_index)).due_time == due
+
+
+def test_settings_take_a_timedelta(synod_log: synod.Client) -> None:
+    hour = timedelta(hours=1)
+    queue = synod_log.queue("jobs")
+    queue.create(synod.Query(types=["job"]), lease=hour, job_timeout=2 * hour, backoff=hour / 60, max_backoff=hour)
+    config = queue.get().config
+    assert (config.lease, config.job_timeout, config.backoff, config.max_backoff) == (3600, 7200, 60, 3600)
+    with synod_log.lock("a").acquire(ttl=hour):
+        assert synod_log.lock("a").get().ttl == 3600
+    synod_log.consumers.register("a", expiry=hour)
+    assert synod_log.consumers.get("a").expiry == 3600
+    with pytest.raises(ValueError, match="lease must be more than 0"):
+        queue.create(synod.Query(types=["job"]), lease=-hour)

@@ -226,7 +226,7 @@ def _due(delay: float | timedelta | None, at: datetime | None) -> dict[str, Any]
         return {"due_time": at}
     if delay is None:
         return {}
-    seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
+    seconds = _validate.total_seconds(delay)
     if not isinstance(seconds, (int, float)) or isinstance(seconds, bool):
         raise _validate.wrong_type("delay", "a number of seconds or a timedelta", delay)
     if not 0 <= seconds <= _MAX_DELAY.total_seconds():

@@ -47,16 +47,21 @@ class Consumers:
         self._service = connection.consumers
 
     def register(
-        self, name: str, index: int | None = None, *, expiry: float | None = None, timeout: float | None = None
+        self,
+        name: str,
+        index: int | None = None,
+        *,
+        expiry: float | timedelta | None = None,
+        timeout: float | None = None,
     ) -> Registered:
         """Registers a consumer that has processed every entry up to `index`. Without an index a new one starts where the
         log starts, and an existing one stays where it is. It is removed after `expiry` seconds without a request, at
         least 10; 0 is never."""
         request = consumers_pb2.RegisterConsumerRequest(
-            name=_validate.text("name", name), index=_validate.optional_integer("index", index)
+            name=_validate.text("name", name),
+            index=_validate.optional_integer("index", index),
+            expiry=_validate.duration("expiry", expiry, allow_zero=True),
         )
-        if expiry is not None:
-            request.expiry.FromTimedelta(timedelta(seconds=_validate.seconds("expiry", expiry, allow_zero=True)))
         response = self._connection.request(self._service.Register, request, timeout)
         return Registered(response.index, response.created)
 

@@ -124,7 +124,9 @@ class Lock:
         #: 1 to 253 bytes.
         self.name = _validate.text("name", name)
 
-    def acquire(self, *, value: bytes | str = b"", ttl: float | None = None, timeout: float | None = None) -> HeldLock:
+    def acquire(
+        self, *, value: bytes | str = b"", ttl: float | timedelta | None = None, timeout: float | None = None
+    ) -> HeldLock:
         """Waits for the lock, also while the cluster is unavailable. Waiters are served in the order of their arrival.
 
         - `value`: what others see while the lock is held; at most 1 KiB.
@@ -136,14 +138,21 @@ class Lock:
         return held
 
     def try_acquire(
-        self, *, wait: float = 0, value: bytes | str = b"", ttl: float | None = None, timeout: float | None = None
+        self,
+        *,
+        wait: float = 0,
+        value: bytes | str = b"",
+        ttl: float | timedelta | None = None,
+        timeout: float | None = None,
     ) -> HeldLock | None:
         """Like `acquire`, but returns None if another client still has the lock after `wait`. `timeout` includes the
         wait; by default it is `wait` plus the client's."""
         wait = _validate.seconds("wait", wait, allow_zero=True)
         return self._acquire(value, ttl, wait, self._connection.timeout(timeout) + (wait if timeout is None else 0))
 
-    def _acquire(self, value: bytes | str, ttl: float | None, wait: float, timeout: float) -> HeldLock | None:
+    def _acquire(
+        self, value: bytes | str, ttl: float | timedelta | None, wait: float, timeout: float
+    ) -> HeldLock | None:
         connection, holder = self._connection, uuid.uuid4().hex
         request = locks_pb2.AcquireLockRequest(
             name=self.name, holder=holder, value=_validate.data("value", value), ttl=_validate.duration("ttl", ttl)

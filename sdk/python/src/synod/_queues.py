@@ -40,14 +40,14 @@ class QueueOptions(TypedDict, total=False):
     """The options of a queue. One that is omitted or None keeps its value, or has its default in a new queue."""
 
     #: How long a worker has for a job unless it extends the lease; 1 s to 24 h, by default 30 s.
-    lease: float | None
+    lease: float | timedelta | None
     #: The longest run of one attempt; 1 s to 30 days, by default 1 hour.
-    job_timeout: float | None
+    job_timeout: float | timedelta | None
     #: A job becomes a dead letter when so many attempts have failed or timed out; by default 5.
     max_attempts: int | None
     #: The delay after a failed attempt doubles from one to the other; by default 1 s and 10 minutes.
-    backoff: float | None
-    max_backoff: float | None
+    backoff: float | timedelta | None
+    max_backoff: float | timedelta | None
     #: A tag prefix. Jobs with the same tag of this prefix are leased one at a time, oldest first. It cannot be changed.
     order_by: str | None
     #: Whether such a group continues after a dead letter, the default, or waits for it.
@@ -210,14 +210,16 @@ class Queue:
         return self._settle(jobs, timeout, ack={})
 
     def retry(
-        self, jobs: Receipts, *, delay: float | None = None, error: str = "", timeout: float | None = None
+        self, jobs: Receipts, *, delay: float | timedelta | None = None, error: str = "", timeout: float | None = None
     ) -> Sequence[str]:
         """Makes jobs available again after `delay`, by default the queue's backoff. A job that has used its attempts
         becomes a dead letter, with the first 256 bytes of `error`."""
         retry = {"delay": _validate.duration("delay", delay, allow_zero=True), "error": _error(error)}
         return self._settle(jobs, timeout, retry=retry)
 
-    def extend(self, jobs: Receipts, *, lease: float | None = None, timeout: float | None = None) -> Sequence[str]:
+    def extend(
+        self, jobs: Receipts, *, lease: float | timedelta | None = None, timeout: float | None = None
+    ) -> Sequence[str]:
         """Restarts the leases of jobs, for `lease` or the queue's."""
         return self._settle(jobs, timeout, extend={"lease": _validate.duration("lease", lease)})
 

@@ -43,9 +43,14 @@ def seconds(name: str, value: Any, *, allow_zero: bool = False) -> float:
     return float(value)
 
 
+def total_seconds(value: Any) -> Any:
+    """The seconds of a timedelta; any other value as it is."""
+    return value.total_seconds() if isinstance(value, timedelta) else value
+
+
 def duration(name: str, value: Any, *, allow_zero: bool = False) -> timedelta | None:
-    """Seconds as a message takes them, or None."""
-    return None if value is None else timedelta(seconds=seconds(name, value, allow_zero=allow_zero))
+    """Seconds or a timedelta as a message takes them, or None."""
+    return None if value is None else timedelta(seconds=seconds(name, total_seconds(value), allow_zero=allow_zero))
 
 
 def choice(name: str, value: Any, words: Mapping[T, str]) -> T | None:

@@ -20,6 +20,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, Generic, ParamSpec, TypeVar
 
 from synod import _subscription, _validate
@@ -439,13 +440,18 @@ class AsyncLock(_Wrapper[Lock]):
     get = _awaited(Lock.get)
 
     async def acquire(
-        self, *, value: bytes | str = b"", ttl: float | None = None, timeout: float | None = None
+        self, *, value: bytes | str = b"", ttl: float | timedelta | None = None, timeout: float | None = None
     ) -> AsyncHeldLock:
         """See `synod.Lock.acquire`."""
         return AsyncHeldLock(await self._acquire(lambda: self._blocking.acquire(value=value, ttl=ttl, timeout=timeout)))
 
     async def try_acquire(
-        self, *, wait: float = 0, value: bytes | str = b"", ttl: float | None = None, timeout: float | None = None
+        self,
+        *,
+        wait: float = 0,
+        value: bytes | str = b"",
+        ttl: float | timedelta | None = None,
+        timeout: float | None = None,
     ) -> AsyncHeldLock | None:
         """See `synod.Lock.try_acquire`."""
         held = await self._acquire(lambda: self._blocking.try_acquire(wait=wait, value=value, ttl=ttl, timeout=timeout))

@@ -110,7 +110,7 @@ class Cluster:
     def advance_time(self, by: float | timedelta) -> None:
         """Advances the log's time by seconds or a timedelta: timers and schedules become due, leases and locks expire, and
         entries age. The clock of this process does not change. It needs a quorum, and no member may be paused."""
-        seconds = _validate.seconds("by", by.total_seconds() if isinstance(by, timedelta) else by)
+        seconds = _validate.seconds("by", _validate.total_seconds(by))
         self._dev("advance-time", f"{math.ceil(seconds * 1000)}ms")
 
     def kill(self, member: int) -> None:
