@@ -16,7 +16,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -97,26 +96,21 @@ func (c *Cluster) start(replicas int, options []Option) error {
 		option(command)
 	}
 	command.Stderr = os.Stderr
-	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGINT}
+	// The cluster ends with this program, also if that is killed.
+	command.Env = append(command.Environ(), "SYNOD_DEV_EXIT_WITH_PARENT=true")
+	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	output, err := command.StdoutPipe()
 	if err != nil {
 		return err
 	}
-	started := make(chan error, 1)
-	go func() {
-		defer close(c.ended)
-		// The cluster ends with the thread that started it, also if this program is killed.
-		runtime.LockOSThread()
-		err := command.Start()
-		started <- err
-		if err == nil {
-			// How it ended does not matter: Close asked for it, or its calls have failed.
-			_ = command.Wait()
-		}
-	}()
-	if err := <-started; err != nil {
+	if err := command.Start(); err != nil {
 		return err
 	}
+	go func() {
+		defer close(c.ended)
+		// How it ended does not matter: Close asked for it, or its requests have failed.
+		_ = command.Wait()
+	}()
 	c.process = command.Process
 	lines := bufio.NewScanner(output)
 	for len(c.Sockets) < replicas && lines.Scan() {
