@@ -9,7 +9,7 @@
 //! | An unforced takeover needs observed silence, and a promotion a committed demotion. | `restores` |
 //! | A replaced log stops or reports it after its next listing. | `clusters` |
 //! | No drill and no stranger stops a log, or its trimming. | `clusters` |
-//! | Whatever an upload has vouched for stays restorable by some choice. | here |
+//! | Whatever an upload has vouched for stays restorable by some choice, until a takeover gives it up. | here |
 
 mod clusters;
 mod restores;
@@ -77,6 +77,9 @@ struct World<'a> {
     manifests: [Order; 2],
     /// Those that no user has given up.
     promises: Vec<Promise>,
+    /// The requests that a user has given up in a takeover. They expire with the former log, although a restore from the site
+    /// that it had left must still ask.
+    rolled_back: Vec<Position>,
     /// The logs that a user has forced a takeover of, or switched over.
     doomed: Vec<ClusterId>,
     /// Each source and successor between which a marker was written.
@@ -160,7 +163,8 @@ impl World<'_> {
                 }
             }
         }
-        for Promise { position, cluster, .. } in &self.promises {
+        let owed = self.promises.iter().filter(|promise| !self.rolled_back.contains(&promise.position));
+        for Promise { position, cluster, .. } in owed {
             let mut logs =
                 self.clusters.iter().map(|cluster| &cluster.log).filter(|log| log.contains(position));
             let is_restorable =
@@ -199,6 +203,7 @@ fn simulate(seed: u64, coverage: &mut Coverage) {
         restorers: Vec::new(),
         manifests: [Order::new(Mode::Takeover, ClusterId([0; 16])); 2],
         promises: Vec::new(),
+        rolled_back: Vec::new(),
         doomed: Vec::new(),
         replaced: Vec::new(),
         last_id: 1,

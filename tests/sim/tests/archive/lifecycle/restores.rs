@@ -172,7 +172,9 @@ impl World<'_> {
         assert!(!may_run, "the source was replaced after {silence:?} of observed silence");
 
         // The user has given up what the new log lacks, and the site's former log elsewhere is now a stranger to it.
-        self.promises.retain(|promise| promise.site != to || log.contains(&promise.position));
+        let lacking =
+            self.promises.extract_if(.., |promise| promise.site == to && !log.contains(&promise.position));
+        self.rolled_back.extend(lacking.filter(|_| from == to).map(|promise| promise.position));
         self.clusters
             .iter_mut()
             .for_each(|cluster| cluster.former_site = cluster.former_site.filter(|site| *site != to));
