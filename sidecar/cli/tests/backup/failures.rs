@@ -77,7 +77,7 @@ async fn the_log_is_not_trimmed_past_the_archive_until_the_backup_is_removed() {
     configure(member, &json!({"interval": "soon"}));
     backup_until(member, "it reports the file", |s| s.problem.as_ref().is_some_and(|p| p.field == "config"))
         .await;
-    assert_eq!(member.metric("synod_first_index"), 1);
+    assert_eq!(member.status().await.trim_through, 0);
     configure(member, &Value::Null);
     append_until_trimmed(member, 1).await;
 }
@@ -139,7 +139,8 @@ async fn a_full_disk_empties_when_the_store_returns_and_the_archive_has_no_gap()
     let cluster = start_on_small_disk(&mounts, &bucket, &settings(&bucket.url())).await;
     let member = &cluster.members[0];
     while append_large(member).await {}
-    assert_eq!(member.metric("synod_first_index"), 1);
+    // A seal may have dropped expired entries meanwhile; the archive gets them from the slots.
+    assert_eq!(member.status().await.trim_through, 0);
     backup_until(member, "it names the archive", |state| state.hold() == TrimHold::Behind).await;
     bucket.recover();
     accepts_appends_again(member).await;
