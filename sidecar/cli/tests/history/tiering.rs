@@ -245,10 +245,13 @@ async fn members_fetch_only_tables_until_a_recall() {
     enable(&cluster).await;
     append_orders(&connect(&cluster.members[0]), 900).await;
     evict(&cluster).await;
+    // Until it has caught up, a new member fetches what its snapshot does not list as verified. This takes a later snapshot.
+    evict(&cluster).await;
     let entries = read(&connect(&cluster.members[0]), None).await;
     replace(&mut cluster, 2).await;
     let new = &cluster.members[2];
-    assert!((1..100_000).contains(&new.metric("synod_history_fetched_bytes_total")));
+    let fetched = new.metric("synod_history_fetched_bytes_total");
+    assert!((1..100_000).contains(&fetched), "{fetched} bytes");
     assert_eq!(new.metric(REQUESTS), 0);
     assert!(read(&connect(new), None).await == entries);
 
