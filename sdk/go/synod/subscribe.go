@@ -231,7 +231,8 @@ func (s *Subscription) startWithLast(ctx context.Context, count uint64) error {
 		return err
 	}
 	s.start = FromIndex(tail + 1)
-	options := []ReadOption{Reverse(), Limit(count), cmp.Or(s.options.mode&Raw, RetainedOnly)}
+	// In the subscription's mode, the read ends where the subscription may begin.
+	options := []ReadOption{Reverse(), Limit(count), s.options.mode}
 	for _, query := range s.options.queries {
 		options = append(options, query)
 	}

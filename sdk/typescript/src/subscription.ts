@@ -102,10 +102,12 @@ export async function subscribe(channel: Channel, start: unknown, given: unknown
 }
 
 /** The index at which the last `limit` matches begin. */
-async function indexOfLast(channel: Channel, limit: number, { query, raw, timeout, signal }: OwnedOptions): Promise<number> {
+async function indexOfLast(channel: Channel, limit: number, owned: OwnedOptions): Promise<number> {
+  const { query, raw, retainedOnly, timeout, signal } = owned;
   // The tail comes first, so that an entry that is appended meanwhile is not skipped.
   let start = toNumber((await channel.request("Log/Tail", {}, { timeout, signal })).lastIndex) + 1;
-  const options = { query, limit, reverse: true, raw, retainedOnly: !raw, timeout, signal };
+  // In the subscription's mode, the read ends where the subscription may begin.
+  const options = { query, limit, reverse: true, raw, retainedOnly, timeout, signal };
   for await (const entry of read(channel, undefined, options)) start = entry.index;
   return start;
 }

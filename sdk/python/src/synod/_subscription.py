@@ -180,13 +180,14 @@ class Cursor:
 def start_with_last(connection: Connection, cursor: Cursor, count: int, query: Query | None, timeout: float) -> None:
     """Sets the start to the index at which the last `count` matches begin."""
     # The tail comes first, so that an entry that is appended meanwhile is not skipped.
-    start, raw = _reads.bounds(connection, "linearizable", timeout).last_index + 1, cursor.request.raw
+    start, request = _reads.bounds(connection, "linearizable", timeout).last_index + 1, cursor.request
+    # In the subscription's mode, the read ends where the subscription may begin.
     with _reads.read(
-        connection, None, query, count, True, "linearizable", timeout, retained_only=not raw, raw=raw
+        connection, None, query, count, True, "linearizable", timeout, retained_only=request.retained_only, raw=request.raw
     ) as newest:
         for entry in newest:
             start = entry.index
-    setattr(cursor.request, "from", start)
+    setattr(request, "from", start)
 
 
 def follow(link: Link, cursor: Cursor, timeout: float) -> Source[Entry]:

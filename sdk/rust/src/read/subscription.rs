@@ -282,13 +282,13 @@ async fn index_of_last(client: &Client, count: u64, options: &SubscribeOptions) 
     }
     // The tail comes first, so that an entry that is appended meanwhile is not skipped.
     let mut start = tail(&client.channels.requests, client.timeout, None).await?.last_index + 1;
-    let (query, raw) = (options.query.clone(), options.raw);
+    // In the subscription's mode, the read ends where the subscription may begin.
     let read = ReadOptions {
         limit: Some(count),
         reverse: true,
-        query,
-        retained_only: !raw,
-        raw,
+        query: options.query.clone(),
+        retained_only: options.retained_only,
+        raw: options.raw,
         ..ReadOptions::default()
     };
     let mut newest = client.read(None, read);
