@@ -26,6 +26,8 @@ pub struct ProjectOptions {
     pub position: Option<Position>,
     /// A consumer to register and advance, so that the log keeps entries and tombstones until the projection has them.
     pub consumer: Option<String>,
+    /// See [`SubscribeOptions::retained_only`].
+    pub retained_only: bool,
     /// Where it ends.
     pub until: Until,
 }
@@ -42,14 +44,15 @@ impl Client {
         options: ProjectOptions,
         mut apply: impl FnMut(Vec<Entry>, Position) -> F,
     ) -> Result<(), E> {
-        let ProjectOptions { position, consumer, until } = options;
+        let ProjectOptions { position, consumer, retained_only, until } = options;
         let log_id = self.log_id().await?;
         if position.as_ref().is_some_and(|position| position.log_id != log_id) {
             let message = "the position belongs to another log: rebuild the projection";
             return Err(RequestError::local(Reason::OtherLog, message).into());
         }
         let mut index = position.map_or(0, |position| position.index);
-        let options = SubscribeOptions { query: Some(query), until, ..SubscribeOptions::default() };
+        let options =
+            SubscribeOptions { query: Some(query), retained_only, until, ..SubscribeOptions::default() };
         let mut subscription = self.subscribe_with(index.saturating_add(1), options).await?;
         let mut recorded = match &consumer {
             Some(name) => self.consumers().register(name).await?,

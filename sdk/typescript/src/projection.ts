@@ -26,7 +26,7 @@ export interface Position {
 export type ApplyBatch = (entries: Entry[], position: Position) => unknown;
 
 /** The options of `Client.project`. */
-export interface ProjectOptions extends Pick<SubscribeOptions, "until"> {
+export interface ProjectOptions extends Pick<SubscribeOptions, "retainedOnly" | "until"> {
   /** The stored position; by default it begins with the first entry. */
   position?: Position | undefined;
   /** A consumer to register and advance, so that the log keeps entries and tombstones until the projection has them. */
@@ -50,6 +50,7 @@ function validatePosition(value: unknown, name: string): Position {
 const PROJECT_OPTIONS = {
   position: validatePosition,
   consumer: validate.string,
+  retainedOnly: validate.boolean,
   until: validateUntil,
   signal: validate.abortSignal,
 };
@@ -57,13 +58,13 @@ const PROJECT_OPTIONS = {
 export async function project(log: Log, given: Query, apply: ApplyBatch, options: unknown): Promise<void> {
   const query = validateQuery(given, "query");
   if (typeof apply !== "function") throw validate.wrongType("apply", "a function", apply);
-  const { position, consumer, until, signal } = validate.options(options, PROJECT_OPTIONS);
+  const { position, consumer, retainedOnly, until, signal } = validate.options(options, PROJECT_OPTIONS);
   const logId = await log.logId({ signal });
   if (position && position.logId !== logId) {
     throw localError("OTHER_LOG", "the position belongs to another log: rebuild the projection");
   }
   let index = position?.index ?? 0;
-  const subscription = await log.subscribe(index + 1, { query, until, signal });
+  const subscription = await log.subscribe(index + 1, { query, retainedOnly, until, signal });
   try {
     let recorded = consumer === undefined ? 0 : (await log.consumers.register(consumer, { signal })).index;
     for (;;) {

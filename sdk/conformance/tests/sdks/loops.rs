@@ -64,7 +64,8 @@ async fn project(
     position: Option<Position>,
 ) -> Result<(Vec<u64>, Option<Position>), RequestError> {
     let (mut indexes, mut stored) = (Vec::new(), None);
-    let options = ProjectOptions { position, consumer: Some("report".to_owned()), until: Until::Tail };
+    let consumer = Some("report".to_owned());
+    let options = ProjectOptions { position, consumer, retained_only: true, until: Until::Tail };
     let apply = |entries: Vec<Entry>, position: Position| {
         assert!(entries.len() <= 500 && entries.iter().all(|entry| entry.index <= position.index));
         indexes.extend(entries.iter().map(|entry| entry.index));

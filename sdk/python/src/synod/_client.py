@@ -262,6 +262,7 @@ class Client:
         *,
         position: tuple[str, int] | None = None,
         consumer: str | None = None,
+        retained_only: bool = False,
         until: Until | None = None,
         stop: threading.Event | None = None,
     ) -> None:
@@ -269,13 +270,14 @@ class Client:
         each batch. Store both in one transaction. A batch is empty if only the position has moved.
 
         It registers and advances `consumer`, so that the log keeps entries and tombstones until the projection has them.
+        `retained_only` is as in `read`.
 
         It returns at `until`, or about a second after `stop` is set, and waits out outages. It raises the error of `apply`
         or of the subscription; after OTHER_LOG, rebuild the projection."""
         check_synchronous("apply", apply)
         if stop is not None and not isinstance(stop, threading.Event):
             raise _validate.wrong_type("stop", "a threading.Event", stop)
-        projection = self._open_projection(query, position, consumer, until)
+        projection = self._open_projection(query, position, consumer, retained_only, until)
         with projection.subscription:
             while not projection.has_ended and not (stop and stop.is_set()):
                 if (entries := projection.next_batch()) is not None:
@@ -285,7 +287,7 @@ class Client:
                 projection.advance_consumer()
 
     def _open_projection(
-        self, query: Query, position: tuple[str, int] | None, consumer: str | None, until: Until | None
+        self, query: Query, position: tuple[str, int] | None, consumer: str | None, retained_only: bool, until: Until | None
     ) -> Projection:
         if not isinstance(query, Query):
             raise _validate.wrong_type("query", "a Query", query)
@@ -295,7 +297,7 @@ class Client:
         log_id = self.log_id()
         if position is not None and position[0] != log_id:
             raise SynodError(Reason.OTHER_LOG, "the position belongs to another log: rebuild the projection")
-        subscription = self.subscribe(index + 1, query=query, until=until)
+        subscription = self.subscribe(index + 1, query=query, retained_only=retained_only, until=until)
         return Projection(subscription, Position(log_id, index), self.consumers, consumer)
 
     def watch_role(self, *, timeout: float | None = None) -> Stream[Leadership]:

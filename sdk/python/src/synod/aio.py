@@ -621,12 +621,13 @@ class AsyncClient(_Wrapper[Client]):
         *,
         position: tuple[str, int] | None = None,
         consumer: str | None = None,
+        retained_only: bool = False,
         until: Until | None = None,
     ) -> None:
         """See `synod.Client.project`. `apply` runs on the event loop, and may be async. Cancel the task to stop."""
         if not callable(apply):
             raise _validate.wrong_type("apply", "a function", apply)
-        projection = await _awaited(Client._open_projection)(self, query, position, consumer, until)
+        projection = await _awaited(Client._open_projection)(self, query, position, consumer, retained_only, until)
         with projection.subscription:
             while not projection.has_ended:
                 entries = await _in_thread(self._connection, projection.next_batch)
