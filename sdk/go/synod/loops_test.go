@@ -111,6 +111,40 @@ func TestLastEntriesAreFollowedByNewOnes(t *testing.T) {
 	assertPrints(t, "[[1 3 4 5] [1 3 4 5] [1 3 4 5] [1 3 4 5] [3 4 5]]", indexes)
 }
 
+func TestLoopsStartAfterRetentionHasPassedATimer(t *testing.T) {
+	ctx, cluster := t.Context(), synodtest.Start(t, 1, synodtest.WithRetention("maxAge: 1d"))
+	client, day := cluster.Client(0), 24*time.Hour
+	stream := client.Stream("a")
+	appendAndExpire := func() {
+		index, deadline := orPanic(stream.Append(ctx, nil)).LastIndex, time.Now().Add(time.Minute)
+		for orPanic(client.Bounds(ctx, synod.Linearizable)).FirstIndex <= index {
+			if time.Now().After(deadline) {
+				t.Fatal("the entry has not expired")
+			}
+			cluster.AdvanceTime(2 * day)
+			time.Sleep(100 * time.Millisecond)
+		}
+	}
+	appendAndExpire()
+	orPanic(stream.Append(ctx, nil, synod.WithDelay(10_000*day)))
+	appendAndExpire()
+	orPanic(stream.Append(ctx, nil))
+	for mode, first := range map[synod.Mode]string{0: "4", synod.RetainedOnly: "2"} {
+		assertPrints(t, first, orPanic(orPanic(stream.Subscribe(ctx, synod.FromLast(20), mode)).Next(ctx)).Index)
+	}
+
+	var result error
+	projection := synod.Projection{Query: synod.Tags("a"), Consumer: "report"}
+	projection.Apply = func([]synod.Entry, synod.Position) error { return result }
+	assertPrints(t, "true", errors.Is(client.Project(ctx, projection), synod.ErrCompacted))
+	// The second run is a rebuild, which fails before it has advanced the consumer.
+	for _, position := range []string{"4", "1"} {
+		assertPrints(t, fmt.Sprint(result), client.Project(ctx, projection, synod.RetainedOnly, synod.UntilTail()))
+		assertPrints(t, position, orPanic(client.Consumer("report").Get(ctx, synod.Linearizable)).Index)
+		result = errors.New("failed")
+	}
+}
+
 func TestClusterHasSettingsAndAdvancesItsTime(t *testing.T) {
 	_, err := synodtest.Run(1, synodtest.WithRetention("maxAge: soon"))
 	assertPrints(t, "true", err != nil)

@@ -36,8 +36,9 @@ type Projection struct {
 	Consumer string
 }
 
-// Project runs a projection until the context ends, or to an end such as [UntilTail], and waits out outages. It returns the
-// error of Apply or of the subscription; after [ErrOtherLog], rebuild the projection.
+// Project runs a projection until the context ends, or to an end such as [UntilTail]. Once it has started, it waits out
+// outages. It returns the error of Apply or of the subscription. After [ErrOtherLog] or [ErrCompacted], rebuild the
+// projection: empty it, and pass no position, which also moves the consumer back.
 func (c *Client) Project(ctx context.Context, projection Projection, options ...SubscribeOption) error {
 	if projection.Apply == nil {
 		return nilArgument("Apply")
@@ -55,9 +56,9 @@ func (c *Client) Project(ctx context.Context, projection Projection, options ...
 		return err
 	}
 	defer subscription.Close()
-	var recorded Registered
+	var recorded uint64
 	if projection.Consumer != "" {
-		if recorded, err = consumer.Register(ctx); err != nil {
+		if recorded, err = registerProjection(ctx, consumer, index == 0); err != nil {
 			return err
 		}
 	}
@@ -72,8 +73,8 @@ func (c *Client) Project(ctx context.Context, projection Projection, options ...
 				return err
 			}
 		}
-		if projection.Consumer != "" && recorded.Index < index {
-			if recorded.Index, err = consumer.Advance(ctx, index); err != nil {
+		if projection.Consumer != "" && recorded < index {
+			if recorded, err = consumer.Advance(ctx, index); err != nil {
 				if failure, ok := errors.AsType[*Error](err); !ok || failure.final() || ctx.Err() != nil {
 					return err
 				}
@@ -84,6 +85,20 @@ func (c *Client) Project(ctx context.Context, projection Projection, options ...
 			return nil
 		}
 	}
+}
+
+// registerProjection returns the consumer's index. A rebuild moves it back to the log's start, so that what it had missed
+// no longer counts.
+func registerProjection(ctx context.Context, consumer *Consumer, isRebuild bool) (uint64, error) {
+	registered, err := consumer.Register(ctx)
+	if err != nil || registered.Created || !isRebuild {
+		return registered.Index, err
+	}
+	index, err := consumer.Seek(ctx, 0)
+	if failure, ok := errors.AsType[*Error](err); ok && errors.Is(err, ErrCompacted) {
+		return consumer.Seek(ctx, failure.FirstIndex-1)
+	}
+	return index, err
 }
 
 // nextBatch returns the next entries, with [io.EOF] if they are the last.

@@ -2,12 +2,14 @@
 
 import asyncio
 import threading
+import time
 from dataclasses import replace
+from datetime import timedelta
 from types import MappingProxyType
 
 import pytest
 
-from synod import Aggregate, ConditionFailedError, Last, Query, SynodError
+from synod import Aggregate, CompactedError, ConditionFailedError, Last, Query, SynodError
 from synod.aio import AsyncClient
 
 pytestmark = pytest.mark.synod
@@ -106,3 +108,32 @@ def test_asyncio_has_the_same_loops(synod_cluster):
             assert [entry.text async for entry in await stream.subscribe(Last(2), until="tail")] == ["3", "4"]
 
     asyncio.run(asyncio.wait_for(run(), 60))
+
+
+@pytest.mark.synod(retention={"maxAge": "1d"})
+def test_the_loops_start_after_retention_has_passed_a_timer(synod_cluster, synod_log):
+    stream, indexes = synod_log.stream("a"), []
+
+    def append_and_expire():
+        index, deadline = stream.append("").last_index, time.monotonic() + 60
+        while synod_log.bounds().first_index <= index:
+            assert time.monotonic() < deadline
+            synod_cluster.advance_time(timedelta(days=2))
+            time.sleep(0.1)
+
+    append_and_expire()
+    stream.append("", delay=timedelta(days=10_000))
+    append_and_expire()
+    stream.append("")
+    assert [entry.index for entry in stream.subscribe(Last(20), until="tail")] == [4]
+    assert [entry.index for entry in stream.subscribe(Last(20), retained_only=True, until="tail")] == [2, 4]
+
+    with pytest.raises(CompactedError):
+        synod_log.project(QUERY, lambda *_: None)
+    options = {"consumer": "report", "retained_only": True, "until": "tail"}
+    synod_log.project(QUERY, lambda entries, _: indexes.extend(entry.index for entry in entries), **options)
+    assert (indexes, synod_log.consumers.get("report").index) == ([2, 4], 4)
+    # A rebuild.
+    with pytest.raises(ZeroDivisionError):
+        synod_log.project(QUERY, lambda *_: 1 / 0, **options)
+    assert synod_log.consumers.get("report").index == 1

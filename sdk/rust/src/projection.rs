@@ -1,6 +1,8 @@
 //! Projections: batches of entries, each with the position to store (docs: decisions/0176).
 
-use crate::{Client, Entry, Query, Reason, RequestError, SubscribeOptions, Subscription, Until};
+use crate::{
+    Client, Entry, Query, Reason, RegisterOptions, RequestError, SubscribeOptions, Subscription, Until,
+};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
@@ -34,10 +36,11 @@ pub struct ProjectOptions {
 
 impl Client {
     /// Calls `apply` with the matches of `query` in batches of at most 500, and with the position after each batch. A batch
-    /// is empty if only the position has moved. Outages are waited out; drop the future to stop.
+    /// is empty if only the position has moved. Once it has started, outages are waited out; drop the future to stop.
     ///
     /// # Errors
-    /// Returns the error of `apply`, or that of the subscription. After `Reason::OtherLog`, rebuild the projection.
+    /// Returns the error of `apply`, or that of the subscription. After `Reason::OtherLog` or `Reason::Compacted`, rebuild
+    /// the projection: empty it, and pass no position, which also moves the consumer back.
     pub async fn project<E: From<RequestError>, F: Future<Output = Result<(), E>>>(
         &self,
         query: Query,
@@ -55,7 +58,7 @@ impl Client {
             SubscribeOptions { query: Some(query), retained_only, until, ..SubscribeOptions::default() };
         let mut subscription = self.subscribe_with(index.saturating_add(1), options).await?;
         let mut recorded = match &consumer {
-            Some(name) => self.consumers().register(name).await?,
+            Some(name) => self.register_projection(name, index == 0).await?,
             None => 0,
         };
         loop {
@@ -74,6 +77,21 @@ impl Client {
             if has_ended {
                 return Ok(());
             }
+        }
+    }
+
+    /// Returns the consumer's index. A rebuild moves it back to the log's start, so that what it had missed no longer counts.
+    async fn register_projection(&self, name: &str, is_rebuild: bool) -> Result<u64, RequestError> {
+        let consumers = self.consumers();
+        let registered = consumers.register_with(name, RegisterOptions::default()).await?;
+        if registered.created || !is_rebuild {
+            return Ok(registered.index);
+        }
+        match consumers.seek(name, 0).await {
+            Err(RequestError { reason: Reason::Compacted, first_index: Some(first), .. }) => {
+                consumers.seek(name, first.saturating_sub(1)).await
+            }
+            result => result,
         }
     }
 }

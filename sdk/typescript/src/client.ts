@@ -230,8 +230,9 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Calls `apply` with the matches of `query` in batches, and waits out outages. It rejects with the error of `apply` or of the
-   * subscription; after `OTHER_LOG`, rebuild the projection.
+   * Calls `apply` with the matches of `query` in batches. Once it has started, it waits out outages. It rejects with the error of
+   * `apply` or of the subscription. After `OTHER_LOG` or `COMPACTED`, rebuild the projection: empty it, and pass no position,
+   * which also moves the consumer back.
    */
   project(query: Query, apply: ApplyBatch, options?: ProjectOptions): Promise<void> {
     return project(this, query, apply, options);

@@ -2,7 +2,7 @@
 import type { Consumers } from "./consumers.js";
 import type { RequestOptions } from "./context.js";
 import type { Entry } from "./entry.js";
-import { hasReason, isReconnectable, localError, messageOf, warn } from "./errors.js";
+import { CompactedError, hasReason, isReconnectable, localError, messageOf, warn } from "./errors.js";
 import { type Query, validateQuery } from "./query.js";
 import { type SubscribeOptions, type Subscription, validateUntil } from "./subscription.js";
 import * as validate from "./validate.js";
@@ -66,7 +66,7 @@ export async function project(log: Log, given: Query, apply: ApplyBatch, options
   let index = position?.index ?? 0;
   const subscription = await log.subscribe(index + 1, { query, retainedOnly, until, signal });
   try {
-    let recorded = consumer === undefined ? 0 : (await log.consumers.register(consumer, { signal })).index;
+    let recorded = consumer === undefined ? 0 : await register(log.consumers, consumer, index === 0, { signal });
     for (;;) {
       const { entries, hasEnded } = await nextBatch(subscription);
       signal?.throwIfAborted();
@@ -84,6 +84,18 @@ export async function project(log: Log, given: Query, apply: ApplyBatch, options
     }
   } finally {
     await subscription.close();
+  }
+}
+
+/** The consumer's index. A rebuild moves it back to the log's start, so that what it had missed no longer counts. */
+async function register(consumers: Consumers, name: string, isRebuild: boolean, options: RequestOptions): Promise<number> {
+  const { index, created } = await consumers.register(name, options);
+  if (created || !isRebuild) return index;
+  try {
+    return await consumers.seek(name, 0, options);
+  } catch (error) {
+    if (!(error instanceof CompactedError)) throw error;
+    return await consumers.seek(name, error.firstIndex - 1, options);
   }
 }
 

@@ -1,6 +1,7 @@
 // Aggregates, projections and the last entries, each with a log of its own; and the time of that log.
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setTimeout } from "node:timers/promises";
 import type { Aggregate, ApplyBatch, Position } from "@synod/client";
 import { startCluster } from "@synod/client/testing";
 import { texts, unchecked } from "./support.js";
@@ -81,6 +82,34 @@ test("the last entries are followed by new ones", async () => {
     (await Promise.all(received)).map((all) => all.join("")),
     ["1345", "1345", "1345", "1345", "345"],
   );
+});
+
+test("the loops start after retention has passed a timer", { timeout: 120_000 }, async () => {
+  await using cluster = await startCluster({ replicas: 1, retention: { maxAge: "1d" } });
+  const [log, day, query] = [cluster.client(), 86_400_000, { tags: ["a"] }];
+  const stream = log.stream("a");
+  const appendAndExpire = async () => {
+    const { lastIndex } = await stream.append("");
+    while ((await log.bounds()).firstIndex <= lastIndex) {
+      await cluster.advanceTime(2 * day);
+      await setTimeout(100);
+    }
+  };
+  await appendAndExpire();
+  await stream.append("2", { delay: 10_000 * day });
+  await appendAndExpire();
+  await stream.append("4");
+  assert.deepEqual(await texts(await stream.subscribe({ last: 20 }, { until: "tail" })), ["4"]);
+  assert.deepEqual(await texts(await stream.subscribe({ last: 20 }, { retainedOnly: true, until: "tail" })), ["2", "4"]);
+
+  const fail = () => assert.fail("applied");
+  await assert.rejects(log.project(query, fail), { reason: "COMPACTED" });
+  const options = { consumer: "report", retainedOnly: true, until: "tail" } as const;
+  await log.project(query, () => {}, options);
+  assert.equal((await log.consumers.get("report")).index, 4);
+  // A rebuild.
+  await assert.rejects(log.project(query, fail, options), /applied/);
+  assert.equal((await log.consumers.get("report")).index, 1);
 });
 
 test("a cluster has settings, and advances its time", async () => {

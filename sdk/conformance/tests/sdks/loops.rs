@@ -2,7 +2,8 @@
 
 use crate::synod_binary;
 use futures::TryStreamExt;
-use synod_client::testing::Cluster;
+use std::time::Duration;
+use synod_client::testing::{Cluster, ClusterOptions};
 use synod_client::{
     Aggregate, Client, Consistency, DecideError, Entry, NewEntry, Position, ProjectOptions, Query, Reason,
     RequestError, Snapshot, Start, SubscribeOptions, Until,
@@ -105,4 +106,38 @@ async fn last_entries_are_followed_by_new_ones() {
         let indexes: Vec<u64> = subscription.map_ok(|entry| entry.index).try_collect().await.unwrap();
         assert_eq!(indexes, if number < 4 { vec![1, 3, 4, 5] } else { vec![3, 4, 5] });
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: sdk"]
+async fn loops_start_after_retention_has_passed_a_timer() {
+    let (retention, program) = (Some("maxAge: 1d".to_owned()), synod_binary().into());
+    let cluster = ClusterOptions { retention, program, ..ClusterOptions::default() }.start().await.unwrap();
+    let (log, day) = (cluster.client(0).unwrap(), Duration::from_hours(24));
+    let stream = log.stream("a");
+    let append_and_expire = async || {
+        let index = stream.append("", None).await.unwrap().last_index;
+        while log.bounds(Consistency::Linearizable).await.unwrap().first_index <= index {
+            cluster.advance_time(2 * day).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    append_and_expire().await;
+    stream.append(NewEntry::new("").delay(10_000 * day), None).await.unwrap();
+    append_and_expire().await;
+    stream.append("", None).await.unwrap();
+    for (retained_only, first) in [(false, 4), (true, 2)] {
+        let options = SubscribeOptions { retained_only, ..SubscribeOptions::default() };
+        let mut subscription = stream.subscribe_with(Start::Last(20), options).await.unwrap();
+        assert_eq!(subscription.recv().await.unwrap().unwrap().index, first);
+    }
+
+    let fail = |_, _| std::future::ready(Err(Box::<dyn std::error::Error>::from("applied")));
+    let error = log.project(Query::tags(["a"]), ProjectOptions::default(), fail).await.unwrap_err();
+    assert_eq!(error.downcast::<RequestError>().unwrap().reason, Reason::Compacted);
+    assert_eq!(project(&log, None).await.unwrap().0, [2, 4]);
+    let consumer = Some("report".to_owned());
+    let rebuild = ProjectOptions { consumer, retained_only: true, ..ProjectOptions::default() };
+    assert_eq!(log.project(Query::tags(["a"]), rebuild, fail).await.unwrap_err().to_string(), "applied");
+    assert_eq!(log.consumers().get("report", Consistency::Linearizable).await.unwrap().index, 1);
 }

@@ -272,8 +272,9 @@ class Client:
         It registers and advances `consumer`, so that the log keeps entries and tombstones until the projection has them.
         `retained_only` is as in `read`.
 
-        It returns at `until`, or about a second after `stop` is set, and waits out outages. It raises the error of `apply`
-        or of the subscription; after OTHER_LOG, rebuild the projection."""
+        It returns at `until`, or about a second after `stop` is set. Once it has started, it waits out outages. It raises the
+        error of `apply` or of the subscription. After OTHER_LOG or COMPACTED, rebuild the projection: empty it, and pass no
+        position, which also moves the consumer back."""
         check_synchronous("apply", apply)
         if stop is not None and not isinstance(stop, threading.Event):
             raise _validate.wrong_type("stop", "a threading.Event", stop)
@@ -287,7 +288,12 @@ class Client:
                 projection.advance_consumer()
 
     def _open_projection(
-        self, query: Query, position: tuple[str, int] | None, consumer: str | None, retained_only: bool, until: Until | None
+        self,
+        query: Query,
+        position: tuple[str, int] | None,
+        consumer: str | None,
+        retained_only: bool,
+        until: Until | None,
     ) -> Projection:
         if not isinstance(query, Query):
             raise _validate.wrong_type("query", "a Query", query)

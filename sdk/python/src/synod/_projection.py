@@ -7,7 +7,7 @@ import time
 from typing import NamedTuple
 
 from synod._consumers import Consumers
-from synod._errors import Reason, SynodError, is_final
+from synod._errors import CompactedError, Reason, SynodError, is_final
 from synod._reads import Entry
 from synod._stream import time_left
 from synod._subscription import Subscription
@@ -28,6 +28,17 @@ class Position(NamedTuple):
     index: int  # type: ignore[assignment]
 
 
+def _register(consumers: Consumers, name: str, *, is_rebuild: bool) -> int:
+    """Returns the consumer's index. A rebuild moves it back to the log's start, so that what it had missed no longer counts."""
+    registered = consumers.register(name)
+    if registered.created or not is_rebuild:
+        return registered.index
+    try:
+        return consumers.seek(name, 0)
+    except CompactedError as error:
+        return consumers.seek(name, error.first_index - 1)
+
+
 class Projection:
     """The steps of `Client.project` before and after the application's function."""
 
@@ -35,7 +46,7 @@ class Projection:
         self.subscription, self.position, self.has_ended = subscription, position, False
         self._consumers, self._name = consumers, name
         try:
-            self._recorded = 0 if name is None else consumers.register(name).index
+            self._recorded = 0 if name is None else _register(consumers, name, is_rebuild=position.index == 0)
         except BaseException:
             subscription.close()
             raise

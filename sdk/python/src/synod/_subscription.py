@@ -183,7 +183,15 @@ def start_with_last(connection: Connection, cursor: Cursor, count: int, query: Q
     start, request = _reads.bounds(connection, "linearizable", timeout).last_index + 1, cursor.request
     # In the subscription's mode, the read ends where the subscription may begin.
     with _reads.read(
-        connection, None, query, count, True, "linearizable", timeout, retained_only=request.retained_only, raw=request.raw
+        connection,
+        None,
+        query,
+        count,
+        True,
+        "linearizable",
+        timeout,
+        retained_only=request.retained_only,
+        raw=request.raw,
     ) as newest:
         for entry in newest:
             start = entry.index
