@@ -343,6 +343,20 @@ pub fn compacted(first: Index, checkpoint: Option<Index>) -> Failure {
     Failure { first_index: Some(first.0), checkpoint, ..rejected(Reason::Compacted, message) }
 }
 
+/// The failure of a request that continues from a consumer's position. Reading on from the first index, as `COMPACTED`
+/// otherwise advises, would keep what a missed tombstone has erased.
+pub(crate) fn of_consumer(name: &str, failure: Failure) -> Failure {
+    if failure.reason() != Reason::Compacted {
+        return failure;
+    }
+    let message = format!(
+        "the consumer {name:?} may have missed entries or deletions before index {}, as when its grant's retention hold has \
+         ended: rebuild what it maintains, or seek it to accept the gap",
+        failure.first_index()
+    );
+    Failure { message, ..failure }
+}
+
 /// The log cannot be read.
 pub fn storage_error(error: &StorageError) -> Failure {
     match error {

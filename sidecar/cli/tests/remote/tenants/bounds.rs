@@ -310,7 +310,9 @@ async fn consumer_that_a_rule_has_passed_is_compacted_until_a_seek() {
     let failure = until("the entry expires", || async { subscribe().await.err().ok_or(()) }).await;
     let advance =
         app.call::<()>("Consumers/Advance", AdvanceConsumerRequest { name: app.own("view"), index: 1 }).await;
-    assert_eq!([failure.reason(), reason(advance)], [Reason::Compacted; 2]);
+    for failure in [failure, advance.unwrap_err()] {
+        assert!(failure.reason() == Reason::Compacted && failure.message.contains("rebuild"), "{failure:?}");
+    }
     app.call::<()>("Consumers/Seek", SeekConsumerRequest { name: app.own("view"), index: 1 }).await.unwrap();
     subscribe().await.unwrap();
 }

@@ -93,10 +93,11 @@ impl Service {
     ) -> Result<AdvanceConsumerResponse> {
         context.check_consumer(&request.name)?;
         let operation = Operation::Consumer(ConsumerOperation::Advance {
-            name: request.name,
+            name: request.name.clone(),
             index: Index(request.index),
         });
-        let position = self.set_position(context, operation).await?;
+        let position = self.set_position(context, operation).await;
+        let position = position.map_err(|error| failure::of_consumer(&request.name, *error))?;
         Ok(AdvanceConsumerResponse { index: position.index, lag: position.lag })
     }
 

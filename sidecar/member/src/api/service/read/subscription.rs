@@ -306,7 +306,8 @@ async fn consumer_position(handle: &Handle, name: &str) -> Result<Index> {
     let read = handle.inspect(move |state| {
         state.consumers.check_intact(&own).map(|()| state.consumers.positions.get(&own).copied())
     });
-    let index = read.await?.transpose().map_err(|error| failure::rejection(&error.into()))?.flatten();
+    let index = read.await?.transpose().map_err(|error| failure::rejection(&error.into()));
+    let index = index.map_err(|error| failure::of_consumer(name, error))?.flatten();
     Ok(index.ok_or_else(|| failure::unknown_consumer(name))?)
 }
 
