@@ -139,13 +139,18 @@ async def list_orders(customer: Id):
 
 
 @app.get("/customers/{customer}/events")
-async def live_events(customer: Id, last_event_id: Annotated[int | None, Header(ge=0, lt=2**63)] = None):
+async def live_events(customer: Id, last_event_id: Annotated[str, Header(pattern=r"^[\w-]*:[0-9]{1,18}$")] = ":0"):
+    log_id, (seen_log_id, index) = await log.log_id(), last_event_id.split(":")
+    # After a restore, the log has a new id, and the same index is another event.
+    start = int(index) + 1 if seen_log_id == log_id else Last(20)
+
     async def server_sent_events():
-        start = Last(20) if last_event_id is None else last_event_id + 1
+        if seen_log_id != log_id:
+            yield "event: reset\ndata:\n\n"
         async with await log.subscribe(start, query=Query(types=EVENTS, tags=[f"customer:{customer}"])) as events:
             async for event in events:
                 data = {"type": "erased"} if event.tombstone else {"type": event.type, **json.loads(event.payload)}
-                yield f"id: {event.index}\ndata: {json.dumps(data)}\n\n"
+                yield f"id: {log_id}:{event.index}\ndata: {json.dumps(data)}\n\n"
 
     return StreamingResponse(server_sent_events(), media_type="text/event-stream")
 

@@ -95,7 +95,7 @@ def test_an_erased_customer_leaves_the_log_the_database_and_the_page(service, sy
         eventually(lambda: states(api, "bob"), ["placed"])
         assert "EventSource" in api.get("/ann/").text
         with api.stream("GET", "/ann/events") as response:
-            events = (json.loads(line[5:])["type"] for line in response.iter_lines() if line.startswith("data:"))
+            events = (json.loads(line[5:])["type"] for line in response.iter_lines() if line.startswith("data: "))
             assert next(events) == "placed"
             api.delete("/ann").raise_for_status()
             assert next(events) == "erased"
@@ -117,5 +117,13 @@ def test_orders_and_timers_survive_the_service_and_the_leader(service, synod_clu
     synod_cluster.advance_time(timedelta(minutes=15))
     with service() as api:
         eventually(lambda: states(api, "ann"), ["cancelled", "paid"])
-        with api.stream("GET", "/ann/events", headers={"Last-Event-ID": "1"}) as response:
-            assert next(response.iter_lines()) == "id: 3"
+
+
+def test_live_updates_resume_only_in_the_same_log(service, synod_log):
+    with service() as api:
+        api.put("/ann/orders/1?item=kettle")
+        api.put("/ann/orders/2?item=teapot")
+        log_id = synod_log.log_id()
+        for seen, first_line in [(f"{log_id}:1", f"id: {log_id}:3"), ("before-a-restore:1", "event: reset")]:
+            with api.stream("GET", "/ann/events", headers={"Last-Event-ID": seen}) as response:
+                assert next(response.iter_lines()) == first_line
