@@ -3,7 +3,7 @@
 use crate::synod_binary;
 use std::time::{Duration, SystemTime};
 use synod_client::testing::{Cluster, ClusterOptions};
-use synod_client::{Client, Consistency, LockOptions, NewEntry, Query, Queue, QueueOptions};
+use synod_client::{Client, Consistency, LockOptions, MemberState, NewEntry, Query, Queue, QueueOptions};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -75,4 +75,26 @@ async fn entries_age_with_the_advanced_time() {
     };
     tokio::time::timeout(Duration::from_secs(60), expired).await.expect("the cart expires");
     assert_eq!(log.stream("order:1").load().await.unwrap().0.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: sdk"]
+async fn removed_member_delays_neither_the_time_nor_a_backup() {
+    let cluster = Cluster::start_with(synod_binary(), 3).await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    let follower = cluster.client((leader + 1) % 3).unwrap();
+    let mut remove = std::process::Command::new(synod_binary());
+    remove.args([
+        "admin",
+        "remove",
+        "--member",
+        &format!("{:016x}", follower.status().await.unwrap().member),
+    ]);
+    remove.arg("--data-dir").arg(cluster.directory().join(format!("dev-{leader}")));
+    assert!(remove.status().unwrap().success());
+    while follower.status().await.unwrap().state != MemberState::Removed {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    cluster.advance_time(HOUR).await.unwrap();
+    cluster.backup().await.unwrap();
 }

@@ -212,8 +212,10 @@ impl Cluster {
             members.iter().all(|member| member.state == "running"),
             "a member is paused: resume it first"
         );
-        for member in &members {
-            self.status(member.number, Instant::now() + STARTUP_TIMEOUT).await?;
+        for number in Vec::from_iter(members.iter().map(|member| member.number)) {
+            if self.status(number, Instant::now() + STARTUP_TIMEOUT).await?.state == MemberState::Removed {
+                members.retain(|member| member.number != number);
+            }
         }
         // It also waits for an election.
         wait_until_applied(&members).await?;
@@ -384,7 +386,7 @@ impl Cluster {
         }
     }
 
-    /// Initialises empty members; waits until all are ready.
+    /// Initialises empty members; waits until all are ready, except those that were removed.
     pub(super) async fn form(&self) -> anyhow::Result<()> {
         let deadline = Instant::now() + STARTUP_TIMEOUT;
         let mut bootstrap_members = Vec::new();
@@ -407,8 +409,9 @@ impl Cluster {
                 AdminClient::new(channel).initialize(request.clone()).await?;
             }
         }
+        let is_settled = |status: Status| status.ready || status.state == MemberState::Removed;
         for number in 0..self.members.len() {
-            while !self.status(number, deadline).await?.ready {
+            while !is_settled(self.status(number, deadline).await?) {
                 if Instant::now() > deadline {
                     bail!(
                         "the cluster did not find a leader within {} s; see the log",
