@@ -221,6 +221,19 @@ impl Attack {
         }
     }
 
+    async fn trim_points(&self) -> Vec<u64> {
+        let members = self.lab.members().iter();
+        futures::future::join_all(members.map(async |member| member.status().await.trim_through)).await
+    }
+
+    /// Fills the disks. Returns the trim points from before, since any later trim may have freed space.
+    async fn fill(&mut self, tenants: &[Tenant]) -> Vec<u64> {
+        let (trim_points, writers) = (self.trim_points().await, tenants.iter().cycle().take(CONCURRENCY));
+        futures::future::join_all(writers.map(|tenant| tenant.fill("", 500 << 10))).await;
+        self.lab.assert_no_exit();
+        trim_points
+    }
+
     /// The tenant fills the disk behind a consumer of its own, and then attacks the reserve.
     async fn with_a_full_disk(&mut self) {
         let tenants = self.connect("all");
@@ -229,18 +242,20 @@ impl Attack {
         paths.sort_by_key(|path| ["Delete", "Remove", "Close"].iter().any(|verb| path.contains(verb)));
         let has = self.equip(&tenants[0]).await;
         tenants[0].register("hold").await.unwrap();
-        futures::future::join_all(
-            tenants.iter().cycle().take(CONCURRENCY).map(|tenant| tenant.fill("", 500 << 10)),
-        )
-        .await;
-        self.lab.assert_no_exit();
-        let before = self.lab.stored_bytes();
+        let (mut trim_points, mut stored) = (self.fill(&tenants).await, 0);
         for path in paths {
             for shape in SHAPES {
-                self.flood(&tenants, &has, &path, shape).await;
+                stored += loop {
+                    let before = self.lab.stored_bytes();
+                    self.flood(&tenants, &has, &path, shape).await;
+                    if self.trim_points().await == trim_points {
+                        break self.lab.stored_bytes() - before;
+                    }
+                    // A seal that lacked space has succeeded after all, so the disk may not have been full.
+                    trim_points = self.fill(&tenants).await;
+                };
             }
         }
-        let stored = self.lab.stored_bytes() - before;
         assert!(stored < RESERVE / 3, "{stored} bytes were written to a full disk");
         self.revoke("all").await;
     }
