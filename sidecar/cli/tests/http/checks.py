@@ -24,3 +24,12 @@ def says_why(ctx, response, case):
         told = (case.query or {}).get("consistency"), given
         assert (str(response.status_code), problem["reason"]) in LATE, (problem, told)
         assert given is not None or problem["reason"] == "BEHIND", (problem, told)
+
+
+@schemathesis.hook
+def before_call(ctx, case, kwargs):
+    """A read waits for `at_least` until its timeout, which may be longer than the tester's."""
+    query = case.query or {}
+    timeout = str(query.get("timeout_ms"))
+    if "at_least" in query and timeout.isascii() and timeout.isdecimal() and 1_000 < int(timeout) <= 600_000:
+        query["timeout_ms"] = 1_000
