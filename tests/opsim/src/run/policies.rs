@@ -33,6 +33,8 @@ const PVC_DELETION: Policy =
 const POLICY_PERMILLE: u64 = 150;
 /// Permille of the runs that end with [`PVC_DELETION`], among those where it has an effect.
 const PVC_POLICY_PERMILLE: u64 = 300;
+/// How long evictions stay denied after the scaling.
+const ROLLOUT_START_SECONDS: i64 = 120;
 
 impl Run {
     /// Scales and rolls a converged cluster under a policy, and then lifts the policy.
@@ -73,6 +75,10 @@ impl Run {
                 self.fail("a rejection blocks nothing else", evidence);
             }
             self.run_until(self.world.now + 5_000, false).await;
+        }
+        if matches!(fault, Fault::EvictionDenied) {
+            // The rollout evicts its first pod only after the scaling.
+            self.run_until(self.world.now + ROLLOUT_START_SECONDS * 1_000, false).await;
         }
         self.nemesis.rejections.pop();
         self.run_until(self.world.now + CONVERGENCE_SECONDS * 1_000, true).await;
