@@ -86,6 +86,8 @@ fn exclusive_pinned_image_is_not_upgraded_with_the_operator() {
     apply_pinned(&test, &test.image("journal"), &old);
     test.wait_log("log", 3);
     let load = Load::start(&test, &PODS[..2]);
+    let pod_uids = || PODS.map(|pod| test.get("pod", pod)["metadata"]["uid"].clone());
+    let before = pod_uids();
 
     let manifest = std::fs::read_to_string(root().join("manifests/install.yaml")).unwrap();
     test.install(&with_images(&manifest, &test.image("synod-operator"), &new), &[]);
@@ -94,7 +96,7 @@ fn exclusive_pinned_image_is_not_upgraded_with_the_operator() {
     test.wait_log("new", 3);
     assert_eq!(test.append("new-0", &["one"]), [1]);
 
-    wait_rolled(&test, &old);
+    assert_eq!(pod_uids(), before, "a pod with a pinned image was restarted");
     apply_pinned(&test, &test.image("journal"), &new);
     wait_rolled(&test, &new);
     load.finish(&test, &PODS);
