@@ -117,6 +117,10 @@ def test_orders_and_timers_survive_the_service_and_the_leader(service, synod_clu
     synod_cluster.advance_time(timedelta(minutes=15))
     with service() as api:
         eventually(lambda: states(api, "ann"), ["cancelled", "paid"])
+        with synod_cluster.client((leader + 1) % 3) as log:
+            log_id = log.log_id()
+        with api.stream("GET", "/ann/events", headers={"Last-Event-ID": f"{log_id}:1"}) as response:
+            assert next(response.iter_lines()) == f"id: {log_id}:3"
 
 
 def test_live_updates_resume_only_in_the_same_log(service, synod_log):
