@@ -12,6 +12,9 @@ import (
 	"synod.dev/sdk/go/synodpb"
 )
 
+// responseGrace is the longest time that is reserved for the response to an append's last attempt.
+const responseGrace = time.Second
+
 // NewEntry is an entry to append.
 type NewEntry struct {
 	Payload []byte
@@ -129,7 +132,8 @@ func WithHeader(name, value string) AppendOption {
 	}
 }
 
-// Append appends an entry exactly once, or says why not. It retries until the context's deadline.
+// Append appends an entry exactly once, or says why not. It retries until shortly before the context's deadline: the last
+// tenth of the time, at most 1 s, is reserved for the response.
 func (c *Client) Append(ctx context.Context, payload []byte, options ...AppendOption) (Appended, error) {
 	return c.AppendMany(ctx, []NewEntry{{Payload: payload}}, options...)
 }
@@ -177,7 +181,7 @@ func (c *Client) begin(ctx context.Context, entries []NewEntry, options []Append
 
 // beforeEnd is when the member should respond, so that its response arrives before the context ends.
 func beforeEnd(end time.Time) time.Time {
-	return end.Add(-min(time.Until(end)/10, 100*time.Millisecond))
+	return end.Add(-min(time.Until(end)/10, responseGrace))
 }
 
 // Pending is an append that is in flight.
@@ -188,7 +192,7 @@ type Pending struct {
 	appended Appended
 	err      error
 	cancel   context.CancelFunc
-	// deadline is when the member should respond.
+	// deadline is when the member should respond. No attempt is sent later.
 	deadline time.Time
 	// sequence is its number in the session, 0 while it has none. The appender's lock guards it.
 	sequence uint64

@@ -204,7 +204,7 @@ func (a *appender) advance() ([]*synodpb.AppendStreamRequest, appendStream, time
 	for a.stream != nil && len(a.keyed) > 0 && len(a.waiting) < streamRequests && len(requests) < batch {
 		attempt := a.keyed[0]
 		a.keyed = a.keyed[1:]
-		if attempt.gone {
+		if attempt.gone || !now.Before(attempt.deadline) {
 			continue
 		}
 		attempt.sent = true
@@ -405,8 +405,8 @@ func (a *appender) byKey(ctx context.Context, deadline time.Time, request *synod
 			if result.err == nil {
 				return result.appended, nil
 			}
-			// An attempt that was never sent says less than the proxy's last cause.
-			if result.left || ctx.Err() == nil || failure == nil || failure.Reason != ErrUnreachable {
+			// An attempt that was never sent says less than the one before it.
+			if result.left || ctx.Err() == nil || failure == nil {
 				failure = result.err
 			}
 			if result.left {
@@ -429,7 +429,7 @@ func (a *appender) byKey(ctx context.Context, deadline time.Time, request *synod
 		if failure.endsAppends() {
 			return Appended{}, finalError(failure, maybe)
 		}
-		if !a.sleep(ctx, delays.after(failure.RetryAfter)) {
+		if delay := delays.after(failure.RetryAfter); time.Until(deadline) <= delay || !a.sleep(ctx, delay) {
 			if a.ctx.Err() != nil {
 				return Appended{}, finalError(closed(), maybe)
 			}

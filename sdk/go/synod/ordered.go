@@ -1,6 +1,8 @@
 package synod
 
 import (
+	"cmp"
+	"context"
 	"math"
 	"slices"
 	"strconv"
@@ -21,6 +23,8 @@ import (
 //   - A sequence number that may have been sent with some content is never reused for another append. Only the last append
 //     can release its number, and only if none of its attempts can have been appended.
 //   - After a failure nothing is sent until every attempt in flight has a response. Then all are sent again, in order.
+//   - No attempt is sent after the append's deadline, which is shortly before its context ends: the response might come too
+//     late, and the outcome would be unknown.
 //   - An append fails as soon as its context ends. If other numbers follow, a filler uses its number: a request that the
 //     log always rejects, because no log has the index of its condition.
 //   - Small appends that wait are sent as one batch, under one number. Its entries are appended atomically at consecutive
@@ -230,8 +234,12 @@ func (o *ordered) take(now time.Time) (uint64, *synodpb.AppendRequest, time.Time
 	for at < len(o.slots) && o.slots[at].stage != unsent {
 		at++
 	}
+	if at < len(o.slots) {
+		// This may release the slot's number, and those after it.
+		o.expire(o.slots[at], now)
+	}
 	if at >= len(o.slots) {
-		if len(o.slots) >= inFlight || !o.number() {
+		if len(o.slots) >= inFlight || !o.number(now) {
 			return 0, nil, now
 		}
 		at = len(o.slots) - 1
@@ -240,19 +248,38 @@ func (o *ordered) take(now time.Time) (uint64, *synodpb.AppendRequest, time.Time
 	slot.stage, slot.acknowledged = sent, o.first-1
 	o.sendFrom = sequence + 1
 	o.flights++
-	slot.prune()
 	request, deadline := slot.request(now)
 	identity := &synodpb.SessionCall{Session: o.session, Sequence: sequence, Acknowledged: slot.acknowledged}
 	request.Identity = &synodpb.AppendRequest_Session{Session: identity}
 	return sequence, request, deadline
 }
 
-// number assigns a sequence number to the next jobs, if the window allows it. It skips cancelled jobs.
-func (o *ordered) number() bool {
+// expire fails the jobs of an unsent slot whose deadline has passed.
+func (o *ordered) expire(slot *numbered, now time.Time) {
+	for at, job := range slot.jobs {
+		if job.caller != nil && !now.Before(job.caller.deadline) {
+			err := finalError(cmp.Or(o.last, noResponse()), slot.maybe)
+			o.end(slot, &slot.jobs[at], Appended{}, err.because(context.DeadlineExceeded))
+		}
+	}
+	slot.prune()
+	o.releaseNumbers()
+}
+
+// notSent is the error of an append that ends before it has a number.
+func (o *ordered) notSent(cause error) *Error {
+	return cmp.Or(o.last, neverSent()).with(ErrNotAppended).because(cause)
+}
+
+// number assigns a sequence number to the next jobs, if the window allows it. It skips cancelled and expired jobs.
+func (o *ordered) number(now time.Time) bool {
 	var jobs []job
 	entries, size := 0, 0
 	for len(o.waiting) > 0 {
 		next := o.waiting[0]
+		if !now.Before(next.caller.deadline) {
+			next.caller.finish(Appended{}, o.notSent(context.DeadlineExceeded))
+		}
 		if !next.caller.ended() {
 			entries, size = entries+len(next.request.Entries), size+next.size
 			isHeld := len(jobs) == 0 && next.canBatch && o.flights >= batchThreshold
@@ -328,16 +355,9 @@ func (o *ordered) failed(sequence uint64, err *Error, left bool, now time.Time) 
 	if err.Reason == ErrSequenceGap && o.draining && !o.expired && o.last != nil && o.last.retryable() {
 		err = o.last
 	}
-	// After its deadline an append is not retried.
-	for at, job := range slot.jobs {
-		if job.caller != nil && !now.Before(job.caller.deadline) {
-			o.end(slot, &slot.jobs[at], Appended{}, finalError(err, slot.maybe))
-		}
-	}
-	slot.prune()
 	o.last = err
 	o.draining = true
-	o.releaseNumbers()
+	o.expire(slot, now)
 	return o.drained(err.RetryAfter)
 }
 
@@ -381,11 +401,7 @@ func (o *ordered) giveUp(caller *Pending, cause error) {
 		at = slices.IndexFunc(slot.jobs, func(job job) bool { return job.caller == caller })
 	}
 	if at < 0 {
-		err := o.last
-		if err == nil {
-			err = neverSent()
-		}
-		caller.finish(Appended{}, err.with(ErrNotAppended).because(cause))
+		caller.finish(Appended{}, o.notSent(cause))
 		o.forgetGone()
 		return
 	}

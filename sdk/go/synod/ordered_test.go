@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
 	"synod.dev/sdk/go/synodpb"
@@ -157,9 +158,12 @@ func (w *world) send() {
 		w.ordered.opened(w.log.opened)
 	}
 	for {
-		sequence, request, _ := w.ordered.take(w.now)
+		sequence, request, deadline := w.ordered.take(w.now)
 		if request == nil {
 			return
+		}
+		if !deadline.After(w.now) {
+			w.t.Errorf("number %d was sent after its deadline", sequence)
 		}
 		w.floating = append(w.floating, try{sequence: sequence, request: request, connection: w.connection})
 	}
@@ -206,10 +210,11 @@ func (w *world) fail(at int, err *Error, stays, left bool) {
 	}
 }
 
+// pass lets time pass. A context ends a little after its append's deadline.
 func (w *world) pass(span time.Duration) {
 	w.now = w.now.Add(span)
 	for _, caller := range w.callers {
-		if !caller.deadline.After(w.now) {
+		if !caller.deadline.Add(10 * time.Millisecond).After(w.now) {
 			w.ordered.giveUp(caller, context.DeadlineExceeded)
 		}
 	}
@@ -488,8 +493,43 @@ func TestAnEarlierRejectionIsNotTheCauseOfALaterTimeout(t *testing.T) {
 	world.call(time.Second)
 	world.heal()
 	world.call(time.Second)
-	world.pass(time.Second)
+	world.pass(2 * time.Second)
 	if _, err := world.callers[2].Wait(); errors.Is(err, ErrFenced) || !errors.Is(err, ErrNotAppended) {
 		t.Errorf("an append that was never sent ended with %v", err)
+	}
+}
+
+// The response to an attempt after the deadline may come after the context's end, which would make a certain rejection an
+// unknown outcome.
+func TestNothingIsSentAfterItsDeadline(t *testing.T) {
+	world := newWorld(t)
+	world.call(10 * time.Millisecond)
+	world.send()
+	world.fail(0, noLeader(), false, true)
+	world.call(10 * time.Millisecond)
+	world.call(time.Second)
+	// The deadlines have passed, but the contexts have not ended yet.
+	world.now = world.now.Add(10 * time.Millisecond)
+	world.send()
+	if len(world.floating) != 1 || string(world.floating[0].request.Entries[0].Payload) != "call 2" {
+		t.Fatalf("%d requests were sent: %v", len(world.floating), world.floating)
+	}
+	world.heal()
+	world.check()
+	for _, caller := range world.callers[:2] {
+		_, err := caller.Wait()
+		if !errors.Is(err, ErrNotAppended) || !errors.Is(err, ErrNoLeader) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("an append ended with %v", err)
+		}
+	}
+}
+
+func TestNoKeyedAttemptIsSentAfterItsDeadline(t *testing.T) {
+	appender := newAppender(nil)
+	appender.stream = &grpc.GenericClientStream[synodpb.AppendStreamRequest, synodpb.AppendStreamResponse]{}
+	late := appender.enqueue(&synodpb.AppendRequest{}, time.Now())
+	timely := appender.enqueue(&synodpb.AppendRequest{}, time.Now().Add(time.Hour))
+	if requests, _, _ := appender.advance(); len(requests) != 1 || late.sent || !timely.sent {
+		t.Errorf("%d requests were sent", len(requests))
 	}
 }
