@@ -18,8 +18,8 @@ fn expiry_keeps_every_point_within_the_retention() {
     let bucket = Bucket::new(&log);
     bucket.follow(&log);
     assert!(expire(&bucket, 8) > 0 && expire(&bucket, 8) == 0);
-    // Entry 15 is exactly eight seconds old, and needs the oldest snapshot that is left.
-    for index in 15..=20 {
+    // Entry 15 is exactly eight seconds old. The request before it is kept too, and needs the oldest snapshot that is left.
+    for index in 14..=20 {
         bucket.check(&log, Target::Index(Index(index))).unwrap();
     }
     bucket.check(&log, Target::Index(Index(8))).unwrap_err();
