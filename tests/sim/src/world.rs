@@ -208,6 +208,9 @@ impl World {
             Ok(state) => state,
             Err(why) => return self.handle_unusable_disk(id, why).map(|()| false),
         };
+        if state.undecided {
+            self.chosen.record_losses(id, member.disk.rows());
+        }
         member.removed_at_start = state.tombstone.is_some();
         if member.removed_at_start {
             self.coverage.count_fault(Fault::RemovedReturns);
