@@ -63,10 +63,11 @@ async fn snapshot_is_used_only_while_it_is_valid() {
 async fn project(
     log: &Client,
     position: Option<Position>,
+    retained_only: bool,
 ) -> Result<(Vec<u64>, Option<Position>), RequestError> {
     let (mut indexes, mut stored) = (Vec::new(), None);
     let consumer = Some("report".to_owned());
-    let options = ProjectOptions { position, consumer, retained_only: true, until: Until::Tail };
+    let options = ProjectOptions { position, consumer, retained_only, until: Until::Tail };
     let apply = |entries: Vec<Entry>, position: Position| {
         assert!(entries.len() <= 500 && entries.iter().all(|entry| entry.index <= position.index));
         indexes.extend(entries.iter().map(|entry| entry.index));
@@ -83,13 +84,13 @@ async fn projection_resumes_at_its_position() {
     let (_cluster, log) = start().await;
     log.stream("a").append_with(vec![NewEntry::new(""); 1_200], None, Default::default()).await.unwrap();
     log.append("no match").await.unwrap();
-    let (indexes, position) = project(&log, None).await.unwrap();
+    let (indexes, position) = project(&log, None, false).await.unwrap();
     assert_eq!(indexes, Vec::from_iter(1..=1_200_u64));
     assert_eq!(log.consumers().get("report", Consistency::Linearizable).await.unwrap().index, 1_201);
     log.stream("a").append("", None).await.unwrap();
-    assert_eq!(project(&log, position).await.unwrap().0, [1_202]);
+    assert_eq!(project(&log, position, false).await.unwrap().0, [1_202]);
     let foreign = Position { log_id: "other".to_owned(), index: 1 };
-    assert_eq!(project(&log, Some(foreign)).await.unwrap_err().reason, Reason::OtherLog);
+    assert_eq!(project(&log, Some(foreign), false).await.unwrap_err().reason, Reason::OtherLog);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -135,7 +136,7 @@ async fn loops_start_after_retention_has_passed_a_timer() {
     let fail = |_, _| std::future::ready(Err(Box::<dyn std::error::Error>::from("applied")));
     let error = log.project(Query::tags(["a"]), ProjectOptions::default(), fail).await.unwrap_err();
     assert_eq!(error.downcast::<RequestError>().unwrap().reason, Reason::Compacted);
-    assert_eq!(project(&log, None).await.unwrap().0, [2, 4]);
+    assert_eq!(project(&log, None, true).await.unwrap().0, [2, 4]);
     let consumer = Some("report".to_owned());
     let rebuild = ProjectOptions { consumer, retained_only: true, ..ProjectOptions::default() };
     assert_eq!(log.project(Query::tags(["a"]), rebuild, fail).await.unwrap_err().to_string(), "applied");
