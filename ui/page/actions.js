@@ -23,9 +23,8 @@ function showDialog(title, content, button) {
   return dialog;
 }
 
-/** The log id keeps the command from changing another log, in which the same index is another job. */
-function offerCommand(title, subcommand, operands) {
-  const words = [...cluster.reference.command, ...subcommand, `--log-id=${cluster.logId}`, "--", ...operands];
+function offerCommand(title, subcommand, logId, operands) {
+  const words = [...cluster.reference.command, ...subcommand, `--log-id=${logId}`, "--", ...operands];
   const command = words.map(String).map(quote).join(" ");
   const onclick = async ({ target }) =>
     render(target, await navigator.clipboard.writeText(command).then(() => "Copied", () => "Select the text to copy it"));
@@ -41,15 +40,15 @@ const QUEUE_ACTIONS = {
   resume: { label: "Resume", path: "update", paused: false },
 };
 
-/** A button that acts on a queue, or on its job at `index`. */
-export function queueButton(action, { queue, index }, onChange) {
+/** A button that acts on a queue, or on its job at `index`, but only in the log `logId`: after a restore, the same index is another job. */
+export function queueButton(action, { logId, queue, index }, onChange) {
   const { label, path, paused } = QUEUE_ACTIONS[action];
   const title = `${label} ${index ? `job ${index}` : "the queue"}`;
   async function onclick() {
     try {
       if (!cluster.reference) throw new Error("No member responds.");
-      if (!isDev()) return offerCommand(title, ["queue", action], index ? [queue, index] : [queue]);
-      await postToMember(cluster.reference.source, `queues/${encodeURIComponent(queue)}/${path}`, { index, paused });
+      if (!isDev()) return offerCommand(title, ["queue", action], logId, index ? [queue, index] : [queue]);
+      await postToMember(cluster.reference.source, logId, `queues/${encodeURIComponent(queue)}/${path}`, { index, paused });
       onChange();
     } catch (error) {
       showDialog(title, notice(error.message));
@@ -69,7 +68,7 @@ export function showAppendForm() {
     try {
       if (!cluster.reference) throw new Error("No member responds.");
       const entry = { text: payload.value, type: type.value || undefined, tags: tags.value.split(" ").filter(Boolean) };
-      await postToMember(cluster.reference.source, "entries", {}, { entries: [entry] });
+      await postToMember(cluster.reference.source, cluster.logId, "entries", {}, { entries: [entry] });
       dialog.close();
     } catch (error) {
       render(problem, notice(error.message));

@@ -16,9 +16,10 @@ export function takeToken() {
 }
 
 /** Returns the JSON of a response. An error has the HTTP `status`, and the member's `reason` if it gave one. */
-async function request(method, path, signal, body) {
+async function request(method, path, { signal, body, logId } = {}) {
   const offered = sessionStorage.getItem(TOKEN_KEY);
   const headers = { authorization: `Bearer ${offered ?? localStorage.getItem(TOKEN_KEY)}` };
+  if (logId) headers["synod-log"] = logId;
   const response = await fetch(path, { method, headers, signal, body });
   if (offered && offered === sessionStorage.getItem(TOKEN_KEY) && (response.ok || response.status === 401)) {
     if (response.ok) localStorage.setItem(TOKEN_KEY, offered);
@@ -34,10 +35,10 @@ export const getCluster = () => request("GET", "/api/cluster");
 
 export const injectFault = (member, fault) => request("POST", `/api/members/${member}/faults/${fault}`);
 
-/** Only the server of a dev cluster has these routes. */
-export const postToMember = (member, path, parameters, body) =>
-  request("POST", url(`/api/members/${member}/v1/${path}`, parameters), undefined, JSON.stringify(body));
+/** Only the server of a dev cluster has these routes. A member of another log than `logId` rejects the request. */
+export const postToMember = (member, logId, path, parameters, body) =>
+  request("POST", url(`/api/members/${member}/v1/${path}`, parameters), { body: JSON.stringify(body), logId });
 
 /** Reads what a member has applied, which also works without a leader. */
 export const getFromMember = (member, path, parameters, signal) =>
-  request("GET", url(`/api/members/${member}/v1/${path}`, { ...parameters, consistency: "sequential" }), signal);
+  request("GET", url(`/api/members/${member}/v1/${path}`, { ...parameters, consistency: "sequential" }), { signal });

@@ -2,7 +2,7 @@
 
 import { queueButton } from "./actions.js";
 import { Chart } from "./chart.js";
-import { addPoint, read } from "./cluster.js";
+import { addPoint, cluster, read } from "./cluster.js";
 import { badge, element, emptyState, facts, notice, panel, reload, render, table, tile, url } from "./dom.js";
 import { compact, count, duration, printable } from "./format.js";
 import { jobsPanel } from "./jobs.js";
@@ -18,12 +18,14 @@ export function queues(root) {
   let [name, state, after, history, shownJobs] = [null, null, null, [], null];
 
   async function poll(signal) {
+    // Taken before the reads, so that a button never has a later log's id than the job that it shows.
+    const { logId } = cluster;
     const response = await read("queues", {}, signal).catch((error) => error);
     if (signal.aborted) return;
     if (response instanceof Error) return render(list, panel("Queues", null, notice(response.message)));
     name ??= response.queues[0]?.name;
     const queue = response.queues.find((queue) => queue.name === name);
-    render(list, listPanel(response.queues, name), name && !queue && notice(`There is no queue "${name}".`, "warning"));
+    render(list, listPanel(response.queues, name, logId), name && !queue && notice(`There is no queue "${name}".`, "warning"));
     details.hidden = !queue;
     if (!queue) return;
     const previous = history.at(-1);
@@ -33,12 +35,12 @@ export function queues(root) {
     chart.draw(history, "jobs", Object.keys(point.jobs), { seconds: 60 });
     render(settings, settingsPanel(queue));
     // A page of jobs can be large, so it is read again only when the queue has changed, or after a while.
-    const counts = JSON.stringify(queue);
+    const counts = JSON.stringify([logId, queue]);
     if (shownJobs?.counts === counts && point.time < shownJobs.time + JOB_PAGE_SECONDS) return;
     const page = await read(`queues/${encodeURIComponent(name)}/jobs`, { state, after, limit: JOB_PAGE }, signal).catch((error) => error);
     if (signal.aborted) return;
     shownJobs = page instanceof Error ? null : { counts, time: point.time };
-    render(jobs, jobsPanel(page, { name, state, after }, reload));
+    render(jobs, jobsPanel(page, { logId, name, state, after }, reload));
   }
 
   return {
@@ -56,7 +58,7 @@ export function queues(root) {
 
 const oldestAge = ({ oldest_time: time }) => duration(time ? Math.max(0, Date.now() - Date.parse(time)) / 1000 : null);
 
-function listPanel(queues, selected) {
+function listPanel(queues, selected, logId) {
   const row = (queue) => element(`tr.${queue.name === selected ? "selected" : ""}`, {},
     element("td.name", {}, element("a", { href: url("/queues", { name: queue.name }) }, element("strong", {}, printable(queue.name))),
       queue.paused && [" ", badge("paused", "warning")],
@@ -64,7 +66,7 @@ function listPanel(queues, selected) {
     [queue.backlog, queue.leased, queue.delayed, queue.scheduled].map((jobs) => element("td.number", {}, count(jobs))),
     element("td.number", {}, queue.dead_letters ? badge(count(queue.dead_letters), "bad") : "0"),
     element("td.number", {}, oldestAge(queue)),
-    element("td.number", {}, queueButton(queue.paused ? "resume" : "pause", { queue: queue.name }, reload)));
+    element("td.number", {}, queueButton(queue.paused ? "resume" : "pause", { logId, queue: queue.name }, reload)));
   const columns = ["Name", ...["Backlog", "In flight", "Delayed", "Scheduled", "Dead letters", "Oldest job", "Actions"].map((column) => `${column}.number`)];
   return panel("Queues", null, queues.length ? table("queues", columns, queues.map(row))
     : emptyState("There are no queues", "Create one with ", element("code", {}, "synod queue create NAME --type TYPE"),

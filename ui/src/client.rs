@@ -2,7 +2,7 @@
 
 use crate::backend::{Backend, Port};
 use axum::body::Bytes;
-use axum::http::{Method, Request, StatusCode, header};
+use axum::http::{HeaderValue, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
@@ -18,8 +18,18 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_CONNECTIONS: usize = 3;
 /// Maximum size of a response. A page has 2 MiB of entries at most, and JSON needs up to six bytes for one.
 const MAX_RESPONSE_BYTES: usize = 32 << 20;
+/// The header that binds a request to one log.
+pub(crate) const LOG_ID_HEADER: &str = "synod-log";
 
 type Sender = SendRequest<Full<Bytes>>;
+
+/// The content of a POST.
+pub(crate) struct Write {
+    /// JSON, or empty.
+    pub(crate) body: Bytes,
+    /// The only log that it may change.
+    pub(crate) log_id: Option<HeaderValue>,
+}
 
 /// A connection pool.
 pub(crate) struct Client {
@@ -38,27 +48,26 @@ impl Client {
 
     /// Returns the status and the body of the response to `GET path`, or why there is none.
     pub(crate) async fn get(&self, path: &str) -> Result<(StatusCode, Bytes), String> {
-        self.request(Method::GET, path, Bytes::new()).await
+        self.request(path, None).await
     }
 
-    /// Like [`Client::get`], for any method. `body` is JSON, or empty. Only a GET is ever sent twice.
+    /// Like [`Client::get`], but a POST if there is a `write`. Only a GET is ever sent twice.
     pub(crate) async fn request(
         &self,
-        method: Method,
         path: &str,
-        body: Bytes,
+        write: Option<Write>,
     ) -> Result<(StatusCode, Bytes), String> {
         let request = async {
             let _permit = self.permits.acquire().await;
             // The member may have closed an idle connection, or restarted.
             while let Some(sender) = self.take_idle() {
-                if method == Method::GET
-                    && let Ok(response) = self.send(sender, Method::GET, path, Bytes::new()).await
+                if write.is_none()
+                    && let Ok(response) = self.send(sender, path, None).await
                 {
                     return Ok(response);
                 }
             }
-            self.send(self.connect().await?, method, path, body).await
+            self.send(self.connect().await?, path, write).await
         };
         let timed_out = |_| format!("no response within {} s", REQUEST_TIMEOUT.as_secs());
         timeout(REQUEST_TIMEOUT, request).await.map_err(timed_out)?
@@ -80,16 +89,20 @@ impl Client {
     async fn send(
         &self,
         mut sender: Sender,
-        method: Method,
         path: &str,
-        body: Bytes,
+        write: Option<Write>,
     ) -> Result<(StatusCode, Bytes), String> {
+        let (method, body, log_id) = match write {
+            Some(Write { body, log_id }) => (Method::POST, body, log_id),
+            None => (Method::GET, Bytes::new(), None),
+        };
         let mut request = Request::builder().method(method).uri(path).header(header::HOST, "synod");
         if !body.is_empty() {
             request = request.header(header::CONTENT_TYPE, "application/json");
         }
-        if let Some(log_id) = self.backend.log_id() {
-            request = request.header("synod-log", log_id);
+        if let Some(log_id) = self.backend.log_id().map(str::as_bytes).or(log_id.as_ref().map(AsRef::as_ref))
+        {
+            request = request.header(LOG_ID_HEADER, log_id);
         }
         let request = request.body(Full::new(body)).map_err(|error| error.to_string())?;
         sender.ready().await.map_err(connection_error)?;

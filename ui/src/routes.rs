@@ -3,12 +3,13 @@
 use crate::access::{self, Token};
 use crate::assets;
 use crate::backend::{Backend, FaultInjector};
+use crate::client::{LOG_ID_HEADER, Write};
 use crate::sampler::Sampler;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{Path, Request, State};
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{Method, StatusCode, Uri};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
@@ -95,17 +96,23 @@ async fn cluster(State(context): State<Arc<Context>>) -> Response {
 }
 
 async fn forward_get(State(context): State<Arc<Context>>, uri: Uri) -> Response {
-    forward(&context, Method::GET, &uri, Bytes::new()).await
+    forward(&context, &uri, None).await
 }
 
 /// Another site cannot forge this request (CSRF), because a browser never adds the bearer token by itself. axum limits the
 /// body to 2 MB.
-async fn forward_post(State(context): State<Arc<Context>>, uri: Uri, body: Bytes) -> Response {
-    forward(&context, Method::POST, &uri, body).await
+async fn forward_post(
+    State(context): State<Arc<Context>>,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
+    forward(&context, &uri, Some(Write { body, log_id: headers.get(LOG_ID_HEADER).cloned() })).await
 }
 
-/// Sends the path after the member's name, and the query, to that member. The browser's headers are not sent.
-async fn forward(context: &Context, method: Method, uri: &Uri, body: Bytes) -> Response {
+/// Sends the path after the member's name, and the query, to that member. Of the browser's headers, only the log id of a
+/// write is sent.
+async fn forward(context: &Context, uri: &Uri, write: Option<Write>) -> Response {
     let target = uri.path_and_query().and_then(|target| target.as_str().strip_prefix(MEMBERS_PREFIX));
     let (member, path) =
         target.and_then(|target| Some(target.split_at(target.find('/')?))).unwrap_or_default();
@@ -114,7 +121,7 @@ async fn forward(context: &Context, method: Method, uri: &Uri, body: Bytes) -> R
     };
     // In a task, because the page aborts its requests at each click, and a dropped request closes its connection.
     let path = path.to_owned();
-    let response = tokio::spawn(async move { source.api.request(method, &path, body).await }).await;
+    let response = tokio::spawn(async move { source.api.request(&path, write).await }).await;
     match response.unwrap_or_else(|error| Err(error.to_string())) {
         // The page must not mistake a token that the member rejects for its own.
         Ok((StatusCode::UNAUTHORIZED, body)) => (StatusCode::FORBIDDEN, JSON, body).into_response(),

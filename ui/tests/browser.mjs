@@ -400,6 +400,23 @@ test("synod ui reports no election when only its own member is killed, and keeps
   await assertNoElection();
 });
 
+test("a button from before a restore does not change the restored log", async (t) => {
+  const dev = await startDev(t, 1);
+  await dev.append(shopEntries(0, 400));
+  await addWorkers(dev);
+  const { cluster_id: logId } = await dev.call("GET", "/v1/status");
+  const page = await open(t, dev.url);
+  await click(page, "3 dead letters");
+  await expectText(page, '[data-job="5"] .badge', "dead");
+  // The page learns of the restore, but its reads of the queue get no response, so the old jobs stay.
+  await page.route(/\/v1\/queues/, (route) => route.request().method() === "POST" && route.continue());
+  for (const command of ["backup", "restore"]) execFileSync(SYNOD, ["dev", command, "--dir", dev.dir]);
+  await expectText(page, "#banner", /was restored/);
+  await click(page, "Cancel job 5", "button");
+  await expectText(page, "dialog .notice", new RegExp(`the request is for log ${logId}`));
+  assert.equal((await dev.call("GET", "/v1/queues/fulfilment")).cancelled, 0);
+});
+
 test("synod ui --log-id does not show a restored log", async (t) => {
   const dev = await startDev(t, 1);
   await dev.append(shopEntries(0, 4));
