@@ -105,6 +105,8 @@ bugs! {
     WalDamageIgnored = "damaged-wal-taken-for-a-torn-write",
     UndecidedIgnored = "undecided-member-starts-as-usual",
     UndecidedPromiseCounts = "promise-of-an-undecided-member-counts-in-full",
+    NewVoterNotPolled = "undecided-member-polls-no-new-voter",
+    UndecidedVotesAhead = "undecided-member-votes-beyond-known-configurations",
     UnconfirmedPeerRemembered = "counters-of-an-unconfirmed-peer-remembered",
     HeartbeatCountersIgnored = "counters-in-heartbeats-ignored",
     VoidByNewest = "batch-voided-by-the-newest-leader-start-only",

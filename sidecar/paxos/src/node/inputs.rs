@@ -40,6 +40,8 @@ impl Node {
             Input::Read { request, consistency } => self.handle_read(now, request, consistency),
             Input::Admin { request, command } => self.handle_admin(now, request, command),
         }
+        // Before the next input, which may ask for a vote.
+        self.poll_new_voters();
     }
 
     fn handle_connected(&mut self, now: Instant, member: MemberId) {

@@ -1,10 +1,12 @@
 //! docs: protocol.md, "An undecided WAL record".
 
 use super::{append, payload_texts};
-use crate::common::lab::{Lab, m};
+use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
 use std::time::Duration;
+use synod_log::configuration::Change;
+use synod_paxos::messages::{Accept, Counters};
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::{DurableState, Message};
+use synod_paxos::{AdminCommand, DurableState, Incoming, Input, Message};
 
 const LONG: Duration = Duration::from_secs(10);
 
@@ -121,4 +123,90 @@ fn a_follower_heals_under_its_leader_without_an_election() {
     lab.run_for(LONG);
     assert_eq!((lab.status(2).leader, lab.status(2).undecided), (leader, None));
     assert_eq!(payload_texts(&mut lab, 2), ["acknowledged"]);
+}
+
+/// Like [`Lab::settle`], but only the writes of `members` become durable, and only messages that `passes` selects arrive.
+fn settle_only(lab: &mut Lab, members: &[u64], passes: impl Fn(&Incoming) -> bool) {
+    loop {
+        members.iter().for_each(|n| lab.sync(*n));
+        lab.messages.retain(&passes);
+        if !lab.deliver(|_| true) && members.iter().all(|n| lab.member(*n).writes.is_empty()) {
+            break;
+        }
+    }
+}
+
+fn change(lab: &mut Lab, expected_version: u64, change: Change) {
+    let operation = [u8::try_from(expected_version).unwrap(); 16];
+    lab.admin(1, AdminCommand::Change { cluster: CLUSTER, expected_version, operation, change });
+}
+
+/// Member 3 is a voter, but the disks of the former voters 1 and 2 do not know that its promotion is chosen. Member 1 is down.
+fn with_unknown_voter() -> Lab {
+    let mut lab = Lab::new(2, |_, disk| disk.genesis.iter_mut().for_each(|genesis| genesis.alpha = 2));
+    lab.elect(1);
+    let digest = lab.member(1).disk.genesis.as_ref().unwrap().digest();
+    lab.start(DurableState::empty(m(3)));
+    lab.admin(3, AdminCommand::Join { cluster: CLUSTER, digest });
+    lab.connect(3);
+    change(&mut lab, 1, Change::AddLearner { member: m(3), name: "log-3".to_owned() });
+    lab.run_heartbeat_intervals(30);
+    // The promotion and an append fill the alpha-window.
+    change(&mut lab, 2, Change::Promote { member: m(3) });
+    lab.sync(1);
+    lab.input(1, append(1, None, "first"));
+    lab.sync(1);
+    while lab.deliver(|incoming| incoming.from == m(1)) {}
+    settle_only(&mut lab, &[2, 3], |incoming| incoming.to != m(2));
+    lab.advance(Duration::from_millis(100));
+    settle_only(&mut lab, &[3], |incoming| incoming.to == m(3));
+    assert_eq!((payload_texts(&mut lab, 3), payload_texts(&mut lab, 2)), (vec!["first".to_owned()], vec![]));
+    lab.crash(1);
+    lab
+}
+
+#[test]
+fn a_voter_that_is_learnt_after_the_poll_is_polled_too() {
+    let mut lab = with_unknown_voter();
+    let is_no_catch_up = |incoming: &Incoming| !matches!(incoming.message, Message::Learned(_));
+    let earlier = lab.member(2).disk.clone();
+    lab.campaign(3);
+    settle_only(&mut lab, &[2, 3], is_no_catch_up);
+    lab.input(3, append(2, None, "acknowledged"));
+    settle_only(&mut lab, &[2, 3], is_no_catch_up);
+    assert_eq!(payload_texts(&mut lab, 3), ["first", "acknowledged"]);
+    lab.crash(3);
+    lose_wal_tail(&mut lab, 2, earlier);
+    [1, 2].into_iter().for_each(|n| lab.restart(n));
+    lab.run_for(LONG);
+    assert!(!has_leader(&mut lab));
+    assert_eq!(lab.status(2).undecided, Some(vec![(m(3), "log-3".to_owned())]));
+    lab.restart(3);
+    lab.run_for(LONG);
+    for n in [1, 2] {
+        assert_eq!(payload_texts(&mut lab, n), ["first", "acknowledged"], "member {n}");
+    }
+    assert_eq!(lab.status(2).undecided, None);
+}
+
+/// The member may have forgotten a promise to a voter of such a slot.
+#[test]
+fn no_vote_is_given_in_a_slot_whose_voters_are_unknown() {
+    let mut lab = with_forgotten_vote();
+    (1..=3).for_each(|n| lab.restart(n));
+    lab.settle();
+    let status = lab.status(2);
+    assert!(status.state == MemberState::Active && status.undecided.is_some(), "{status:?}");
+    let last_known = status.applied.plus(lab.member(2).node.system().unwrap().configurations.alpha());
+    for slot in [last_known, last_known.next()] {
+        let row = accepted(slot.0, ballot(9, 3), &super::batch("late", 9, 3));
+        let (ballot, value, checksum) = (row.ballot, row.value, row.checksum);
+        let accept =
+            Accept { ballot, slot, value, checksum, chosen_through: status.applied, has_quorum: true };
+        let counters = Counters { incarnation: lab.member(3).disk.incarnation, ..Counters::default() };
+        let message = accept.into();
+        lab.input(2, Input::Message(Incoming { cluster: CLUSTER, from: m(3), counters, to: m(2), message }));
+        lab.sync(2);
+        assert_eq!(lab.member(2).disk.rows.contains_key(&slot), slot == last_known, "{slot:?}");
+    }
 }

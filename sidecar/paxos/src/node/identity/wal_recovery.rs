@@ -4,6 +4,7 @@
 //!
 //! ```text
 //!  no part in any quorum --every voter answered--> votes; its promises are flagged --slots settled--> normal
+//!                        <----a new voter-------
 //! ```
 
 use crate::io::Notice;
@@ -21,8 +22,8 @@ use alloc::vec::Vec;
 pub(crate) enum Undecided {
     /// The member collects what each other voter holds.
     Polling(BTreeMap<MemberId, VoterState>),
-    /// A forgotten vote that matters has at most this ballot and this slot.
-    Bounded { ballot: Ballot, last_slot: Slot },
+    /// A forgotten vote that matters has at most this ballot and this slot, unless a voter is missing in `responses`.
+    Bounded { ballot: Ballot, last_slot: Slot, responses: BTreeMap<MemberId, VoterState> },
     /// The write that clears the flag on the disk is in progress.
     Clearing,
 }
@@ -89,19 +90,42 @@ impl Node {
         // A candidate's own promise is durable before it sends a Prepare, so one of the responses covers it.
         let ballot = responses.values().map(|state| state.promised).fold(self.promised, Ballot::max);
         let last_slot = responses.values().map(|state| state.last_slot).max().unwrap_or_default();
+        let responses = responses.clone();
         if ballot > self.promised {
             self.raise_promise(self.clock, ballot);
         }
         // The forgotten promise may have been this member's own next ballot, which must not be used twice.
         self.election.note_round(ballot.round + 1);
-        self.undecided = Some(Undecided::Bounded { ballot, last_slot });
+        self.undecided = Some(Undecided::Bounded { ballot, last_slot, responses });
         true
+    }
+
+    /// Stops voting and polls again if this member has learnt of a voter that it has not polled. A promotion can be
+    /// chosen although no response said so, and the new voter may hold the only copy of a forgotten vote or promise.
+    pub(crate) fn poll_new_voters(&mut self) {
+        let Some(Undecided::Bounded { responses, .. }) = &self.undecided else { return };
+        let has_polled_all = self.phase_one_voters().iter().all(|voter| responses.contains_key(voter));
+        if has_polled_all || !self.is_active() || mutant!(NewVoterNotPolled) {
+            return;
+        }
+        self.undecided = Some(Undecided::Polling(responses.clone()));
+        self.lifecycle = MemberState::Recovering;
+        self.step_down("must poll a new voter");
+        self.forget_leader();
+    }
+
+    /// Whether this member may have forgotten a promise to a voter of `slot`, because it does not know those voters yet.
+    pub(crate) fn may_have_unpolled_voters(&self, slot: Slot) -> bool {
+        self.undecided.is_some()
+            && slot > self.shared.chosen_through.plus(self.shared.state().configurations.alpha())
+            && !mutant!(UndecidedVotesAhead)
     }
 
     /// Clears the flag once every slot in which a forgotten vote could matter is applied, or a later leader has
     /// recovered the log.
     pub(crate) fn try_clear_undecided(&mut self) {
-        let Some(Undecided::Bounded { ballot, last_slot }) = self.undecided else { return };
+        self.poll_new_voters();
+        let Some(Undecided::Bounded { ballot, last_slot, .. }) = self.undecided else { return };
         let recovered = self.shared.state().newest_leader().is_some_and(|(_, started)| started > ballot);
         if recovered || self.shared.chosen_through >= last_slot {
             self.undecided = Some(Undecided::Clearing);
