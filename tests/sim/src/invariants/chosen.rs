@@ -41,9 +41,8 @@ impl Tally {
 /// Returns the ballot and the hash of a slot's chosen value: the lowest that a quorum held at one time, or else the lowest
 /// that a quorum has voted for.
 ///
-/// A vote that is lost before the quorum is complete still counts for a leader that received it. If the leader itself lost it,
-/// nobody can count it, and a late Accept from its former process chooses nothing. Should a member apply such a value
-/// although another one is chosen, that violates agreement.
+/// If a leader has lost its own vote, a late Accept from its former process chooses nothing: nobody can count both votes. Should
+/// a member apply such a value although another one is chosen, that violates agreement.
 fn winner(votes: &Votes, is_quorum: impl Fn(&Members) -> bool) -> Option<(Ballot, u64)> {
     let was_held = |tally: &Tally| is_quorum(&tally.holders) || tally.former_holders.iter().any(&is_quorum);
     let held = votes.iter().find(|(_, tally)| was_held(tally));
@@ -93,11 +92,13 @@ impl Chosen {
         }
     }
 
-    /// Records the votes that `member` has lost with the end of its WAL. `rows` are those that it still has.
+    /// Records the votes under its own ballots that `member` has lost with the end of its WAL; any other vote may have reached
+    /// its leader. `rows` are those that it still has.
     pub fn record_losses(&mut self, member: MemberId, rows: &BTreeMap<Slot, Row>) {
         for (slot, votes) in &mut self.votes {
             let kept = rows.get(slot).map(|row| row.ballot);
-            let lost = votes.iter_mut().filter(|((ballot, _), _)| Some(*ballot) > kept);
+            let lost =
+                votes.iter_mut().filter(|((ballot, _), _)| ballot.member == member && Some(*ballot) > kept);
             lost.for_each(|(_, tally)| tally.lose(member));
         }
     }
