@@ -18,7 +18,8 @@ import (
 )
 
 // Error is the error of every failed request. errors.Is compares it with a [Reason], an [Outcome] and
-// [ErrInvalidArgument], and with context.Canceled and context.DeadlineExceeded if the context ended the request.
+// [ErrInvalidArgument], and with context.Canceled and context.DeadlineExceeded if the context ended the request, or
+// would have before the next retry.
 type Error struct {
 	// Reason says why, for programs. It is empty for an invalid argument.
 	Reason Reason

@@ -326,6 +326,7 @@ func (o *ordered) failed(sequence uint64, err *Error, left bool, now time.Time) 
 	}
 	o.flights--
 	slot.stage = unsent
+	isRejected := false
 	if left {
 		switch classify(err, slot.callers > 0 && slot.jobs[0].request.GetAck() != nil) {
 		case decided, reused:
@@ -336,6 +337,7 @@ func (o *ordered) failed(sequence uint64, err *Error, left bool, now time.Time) 
 			}
 			o.expired = true
 		case rejected:
+			isRejected = true
 			if slot.split(err) {
 				o.splitting = true
 			} else {
@@ -355,7 +357,10 @@ func (o *ordered) failed(sequence uint64, err *Error, left bool, now time.Time) 
 	if err.Reason == ErrSequenceGap && o.draining && !o.expired && o.last != nil && o.last.retryable() {
 		err = o.last
 	}
-	o.last = err
+	// A rejection concerns only its own append, and must not be reported as the cause of another's timeout.
+	if !isRejected {
+		o.last = err
+	}
 	o.draining = true
 	o.expire(slot, now)
 	return o.drained(err.RetryAfter)
@@ -370,7 +375,7 @@ func (o *ordered) settle(slot *numbered, appended Appended, err error) next {
 		o.slots = o.slots[1:]
 		o.first++
 	}
-	// The rejection of an earlier append must not be reported as the cause of a later timeout.
+	// An earlier failure must not be reported as the cause of a later timeout.
 	if !o.draining {
 		o.last = nil
 	}

@@ -533,3 +533,18 @@ func TestNoKeyedAttemptIsSentAfterItsDeadline(t *testing.T) {
 		t.Errorf("%d requests were sent", len(requests))
 	}
 }
+
+func TestATimeoutDoesNotReportTheRejectionOfAnotherAppend(t *testing.T) {
+	world := newWorld(t)
+	world.call(time.Second)
+	world.call(time.Second)
+	world.send()
+	world.fail(0, noLeader(), false, true)
+	world.fail(0, rejection(ErrFenced, codes.FailedPrecondition, ErrNotAppended), false, true)
+	world.pass(2 * time.Second)
+	for at, reason := range []Reason{ErrNoLeader, ErrFenced} {
+		if _, err := world.callers[at].Wait(); !errors.Is(err, reason) {
+			t.Errorf("append %d ended with %v", at, err)
+		}
+	}
+}

@@ -347,3 +347,15 @@ def test_a_gap_does_not_hide_the_rejection_that_caused_it() -> None:
     ordered.failed(2, rejection(Reason.SEQUENCE_GAP, 9), 0.0)
     ordered.expire(6.0)
     assert [error.reason for _, error in ordered.outcomes] == [Reason.QUOTA_EXCEEDED] * 2
+
+
+def test_a_timeout_does_not_report_the_rejection_of_another_append() -> None:
+    ordered = Ordered(deque())
+    ordered.opened(1)
+    for _ in range(2):
+        ordered.push(Append([b"x"], {}, 1, 5.0, Future()))
+        ordered.take(0.0)
+    ordered.failed(1, rejection(Reason.NO_LEADER, UNAVAILABLE), 0.0)
+    ordered.failed(2, rejection(Reason.FENCED, 9), 0.0)
+    ordered.expire(6.0)
+    assert [error.reason for _, error in ordered.outcomes] == [Reason.FENCED, Reason.NO_LEADER]

@@ -411,7 +411,9 @@ class Ordered:
             if append.deadline <= now:
                 self._end(append, final_error(failed, batch.maybe))
         batch.prune()
-        self.last_error = failed
+        # A rejection concerns only its own append, and must not be reported as the cause of another's timeout.
+        if kind is not FailureKind.REJECTED:
+            self.last_error = failed
         self.is_draining = True
         return self._release_numbers()
 

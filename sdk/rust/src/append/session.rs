@@ -283,6 +283,7 @@ impl Ordered {
         }
         self.in_flight -= 1;
         append.stage = Stage::Pending;
+        let mut is_rejected = false;
         let error = match attempt {
             Attempt::Appended(appended) => return self.record_outcome(sequence, Ok(appended)),
             Attempt::ConditionFailed { conflict } => {
@@ -317,6 +318,7 @@ impl Ordered {
                     return self.record_outcome(sequence, Err(AppendError::OutcomeUnknown(error)));
                 }
                 ErrorClass::Rejected => {
+                    is_rejected = true;
                     let maybe_appended = append.maybe_appended;
                     append.end(Err(final_error(error.clone(), maybe_appended)));
                     error
@@ -340,7 +342,10 @@ impl Ordered {
         if append.caller.is_none() {
             append.make_filler();
         }
-        self.last_error = Some(error);
+        // A rejection concerns only its own append, and must not be reported as the cause of another's timeout.
+        if !is_rejected {
+            self.last_error = Some(error);
+        }
         self.flow = Flow::Draining;
         self.release_numbers();
         self.resume_if_drained(hint)
@@ -357,6 +362,9 @@ impl Ordered {
         while self.appends.front().is_some_and(|append| append.stage == Stage::Settled) {
             self.appends.pop_front();
             self.first += 1;
+        }
+        if self.flow != Flow::Draining {
+            self.last_error = None;
         }
         self.resume_if_drained(None)
     }

@@ -306,3 +306,14 @@ test("a batch is not split if a later number may have been used", () => {
   finish(client, log);
   assert.deepEqual(outcomes, { a: "REQUEST_TOO_LARGE", b: "REQUEST_TOO_LARGE", c: 1 });
 });
+
+test("a timeout does not report the rejection of another append", () => {
+  const client = new Session();
+  client.onOpen(new Log().open());
+  const outcomes = pushAll(client, { a: 100, b: 900 });
+  assert.deepEqual([client.take(0)?.sequence, client.take(0)?.sequence], [1, 2]);
+  client.onResponse(1, { failed: failure("NO_LEADER", "NOT_APPENDED") }, 0);
+  client.onResponse(2, { failed: failure("ENTRY_TOO_LARGE", "NOT_APPENDED") }, 0);
+  client.expire(200);
+  assert.deepEqual(outcomes, { a: "NO_LEADER", b: "ENTRY_TOO_LARGE" });
+});

@@ -185,8 +185,8 @@ export class Session {
     if ("appended" in attempt) return this.#settle(slot, attempt);
     let error = "notSent" in attempt ? attempt.notSent : "lost" in attempt ? attempt.lost : attempt.failed;
     if ("lost" in attempt) slot.mayBeAppended = true;
-    if ("failed" in attempt) {
-      const kind = classify(error, slot.job?.request);
+    const kind = "failed" in attempt ? classify(error, slot.job?.request) : undefined;
+    if (kind) {
       if (kind === "decided") return this.#settle(slot, failure(error, false));
       // A filler whose number the original has used; or another client uses the session, too.
       if (kind === "reused") return this.#settle(slot, failure(error, false));
@@ -205,7 +205,8 @@ export class Session {
     const isEffect = error.reason === "SEQUENCE_GAP" && this.#isDraining && !this.#isExpired;
     if (isEffect && this.#lastError && isRetryable(this.#lastError)) error = this.#lastError;
     if (slot.job && slot.job.deadline <= now) this.#detach(slot, failure(error, slot.mayBeAppended));
-    this.#lastError = error;
+    // A rejection concerns only its own append, and must not be reported as the cause of another's timeout.
+    if (kind !== "permanent") this.#lastError = error;
     this.#isDraining = true;
     this.#releaseNumbers();
     return this.#resumeIfDrained(error.retryAfter);
@@ -219,7 +220,7 @@ export class Session {
       this.#slots.shift();
       this.#first += 1;
     }
-    // The rejection of an earlier append must not be reported as the cause of a later timeout.
+    // An earlier failure must not be reported as the cause of a later timeout.
     if (!this.#isDraining) this.#lastError = undefined;
     return this.#resumeIfDrained(undefined);
   }

@@ -372,3 +372,21 @@ fn an_expired_session_duplicates_nothing() {
     }
     assert_eq!(world.log.entries.len(), 2);
 }
+
+#[test]
+fn a_timeout_does_not_report_the_rejection_of_another_append() {
+    let mut world = World::new();
+    (0..2).for_each(|_| job(&mut world, 100));
+    world.send();
+    world.act(&Action::Reject(0));
+    let second = world.in_transit.remove(0);
+    world.respond(&second, Attempt::Failed(rejected(Reason::Fenced)));
+    world.act(&Action::Pass(200));
+    for (caller, reason) in world.reported.iter_mut().zip([Reason::NoLeader, Reason::Fenced]) {
+        let reported = caller.response.as_mut().unwrap().try_recv().unwrap();
+        assert!(
+            matches!(reported, Err(AppendError::NotAppended(ref e)) if e.reason == reason),
+            "{reported:?}"
+        );
+    }
+}
