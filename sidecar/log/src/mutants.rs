@@ -105,6 +105,7 @@ bugs! {
     WalDamageIgnored = "damaged-wal-taken-for-a-torn-write",
     UndecidedIgnored = "undecided-member-starts-as-usual",
     UndecidedPromiseCounts = "promise-of-an-undecided-member-counts-in-full",
+    VotersPolledOnce = "undecided-member-polls-once",
     NewVoterNotPolled = "undecided-member-polls-no-new-voter",
     UndecidedVotesAhead = "undecided-member-votes-beyond-known-configurations",
     UnconfirmedPeerRemembered = "counters-of-an-unconfirmed-peer-remembered",

@@ -210,3 +210,47 @@ fn no_vote_is_given_in_a_slot_whose_voters_are_unknown() {
         assert_eq!(lab.member(2).disk.rows.contains_key(&slot), slot == last_known, "{slot:?}");
     }
 }
+
+fn is_handshake(incoming: &Incoming) -> bool {
+    matches!(incoming.message, Message::Hello(_) | Message::Welcome(_))
+}
+
+/// Takes the oldest message from member `from` to member `to` that `which` selects out of the network.
+fn hold(lab: &mut Lab, from: u64, to: u64, which: impl Fn(&Incoming) -> bool) -> Incoming {
+    let at = lab.messages.iter().position(|one| one.from == m(from) && one.to == m(to) && which(one));
+    lab.messages.remove(at.unwrap()).unwrap()
+}
+
+/// The leader counts a vote that member 2 has forgotten, and one that member 3 gives after its response. Then the leader
+/// loses its own unsynced row, so that no response shows the slot.
+#[test]
+fn a_vote_that_follows_its_voters_response_is_not_missed() {
+    for does_leader_respond in [false, true] {
+        let mut lab = Lab::with_leader(3);
+        lab.run_heartbeat_intervals(10);
+        let earlier = lab.member(2).disk.clone();
+        lab.input(1, append(1, None, "acknowledged"));
+        let accept = hold(&mut lab, 1, 3, |_| true);
+        settle_only(&mut lab, &[2], |_| true);
+        lose_wal_tail(&mut lab, 2, earlier);
+        lab.restart(2);
+        assert!(lab.deliver(|incoming| incoming.to == m(3) && is_handshake(incoming)));
+        let welcome = hold(&mut lab, 3, 2, is_handshake);
+        settle_only(&mut lab, &[], |incoming| does_leader_respond && is_handshake(incoming));
+        lab.messages.push_back(accept);
+        settle_only(&mut lab, &[3], |incoming| incoming.to != m(2));
+        assert_eq!(payload_texts(&mut lab, 1), ["acknowledged"]);
+        [1, 3].into_iter().for_each(|n| lab.crash(n));
+        lab.restart(1);
+        lab.settle();
+        lab.messages.push_back(welcome);
+        lab.run_for(LONG);
+        assert!(!has_leader(&mut lab), "does the leader respond: {does_leader_respond}");
+        lab.restart(3);
+        lab.run_for(LONG);
+        for n in 1..=3 {
+            assert_eq!(payload_texts(&mut lab, n), ["acknowledged"], "member {n}");
+        }
+        assert_eq!(lab.status(2).undecided, None);
+    }
+}
