@@ -115,9 +115,11 @@ impl Node {
             voters.into_iter().for_each(|voter| self.send_hello(voter));
             return false;
         }
-        // A sole voter may have the only row of a promotion.
-        let own = VoterState { promised: self.promised, chosen_through, last_slot: self.last_slot() };
-        poll.earlier.push((self.shared.me, own));
+        if voters.is_empty() {
+            // A sole voter may have the only row of a promotion.
+            let own = VoterState { promised: self.promised, chosen_through, last_slot: self.last_slot() };
+            poll.earlier.push((self.shared.me, own));
+        }
         // A candidate's own promise is durable before it sends a Prepare, so one of the responses covers it.
         let ballot = poll.states().map(|state| state.promised).fold(self.promised, Ballot::max);
         if ballot > self.promised {
