@@ -1,12 +1,12 @@
 //! docs: protocol.md, "An undecided WAL record".
 
 use super::{append, payload_texts};
-use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
+use crate::common::lab::{CLUSTER, Lab, accepted, ballot, inject, m};
 use std::time::Duration;
 use synod_log::configuration::Change;
-use synod_paxos::messages::{Accept, Counters};
+use synod_paxos::messages::{Accept, Counters, Promise, ViewId};
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::{AdminCommand, DurableState, Incoming, Input, Message};
+use synod_paxos::{AdminCommand, DurableState, Incoming, Input, Message, Slot};
 
 const LONG: Duration = Duration::from_secs(10);
 
@@ -252,5 +252,28 @@ fn a_vote_that_follows_its_voters_response_is_not_missed() {
             assert_eq!(payload_texts(&mut lab, n), ["acknowledged"], "member {n}");
         }
         assert_eq!(lab.status(2).undecided, None);
+    }
+}
+
+/// A candidate that has lost its WAL's end may use a ballot again, and get the response to its earlier Prepare.
+#[test]
+fn a_promise_that_omits_slots_which_the_candidate_lacks_does_not_count() {
+    let mut lab = Lab::new(3, |_, _| {});
+    lab.campaign(1);
+    settle_only(&mut lab, &[1], |incoming| !matches!(incoming.message, Message::Prepare(_)));
+    for first in [2, 1] {
+        let promise = Promise {
+            ballot: ballot(1, 1),
+            from: Slot(first),
+            view: ViewId(first),
+            chunk: 0,
+            last: true,
+            trim_through: Slot(0),
+            chosen_through: Slot(0),
+            rows: Vec::new(),
+            undecided: false,
+        };
+        inject(&mut lab, 2, 1, promise);
+        assert_eq!(lab.count_messages(|message| matches!(message, Message::Accept(_))) > 0, first == 1);
     }
 }

@@ -36,6 +36,10 @@ impl Node {
         let bounds = self.shared.bounds;
         let Promise { ballot, from: first, view, chunk, last, trim_through, chosen_through, rows, undecided } =
             promise;
+        if first > self.shared.chosen_through.next() {
+            // It responds to an earlier process, whose ballot was lost with the WAL's end, and omits slots that this one lacks.
+            return;
+        }
         let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == ballot) else { return };
         if proposer.promised.contains_key(&from) || rows.iter().any(|row| !row.is_intact(cluster)) {
             return;
