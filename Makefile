@@ -6,7 +6,7 @@ SHELL := /bin/bash
 SUITES := test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade test-backup test-streams test-ui test-tools
 .PHONY: help try demo demo-down cluster cluster-down test $(SUITES) test-all suites lint verify advisories fix tools rust
 .PHONY: sdks chaos bench-operator bench bench-applications bench-page bench-backup bench-history bench-jobs bench-tiering sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
-.PHONY: fault-pairs try-arm64 test-external external-suite
+.PHONY: spec fault-pairs try-arm64 test-external external-suite
 .PHONY: cover docs sbom release dist install
 # Targets share target/ and the local Kubernetes.
 .NOTPARALLEL:
@@ -170,7 +170,7 @@ test-tools: rust $(NEXTEST) ## Suite: the tests of the benchmarks, the demo and 
 	@go test -C tests/bench/applications ./...
 
 test-all: ## verify, test, every suite, then sim, opsim, fuzz and chaos for FOR each; takes hours
-	@$(MAKE) --no-print-directory --keep-going test verify $(SUITES) sim opsim fuzz chaos
+	@$(MAKE) --no-print-directory --keep-going test verify $(SUITES) spec sim opsim fuzz chaos
 
 suites: rust $(NEXTEST) ## List every test with its suite
 	@$(SUITE) list
@@ -231,6 +231,9 @@ opsim-explain: rust ## Explain how a seed violates a rule of the operator: make 
 
 mutants: rust ## Search again for a seed or test that kills each mutant of the core
 	@$(call run,synod-mutants) $(MUTANTS_ARGS)
+
+spec: ## Model-check the specification of the protocol with Spin; ONLY=TEXT selects cases
+	@spec/check '$(ONLY)'
 
 search: rust ## Visit every state of small clusters: make search SEARCH_ARGS='--help'
 	@$(call run,synod-search) --depth-first $(SEARCH_ARGS)

@@ -24,6 +24,7 @@ jobs:
           - test-e2e KUBERNETES=1.33
           - test-mutants
           - test-search
+          - spec
           - test-interop
           - test-upgrade
           - test-backup
