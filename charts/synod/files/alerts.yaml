@@ -83,7 +83,7 @@ groups:
           description: If it is the leader's, or one of a majority, each append waits for it.
       - alert: SynodDiskDamaged
         expr: >-
-          max by (namespace, paxoscluster, pod) (synod_rows_awaiting_repair > 0
+          max by (namespace, paxoscluster, pod) (synod_rows_awaiting_repair > 0 or synod_wal_undecided > 0
           or synod_history_files_missing > 0 and delta(synod_history_files_missing[10m]) >= 0)
         for: 15m
         labels: {severity: warning}

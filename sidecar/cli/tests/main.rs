@@ -1,6 +1,7 @@
 //! Tests that start the program `synod` as real processes.
 #![allow(clippy::unwrap_used)]
 
+mod amnesia;
 mod backup;
 mod bad_input;
 mod catch_up;

@@ -345,6 +345,7 @@ impl Recorder {
         let id = disk.member;
         let node = Node::new(disk.clone(), Instant(0), id.0).expect("a readable disk");
         self.members.insert(id, (node, disk, Vec::new()));
+        self.input(id.0, Input::ListedPeers(self.members.keys().copied().collect()));
         for other in self.members.keys().copied().filter(|other| *other != id).collect::<Vec<_>>() {
             self.input(id.0, Input::PeerConnected(other));
             self.input(other.0, Input::PeerConnected(id));

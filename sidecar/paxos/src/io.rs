@@ -27,6 +27,9 @@ pub enum Input {
     Tick,
     /// A message arrived.
     Message(Incoming),
+    /// The members at the addresses that this process was configured with, once every address has been reached. Without
+    /// this input, a restart waits for the timeout of its handshake.
+    ListedPeers(BTreeSet<MemberId>),
     /// A connection to a peer is open, and its greeting named this member.
     PeerConnected(MemberId),
     /// The connection to a peer broke.
@@ -347,7 +350,7 @@ pub enum Notice {
     Removed,
     /// This member's disk is behind the counters that its peers remember.
     Quarantined(String),
-    /// The end of this member's WAL is unreadable, so it waits for every other voter.
+    /// The end of this member's WAL is unreadable, so it may have forgotten votes.
     Undecided,
     /// Whatever the unreadable end of the WAL held is settled.
     Decided {

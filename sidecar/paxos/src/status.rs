@@ -102,6 +102,6 @@ pub struct Status {
     pub unwritten_bytes: usize,
     /// Whether the disk has completed no write for five seconds, although one is in progress.
     pub disk_hangs: bool,
-    /// While the end of this member's WAL is undecided: the voters that it waits for, with their names.
+    /// While the end of this member's WAL is undecided: the absent voters, with their names.
     pub undecided: Option<Vec<(MemberId, String)>>,
 }

@@ -93,9 +93,29 @@ pub enum Write {
     /// This disk is behind the counters that its peers remember, so the member is no longer active. The text
     /// is the reason.
     Quarantined(String),
-    /// Whether the disk may have forgotten its last promises and votes. The storage sets this when the end of its
+    /// Whether the disk may have forgotten its last votes. The storage sets this when the end of its
     /// WAL is unreadable, and the core clears it (docs: protocol.md, "An undecided WAL record").
     Undecided(bool),
+}
+
+impl Write {
+    /// Whether an undecided member can do without this write, because it gets the data from its peers again.
+    pub(crate) fn may_be_lost_with_tail(&self) -> bool {
+        match self {
+            Write::Row(_) | Write::ChosenThrough(_) | Write::System { .. } | Write::Peer { .. } => true,
+            Write::Promised(_) if mutant!(PromiseStoredOnce) => true,
+            _ => false,
+        }
+    }
+}
+
+/// Returns the write counter for a disk whose WAL is unreadable after the commit with the counter `readable`. Peers may
+/// remember the counters of the lost commits, and that must not quarantine a disk that can heal.
+pub fn counter_after_lost_tail(readable: WriteCounter) -> WriteCounter {
+    if mutant!(CounterLostWithTail) {
+        return readable;
+    }
+    readable.ceiling()
 }
 
 /// The contents of a disk, as the core sees them. Storage engines are tested against it: it is the reference
@@ -106,7 +126,7 @@ pub struct DurableState {
     pub member: MemberId,
     /// The current incarnation, raised durably before the core starts.
     pub incarnation: Incarnation,
-    /// Number of writes while the member was active. Starts and the writes of a handshake do not count: they
+    /// Raised by each write of an active member. Starts and the writes of a handshake do not count: they
     /// could make up for writes that a restored copy lacks.
     pub written: WriteCounter,
     /// See [`Write::Promised`].
@@ -294,6 +314,9 @@ pub trait Storage {
 
     /// Makes all of `writes` and the write counter durable in one transaction, synced before it returns. Does
     /// nothing without writes, since everything earlier is already durable.
+    ///
+    /// If `written` exceeds the [ceiling](WriteCounter::ceiling) of the previous counter, this commit and all earlier ones
+    /// must also survive an unreadable end of the WAL.
     ///
     /// # Errors
     /// After an error, the contents of the disk are unknown.

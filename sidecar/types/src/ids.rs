@@ -182,6 +182,18 @@ counter!(
     WriteCounter,
     "w"
 );
+
+impl WriteCounter {
+    /// The last value of this counter's generation, which is a block of 65,536 values.
+    ///
+    /// The first commit of a generation is stored twice, so a disk that loses the end of its WAL stays in its generation:
+    /// no counter that it has sent exceeds the ceiling of the one that it still has.
+    #[must_use]
+    pub fn ceiling(self) -> WriteCounter {
+        WriteCounter(self.0 | 0xffff)
+    }
+}
+
 counter!(
     /// Identifies a client request at the member that received it; unique within an incarnation.
     RequestId,

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use synod_paxos::MemberId;
 
+/// The member that crashes in a search of recovery.
+pub(crate) const RECOVERING: MemberId = MemberId(2);
+
 /// The bounds of a search: which events are allowed, and how often.
 #[derive(Clone, Debug)]
 pub struct Bounds {
@@ -20,6 +23,11 @@ pub struct Bounds {
     pub reductions: Reductions,
     /// Whether member 1 may ask to promote member 3.
     pub promote: bool,
+    /// Whether recovery is searched: a crash may lose the end of the WAL, handshakes and heartbeats are messages like any
+    /// other, and all messages have their true counters.
+    pub recovery: bool,
+    /// Number of heartbeat intervals that may pass at member 1 while it leads.
+    pub heartbeats: u8,
 }
 
 /// Reductions make a search smaller and hide nothing (docs of the crate, "Reductions").

@@ -103,8 +103,8 @@ impl Cache {
     }
 
     /// Interns a message: the first one represents all that are equal.
-    pub(crate) fn intern_message(&self, mut incoming: Incoming) -> Mail {
-        let print = Mail::normalize(&mut incoming);
+    pub(crate) fn intern_message(&self, mut incoming: Incoming, has_counters: bool) -> Mail {
+        let print = Mail::normalize(&mut incoming, has_counters);
         self.with(|tables| {
             let next = u32::try_from(tables.mail.len() + 1).expect("memory runs out before the numbers do");
             tables.mail.entry(print).or_insert_with(|| Mail::new(next, incoming)).clone()

@@ -12,8 +12,6 @@ const MASKED_FIELDS: &[&str] = &[
     "next_sequence",
     "completed_sequence",
     "issued_watermarks",
-    "written",
-    "durable_written",
     "last_id",
     "idle_beats",
     "attempts",
@@ -31,6 +29,9 @@ const MASKED_FIELDS: &[&str] = &[
     // answers.
     "rate_limiter",
 ];
+
+/// Write counters, which only a search of recovery reads.
+const COUNTER_FIELDS: &[&str] = &["written", "durable_written", "written_at_start", "begins_generation"];
 
 /// Traces of past events that only rules outside the search read. The incarnation of a member, and what peers
 /// remember of it, must not be listed: a start that waits for every voter may depend on a write of one.
@@ -78,7 +79,9 @@ const PROPOSER_FIELDS: &[&str] = &[
 /// Which differences between two members count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
-    /// All, including traces of past events.
+    /// All, including write counters.
+    Counters,
+    /// All others, including traces of past events.
     Traces,
     /// Those on which the member's future may depend.
     Full,
@@ -91,11 +94,13 @@ pub enum Depth {
 
 impl Depth {
     fn is_masked(self, name: &str, value: &str) -> bool {
-        let traces = MASKED_FIELDS.contains(&name);
+        let always = MASKED_FIELDS.contains(&name);
+        let traces = always || COUNTER_FIELDS.contains(&name);
         let full = || traces || TRACE_FIELDS.contains(&name);
         let late =
             || full() || LATE_PROMISE_FIELDS.contains(&name) || name == "promised" && value.starts_with('{');
         match self {
+            Depth::Counters => always,
             Depth::Traces => traces,
             Depth::Full => full(),
             Depth::Late => late(),
@@ -210,7 +215,9 @@ mod tests {
                 Err(_) => sources += &std::fs::read_to_string(path).unwrap().replace("pub(crate) ", ""),
             }
         }
-        for name in [MASKED_FIELDS, TRACE_FIELDS, LATE_PROMISE_FIELDS, PROPOSER_FIELDS].concat() {
+        for name in
+            [MASKED_FIELDS, COUNTER_FIELDS, TRACE_FIELDS, LATE_PROMISE_FIELDS, PROPOSER_FIELDS].concat()
+        {
             assert!(
                 sources.contains(&format!("\n    {name}: ")),
                 "no struct of the core has a field `{name}`"

@@ -28,6 +28,10 @@
 //! | counters of writes, views, timers, random numbers | masked in the fingerprint: no rule of agreement reads them |
 //! | hash collisions | states are distinguished by 64 bits of the fingerprint: among 10 million states, two collide with a probability of 1 in 300,000 |
 //!
+//! The case `recovery` leaves less out. Member 2 crashes at any moment and loses the end of its WAL. Its handshake and the
+//! heartbeats of a serving leader to it are delayed and reordered like other messages, and every message has its true counters. Of the
+//! reductions it uses `writes` and the first row of `mail`, so the counters in a message of a superseded ballot never arrive.
+//!
 //! # Reductions
 //!
 //! These make a search smaller ([`bounds::Reductions`]; `--without` disables them). Every property concerns

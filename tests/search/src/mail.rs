@@ -1,13 +1,13 @@
 //! Messages in transit, and which of them a search follows.
 
-use crate::bounds::Bounds;
+use crate::bounds::{Bounds, RECOVERING};
 use crate::fingerprint::{Depth, Fingerprint};
 use std::fmt;
 use std::sync::Arc;
 use synod_paxos::messages::{Accept, Accepted, Hello, Nack, Prepare, Promise, ViewId, Welcome};
 use synod_paxos::{Incoming, Message};
 
-/// A message in transit. The sender's write counter and the number of its view do not distinguish messages.
+/// A message in transit. The number of its view does not distinguish messages, and its counters only in a search of recovery.
 #[derive(Clone)]
 pub struct Mail(Arc<Interned>);
 
@@ -48,8 +48,11 @@ impl Mail {
     }
 
     /// Clears the fields of a message that no rule of agreement reads, and returns its fingerprint.
-    pub(crate) fn normalize(incoming: &mut Incoming) -> u128 {
-        let mut print = Fingerprint::with_depth(Depth::Traces);
+    pub(crate) fn normalize(incoming: &mut Incoming, has_counters: bool) -> u128 {
+        let mut print = Fingerprint::with_depth(if has_counters { Depth::Counters } else { Depth::Traces });
+        if has_counters {
+            print.add_masked(&incoming.counters);
+        }
         // Two views with the same rows make the same promise.
         match &mut incoming.message {
             Message::Promise(Promise { view, rows, .. }) => {
@@ -86,6 +89,10 @@ impl Mail {
             Message::Accept(Accept { slot, .. }) => slot.0 <= bounds.slots,
             Message::Prepare(_) | Message::Promise(_) | Message::Accepted(_) => true,
             Message::Nack(_) => bounds.nacks,
+            Message::Hello(_) | Message::Welcome(_) | Message::HeartbeatReply(_) => bounds.recovery,
+            Message::Heartbeat(beat) => {
+                bounds.recovery && self.incoming().to == RECOVERING && beat.last_proposed.is_some()
+            }
             _ => false,
         }
     }

@@ -13,8 +13,8 @@ use synod_search::report::{Case, Limits, search};
 #[command(version, about)]
 struct Arguments {
     /// Which case: `leaders` (3 members, 2 slots, two competing leaders, one crash), `growth` (2 members become 3
-    /// while leaders compete), or `all`
-    #[arg(default_value = "all", value_parser = ["leaders", "growth", "all"])]
+    /// while leaders compete), `recovery` (a follower loses the end of its WAL), or `all`
+    #[arg(default_value = "all", value_parser = ["leaders", "growth", "recovery", "all"])]
     case: String,
     /// Use the small bounds of `make test-search`
     #[arg(long)]
@@ -56,13 +56,13 @@ struct Arguments {
     plant: Option<String>,
 }
 
-fn reductions(without: &[String]) -> Reductions {
+fn reductions(of_case: Reductions, without: &[String]) -> Reductions {
     let keeps = |name: &str| !without.iter().any(|other| other == name || other == "all");
     Reductions {
-        mail: keeps("mail"),
-        writes: keeps("writes"),
-        traces: keeps("traces"),
-        quiet: keeps("quiet"),
+        mail: of_case.mail && keeps("mail"),
+        writes: of_case.writes && keeps("writes"),
+        traces: of_case.traces && keeps("traces"),
+        quiet: of_case.quiet && keeps("quiet"),
     }
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn main() -> anyhow::Result<()> {
         let bug = synod_log::mutants::Mutant::ALL.iter().find(|bug| bug.name() == name);
         synod_log::mutants::enable(*bug.ok_or_else(|| anyhow::anyhow!("no mutant is named {name}"))?);
     }
-    let cases: Vec<Case> = [Case::Leaders, Case::Growth]
+    let cases: Vec<Case> = [Case::Leaders, Case::Growth, Case::Recovery]
         .into_iter()
         .filter(|case| arguments.case == "all" || arguments.case == case.name())
         .collect();
@@ -88,7 +88,7 @@ pub(crate) fn main() -> anyhow::Result<()> {
         let mut bounds = case.bounds(!arguments.small);
         bounds.slow_disks |= arguments.slow_disks;
         bounds.nacks |= arguments.nacks;
-        bounds.reductions = reductions(&arguments.without);
+        bounds.reductions = reductions(bounds.reductions, &arguments.without);
         bounds.slots = arguments.slots.unwrap_or(bounds.slots);
         bounds.crashes = arguments.crashes.unwrap_or(bounds.crashes);
         for (left, rounds) in bounds.timeouts.values_mut().zip(arguments.rounds.iter().cycle()) {

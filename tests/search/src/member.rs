@@ -1,5 +1,6 @@
 //! A member that is rebuilt from the events that happened to it.
 
+use crate::bounds::RECOVERING;
 use crate::fingerprint::{Depth, Fingerprint};
 use crate::mail::Mail;
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use synod_log::configuration::Change;
 use synod_log::value::{Append, Operation};
 use synod_paxos::messages::{Counters, PreVote, PreVoteReply, ViewId};
 use synod_paxos::status::Role;
+use synod_paxos::storage::counter_after_lost_tail;
 use synod_paxos::{
     AdminCommand, Ballot, ClusterId, DurableState, Incarnation, Incoming, Input, Instant, MemberId, Message,
     Node, Output, RequestId, Row, Slot, Storage, Write, WriteBatch, WriteCounter,
@@ -32,10 +34,16 @@ pub enum Event {
     Persist,
     /// Its election timeout passes, and every member agrees to its pre-vote.
     Timeout,
+    /// The WAL is checkpointed; only before the start of the search.
+    Checkpoint,
     /// A short time passes, followed by a tick; only before the start of the search.
     Tick(Duration),
     /// The process ends, unsynced writes are lost, and a new one starts on the disk.
     Reboot,
+    /// The same, but the WAL is unreadable after its last checkpoint.
+    LoseTail,
+    /// A heartbeat interval passes.
+    Heartbeat,
     /// A client appends this many bytes; values are distinguished by their length.
     Append(usize),
     /// An administrator asks to promote a learner.
@@ -52,11 +60,13 @@ impl Event {
             Event::Persist => Some(0),
             Event::Timeout => Some(1),
             Event::Reboot => Some(2),
+            Event::LoseTail => Some(3),
+            Event::Heartbeat => Some(4),
             Event::Connected(member) => Some(8 + small(member.0 as usize)),
             Event::Append(bytes) => Some(16 + small(*bytes)),
             Event::Promote(member) => Some(24 + small(member.0 as usize)),
             Event::Message(mail) => Some(32 + mail.number()),
-            Event::Tick(_) | Event::AddLearner(_) => None,
+            Event::Checkpoint | Event::Tick(_) | Event::AddLearner(_) => None,
         }
     }
 }
@@ -125,7 +135,25 @@ impl Facts {
 #[derive(Debug)]
 struct Disk {
     state: DurableState,
+    /// What a lost tail leaves; `None` unless recovery is searched.
+    without_tail: Option<DurableState>,
     facts: Facts,
+}
+
+impl Disk {
+    fn checkpoint(&mut self) {
+        if let Some(kept) = &mut self.without_tail {
+            kept.clone_from(&self.state);
+        }
+    }
+
+    fn lose_tail(&mut self) {
+        let Some(kept) = self.without_tail.clone() else { return };
+        if kept.promised < self.state.promised {
+            self.facts.broken = Some(format!("a lost tail takes the promise {:?}", self.state.promised));
+        }
+        self.state = DurableState { undecided: true, written: counter_after_lost_tail(kept.written), ..kept };
+    }
 }
 
 impl Storage for Disk {
@@ -152,11 +180,16 @@ impl Storage for Disk {
                             Some(format!("two values in {:?} under {:?}", row.slot, row.ballot));
                     }
                 }
+                Write::Quarantined(why) => self.facts.broken = Some(why.clone()),
                 _ => {}
             }
             self.state.apply(write);
         }
+        let begins_generation = written > self.state.written.ceiling();
         self.state.written = written;
+        if begins_generation {
+            self.checkpoint();
+        }
         Ok(())
     }
 }
@@ -182,9 +215,13 @@ impl Member {
     ///
     /// # Panics
     /// Panics if an assertion of the core fails.
-    pub fn build(first: &DurableState, history: Option<&Arc<History>>) -> Member {
+    pub fn build(first: &DurableState, history: Option<&Arc<History>>, recovery: bool) -> Member {
         let node = Node::new(first.clone(), Instant(0), first.member.0).expect("the first disk is readable");
-        let disk = Disk { state: first.clone(), facts: Facts::default() };
+        let disk = Disk {
+            state: first.clone(),
+            without_tail: recovery.then(|| first.clone()),
+            facts: Facts::default(),
+        };
         let mut member = Member {
             node,
             disk,
@@ -196,6 +233,7 @@ impl Member {
             incarnations: BTreeMap::new(),
             sent: Vec::new(),
         };
+        member.list_peers();
         let mut events = Vec::new();
         let mut next = history;
         while let Some(link) = next {
@@ -212,6 +250,9 @@ impl Member {
     fn apply(&mut self, event: &Event) {
         match event {
             Event::Connected(peer) => self.input(Input::PeerConnected(*peer)),
+            Event::Message(mail) if self.has_true_counters() => {
+                self.input(Input::Message(mail.incoming().clone()))
+            }
             Event::Message(mail) => {
                 let mut incoming = mail.incoming().clone();
                 if matches!(incoming.message, Message::Hello(_) | Message::Welcome(_)) {
@@ -229,12 +270,18 @@ impl Member {
                     self.input(Input::Persisted(completed));
                 }
             }
+            Event::Checkpoint => self.disk.checkpoint(),
             Event::Timeout => self.force_election(),
             Event::Tick(span) => {
                 self.now = self.now.after(*span);
                 self.input(Input::Tick);
             }
+            Event::Heartbeat => self.apply(&Event::Tick(Duration::from_millis(100))),
             Event::Reboot => self.reboot(),
+            Event::LoseTail => {
+                self.disk.lose_tail();
+                self.reboot();
+            }
             Event::Append(bytes) => {
                 let request = self.next_request();
                 let entries = vec![Bytes::from(vec![b'x'; *bytes])];
@@ -246,6 +293,14 @@ impl Member {
             }
         }
         self.node.check_invariants();
+    }
+
+    fn has_true_counters(&self) -> bool {
+        self.disk.without_tail.is_some()
+    }
+
+    fn list_peers(&mut self) {
+        self.input(Input::ListedPeers([1, 2, 3].map(MemberId).into()));
     }
 
     fn next_request(&mut self) -> RequestId {
@@ -265,13 +320,14 @@ impl Member {
         self.writes.clear();
         self.views.clear();
         self.disk.state.boot();
+        self.disk.checkpoint();
         self.boots += 1;
         let seed = self.disk.state.member.0 + (self.boots << 32);
         match Node::new(self.disk.state.clone(), self.now, seed) {
             Ok(node) => self.node = node,
             Err(error) => self.disk.facts.broken = Some(format!("cannot restart: {error}")),
         }
-        self.drain_outputs();
+        self.list_peers();
     }
 
     /// Makes the member campaign: all others agree, and report no chosen slots.
@@ -299,6 +355,12 @@ impl Member {
     /// Returns the newest known incarnation of a peer, since a message of an earlier one would be dropped. The core's
     /// status does not have it: a handshake alone does not make the core remember a peer.
     fn known_counters(&self, peer: MemberId) -> Counters {
+        if self.has_true_counters() {
+            // A made-up response must teach the core nothing.
+            let known = self.node.status(self.now).peers.into_iter().find(|known| known.member == peer);
+            let incarnation = known.map(|known| known.incarnation).unwrap_or_default();
+            return Counters { incarnation, ..Counters::default() };
+        }
         Counters {
             incarnation: self.incarnations.get(&peer).copied().unwrap_or_default(),
             ..Counters::default()
@@ -356,6 +418,9 @@ impl Member {
         print.add_masked(&self.node);
         print.add_masked(&self.disk.state);
         print.add_masked(&self.incarnations);
+        if self.disk.state.member == RECOVERING {
+            print.add_masked(&self.disk.without_tail);
+        }
         for row in self.disk.state.rows.values() {
             print.add_masked(row);
             print.bytes(&row.value);

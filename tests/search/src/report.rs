@@ -14,6 +14,8 @@ pub enum Case {
     Leaders,
     /// 2 members grow to 3, with an alpha of 2.
     Growth,
+    /// 3 members and an append in flight; one loses the end of its WAL, and another campaigns.
+    Recovery,
 }
 
 impl Case {
@@ -22,6 +24,7 @@ impl Case {
         match self {
             Case::Leaders => "leaders",
             Case::Growth => "growth",
+            Case::Recovery => "recovery",
         }
     }
 
@@ -38,6 +41,8 @@ impl Case {
                 nacks: false,
                 reductions: Reductions::ALL,
                 promote: false,
+                recovery: false,
+                heartbeats: 0,
             },
             Case::Growth => Bounds {
                 timeouts: timeouts(if full { &[(1, 1), (2, 1), (3, 1)] } else { &[(2, 1), (3, 1)] }),
@@ -47,6 +52,20 @@ impl Case {
                 nacks: false,
                 reductions: Reductions::ALL,
                 promote: true,
+                recovery: false,
+                heartbeats: 0,
+            },
+            Case::Recovery => Bounds {
+                timeouts: timeouts(&[(3, 1)]),
+                crashes: 1,
+                slots: 2,
+                slow_disks: false,
+                nacks: false,
+                // The arguments for the others assume that no rule reads counters or heartbeats.
+                reductions: Reductions { mail: true, writes: true, ..Reductions::NONE },
+                promote: false,
+                recovery: true,
+                heartbeats: if full { 2 } else { 1 },
             },
         }
     }
@@ -56,6 +75,7 @@ impl Case {
         match self {
             Case::Leaders => Model::competing_leaders(bounds),
             Case::Growth => Model::growing_cluster(bounds),
+            Case::Recovery => Model::append_in_flight(bounds),
         }
     }
 }

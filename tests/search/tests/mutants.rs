@@ -15,6 +15,10 @@ const DETECTED_MUTANTS: &[(&str, &[&str])] = &[
     ("lowest-ballot-adopted", &["leaders", "--crashes", "0", "--rounds", "2"]),
     ("learners-accepted-counted", &["growth"]),
     ("configuration-governs-from-one-slot-early", &["growth"]),
+    ("promise-of-an-undecided-member-counts-in-full", &["recovery"]),
+    ("promise-begins-no-generation", &["recovery"]),
+    ("write-counter-lost-with-the-tail", &["recovery"]),
+    ("heartbeat-from-before-the-restart-clears-the-flag", &["recovery"]),
 ];
 
 fn workspace_root() -> PathBuf {

@@ -107,3 +107,10 @@ fn reductions_hide_nothing_during_a_promotion() {
     assert_eq!(with.checked, without.checked);
     assert!(with.states < without.states);
 }
+
+/// docs: protocol.md, "An undecided WAL record": a lost tail, a real handshake, heartbeats, and another leader.
+#[test]
+#[ignore = "suite: search"]
+fn a_follower_loses_the_end_of_its_wal() {
+    checked_report(Case::Recovery, |_| {});
+}

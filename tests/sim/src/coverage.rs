@@ -125,7 +125,11 @@ kinds! {
         Quarantined = "quarantined",
         /// A member started with an unreadable last WAL record.
         Undecided = "wal_undecided",
-        /// The other voters settled such a record.
+        /// Such a record held a vote.
+        VoteLost = "vote_lost_with_the_tail",
+        /// No peer could reveal a rollback, so the simulator destroyed the volume.
+        RollbackUndetectable = "rollback_undetectable",
+        /// An undecided member cleared its flag.
         Decided = "wal_decided",
         /// Integrity: a damaged row was read.
         DamageMet = "damaged_row_met",

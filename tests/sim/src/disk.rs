@@ -7,13 +7,15 @@
 //! ```
 
 use crate::image::{Image, Rows};
+use crate::invariants::lost_tails::Vote;
 use crate::real::{DiskError, RealDisk, ScrubFindings, reconcile};
 use crate::violation::{Violation, violation};
-use crate::wal::{Undo, WalDamage};
+use crate::wal::{MAX_LOST_RECORDS, Undo, WalDamage};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use synod_log::state_machine::SystemState;
 use synod_paxos::messages::ViewId;
+use synod_paxos::storage::counter_after_lost_tail;
 use synod_paxos::{
     Applied, ClusterId, DurableState, Incarnation, MemberId, Row, Slot, Storage, Write, WriteBatch,
     WriteCounter, row,
@@ -36,8 +38,8 @@ pub struct SimDisk {
     copy: Option<Image>,
     /// The same disk in the real storage engine.
     real: Option<RealDisk>,
-    /// How to undo the last commit of a disk without files.
-    undo: Option<Undo>,
+    /// How to undo the newest commits that are only in the WAL, for a disk without files; the newest comes first.
+    tail: VecDeque<Undo>,
     /// Whether the WAL was damaged, and no start has read it yet.
     pub wal_damaged: bool,
 }
@@ -71,7 +73,7 @@ impl SimDisk {
             rollback: None,
             copy: None,
             real: None,
-            undo: None,
+            tail: VecDeque::new(),
             wal_damaged: false,
         }
     }
@@ -93,7 +95,7 @@ impl SimDisk {
     pub fn boot(&mut self, cluster: ClusterId) -> Result<DurableState, DiskError> {
         self.image.state.boot();
         // A start moves the WAL into the database.
-        self.undo = None;
+        self.tail.clear();
         if let Some(real) = &mut self.real {
             let actual = real.boot()?;
             if std::mem::take(&mut self.wal_damaged) && actual.state.undecided {
@@ -141,7 +143,8 @@ impl SimDisk {
             self.fresh.retain(|row| row.slot != slot);
         }
         if let Some(image) = self.rollback.take() {
-            (self.image, self.undo) = (image, None);
+            self.image = image;
+            self.tail.clear();
         }
         Ok(lost)
     }
@@ -182,12 +185,28 @@ impl SimDisk {
             self.wal_damaged = self.wal_damaged || real.damage_wal(damage, chance);
             return self.wal_damaged;
         }
-        if damage != WalDamage::TornSector {
-            let Some(undo) = self.undo.take() else { return false };
-            undo.apply(&mut self.image);
-        }
-        self.image.state.undecided = true;
+        self.image = self.image_without_tail(damage.lost_records(chance));
+        self.tail.clear();
         true
+    }
+
+    fn image_without_tail(&self, records: usize) -> Image {
+        let mut image = self.image.clone();
+        self.tail.iter().take(records).for_each(|undo| undo.apply(&mut image));
+        image.state.undecided = true;
+        image.state.written = counter_after_lost_tail(image.state.written);
+        image
+    }
+
+    /// The votes that a start would lack after [`SimDisk::damage_wal`]; none if no start would succeed.
+    pub fn votes_lost_by(&self, damage: WalDamage, chance: u64) -> Vec<Vote> {
+        let kept = match &self.real {
+            Some(real) => real.rows_after(damage, chance).map(Rc::new),
+            None => Some(self.image_without_tail(damage.lost_records(chance)).rows),
+        };
+        let Some(kept) = kept else { return Vec::new() };
+        let is_lost = |row: &&Row| kept.get(&row.slot).is_none_or(|kept| kept.ballot != row.ballot);
+        self.image.rows.values().filter(is_lost).map(|row| (row.slot, row.ballot)).collect()
     }
 
     /// Returns what a process reads that starts on the saved copy, or else on a copy made now.
@@ -346,7 +365,8 @@ impl SimDisk {
                     real.restore();
                 }
                 self.image = copy.clone();
-                (self.rollback, self.undo) = (None, None);
+                self.rollback = None;
+                self.tail.clear();
                 true
             }
             None => false,
@@ -462,7 +482,13 @@ impl Storage for SimDisk {
         if let Some(real) = &mut self.real {
             real.commit(written, &writes)?;
         } else if !writes.is_empty() {
-            self.undo = Undo::of(&self.image, &writes);
+            let begins_generation = written > self.image.state.written.ceiling();
+            match Undo::of(&self.image, &writes) {
+                Some(undo) if !begins_generation => self.tail.push_front(undo),
+                // The database has this commit, and so all earlier ones.
+                _ => self.tail.clear(),
+            }
+            self.tail.truncate(MAX_LOST_RECORDS);
         }
         for write in writes {
             match write {

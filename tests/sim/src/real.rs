@@ -282,6 +282,14 @@ impl RealDisk {
         }
     }
 
+    /// The rows that a start would find after [`RealDisk::damage_wal`]; `None` if it would fail.
+    pub fn rows_after(&self, damage: WalDamage, chance: u64) -> Option<BTreeMap<Slot, Row>> {
+        let mut image = self.power.synced.clone();
+        damage.apply(&mut image, chance);
+        let (_, rows) = open_and_read(Disk::with(image).files()).ok()?;
+        Some(rows.into_iter().map(|row| (row.slot, row)).collect())
+    }
+
     /// Damages the WAL of a stopped member. Returns whether that was possible.
     pub fn damage_wal(&mut self, damage: WalDamage, chance: u64) -> bool {
         let mut image = self.power.synced.clone();

@@ -86,7 +86,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Runs one seed. A failed assertion of the core counts as a violation.
 pub fn run(seed: u64, effort: Effort, keep: Keep) -> Outcome {
     let mut random = Random::new(seed);
-    let swarm = Swarm::draw(&mut random).with_random_volumes(seed).with_random_streams(seed);
+    let swarm = Swarm::draw(&mut random)
+        .with_random_amnesia(seed)
+        .with_random_volumes(seed)
+        .with_random_streams(seed);
     run_kind(seed, swarm, random, effort, keep)
 }
 
@@ -212,8 +215,9 @@ impl FaultScheduler {
         configuration.effective_from <= next
             && configuration.members.keys().all(|id| {
                 let other = self.world.node(*id).and_then(|n| n.system());
+                let is_decided = self.world.members.get(id).is_some_and(|m| !m.disk.state().undecided);
                 self.needs_replacement(*id)
-                    || other.is_some_and(|o| o.applied == system.applied && !differs(o))
+                    || is_decided && other.is_some_and(|o| o.applied == system.applied && !differs(o))
             })
     }
 
@@ -221,7 +225,8 @@ impl FaultScheduler {
         let now = self.world.now;
         let members = self.world.members.values().filter_map(|m| {
             let status = m.node.as_ref()?.status(m.clock.local_time(now));
-            Some(format!("{:?} {:?} {:?} {:?}", m.id, status.state, status.role, status.chosen_through))
+            let flag = if status.undecided.is_some() { " undecided" } else { "" };
+            Some(format!("{:?} {:?} {:?} {:?}{flag}", m.id, status.state, status.role, status.chosen_through))
         });
         let open = self.world.clients.iter().filter(|c| c.open.is_some()).count();
         let leader = self.serving_leader().and_then(|id| self.world.members.get(&id));

@@ -5,9 +5,12 @@ use crate::medium::Image;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use synod_paxos::{Row, Slot, Write};
+use synod_paxos::{Row, Slot, Write, WriteCounter};
 
 const BLOCK: usize = 4 << 10;
+const SECTOR: usize = 512;
+/// The longest tail that is lost at once.
+pub(crate) const MAX_LOST_RECORDS: usize = 8;
 const FILES: [&str; 2] = ["wal-0", "wal-1"];
 
 /// What happens to the WAL.
@@ -16,11 +19,11 @@ const FILES: [&str; 2] = ["wal-0", "wal-1"];
 pub enum WalDamage {
     /// A bit in the first block of the last record flips.
     Flip,
-    /// The file is zeroed from the last record on.
+    /// The file is zeroed from one of the last records on.
     ZeroTail,
     /// The whole file with the last record is zeroed.
     ZeroFile,
-    /// The file is truncated in front of the last record.
+    /// The file is truncated in front of one of the last records.
     Truncate,
     /// A power cut tears the next write within a sector. Nothing that was acknowledged is lost.
     TornSector,
@@ -31,10 +34,21 @@ impl WalDamage {
     pub const LOSSES: [WalDamage; 4] =
         [WalDamage::Flip, WalDamage::ZeroTail, WalDamage::ZeroFile, WalDamage::Truncate];
 
+    /// How many records it takes, at most.
+    pub(crate) fn lost_records(self, chance: u64) -> usize {
+        match self {
+            WalDamage::TornSector => 0,
+            WalDamage::Flip => 1,
+            WalDamage::ZeroTail | WalDamage::ZeroFile | WalDamage::Truncate => {
+                1 + chance as usize % MAX_LOST_RECORDS
+            }
+        }
+    }
+
     /// Damages the files; `chance` selects the bit or byte. Returns false if they have no record, or are of the
     /// format without sector checksums.
     pub fn apply(self, image: &mut Image, chance: u64) -> bool {
-        let Some((name, at)) = last_record(image) else { return false };
+        let Some((name, at)) = nth_last_record(image, self.lost_records(chance).max(1)) else { return false };
         let bytes = image.named_file_mut(name);
         let offset = (chance >> 3) as usize % BLOCK;
         match self {
@@ -45,7 +59,7 @@ impl WalDamage {
             WalDamage::TornSector => {
                 // Each block holds 4,032 bytes of a record, which has a head of 48.
                 let length = 48 + (number(bytes, at + 28) & 0xffff_ffff) as usize;
-                let Some(byte) = bytes.get_mut(at + length.div_ceil(4_032) * BLOCK + offset) else {
+                let Some(byte) = bytes.get_mut(at + length.div_ceil(4_032) * BLOCK + offset % SECTOR) else {
                     return false;
                 };
                 *byte ^= 0xff;
@@ -65,20 +79,24 @@ pub fn find_records(file: &[u8]) -> impl Iterator<Item = (u64, usize)> {
     blocks.filter(|(_, block)| block.starts_with(b"synodjnl")).map(|(at, block)| (number(block, 40), at))
 }
 
-/// The file and offset of the record with the highest sequence number under the key in the header.
-fn last_record(image: &Image) -> Option<(&'static str, usize)> {
+/// The file and offset of the `n`-th newest record under the key in the header, counting within the newest one's file.
+fn nth_last_record(image: &Image, n: usize) -> Option<(&'static str, usize)> {
     let mut records = Vec::new();
     for name in FILES {
         let bytes = image.files.get(image.names.get(name)?).filter(|bytes| bytes.starts_with(b"synodwal"))?;
         let has_key = |(_, at): &(u64, usize)| number(bytes, at + 32) == number(bytes, 32);
         records.extend(find_records(bytes).filter(has_key).map(|(sequence, at)| (sequence, name, at)));
     }
-    records.into_iter().max().map(|(_, name, at)| (name, at))
+    records.sort_unstable();
+    let (_, newest_file, _) = *records.last()?;
+    let tail = records.into_iter().rev().take_while(|(_, name, _)| *name == newest_file);
+    tail.take(n).last().map(|(_, name, at)| (name, at))
 }
 
-/// What the last commit replaced in the model, if a WAL record can hold that commit.
+/// What a commit replaced in the model, if a WAL record can hold that commit.
 #[derive(Debug, Default)]
 pub(crate) struct Undo {
+    written: WriteCounter,
     writes: Vec<Write>,
     rows: BTreeMap<Slot, Option<Row>>,
 }
@@ -86,7 +104,7 @@ pub(crate) struct Undo {
 impl Undo {
     /// Returns how to take `writes` back from `model`, which does not have them yet.
     pub(crate) fn of(model: &Model, writes: &[&Write]) -> Option<Undo> {
-        let (state, mut undo) = (&model.state, Undo::default());
+        let (state, mut undo) = (&model.state, Undo { written: model.state.written, ..Undo::default() });
         for write in writes {
             match write {
                 // Healed rows go directly to the database.
@@ -109,11 +127,12 @@ impl Undo {
         Some(undo)
     }
 
-    /// Undoes the commit. The write counter stays, as the witness of a real WAL restores it.
-    pub(crate) fn apply(self, model: &mut Model) {
+    /// Undoes the commit.
+    pub(crate) fn apply(&self, model: &mut Model) {
+        model.state.written = self.written;
         self.writes.iter().for_each(|write| model.state.apply(write));
         let rows = Rc::make_mut(&mut model.rows);
-        for (slot, row) in self.rows {
+        for (slot, row) in self.rows.clone() {
             model.damaged.remove(&slot);
             drop(match row {
                 Some(row) => rows.insert(slot, row),

@@ -4,6 +4,7 @@
 //! [`crate::replay`] from a file) decides what happens next, and the world returns what has become possible
 //! as [`Effect`]s.
 
+mod amnesia;
 mod clients;
 mod disks;
 pub(crate) mod outputs;
@@ -21,11 +22,13 @@ use crate::invariants::agreement::Agreement;
 use crate::invariants::chosen::Chosen;
 use crate::invariants::complete_promises::CompletePromises;
 use crate::invariants::counters::Counters;
+use crate::invariants::lost_tails::LostTails;
 use crate::invariants::promises::Promises;
 use crate::invariants::proposals::Proposals;
 use crate::invariants::recovery::Recovery;
 use crate::invariants::request_ids::RequestIds;
 use crate::invariants::retirement::Retirement;
+use crate::invariants::rollbacks::Rollbacks;
 use crate::invariants::snapshots::Snapshots;
 use crate::invariants::stickiness::LeaderStickiness;
 use crate::invariants::trims::Trims;
@@ -109,6 +112,8 @@ pub struct World {
     /// Set in a run with streams.
     pub(crate) streams: Option<StreamsOracle>,
     pub(crate) counters: Counters,
+    pub(crate) lost_tails: LostTails,
+    pub(crate) rollbacks: Rollbacks,
     pub(crate) promises: Promises,
     pub(crate) proposals: Proposals,
     pub(crate) complete_promises: CompletePromises,
@@ -147,6 +152,8 @@ impl World {
             chosen: Chosen::new(setup.settings.streams.is_some()),
             streams: setup.settings.streams.map(|_| StreamsOracle::new(&setup.genesis())),
             counters: Counters::default(),
+            lost_tails: LostTails::default(),
+            rollbacks: Rollbacks::default(),
             promises: Promises::default(),
             proposals: Proposals::default(),
             complete_promises: CompletePromises::default(),
@@ -208,9 +215,6 @@ impl World {
             Ok(state) => state,
             Err(why) => return self.handle_unusable_disk(id, why).map(|()| false),
         };
-        if state.undecided {
-            self.chosen.record_losses(id, member.disk.rows());
-        }
         member.removed_at_start = state.tombstone.is_some();
         if member.removed_at_start {
             self.coverage.count_fault(Fault::RemovedReturns);
@@ -240,7 +244,10 @@ impl World {
         member.node = Some(node);
         self.trace.step(now, 6, id.0, seed);
         self.trace.line(now, || format!("{id:?} starts"));
-        self.drain_outputs(id)?;
+        self.check_started_disk(id)?;
+        // As under the operator, the list of peers has the address of every pod that exists.
+        let listed = self.members.values().filter(|m| !m.destroyed && m.id != id).map(|m| m.id).collect();
+        self.input(id, Input::ListedPeers(listed))?;
         Ok(true)
     }
 
@@ -267,9 +274,7 @@ impl World {
         self.coverage.count_fault(Fault::Crash);
         if lied {
             self.coverage.count_fault(DiskFault::LostSync);
-            self.promises.forget(id);
-            self.counters.on_data_loss(id);
-            self.rolled_back.insert(id);
+            self.note_rollback(id);
         } else {
             for row in &fresh {
                 self.chosen.record_vote(id, row)?;
@@ -389,6 +394,7 @@ impl World {
         if *node.member_state() == MemberState::Active {
             self.counters.on_delivered(incoming);
         }
+        self.rollbacks.on_delivered(incoming);
         self.recovery.on_delivered(from, message);
     }
 

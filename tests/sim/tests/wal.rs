@@ -133,12 +133,11 @@ fn an_unreadable_last_record_is_undecided() {
     let (_opened, states) = member_with_three_records(&disk);
     let flips = [0, 9, 30, 33, 41, 200, 700].map(|at| (at..at + 1, None));
     for (range, fill) in flips.into_iter().chain([(0..BLOCK, Some(0)), (0..SECTOR, Some(0x55))]) {
-        for (mut damaged, written) in
-            [(image(&disk), states[3].written), (image_without_witness(&disk), states[2].written)]
-        {
+        for mut damaged in [image(&disk), image_without_witness(&disk)] {
             for byte in &mut damaged.named_file_mut("wal-0")[3 * BLOCK..][range.clone()] {
                 *byte = fill.unwrap_or(*byte ^ 4);
             }
+            let written = states[3].written.ceiling();
             let expected = DurableState { undecided: true, written, ..states[2].clone() };
             assert_eq!(state_after_kill(damaged.clone()).unwrap(), expected, "{range:?}");
             let damaged = Disk::with(damaged);
@@ -184,6 +183,58 @@ fn damage_to_unused_sectors_is_harmless() {
     (4..=7).for_each(|slot| commit(&mut opened, &mut state, &[row(slot, 1, 700)]));
     state.boot();
     assert_eq!(state_after_kill(image(&disk)).unwrap(), state);
+}
+
+/// The writer continues in the other file only if this one may be too short for its next record.
+#[test]
+fn only_sectors_where_a_record_can_begin_are_suspect() {
+    let disk = Disk::default();
+    let (mut opened, mut state) = member(&disk);
+    for (slot, next_place) in [(1, ("wal-0", 2 * BLOCK)), (2, ("wal-0", 3 * BLOCK)), (3, ("wal-1", BLOCK))] {
+        commit(&mut opened, &mut state, &[row(slot, 1, 700)]);
+        let mut suspect = Vec::new();
+        for (name, first_unused) in [("wal-0", (slot as usize + 1) * BLOCK), ("wal-1", BLOCK)] {
+            for at in (first_unused..4 * BLOCK).step_by(SECTOR) {
+                let mut damaged = image_without_witness(&disk);
+                damaged.named_file_mut(name)[at + 50] ^= 1;
+                if state_after_kill(damaged).unwrap().undecided {
+                    suspect.push((name, at));
+                }
+            }
+        }
+        assert_eq!(suspect, [next_place]);
+    }
+}
+
+#[test]
+fn a_damaged_record_that_the_database_has_hides_no_later_one() {
+    let disk = Disk::default();
+    let (mut opened, mut state) = member(&disk);
+    let is_undecided_without = |blocks: &[usize]| {
+        let mut damaged = image_without_witness(&disk);
+        blocks.iter().for_each(|block| damaged.named_file_mut("wal-0")[block * BLOCK + SECTOR] ^= 1);
+        state_after_kill(damaged).unwrap().undecided
+    };
+    commit(&mut opened, &mut state, &[row(1, 1, 700)]);
+    opened.storage.run_background_work();
+    assert!(!is_undecided_without(&[1]));
+    commit(&mut opened, &mut state, &[row(2, 1, 700)]);
+    assert!(is_undecided_without(&[1, 2]));
+}
+
+#[test]
+fn the_first_commit_of_a_generation_survives_the_loss_of_all_records() {
+    let disk = Disk::default();
+    let (mut opened, mut state) = member(&disk);
+    commit(&mut opened, &mut state, &[row(1, 1, 700)]);
+    state.written = state.written.ceiling();
+    commit(&mut opened, &mut state, &[Write::Promised(Ballot { round: 3, member: MemberId(1) })]);
+    let mut expected = DurableState { undecided: true, written: state.written.ceiling(), ..state.clone() };
+    expected.boot();
+    commit(&mut opened, &mut state, &[row(2, 3, 700)]);
+    let mut damaged = image_without_witness(&disk);
+    damaged.named_file_mut("wal-0")[BLOCK..].fill(0);
+    assert_eq!(state_after_kill(damaged).unwrap(), expected);
 }
 
 #[test]

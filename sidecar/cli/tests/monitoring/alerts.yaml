@@ -239,6 +239,18 @@ tests:
             exp_annotations:
               summary: "Entries on the disk of ns/shop-0 are damaged and not healed."
               description: "No peer has supplied them. Reads of these entries fail at this member."
+  - name: "SynodDiskDamaged: a member that stays undecided"
+    interval: 1m
+    input_series:
+      - {series: 'synod_wal_undecided{namespace="ns", paxoscluster="shop", pod="shop-0"}', values: '1x20'}
+    alert_rule_test:
+      - eval_time: 17m
+        alertname: SynodDiskDamaged
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, pod: shop-0}
+            exp_annotations:
+              summary: "Entries on the disk of ns/shop-0 are damaged and not healed."
+              description: "No peer has supplied them. Reads of these entries fail at this member."
   - name: "SynodLeaderUnstable"
     interval: 1m
     input_series:

@@ -57,10 +57,11 @@ pub(super) fn readiness(status: &Status) -> Result<(), String> {
         MemberState::Active if status.role == Role::None => {
             Err("this member is in no configuration that it knows".to_owned())
         }
-        MemberState::Active if status.caught_up_once => Ok(()),
+        // The log might not survive its leader now, so neither a rollout nor a drain may take another member.
         MemberState::Active | MemberState::Recovering if status.undecided.is_some() => {
             Err(describe_awaited_voters(status))
         }
+        MemberState::Active if status.caught_up_once => Ok(()),
         MemberState::Active => Err("has not caught up with a leader since it started".to_owned()),
         MemberState::Uninitialized => Err("belongs to no cluster yet".to_owned()),
         MemberState::Joining => Err("waits for its peers, or for the log".to_owned()),
@@ -75,8 +76,8 @@ pub(super) fn readiness(status: &Status) -> Result<(), String> {
 fn describe_awaited_voters(status: &Status) -> String {
     let awaited: Vec<String> =
         status.undecided.iter().flatten().map(|(id, name)| format!("{name} ({id})")).collect();
-    match awaited.is_empty() {
-        true => format!("{}; it is learning what the other voters hold", MemberState::UNDECIDED),
+    match awaited.is_empty() || status.leader.is_some() {
+        true => format!("{}; it must catch up with a leader", MemberState::UNDECIDED),
         false => format!(
             "{}; waits for {}: start every voter; a recovery of the log without one of them may lose the \
              acknowledged entries of that record",

@@ -13,7 +13,7 @@ use futures::{Stream, StreamExt};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use std::collections::btree_map::Entry;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -115,6 +115,7 @@ impl Dialer {
     /// Runs until it is dropped or the process stops.
     pub async fn run(mut self) {
         let mut contacts = self.context.contacts.subscribe();
+        let mut identified = self.context.identified.subscribe();
         let mut ticker = tokio::time::interval(PEER_LIST_INTERVAL);
         let shared = self.context.shared.clone();
         loop {
@@ -128,6 +129,13 @@ impl Dialer {
                     self.tasks.retain(|_, task| !task.is_finished());
                     let listed = self.listed.borrow().clone();
                     listed.iter().for_each(|address| self.start(address));
+                    // This also repeats the report, for a core that a recovery or a restore has replaced.
+                    self.context.identified.send_modify(|known| known.retain(|address, _| listed.contains(address)));
+                }
+                _ = identified.changed() => {
+                    if let Some(members) = self.listed_members() {
+                        self.context.handle().send_command(Command::ListedPeers(members));
+                    }
                 }
                 contact = contacts.recv() => match contact {
                     Ok(contact) if !self.context.linked.lock().contains_key(&contact.member) => {
@@ -142,6 +150,21 @@ impl Dialer {
                 },
             }
         }
+    }
+
+    /// The other members at the listed addresses; `None` while one of these has not been reached.
+    fn listed_members(&self) -> Option<BTreeSet<MemberId>> {
+        if !self.source.is_loaded() {
+            return None;
+        }
+        // The DNS record of a pod that has just restarted may be stale, so a start does not wait for its own address.
+        let own = self.context.identity().borrow().address.clone();
+        let identified = self.context.identified.borrow();
+        let mut members = BTreeSet::new();
+        for address in self.listed.borrow().iter().filter(|address| **address != own) {
+            members.extend(*identified.get(address)?);
+        }
+        Some(members)
     }
 
     fn start(&mut self, address: &str) {
@@ -421,6 +444,10 @@ async fn connect(context: &Context, address: &str, listed: bool) -> Result<(), D
         Link::new(NEXT_LINK.fetch_add(1, Ordering::Relaxed), outbox, space);
     let (peer, mut control) = open(context, address, listed, StreamKind::Control, &own, control).await?;
     let Peer { member, incarnation, name, remote, process } = peer;
+    if listed {
+        let other = (member != own.member).then_some(member);
+        context.identified.send_modify(|known| _ = known.insert(address.to_owned(), other));
+    }
     if member == own.member {
         return Err(DialError::Own);
     }

@@ -158,6 +158,8 @@ pub struct Context {
     linked: Arc<Mutex<BTreeMap<MemberId, LinkedPeer>>>,
     /// Signals that a member was removed from `linked`.
     unlinked: watch::Sender<()>,
+    /// The member that each listed address has last led to; `None` for this member itself.
+    identified: watch::Sender<BTreeMap<String, Option<MemberId>>>,
     /// A random id of this process.
     process: u64,
     /// Statistics of the outgoing queues.
@@ -179,6 +181,7 @@ impl Context {
             contacts,
             linked: Arc::default(),
             unlinked: watch::Sender::default(),
+            identified: watch::Sender::default(),
             process,
             outbox: Arc::default(),
         }
@@ -267,8 +270,8 @@ mod tests {
         assert_eq!(check(&build_greeting(&identity(2, None))), Ok(MemberId(2)));
         assert!(matches!(check(&build_greeting(&identity(2, Some(8)))), Err(GreetingError::Cluster { .. })));
         assert_eq!(check(&build_greeting(&identity(0, Some(7)))), Err(GreetingError::Malformed));
-        // Version 0.1.0 speaks format 1.
-        for found in [1, synod_proto::FORMAT_VERSION + 1] {
+        // Version 0.1.0 speaks format 1, and 0.2.0 format 2.
+        for found in [1, 2, synod_proto::FORMAT_VERSION + 1] {
             let other = Greeting { format_version: found, ..build_greeting(&identity(2, Some(7))) };
             assert_eq!(check(&other), Err(GreetingError::Format { found }));
         }

@@ -18,6 +18,11 @@ impl PeerSource {
         PeerSource { fixed, file, last: None, logged_error: String::new() }
     }
 
+    /// Whether the list has been read at least once.
+    pub(super) fn is_loaded(&self) -> bool {
+        self.last.is_some()
+    }
+
     /// Returns all addresses if they have changed since the last call. An unreadable file leaves the list as
     /// it was, because it may be in the middle of a replacement.
     pub(super) fn changed(&mut self) -> Option<HashSet<String>> {

@@ -122,6 +122,7 @@ impl Members {
         let members = ids.map(|id| (id, Member::new(id, &genesis))).into();
         let mut cluster = Members { members, wire: VecDeque::new() };
         for (id, member) in &mut cluster.members {
+            member.handle(Input::ListedPeers(ids.into()));
             for peer in ids.into_iter().filter(|peer| peer != id) {
                 member.handle(Input::PeerConnected(peer));
             }

@@ -1,6 +1,6 @@
 //! The handshake, with which a member finds out whether its disk was restored from an old copy.
 
-use crate::types::{Ballot, Digest, Incarnation, MemberId, Slot, WriteCounter};
+use crate::types::{Digest, Incarnation, MemberId, Slot, WriteCounter};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -9,11 +9,11 @@ use bytes::Bytes;
 pub struct Counters {
     /// Number of starts.
     pub incarnation: Incarnation,
-    /// Number of writes.
+    /// The write counter.
     pub written: WriteCounter,
 }
 
-/// Asks which counters the receiver remembers of the sender; the first message after a start.
+/// Asks which counters the receiver remembers of the sender; the first message on each connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello {
     /// Echoed in the response, so that a response to an earlier incarnation is not taken for this one's.
@@ -24,7 +24,8 @@ pub struct Hello {
     pub needs_genesis: bool,
 }
 
-/// The response to [`Hello`]. With nonce 0, it tells a sender whose messages are dropped why that is.
+/// The response to [`Hello`]. With nonce 0 it only reports counters: to a sender whose messages are dropped, or from a
+/// member that is no longer active.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Welcome {
     /// The nonce of the [`Hello`].
@@ -39,8 +40,4 @@ pub struct Welcome {
     pub full_genesis: Option<Bytes>,
     /// The end of the sender's chosen prefix.
     pub chosen_through: Slot,
-    /// The highest ballot that the sender has promised.
-    pub promised: Ballot,
-    /// The last slot in which the sender has a value that may be chosen.
-    pub last_slot: Slot,
 }

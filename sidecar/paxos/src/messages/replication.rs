@@ -77,6 +77,8 @@ pub struct Heartbeat {
     /// Whether the voters that are up and have disk space are no quorum. Then appends are rejected, and members with full
     /// disks vote.
     pub quorum_full: bool,
+    /// The last slot that the leader has proposed; `None` until it has applied its LeaderStart.
+    pub last_proposed: Option<Slot>,
 }
 
 /// The prefix of a member's forwarded commands that the leader has taken.

@@ -18,6 +18,7 @@ impl Node {
         match input {
             Input::Tick => self.tick(now),
             Input::Message(incoming) => self.handle_incoming(now, incoming),
+            Input::ListedPeers(members) => self.note_listed_peers(members),
             Input::PeerConnected(member) => self.handle_connected(now, member),
             Input::PeerDisconnected(member) => {
                 self.shared.connected.remove(&member);
@@ -40,8 +41,6 @@ impl Node {
             Input::Read { request, consistency } => self.handle_read(now, request, consistency),
             Input::Admin { request, command } => self.handle_admin(now, request, command),
         }
-        // Before the next input, which may ask for a vote.
-        self.poll_new_voters();
     }
 
     fn handle_connected(&mut self, now: Instant, member: MemberId) {
@@ -74,6 +73,9 @@ impl Node {
             self.lifecycle,
             MemberState::Quarantined(_) | MemberState::Halted(_) | MemberState::Removed
         ) {
+            if matches!(message, Message::Hello(_)) {
+                self.handle_hello_while_inactive(from);
+            }
             return;
         }
         if !self.note_counters(from, counters, &message) {
@@ -201,6 +203,7 @@ impl Node {
             }
             Input::Tick
             | Input::Message(_)
+            | Input::ListedPeers(_)
             | Input::PeerConnected(_)
             | Input::PeerDisconnected(_)
             | Input::PeerGone { .. }

@@ -55,7 +55,7 @@ pub struct Node {
     genesis_confirmed: bool,
     handshake: identity::Handshake,
     peers: identity::Peers,
-    /// Set while this disk may have forgotten its last promises and votes.
+    /// Set while this disk may have forgotten its last votes.
     undecided: Option<identity::wal_recovery::Undecided>,
 
     /// The highest promised ballot; this member answers no lower one. It is durable before any response is sent.
@@ -109,7 +109,7 @@ impl Node {
             lifecycle: MemberState::Uninitialized,
             joined: disk.joined,
             genesis_confirmed: disk.genesis_confirmed,
-            handshake: identity::Handshake::new(now),
+            handshake: identity::Handshake::new(now, disk.written),
             peers: identity::Peers::new(disk.peers),
             undecided: None,
             promised: if mutant!(PromiseForgotten) { Ballot::ZERO } else { disk.promised },
@@ -286,9 +286,9 @@ impl Node {
 
     /// Issues the pending writes.
     fn flush_disk(&mut self, now: Instant) {
-        let active = self.is_active();
+        let counts = self.handshake.is_passed;
         let shared::Shared { disk, system, chosen_through, .. } = &mut self.shared;
-        if let Some(batch) = disk.flush(now, *chosen_through, system.as_ref(), active) {
+        if let Some(batch) = disk.flush(now, *chosen_through, system.as_ref(), counts) {
             self.shared.output(Output::Persist(batch));
         }
     }

@@ -124,7 +124,8 @@ impl Lab {
     pub(crate) fn start(&mut self, disk: DurableState) {
         self.starts += 1;
         let member = disk.member;
-        let node = Node::new(disk.clone(), self.now, self.starts).expect("a prepared disk is readable");
+        let mut node = Node::new(disk.clone(), self.now, self.starts).expect("a prepared disk is readable");
+        node.handle(self.now, Input::ListedPeers(self.members.keys().copied().collect()));
         let started = TestMember {
             node,
             disk,

@@ -1,10 +1,12 @@
 //! Copies of a member's volume (docs: protocol.md, "Identity and amnesia").
 
 use super::{append, payload_texts};
-use crate::common::lab::{Lab, m};
+use crate::common::lab::{CLUSTER, Lab, m};
 use std::time::Duration;
-use synod_paxos::status::MemberState;
-use synod_paxos::{Input, Node, Output};
+use synod_log::configuration::Change;
+use synod_paxos::status::{MemberState, Role};
+use synod_paxos::storage::counter_after_lost_tail;
+use synod_paxos::{AdminCommand, DurableState, Input, Node, Output};
 
 fn is_quarantined(lab: &mut Lab, n: u64) -> bool {
     matches!(lab.status(n).state, MemberState::Quarantined(_))
@@ -74,4 +76,68 @@ fn idle_members_stop_writing_each_others_counters() {
     lab.log.clear();
     lab.run_for(Duration::from_secs(2));
     assert!(!lab.log.iter().any(|line| line.contains("has it on disk")), "{:#?}", lab.log);
+}
+
+/// A log grows from one voter to three, all stop, and member 1 gets back its volume from the time when it was alone.
+fn with_copy_of_a_sole_voter() -> Lab {
+    let mut lab = Lab::with_leader(1);
+    lab.run_heartbeat_intervals(10);
+    let copy = lab.member(1).disk.clone();
+    let digest = copy.genesis.as_ref().unwrap().digest();
+    for n in [2, 3] {
+        lab.start(DurableState::empty(m(n)));
+        lab.admin(n, AdminCommand::Join { cluster: CLUSTER, digest });
+        lab.connect(n);
+        for change in
+            [Change::AddLearner { member: m(n), name: format!("log-{n}") }, Change::Promote { member: m(n) }]
+        {
+            let expected_version = lab.member(1).node.system().unwrap().configurations.latest().version;
+            let operation = [u8::try_from(expected_version).unwrap(); 16];
+            lab.admin(1, AdminCommand::Change { cluster: CLUSTER, expected_version, operation, change });
+            lab.run_heartbeat_intervals(30);
+        }
+        assert_eq!(lab.status(n).role, Role::Follower);
+    }
+    (1..=3).for_each(|n| lab.crash(n));
+    lab.member(1).disk = copy;
+    lab
+}
+
+#[test]
+fn a_copy_of_a_sole_voter_waits_for_its_listed_peers() {
+    // A volume that is copied while it is written may also have an unreadable tail, which excuses a lower counter.
+    for has_lost_tail in [false, true] {
+        let mut lab = with_copy_of_a_sole_voter();
+        if has_lost_tail {
+            let disk = &mut lab.member(1).disk;
+            (disk.undecided, disk.written) = (true, counter_after_lost_tail(disk.written));
+        }
+        lab.restart(1);
+        lab.run_for(Duration::from_millis(1_900));
+        assert_eq!(lab.status(1).state, MemberState::Recovering);
+        lab.restart(3);
+        lab.settle();
+        assert!(is_quarantined(&mut lab, 1), "has it lost its tail: {has_lost_tail}");
+    }
+}
+
+/// Without its peers, the copy is indistinguishable from a true sole voter, which must start.
+#[test]
+fn an_isolated_copy_is_quarantined_at_its_first_connection() {
+    let mut lab = with_copy_of_a_sole_voter();
+    lab.restart(1);
+    lab.run_for(Duration::from_secs(5));
+    assert_eq!(lab.status(1).role, Role::Leader);
+    lab.restart(2);
+    lab.settle();
+    assert!(is_quarantined(&mut lab, 1));
+}
+
+#[test]
+fn a_quarantined_peer_still_reveals_a_rollback() {
+    let mut lab = with_copy_of_a_sole_voter();
+    lab.member(2).disk.quarantined = Some("for another reason".into());
+    [2, 1].into_iter().for_each(|n| lab.restart(n));
+    lab.settle();
+    assert!(is_quarantined(&mut lab, 1));
 }

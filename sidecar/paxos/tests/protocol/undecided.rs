@@ -1,20 +1,22 @@
 //! docs: protocol.md, "An undecided WAL record".
 
 use super::{append, payload_texts};
-use crate::common::lab::{CLUSTER, Lab, accepted, ballot, inject, m};
+use crate::common::lab::{CLUSTER, Lab, ballot, inject, m};
 use std::time::Duration;
 use synod_log::configuration::Change;
-use synod_paxos::messages::{Accept, Counters, Promise, ViewId};
+use synod_paxos::messages::{Promise, ViewId};
 use synod_paxos::status::{MemberState, Role};
+use synod_paxos::storage::counter_after_lost_tail;
 use synod_paxos::{AdminCommand, DurableState, Incoming, Input, Message, Slot};
 
 const LONG: Duration = Duration::from_secs(10);
 
-/// Ends member `n`, whose disk is then as `earlier`, with the rest of its WAL unreadable.
+/// Ends member `n`, whose disk is then as `earlier` but for its promise, with the rest of its WAL unreadable.
 fn lose_wal_tail(lab: &mut Lab, n: u64, earlier: DurableState) {
     lab.crash(n);
-    let written = lab.member(n).disk.written;
-    lab.member(n).disk = DurableState { undecided: true, written, ..earlier };
+    let (written, promised) =
+        (counter_after_lost_tail(lab.member(n).disk.written), lab.member(n).disk.promised);
+    lab.member(n).disk = DurableState { undecided: true, written, promised, ..earlier };
 }
 
 /// Members 1 and 2 acknowledge an append while 3 is down. Then both end, and 2 forgets its vote.
@@ -68,24 +70,20 @@ fn a_voter_that_only_answers_the_handshake_does_not_settle_the_vote() {
     assert_eq!(payload_texts(&mut lab, 3), ["acknowledged"]);
 }
 
+/// The storage keeps the first commit of a generation twice.
 #[test]
-fn a_forgotten_promise_is_adopted_before_any_vote() {
+fn a_promise_begins_a_generation_and_a_vote_does_not() {
     let mut lab = Lab::with_leader(3);
+    let ceilings = |lab: &mut Lab| [1, 2, 3].map(|n| lab.member(n).disk.written.ceiling());
+    let before = ceilings(&mut lab);
+    lab.input(1, append(1, None, "x"));
     lab.run_heartbeat_intervals(10);
-    let earlier = lab.member(2).disk.clone();
+    assert_eq!(ceilings(&mut lab), before);
+    // Member 1 gets no Prepare, so an Accept raises its promise.
     lab.campaign(3);
-    lab.settle_without(1);
-    let promised = lab.status(3).promised;
-    assert_eq!((promised.member, lab.status(2).promised), (m(3), promised));
-    lose_wal_tail(&mut lab, 2, earlier);
-    lab.restart(2);
-    while lab.deliver(|messages| matches!(messages.message, Message::Hello(_) | Message::Welcome(_))) {}
-    for _ in 0..10 {
-        let status = lab.status(2);
-        assert!(status.state != MemberState::Active || status.promised >= promised, "{status:?}");
-        lab.run_for(Duration::from_millis(100));
-    }
-    assert_eq!(lab.status(2).state, MemberState::Active);
+    settle_only(&mut lab, &[1, 2, 3], |one| one.to != m(1) || !matches!(one.message, Message::Prepare(_)));
+    assert_eq!(lab.status(1).promised.member, m(3));
+    assert!(ceilings(&mut lab).iter().zip(&before).all(|(after, before)| after > before));
 }
 
 /// A power cut may leave every member undecided, with a value that only one of them has.
@@ -166,7 +164,7 @@ fn with_unknown_voter() -> Lab {
 }
 
 #[test]
-fn a_voter_that_is_learnt_after_the_poll_is_polled_too() {
+fn the_log_waits_for_a_voter_whose_promotion_is_learnt_late() {
     let mut lab = with_unknown_voter();
     let is_no_catch_up = |incoming: &Incoming| !matches!(incoming.message, Message::Learned(_));
     let earlier = lab.member(2).disk.clone();
@@ -189,26 +187,39 @@ fn a_voter_that_is_learnt_after_the_poll_is_polled_too() {
     assert_eq!(lab.status(2).undecided, None);
 }
 
-/// The member may have forgotten a promise to a voter of such a slot.
 #[test]
-fn no_vote_is_given_in_a_slot_whose_voters_are_unknown() {
-    let mut lab = with_forgotten_vote();
-    (1..=3).for_each(|n| lab.restart(n));
+fn a_follower_heals_and_votes_while_another_voter_is_away() {
+    let mut lab = Lab::with_leader(5);
+    lab.run_heartbeat_intervals(10);
+    lab.crash(5);
+    let earlier = lab.member(2).disk.clone();
+    lab.input(1, append(1, None, "first"));
     lab.settle();
-    let status = lab.status(2);
-    assert!(status.state == MemberState::Active && status.undecided.is_some(), "{status:?}");
-    let last_known = status.applied.plus(lab.member(2).node.system().unwrap().configurations.alpha());
-    for slot in [last_known, last_known.next()] {
-        let row = accepted(slot.0, ballot(9, 3), &super::batch("late", 9, 3));
-        let (ballot, value, checksum) = (row.ballot, row.value, row.checksum);
-        let accept =
-            Accept { ballot, slot, value, checksum, chosen_through: status.applied, has_quorum: true };
-        let counters = Counters { incarnation: lab.member(3).disk.incarnation, ..Counters::default() };
-        let message = accept.into();
-        lab.input(2, Input::Message(Incoming { cluster: CLUSTER, from: m(3), counters, to: m(2), message }));
-        lab.sync(2);
-        assert_eq!(lab.member(2).disk.rows.contains_key(&slot), slot == last_known, "{slot:?}");
-    }
+    lose_wal_tail(&mut lab, 2, earlier);
+    lab.restart(2);
+    lab.run_for(LONG);
+    assert_eq!(lab.status(2).undecided, None);
+    lab.crash(1);
+    lab.run_for(LONG);
+    assert!(has_leader(&mut lab));
+    assert_eq!(payload_texts(&mut lab, 2), ["first"]);
+}
+
+#[test]
+fn a_heartbeat_from_before_the_lost_vote_does_not_clear_the_flag() {
+    let mut lab = Lab::with_leader(3);
+    lab.run_heartbeat_intervals(10);
+    lab.advance(Duration::from_millis(100));
+    let heartbeat = hold(&mut lab, 1, 2, |one| matches!(one.message, Message::Heartbeat(_)));
+    let earlier = lab.member(2).disk.clone();
+    lab.input(1, append(1, None, "acknowledged"));
+    lab.settle_without(3);
+    lose_wal_tail(&mut lab, 2, earlier);
+    lab.restart(2);
+    settle_only(&mut lab, &[2], is_handshake);
+    lab.input(2, Input::Message(heartbeat));
+    lab.sync(2);
+    assert_eq!((lab.status(2).state, lab.member(2).disk.undecided), (MemberState::Active, true));
 }
 
 fn is_handshake(incoming: &Incoming) -> bool {
@@ -255,7 +266,7 @@ fn a_vote_that_follows_its_voters_response_is_not_missed() {
     }
 }
 
-/// A candidate that has lost its WAL's end may use a ballot again, and get the response to its earlier Prepare.
+/// A candidate whose rollback went undetected may use a ballot again, and get the response to its earlier Prepare.
 #[test]
 fn a_promise_that_omits_slots_which_the_candidate_lacks_does_not_count() {
     let mut lab = Lab::new(3, |_, _| {});

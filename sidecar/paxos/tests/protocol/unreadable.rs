@@ -163,3 +163,18 @@ fn possibly_chosen_value_is_never_replaced() {
         assert_eq!(lab.member(n).disk.rows[&Slot(1)].value, unreadable(1, old).value);
     }
 }
+
+/// Member 2 may have forgotten its vote for the value, so its promise does not show that too few have voted.
+#[test]
+fn an_undecided_member_does_not_prove_a_value_unchosen() {
+    let old = ballot(1, 3);
+    let mut lab = Lab::new(3, |member, disk| {
+        (disk.promised, disk.undecided) = (old, member.0 == 2);
+        if member.0 == 3 {
+            disk.rows.insert(Slot(1), unreadable(1, old));
+        }
+    });
+    lab.elect(1);
+    assert!(notices(&mut lab, 1).contains(&Notice::Withheld { slot: Slot(1) }));
+    assert_eq!(lab.member(3).disk.rows[&Slot(1)], unreadable(1, old));
+}

@@ -11,6 +11,14 @@ pub(super) const FILE_NAMES: [&str; 2] = ["wal-0", "wal-1"];
 /// Number of blocks per write when a file is created.
 const FILL_BLOCKS: usize = 256;
 
+/// An entry takes at most one part in this many of a file.
+const ENTRY_DIVISOR: usize = 8;
+
+/// The most blocks that a record can take in a file of `file_blocks`.
+pub(super) fn max_record_blocks(file_blocks: usize) -> usize {
+    (file_blocks * BLOCK / ENTRY_DIVISOR + record::UNCOUNTED_BYTES).div_ceil(BLOCK_CONTENT_BYTES)
+}
+
 /// Whether a file belongs to a WAL.
 pub(crate) fn is_wal_file_name(name: &str) -> bool {
     FILE_NAMES.contains(&name) || name == witness::FILE_NAME
@@ -134,7 +142,7 @@ impl Wal {
 
     /// Maximum size of an entry that goes to the WAL, in bytes, because it is written twice.
     pub(crate) fn max_entry_bytes(&self) -> usize {
-        (self.length / 8) as usize
+        self.length as usize / ENTRY_DIVISOR
     }
 
     /// Makes an entry durable with one write and one sync. Returns false if the WAL is full until more of
@@ -142,6 +150,7 @@ impl Wal {
     pub(crate) fn append(&mut self, entry: &Entry, moved: u64) -> std::io::Result<bool> {
         record::write(entry, self.key, self.sequence + 1, &mut self.record_buffer);
         let size = (self.record_buffer.len() / BLOCK_CONTENT_BYTES * BLOCK) as u64;
+        debug_assert!(size as usize / BLOCK <= max_record_blocks(self.length as usize / BLOCK));
         if self.at + size > self.length {
             let next = 1 - self.current;
             if self.files[next].last > moved && !mutant!(WalReusedEarly) {

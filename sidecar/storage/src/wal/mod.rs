@@ -8,7 +8,8 @@
 //! The database remains the main store: reads by index, scrubs and offline tools use only it. Records that
 //! are only in the WAL are also in memory, and after a crash the next start moves them into the database
 //! before anything else. Rare kinds of writes, and entries too large to be written twice, go directly to the
-//! database, after all waiting records. Why, and what was measured: docs: decisions/0055; the layout:
+//! database, after all waiting records. The first commit of a generation of the write counter, such as a promise, is in
+//! both before it returns. Why, and what was measured: docs: decisions/0055; the layout:
 //! docs/storage.md, "The WAL".
 
 mod file;
@@ -271,6 +272,8 @@ pub struct LogStorage {
     shared: Arc<Shared>,
     wal: Option<Wal>,
     witness: Option<WitnessFile>,
+    /// The write counter of the last commit.
+    written: WriteCounter,
     /// Whether a WAL was requested.
     requested: bool,
     extents: Vec<IndexExtent>,
@@ -284,7 +287,7 @@ impl LogStorage {
     pub(crate) fn start(store: RedbStorage, recent: Recent) -> Result<LogStorage, StorageError> {
         let options = store.options;
         let batch_bytes = (wal_file_length(&options) / 2) as usize;
-        let known_through = store.indexed_through();
+        let (known_through, written) = (store.indexed_through(), store.written);
         let queue = UnmovedRecords { indexed_through: known_through, ..UnmovedRecords::default() };
         let files = layout(&store.layout).files.clone();
         let (store, queue) = (std::sync::Mutex::new(store), Mutex::new(queue));
@@ -300,6 +303,7 @@ impl LogStorage {
             shared,
             wal: None,
             witness: None,
+            written,
             requested: false,
             extents: Vec::new(),
             known_through,
@@ -433,13 +437,19 @@ impl Storage for LogStorage {
         let extents = std::mem::take(&mut self.extents);
         let entry =
             Entry { written, known_through: self.known_through, extents, writes: writes.cloned().collect() };
+        let previous = std::mem::replace(&mut self.written, written);
+        let begins_generation = written > previous.ceiling();
         let done = (|| {
             self.shared.check()?;
             if !self.record(&entry)? {
                 return self.commit_directly(entry);
             }
-            self.update_witness(written, true)?;
-            self.enqueue(entry)
+            self.enqueue(entry)?;
+            if begins_generation && !mutant!(GenerationOnlyInWal) {
+                // The second copy is in another file, since damage to a WAL can take any number of records.
+                self.shared.move_pending(&mut *self.shared.store()?, None)?;
+            }
+            self.update_witness(written, true)
         })();
         self.shared.record_failure(done)
     }

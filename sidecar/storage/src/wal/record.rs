@@ -24,6 +24,8 @@ const MAGIC: &[u8; 8] = b"synodjnl";
 /// Offset of the part that the checksum covers.
 const CHECKSUMMED_OFFSET: usize = 24;
 const HEADER_BYTES: usize = 48;
+/// A record exceeds [`Entry::size`] by at most its two counters and two lengths.
+pub(super) const UNCOUNTED_BYTES: usize = 32;
 
 /// The data that one commit makes durable.
 #[derive(Clone, Debug, PartialEq, Eq)]

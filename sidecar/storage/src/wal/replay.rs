@@ -3,7 +3,7 @@
 //! Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018.
 
 use super::MIN_FILE_BYTES;
-use super::file::{FILE_NAMES, read_all};
+use super::file::{FILE_NAMES, max_record_blocks, read_all};
 use super::record::{self, Entry, RawRecord};
 use super::sector::{self, BLOCK, BLOCK_CONTENT_BYTES, FIRST_RECORD_OFFSET};
 use super::witness::Witness;
@@ -14,7 +14,8 @@ use crate::wal_position::WalPosition;
 use crate::write::RedbStorage;
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use synod_paxos::{Storage, Write, WriteCounter};
+use synod_paxos::storage::counter_after_lost_tail;
+use synod_paxos::{Storage, Write};
 
 /// The beginning of the reason for which a copy with a corrupt WAL is quarantined.
 pub(crate) const GAP: &str = "the WAL of this volume is corrupt";
@@ -32,7 +33,7 @@ pub(crate) enum OnCorruption {
 #[derive(Default)]
 struct FileContent {
     bytes: Bytes,
-    /// Numbers of the blocks with an invalid sector.
+    /// Offsets in `bytes` of the invalid sectors.
     invalid: Vec<usize>,
 }
 
@@ -65,8 +66,6 @@ struct Scan {
     corruption: Option<(usize, String)>,
     /// Whether unreadable records, which may have been acknowledged, follow `entries`.
     undecided: bool,
-    /// The write counter in the unreadable record, if the witness has it.
-    written: Option<WriteCounter>,
 }
 
 impl Scan {
@@ -102,8 +101,9 @@ pub(crate) fn replay(store: &mut RedbStorage, on_corruption: OnCorruption) -> Re
         store.add_extents(std::mem::take(&mut entry.extents), entry.known_through);
         written = entry.written;
     }
-    // Peers may remember the counter of the unreadable record. That must not quarantine a disk that can heal.
-    let written = scan.written.unwrap_or(written);
+    if scan.undecided {
+        written = counter_after_lost_tail(written);
+    }
     store.commit(written, &mut scan.entries.iter().flat_map(|entry| &entry.writes).chain(&last))
 }
 
@@ -143,11 +143,11 @@ fn scan(files: &dyn Files, position: WalPosition) -> Result<Scan, StorageError> 
         file: found.file,
         block: found.next_block,
     });
-    scan.undecided = is_tail_damaged(&contents, end, position, last + 1);
+    scan.undecided = is_tail_damaged(&contents, end, key, newest.map_or(0, |(sequence, _)| *sequence), last);
     match Witness::read(files) {
         Some(witness) if witness.key != key || witness.sequence <= last => {}
         Some(witness) if witness.sequence == last + 1 && witness.is_record => {
-            (scan.undecided, scan.written) = (true, Some(witness.written));
+            scan.undecided = true;
         }
         Some(witness) => scan.mark_corrupt(
             end.file,
@@ -210,20 +210,38 @@ fn find_records(contents: &[FileContent; 2], position: WalPosition) -> BTreeMap<
     found
 }
 
-/// Whether an invalid sector may hide record `sequence`. That record begins at `end`, after
-/// the last intact one, or else at the start of the other file. Valid sectors there that are not a whole record are
-/// stale or a torn write, which was never acknowledged.
+/// Whether an invalid sector may hide an acknowledged record after commit `last`. The newest intact record has the number
+/// `intact`, and ends at `end`; the commits between the two are in the database.
+///
+/// Only the places where the writer could have continued are suspect. A valid sector there that does not begin a newer
+/// record shows that none was acknowledged, and so does a record with valid sectors and a wrong checksum: a torn write.
 fn is_tail_damaged(
     contents: &[FileContent; 2],
     end: BlockPosition,
-    position: WalPosition,
-    sequence: u64,
+    key: u64,
+    intact: u64,
+    last: u64,
 ) -> bool {
-    let size = BLOCK_CONTENT_BYTES;
-    [end, BlockPosition::first_record(1 - end.file)].into_iter().any(|BlockPosition { file, block }| {
+    let file_blocks = contents[end.file].bytes.len() / BLOCK_CONTENT_BYTES;
+    let mut places = vec![end];
+    // The writer moves to the other file only if its record does not fit into this one.
+    if end.block + max_record_blocks(file_blocks) > file_blocks {
+        places.push(BlockPosition::first_record(1 - end.file));
+    }
+    for BlockPosition { file, block } in places {
         let FileContent { bytes, invalid } = &contents[file];
-        let head = bytes.get(block * size..).and_then(|bytes| record::read_header(bytes, position.key));
-        let blocks = head.filter(|head| head.0 == sequence).map_or(1, |(_, length)| length.div_ceil(size));
-        invalid.iter().any(|invalid| (block..block + blocks).contains(invalid))
-    })
+        let start = block * BLOCK_CONTENT_BYTES;
+        if invalid.contains(&start) {
+            return true;
+        }
+        let header = bytes.get(start..).and_then(|bytes| record::read_header(bytes, key));
+        let Some((sequence, length)) = header.filter(|(sequence, _)| *sequence > intact) else { continue };
+        if sequence > last {
+            return invalid.iter().any(|sector| (start..start + length).contains(sector));
+        }
+        // The database has this damaged record, so only what follows it matters.
+        let next = BlockPosition { file, block: block + length.div_ceil(BLOCK_CONTENT_BYTES) };
+        return is_tail_damaged(contents, next, key, sequence, last);
+    }
+    false
 }

@@ -35,17 +35,16 @@ pub(super) fn encode<'a>(content: &[u8], file: usize, at: u64, buffer: &'a mut V
     buffer
 }
 
-/// Returns the content of a whole file, and the numbers of the blocks with an invalid sector, ascending.
+/// Returns the content of a whole file, and the offsets of the invalid sectors in that content, ascending.
 pub(super) fn decode(bytes: &[u8], file: usize) -> (Vec<u8>, Vec<usize>) {
     let (mut content, mut invalid) = (Vec::with_capacity(bytes.len()), Vec::new());
     for (number, sector) in bytes.chunks_exact(SECTOR).enumerate() {
         let (part, stored) = sector.split_at(SECTOR_CONTENT_BYTES);
         content.extend_from_slice(part);
         if stored != checksum(part, file, (number * SECTOR) as u64) {
-            invalid.push(number * SECTOR / BLOCK);
+            invalid.push(number * SECTOR_CONTENT_BYTES);
         }
     }
-    invalid.dedup();
     (content, invalid)
 }
 

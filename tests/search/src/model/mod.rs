@@ -4,7 +4,7 @@ pub mod properties;
 mod purge;
 mod start;
 
-use crate::bounds::{Bounds, Reductions};
+use crate::bounds::{Bounds, RECOVERING, Reductions};
 use crate::cache::{Cache, MemberState, Outcome};
 use crate::fingerprint::{Depth, Fingerprint};
 use crate::mail::Mail;
@@ -42,6 +42,8 @@ pub struct State {
     pub(crate) timeouts: [u8; MEMBERS],
     pub(crate) crashes: u8,
     pub(crate) promotions: u8,
+    pub(crate) heartbeats: u8,
+    pub(crate) appends: u8,
     /// The verdict on this state, and on the intermediate states of its members since the last one.
     pub verdict: Verdict,
 }
@@ -61,7 +63,12 @@ impl State {
 
     fn comparison_key(&self) -> impl PartialEq + Hash {
         let keys = [self.key(0), self.key(1), self.key(2)];
-        (keys, self.timeouts, self.crashes, self.promotions, self.verdict.is_success())
+        (
+            keys,
+            self.timeouts,
+            [self.crashes, self.promotions, self.heartbeats, self.appends],
+            self.verdict.is_success(),
+        )
     }
 }
 
@@ -89,6 +96,12 @@ pub enum Action {
     Timeout(MemberId),
     /// A member crashes and restarts.
     Crash(MemberId),
+    /// A member crashes, and restarts without the end of its WAL.
+    LoseTail(MemberId),
+    /// Member 1 sends heartbeats.
+    Heartbeat,
+    /// Member 1 gets an append.
+    Append,
     /// Member 1 asks to promote member 3.
     Promote,
 }
@@ -100,6 +113,9 @@ impl fmt::Debug for Action {
             Action::Persist(member) => write!(f, "persist {}", member.0),
             Action::Timeout(member) => write!(f, "timeout {}", member.0),
             Action::Crash(member) => write!(f, "crash   {}", member.0),
+            Action::LoseTail(member) => write!(f, "crash   {}, which loses the end of its WAL", member.0),
+            Action::Heartbeat => write!(f, "heartbeat"),
+            Action::Append => write!(f, "append"),
             Action::Promote => write!(f, "promote 3"),
         }
     }
@@ -171,7 +187,7 @@ impl Model {
         let history = History::with(seat.history.clone(), event);
         let searching = seat.number != 0;
         let built = std::panic::catch_unwind(AssertUnwindSafe(|| {
-            let member = Member::build(&self.disks[position(id)], history.as_ref());
+            let member = Member::build(&self.disks[position(id)], history.as_ref(), self.bounds.recovery);
             (self.intern_member(&member, history.clone(), searching), member.sent)
         }));
         let (seat, mut sent) = built.unwrap_or_else(|panic| {
@@ -189,11 +205,15 @@ impl Model {
                 Vec::new(),
             )
         });
-        // No member remembers others' write counters, and two histories with the same end may have counted
-        // differently.
-        sent.iter_mut().for_each(|incoming| incoming.counters.written = WriteCounter(0));
-        let mail =
-            |incoming| if searching { self.cache.intern_message(incoming) } else { Mail::new(0, incoming) };
+        let recovery = self.bounds.recovery;
+        if !recovery {
+            // No member remembers others' write counters, and two histories with the same end may have counted
+            // differently.
+            sent.iter_mut().for_each(|incoming| incoming.counters.written = WriteCounter(0));
+        }
+        let mail = |incoming| {
+            if searching { self.cache.intern_message(incoming, recovery) } else { Mail::new(0, incoming) }
+        };
         Outcome { seat: Arc::new(seat), sent: sent.into_iter().map(mail).collect(), between: Vec::new() }
     }
 
@@ -217,8 +237,13 @@ impl Model {
             _ => false,
         };
         let settled = spent || own.clone().any(|(_, value)| starts(value));
+        let depth = match (self.bounds.recovery, traces) {
+            (true, _) => Depth::Counters,
+            (false, true) => Depth::Full,
+            (false, false) => Depth::Traces,
+        };
         MemberState {
-            number: number(if traces { Depth::Full } else { Depth::Traces }),
+            number: number(depth),
             late: number(Depth::Late),
             quiet: if quiet && !self.bounds.promote { number(Depth::Quiet) } else { 0 },
             facts_number: self.cache.number(facts.fingerprint(Slot(u64::MAX))),
@@ -264,9 +289,18 @@ impl Model {
         state.verdict = state.verdict.and(verdict);
     }
 
+    /// How a member may crash now.
+    fn crash_action(&self, state: &State, id: MemberId) -> Option<Action> {
+        match self.bounds.recovery {
+            _ if state.crashes == 0 => None,
+            true => (id == RECOVERING).then_some(Action::LoseTail(id)),
+            false => Some(Action::Crash(id)),
+        }
+    }
+
     fn send_messages(&self, state: &mut State, mail: Mail) {
         let incoming = mail.incoming();
-        if matches!(incoming.message, Message::Hello(_) | Message::Welcome(_)) {
+        if matches!(incoming.message, Message::Hello(_) | Message::Welcome(_)) && !self.bounds.recovery {
             // A handshake is answered at once.
             return self.apply(state, incoming.to, &Event::Message(mail));
         }
@@ -297,9 +331,7 @@ impl stateright::Model for Model {
         let busy = |id: &MemberId| state.seats[position(*id)].facts.writes;
         if let Some(id) = member_ids().find(|id| busy(id) && !self.bounds.slow_disks) {
             actions.push(Action::Persist(id));
-            if state.crashes > 0 {
-                actions.push(Action::Crash(id));
-            }
+            actions.extend(self.crash_action(state, id));
             return;
         }
         actions.extend(state.mail.iter().cloned().map(Action::Deliver));
@@ -310,12 +342,15 @@ impl stateright::Model for Model {
             if state.timeouts[position(id)] > 0 {
                 actions.push(Action::Timeout(id));
             }
-            if state.crashes > 0 {
-                actions.push(Action::Crash(id));
-            }
+            actions.extend(self.crash_action(state, id));
         }
-        if state.promotions > 0 && state.seats[0].facts.serves {
-            actions.push(Action::Promote);
+        if state.seats[0].facts.serves {
+            let budgets = [
+                (state.promotions, Action::Promote),
+                (state.heartbeats, Action::Heartbeat),
+                (state.appends, Action::Append),
+            ];
+            actions.extend(budgets.into_iter().filter(|(left, _)| *left > 0).map(|(_, action)| action));
         }
     }
 
@@ -338,9 +373,20 @@ impl stateright::Model for Model {
                 self.step(&mut state, id, &Event::Timeout);
                 Some(id)
             }
-            Action::Crash(id) => {
+            Action::Heartbeat => {
+                state.heartbeats -= 1;
+                self.step(&mut state, member(1), &Event::Heartbeat);
+                None
+            }
+            Action::Append => {
+                state.appends -= 1;
+                self.step(&mut state, member(1), &Event::Append(1));
+                None
+            }
+            Action::Crash(id) | Action::LoseTail(id) => {
                 state.crashes -= 1;
-                self.apply(&mut state, id, &Event::Reboot);
+                let restart = if action == Action::Crash(id) { Event::Reboot } else { Event::LoseTail };
+                self.apply(&mut state, id, &restart);
                 for other in member_ids().filter(|other| *other != id) {
                     self.apply(&mut state, id, &Event::Connected(other));
                 }

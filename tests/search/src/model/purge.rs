@@ -3,7 +3,7 @@
 use crate::mail::Mail;
 use crate::member::Event;
 use crate::model::{Model, State, position};
-use synod_paxos::messages::{Accept, Accepted, Nack, Prepare, Promise};
+use synod_paxos::messages::{Accept, Accepted, Heartbeat, HeartbeatReply, Nack, Prepare, Promise};
 use synod_paxos::{MemberId, Message};
 
 impl Model {
@@ -35,11 +35,12 @@ impl Model {
         let incoming = mail.incoming();
         let facts = &state.seats[position(incoming.to)].facts;
         match &incoming.message {
-            Message::Prepare(Prepare { ballot, .. }) | Message::Accept(Accept { ballot, .. }) => {
-                *ballot < facts.promised
-            }
+            Message::Prepare(Prepare { ballot, .. })
+            | Message::Accept(Accept { ballot, .. })
+            | Message::Heartbeat(Heartbeat { ballot, .. }) => *ballot < facts.promised,
             Message::Promise(Promise { ballot, .. })
             | Message::Accepted(Accepted { ballot, .. })
+            | Message::HeartbeatReply(HeartbeatReply { ballot, .. })
             | Message::Nack(Nack { ballot, .. }) => facts.proposes != Some(*ballot),
             _ => false,
         }
@@ -49,6 +50,10 @@ impl Model {
     fn stays_without_effect(&self, state: &State, mail: &Mail) -> bool {
         let incoming = mail.incoming();
         let seat = &state.seats[position(incoming.to)];
+        if self.bounds.recovery {
+            // A member ignores Accepts during its handshake, and needs them afterwards.
+            return false;
+        }
         if self.bounds.promote {
             // A member may become a voter meanwhile.
             return matches!(incoming.message, Message::Accept(_)) && state.crashes == 0;

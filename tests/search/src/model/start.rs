@@ -61,12 +61,31 @@ impl Model {
         model
     }
 
+    /// Three voters. Member 1 leads, and may get an append.
+    pub fn append_in_flight(bounds: Bounds) -> Model {
+        let genesis = genesis(member_ids().collect(), Genesis::DEFAULT_ALPHA);
+        let disks = member_ids().map(|m| bootstrap_member(&genesis, m)).collect();
+        let mut model = Model::at(bounds, genesis, disks);
+        let mut state = model.start.clone();
+        model.connect(&mut state);
+        model.settle(&mut state);
+        model.apply(&mut state, member(1), &Event::Timeout);
+        model.settle(&mut state);
+        model.apply(&mut state, member(1), &Event::Heartbeat);
+        model.settle(&mut state);
+        member_ids().for_each(|id| model.apply(&mut state, id, &Event::Checkpoint));
+        model.begin(state);
+        model
+    }
+
     fn at(bounds: Bounds, genesis: Genesis, disks: Vec<DurableState>) -> Model {
         let start = State {
             seats: std::array::from_fn(|_| Arc::default()),
             mail: Vec::new(),
             timeouts: [0; MEMBERS],
             crashes: bounds.crashes,
+            heartbeats: bounds.heartbeats,
+            appends: u8::from(bounds.recovery),
             promotions: u8::from(bounds.promote),
             verdict: Verdict::HOLDS,
         };
@@ -80,7 +99,7 @@ impl Model {
             state.timeouts[position(*member)] = *left;
         }
         for (seat, first) in state.seats.iter_mut().zip(&self.disks) {
-            let member = Member::build(first, seat.history.as_ref());
+            let member = Member::build(first, seat.history.as_ref(), self.bounds.recovery);
             *seat = Arc::new(self.intern_member(&member, seat.history.clone(), true));
         }
         self.check(&mut state);

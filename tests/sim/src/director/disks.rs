@@ -7,8 +7,7 @@ use crate::disk_faults::DiskFault;
 use crate::violation::Violation;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use synod_log::state_machine::SystemState;
-use synod_paxos::{DurableState, MemberId, Slot};
+use synod_paxos::{MemberId, Slot};
 
 impl FaultScheduler {
     pub(super) fn tear_write(&mut self, victim: MemberId) -> Result<(), Violation> {
@@ -164,57 +163,6 @@ impl FaultScheduler {
         }
     }
 
-    /// Makes the disk acknowledge syncs that are not durable; usually a crash soon reveals it.
-    pub(super) fn lose_syncs(&mut self, victim: MemberId) -> Result<(), Violation> {
-        if !self.has_quorum_without(victim) || !self.others_are_healthy(victim) {
-            return Ok(());
-        }
-        self.record(|| Action::LoseSyncs { member: victim.0 });
-        if let Some(member) = self.world.members.get_mut(&victim) {
-            member.disk.lose_syncs();
-        }
-        self.note(victim, || "disk: syncs are lost from now on".into());
-        let boot = self.world.members.get(&victim).map_or(0, |m| m.boot);
-        let soon = self.random.between(self.swarm.timeout / 10, self.swarm.timeout * 3);
-        self.schedule(soon, Event::Crash(victim, boot, false));
-        Ok(())
-    }
-
-    /// Saves a copy of a member's volume, or replaces the volume by an earlier copy.
-    pub(super) fn save_or_restore_copy(&mut self, victim: MemberId) -> Result<(), Violation> {
-        let Some(member) = self.world.members.get(&victim) else { return Ok(()) };
-        let copy = member.disk.copy().cloned();
-        let quarantined = copy.is_some_and(|copy| self.would_be_quarantined(victim, &copy));
-        if !quarantined || !self.has_quorum_without(victim) || !self.others_are_healthy(victim) {
-            self.record(|| Action::Copy { member: victim.0 });
-            if let Some(member) = self.world.members.get_mut(&victim) {
-                member.disk.save_copy();
-            }
-            if self.random.chance(400) {
-                // A backup that is restored soon lacks little.
-                let soon = self.random.between(Duration::from_millis(1), self.swarm.timeout);
-                self.schedule(soon, Event::InjectFault(victim, Some(InjectedFault::OldCopy)));
-            }
-            return Ok(());
-        }
-        self.crash(victim, false)?;
-        self.record(|| Action::Restore { member: victim.0 });
-        self.world.restore(victim);
-        let pause = self.random.between(Duration::from_millis(1), self.swarm.timeout);
-        self.schedule(pause, Event::Restart(victim));
-        self.maybe_stop_leader()
-    }
-
-    /// Sometimes stops the leader for longer than a handshake waits: it knows most about a disk that has just lost
-    /// something.
-    pub(super) fn maybe_stop_leader(&mut self) -> Result<(), Violation> {
-        let Some(leader) = self.serving_leader().filter(|_| self.random.chance(500)) else { return Ok(()) };
-        self.crash(leader, false)?;
-        let pause = self.random.between(Duration::from_millis(1), self.swarm.timeout * 8);
-        self.schedule(pause, Event::Restart(leader));
-        Ok(())
-    }
-
     /// Starts a second process on a copy of a member's volume.
     pub(super) fn start_copy(&mut self, victim: MemberId) {
         let seed = self.random.bits();
@@ -222,37 +170,9 @@ impl FaultScheduler {
         self.world.start_copy(victim, seed);
     }
 
-    pub(super) fn others_are_healthy(&self, id: MemberId) -> bool {
+    fn others_are_healthy(&self, id: MemberId) -> bool {
         let voters: BTreeSet<MemberId> = self.world.configurations().into_iter().flatten().collect();
         voters.iter().all(|v| *v == id || !self.is_impaired(*v))
-    }
-
-    /// Whether a member with a disk that shows `shown` would be quarantined: every quorum that can readmit it must
-    /// include another member whose own disk remembers higher counters than a start on that disk will show.
-    pub(super) fn would_be_quarantined(&self, id: MemberId, shown: &DurableState) -> bool {
-        let newest = |state: &DurableState| {
-            SystemState::decode(state.system.clone()).ok().map(|s| s.configurations.latest().version)
-        };
-        let current = self.world.members.values().filter_map(|m| m.node.as_ref()?.system());
-        let current = current.map(|s| s.configurations.latest().version).max();
-        if shown.genesis.is_none() || newest(shown).is_none() || newest(shown) != current {
-            return false;
-        }
-        let (boot, written) = (shown.incarnation.next(), shown.written.next());
-        let remembers = |member: &MemberId| {
-            self.world.members.get(member).is_some_and(|m| {
-                let known = m.disk.rollback_state().unwrap_or(m.disk.state()).peers.get(&id).copied();
-                let reported = m.disk.rollback_state().is_none()
-                    && self.world.counters.required_write_counter(*member, id) > written;
-                reported || known.is_some_and(|known| known.incarnation > boot || known.written > written)
-            })
-        };
-        self.world.configurations().iter().all(|voters| {
-            let others: Vec<&MemberId> = voters.iter().filter(|v| **v != id).collect();
-            let knowing = others.iter().filter(|v| remembers(v)).count();
-            let needed = voters.len() / 2 + 1 - usize::from(voters.contains(&id));
-            others.len() - knowing < needed
-        })
     }
 
     pub(super) fn wipe_volume(&mut self, victim: MemberId) -> Result<(), Violation> {

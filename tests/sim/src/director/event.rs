@@ -31,6 +31,7 @@ pub(crate) enum Event {
         request: RequestId,
     },
     Restart(MemberId),
+    CopyVolume(MemberId),
     Crash(MemberId, u64, bool),
     NextFault,
     HealLinks(Vec<Link>),

@@ -47,6 +47,7 @@ impl FaultScheduler {
         if self.network.has_stalled_streams() && self.random.chance(self.swarm.releases) {
             self.release(|(from, to)| from == member || to == member);
         }
+        self.maybe_damage_wal_soon(member);
         if self.random.chance(self.swarm.transition_faults) {
             let soon = self.random.between(Duration::ZERO, self.swarm.near * 4);
             self.schedule(soon, Event::InjectFault(member, None));
@@ -145,6 +146,11 @@ impl FaultScheduler {
 
     /// Whether it may be unable to participate in a quorum for longer than a restart takes.
     pub(crate) fn is_impaired(&self, id: MemberId) -> bool {
+        self.may_never_promise(id) || self.world.members[&id].disk.state().undecided
+    }
+
+    /// Whether it may give no promise, not even a flagged one, until a leader repairs or replaces it.
+    pub(super) fn may_never_promise(&self, id: MemberId) -> bool {
         let Some(member) = self.world.members.get(&id) else { return true };
         self.needs_replacement(id)
             || member.disk.rollback_state().is_some()
@@ -153,7 +159,6 @@ impl FaultScheduler {
             || !member.disk.damaged_slots().is_empty()
             || member.disk.has_bit_rot()
             || member.disk.wal_damaged
-            || member.disk.state().undecided
     }
 
     /// Whether every configuration in force or pending, and the one that the operator is about to make, has a
@@ -209,13 +214,6 @@ impl FaultScheduler {
             1 => syncing,
             _ => usize::try_from(self.random.below(syncing as u64 + 1)).unwrap_or(0),
         };
-        let lying = self.world.members.get(&victim).and_then(|m| m.disk.rollback_state().cloned());
-        if lying.is_some_and(|kept| !self.would_be_quarantined(victim, &kept)) {
-            self.record(|| Action::KeepSyncs { member: victim.0 });
-            if let Some(member) = self.world.members.get_mut(&victim) {
-                member.disk.restore_syncs();
-            }
-        }
         self.record(|| Action::Crash { member: victim.0, kept, torn });
         self.world.crash(victim, kept, torn).map(drop)
     }
@@ -225,13 +223,13 @@ impl FaultScheduler {
         if member.destroyed || member.node.is_some() {
             return Ok(());
         }
-        if self.world.rolled_back.contains(&id)
-            && !self.would_be_quarantined(id, &member.disk.state().clone())
-        {
-            // Counters can no longer reveal the loss, so this volume must not return.
+        let state = member.disk.state();
+        if self.world.rolled_back.contains(&id) && state.genesis.is_none() && state.joined.is_none() {
+            // It was rolled back to an empty volume, which the operator replaces.
             return self.destroy(id);
         }
         self.start(id)?;
+        self.maybe_disturb_recovery(id);
         if !self.settling && self.random.chance(120) {
             let boot = self.world.members.get(&id).map_or(0, |m| m.boot);
             let soon = self.random.between(Duration::from_micros(100), Duration::from_millis(60));
@@ -253,11 +251,11 @@ impl FaultScheduler {
 
     fn inject_power_loss(&mut self) -> Result<(), Violation> {
         self.world.count_fault(Fault::PowerLoss);
-        let tears = self.can_tear_all_wals();
+        let tears = self.may_leave_all_undecided();
         for id in self.world.running() {
             self.crash(id, false)?;
             if tears {
-                self.tear_sector(id);
+                self.maybe_tear_wal(id);
             }
             let pause = self.random.between(self.swarm.timeout / 10, self.swarm.timeout);
             self.schedule(pause, Event::Restart(id));

@@ -3,6 +3,7 @@
 //!
 //! It can record everything that it does to the world as typed steps ([`crate::action`]).
 
+mod amnesia;
 mod disks;
 mod duels;
 mod event;
@@ -15,7 +16,6 @@ mod recorder;
 pub mod space;
 mod streams;
 pub mod swarm;
-mod wal;
 mod workload;
 
 use crate::action::{Action, Command, RequestedSettings, Step};
@@ -164,6 +164,7 @@ impl FaultScheduler {
             director.add(MemberId(id))?;
             director.start(MemberId(id))?;
             director.admin(MemberId(id), Command::Initialize)?;
+            director.maybe_copy_new_volume(MemberId(id));
         }
         for client in 0..director.setup.clients {
             director.schedule(Duration::from_millis(5), Event::Client(client));
@@ -300,6 +301,10 @@ impl FaultScheduler {
                 self.world.cancel(client, request).map(drop)
             }
             Event::Restart(member) => self.restart(member),
+            Event::CopyVolume(member) => {
+                self.copy_volume(member);
+                Ok(())
+            }
             Event::NextFault => self.inject_next_fault(),
             Event::HealLinks(links) => {
                 self.heal_links(&links);
@@ -310,8 +315,7 @@ impl FaultScheduler {
                 Ok(())
             }
             Event::DiskRecovered(member) => {
-                let paused_until = self.machine_faults_mut(member).paused_until;
-                *self.machine_faults_mut(member) = Condition { paused_until, ..Condition::default() };
+                self.repair_disk(member);
                 Ok(())
             }
             Event::Space(event) => self.handle_space_event(&event),
@@ -347,6 +351,11 @@ impl FaultScheduler {
             self.world.tick(member)?;
         }
         Ok(())
+    }
+
+    fn repair_disk(&mut self, member: MemberId) {
+        let condition = self.machine_faults_mut(member);
+        *condition = Condition { paused_until: condition.paused_until, ..Condition::default() };
     }
 
     fn clear_fault_rates(&mut self) {
@@ -426,6 +435,9 @@ impl FaultScheduler {
                 &mut self.random,
                 &mut self.world.coverage,
             );
+            if let [Some(_), None] = delays {
+                delays[1] = self.draw_late_duplicate(&incoming.message);
+            }
             let queued = self.network.queue(self.world.now, &incoming, &mut self.world.coverage);
             delays = delays.map(|delay| delay.zip(queued).map(|(delay, queued)| delay + queued));
         }

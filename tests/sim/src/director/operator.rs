@@ -23,10 +23,6 @@ pub(crate) struct Operator {
     last: Option<Command>,
 }
 
-/// Minimum and maximum number of voters that the operator aims for.
-const MIN_VOTERS: usize = 3;
-const MAX_VOTERS: usize = 7;
-
 impl Operator {
     /// Whether it has requested the removal of this member.
     pub(crate) fn is_removing(&self, id: MemberId) -> bool {
@@ -69,6 +65,7 @@ impl FaultScheduler {
         let voters: Vec<MemberId> = configuration.voters().collect();
         let joiner = self.operator.joiner.filter(|j| !configuration.members.contains_key(j));
         let lost = voters.iter().copied().find(|v| self.needs_replacement(*v));
+        let (fewest, most) = self.swarm.voters.clone().into_inner();
         let (change, subject) = match (learner, joiner) {
             (Some(member), _) if self.needs_replacement(member) => (Change::Remove, member),
             (Some(member), _) => (Change::Promote, member),
@@ -79,16 +76,14 @@ impl FaultScheduler {
             // Add a joiner once its disk knows the cluster; until then, repeat the Join.
             (None, Some(member)) if !self.has_joined(member) => return self.admin(member, Command::Join),
             (None, Some(member)) => (Change::AddLearner, member),
-            (None, None)
-                if voters.len() < MAX_VOTERS && (voters.len() <= MIN_VOTERS || self.random.chance(450)) =>
-            {
+            (None, None) if voters.len() < most && (voters.len() <= fewest || self.random.chance(450)) => {
                 return self.start_joining_member();
             }
             (None, None) => match lost {
                 Some(member) => (Change::Remove, member),
                 None if self.random.chance(250) => return self.transfer(leader, &voters),
                 None => match self.random.pick(&voters) {
-                    Some(&member) if voters.len() > MIN_VOTERS && self.can_remove_safely(member, &voters) => {
+                    Some(&member) if voters.len() > fewest && self.can_remove_safely(member, &voters) => {
                         (Change::Remove, member)
                     }
                     _ => return Ok(()),
@@ -141,7 +136,7 @@ impl FaultScheduler {
         let Some(&at) = self.random.pick(&running) else { return Ok(()) };
         let Some(voters) = self.world.configurations().pop() else { return Ok(()) };
         let Some(&subject) = self.random.pick(&voters) else { return Ok(()) };
-        if voters.len() <= MIN_VOTERS || !self.can_remove_safely(subject, &voters) {
+        if voters.len() <= *self.swarm.voters.start() || !self.can_remove_safely(subject, &voters) {
             return Ok(());
         }
         self.world.count_fault(Fault::CompetingChange);
@@ -172,6 +167,7 @@ impl FaultScheduler {
         let id = self.create_member()?;
         self.operator.joiner = Some(id);
         self.start(id)?;
+        self.maybe_copy_new_volume(id);
         self.admin(id, Command::Join)
     }
 

@@ -179,8 +179,8 @@ impl FaultScheduler {
         Ok(())
     }
 
-    /// Gives space to members that cannot finish their start without it. A member with an undecided WAL record must catch
-    /// up before it votes, and the log may have to wait for it: a limit that docs: decisions/0107 states.
+    /// Gives space to members that cannot finish their start without it. A member whose voters are gone must learn
+    /// the newer ones before it votes, and the log may have to wait for it: a limit that docs: decisions/0107 states.
     fn grow_blocked_members(&mut self) -> Result<(), Violation> {
         for id in self.world.running() {
             let is_starting =

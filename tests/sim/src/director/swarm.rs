@@ -6,6 +6,7 @@
 use crate::action::StreamSettings;
 use crate::kinds::kinds;
 use crate::random::Random;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 kinds! {
@@ -61,6 +62,10 @@ pub struct Swarm {
     pub mode: Mode,
     /// Number of bootstrap members.
     pub bootstrap_members: usize,
+    /// The numbers of voters between which the operator scales.
+    pub voters: RangeInclusive<usize>,
+    /// Permille of starts on a disk with amnesia that are followed by another fault.
+    pub recovery_faults: u64,
     /// Number of simulated applications.
     pub clients: usize,
     /// See [`synod_log::Genesis::alpha`].
@@ -193,6 +198,8 @@ impl Swarm {
         let swarm = Swarm {
             mode: if random.chance(700) { Mode::Bounded } else { Mode::Unbounded },
             bootstrap_members: one_of(random, &[3, 3, 3, 3, 4, 5, 5, 7]),
+            voters: 3..=7,
+            recovery_faults: 0,
             clients: one_of(random, &[3, 4, 6]),
             alpha: one_of(random, &[1, 2, 3, 4, 8, 64]),
             heartbeat,
@@ -254,6 +261,8 @@ impl Swarm {
         Swarm {
             mode: Mode::Bounded,
             bootstrap_members,
+            voters: 3..=7,
+            recovery_faults: 0,
             clients,
             alpha: 64,
             heartbeat: ms(100),

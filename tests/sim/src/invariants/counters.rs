@@ -28,7 +28,7 @@ struct Stages {
 #[derive(Debug, Default)]
 pub struct Counters {
     members: BTreeMap<MemberId, Stages>,
-    /// Members whose disks have lost something, which may therefore be quarantined.
+    /// Members whose disks were rolled back, which may therefore be quarantined.
     forgetful: BTreeSet<MemberId>,
 }
 
@@ -88,7 +88,12 @@ impl Counters {
         *stages = Stages { durable: std::mem::take(&mut stages.durable), ..Stages::default() };
     }
 
-    /// Records that a member's disk has lost acknowledged data.
+    /// Records that a member has lost the end of its WAL, which is no reason to quarantine it.
+    pub fn on_lost_tail(&mut self, member: MemberId) {
+        self.members.remove(&member);
+    }
+
+    /// Records that a member's disk was rolled back.
     pub fn on_data_loss(&mut self, member: MemberId) {
         self.members.remove(&member);
         self.forgetful.insert(member);
@@ -102,7 +107,7 @@ impl Counters {
     /// Checks a member that is quarantined because of its counters.
     ///
     /// # Errors
-    /// Returns a violation if its disk has lost nothing.
+    /// Returns a violation if its disk was not rolled back.
     pub fn check_quarantined(&self, member: MemberId, why: &str) -> Result<(), Violation> {
         match self.forgetful.contains(&member) {
             true => Ok(()),

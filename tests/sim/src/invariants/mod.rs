@@ -7,7 +7,8 @@
 //! | what is promised on disk never goes down | `promises` | *Paxos Made Simple*, P1a |
 //! | fencing epochs and their ballots only grow | `epochs` | docs: protocol.md, "Leader", 4 |
 //! | no message is sent before the state that it reports is durable | `outgoing` | docs: protocol.md, "Acceptor"; reliability.md, fault 1 |
-//! | a disk that shows less than it had acknowledged never votes again | `outgoing` | docs: protocol.md, "Identity and amnesia" |
+//! | a disk that shows less than it had acknowledged never votes again | `rollbacks`, `outgoing` | docs: protocol.md, "Identity and amnesia" |
+//! | a member that lacks a vote is undecided, and lacks no configuration | `lost_tails` | docs: protocol.md, "An undecided WAL record" |
 //! | an intact disk is never quarantined; followers remember each other's counters | `counters` | docs: protocol.md, "Identity and amnesia" |
 //! | a promise reports every vote under a lower ballot | `complete_promises` | *Paxos Made Simple*, 2.2, P2c |
 //! | one value per ballot and slot; a watermark covers only what was proposed or learnt | `proposals` | *Paxos Made Simple*, 2.2; docs: protocol.md, "Leader", 6 |
@@ -31,6 +32,7 @@ pub mod complete_promises;
 pub mod counters;
 pub mod epochs;
 pub mod leases;
+pub mod lost_tails;
 pub mod memory;
 pub mod outgoing;
 pub mod promises;
@@ -38,6 +40,7 @@ pub mod proposals;
 pub mod recovery;
 pub mod request_ids;
 pub mod retirement;
+pub mod rollbacks;
 pub mod snapshots;
 pub mod stickiness;
 pub mod stream;

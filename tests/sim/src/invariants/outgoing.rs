@@ -4,7 +4,7 @@ use crate::disk::SimDisk;
 use crate::invariants::chosen::Chosen;
 use crate::member::Member;
 use crate::violation::{Violation, violation};
-use synod_paxos::messages::{Accepted, Prepare, Promise};
+use synod_paxos::messages::{Accepted, Prepare, Promise, Welcome};
 use synod_paxos::{ClusterId, MemberId, Message, Row, Slot};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -61,7 +61,8 @@ pub fn check(
 /// Returns a violation if it participates or promises.
 pub fn check_blocked(member: &Member, message: &Message) -> Result<(), Violation> {
     let (id, disk) = (member.id, &member.disk);
-    if member.removed_at_start {
+    let only_reports_counters = matches!(message, Message::Welcome(Welcome { nonce: 0, .. }));
+    if member.removed_at_start && !only_reports_counters {
         return violation("a removed member stays removed", format!("{id:?} sends {message:?}"));
     }
     let promises = matches!(message, Message::Prepare(_) | Message::Promise(_));

@@ -7,7 +7,6 @@ use crate::faults::Fault;
 use crate::member::Member;
 use crate::real::{DiskError, ScrubFindings};
 use crate::violation::{Violation, violation};
-use crate::wal::WalDamage;
 use synod_paxos::{Input, Instant, MemberId, Node, Output, Slot};
 
 impl World {
@@ -18,6 +17,7 @@ impl World {
     pub fn complete_sync(&mut self, id: MemberId) -> Result<bool, Violation> {
         let Some(member) = self.members.get_mut(&id).filter(|m| m.node.is_some()) else { return Ok(false) };
         let batches = std::mem::take(&mut member.disk.syncing);
+        let written_before = member.disk.state().written;
         let completed = match member.disk.commit_all(batches) {
             Ok(Some(completed)) => completed,
             Ok(None) => return Ok(false),
@@ -26,6 +26,14 @@ impl World {
             Err(why) => return violation("a healthy disk accepts every write", format!("{why:?}")),
         };
         let disk = &member.disk;
+        if disk.state().written > written_before {
+            self.lost_tails.on_counted_write(disk.state());
+        }
+        if let Some(system) = member.node.as_ref().and_then(Node::system)
+            && !self.rolled_back.contains(&id)
+        {
+            self.lost_tails.check_flag(disk, system)?;
+        }
         // A row that is written again is intact, even if it is damaged later.
         member.damaged_at_start.retain(|slot| disk.damaged_slots().contains(slot));
         self.retirement.record_prefix(id, member.disk.state().chosen_through);
@@ -134,31 +142,6 @@ impl World {
             DiskError::Damaged(why) => violation("a disk that only lost power opens", why),
             DiskError::Wrong(violation) => Err(violation),
         }
-    }
-
-    /// Replaces the volume of a stopped member by an older copy.
-    pub fn restore(&mut self, id: MemberId) -> bool {
-        let stopped = !self.is_running(id);
-        let done =
-            self.apply_disk_fault(id, DiskFault::RestoredCopy, |member| stopped && member.disk.restore());
-        if done {
-            self.promises.forget(id);
-            self.counters.on_data_loss(id);
-            self.rolled_back.insert(id);
-        }
-        done
-    }
-
-    /// Damages the end of a stopped member's WAL.
-    pub fn damage_wal(&mut self, id: MemberId, damage: WalDamage, chance: u64) -> bool {
-        let stopped = !self.is_running(id);
-        let done = self
-            .apply_disk_fault(id, DiskFault::DamagedWal, |m| stopped && m.disk.damage_wal(damage, chance));
-        if done && damage != WalDamage::TornSector {
-            self.promises.forget(id);
-            self.counters.on_data_loss(id);
-        }
-        done
     }
 
     /// Starts a second process on a copy of a member's volume, which dials every running member and then ends.

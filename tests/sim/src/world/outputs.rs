@@ -16,6 +16,7 @@ use synod_paxos::{Applied, Index, MemberId, Node, Notice, Output, Slot, Write, W
 impl World {
     /// Processes a member's outputs, then checks the invariants.
     pub(crate) fn drain_outputs(&mut self, id: MemberId) -> Result<(), Violation> {
+        self.check_amnesia(id)?;
         let mut applied = false;
         loop {
             let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
@@ -39,6 +40,9 @@ impl World {
         let (local, removed_at_start) = (member.clock.local_time(self.now), member.removed_at_start);
         let Some(node) = &member.node else { return Ok(()) };
         node.check_invariants();
+        if let Some(system) = node.system() {
+            self.lost_tails.on_state(system);
+        }
         memory::check(id, node, &self.bounds, self.clients.len(), self.padding, self.largest_value)?;
         if applied {
             if !self.diverged.contains(&id) {
@@ -189,6 +193,7 @@ impl World {
         outgoing::check(&member.disk, self.genesis.cluster, &self.chosen, message)?;
         if self.rolled_back.contains(&id) {
             outgoing::check_rolled_back(id, message)?;
+            self.rollbacks.on_sent(id, message);
         }
         outgoing::check_blocked(member, message)?;
         self.chosen.check_reported(id, message)?;
@@ -331,6 +336,7 @@ impl World {
             | Notice::SteppedDown { .. }
             | Notice::DiskSlow { .. }
             | Notice::Configured(_)
+            | Notice::Decided { .. }
             | Notice::Installed { .. } => self.effects.push(Effect::Transition(id)),
             Notice::Diverged { .. } => self.effects.push(Effect::Halted(id)),
             _ => {}

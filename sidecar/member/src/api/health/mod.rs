@@ -348,6 +348,8 @@ fn sampled_metrics(running: &Running, report: &StatusReport) -> Registry {
     gauge("first_index", "The first index that can be read here", running.shared.handle().first_index().0);
     let waiting = status.damaged.len() as u64;
     gauge("rows_awaiting_repair", "Damaged rows on this disk that await repair from a peer", waiting);
+    let undecided = u64::from(status.undecided.is_some());
+    gauge("wal_undecided", "1 while this member may lack votes from an unreadable WAL record", undecided);
     register_peer_counters(&mut registry, running, report);
     register_member_state(&mut registry, &status.state);
     register_disk_space(&mut registry, running.shared.space());

@@ -88,6 +88,7 @@ pub(crate) enum Command {
     Inspect(Inspection),
     /// The results of a batch of searches, and where the next batch goes.
     SearchResults(BTreeMap<RequestId, SearchResult>, oneshot::Sender<Vec<Search>>),
+    ListedPeers(std::collections::BTreeSet<MemberId>),
     LinkUp(MemberId, Box<dyn Link>),
     LinkDown(MemberId, u64),
     /// That incarnation of the peer has ended: nothing listens any more at the

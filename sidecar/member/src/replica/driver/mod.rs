@@ -417,6 +417,7 @@ impl Driver {
             Command::History(reply) => drop(reply.send(self.history())),
             Command::ApplicationState(reply) => drop(reply.send(self.application())),
             Command::LogView(reply) => drop(reply.send(self.log_view())),
+            Command::ListedPeers(members) => self.handle(Input::ListedPeers(members)),
             Command::LinkUp(member, link) => {
                 let links = self.links.entry(member).or_default();
                 links.push(link);

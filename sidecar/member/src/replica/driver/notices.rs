@@ -30,8 +30,8 @@ pub(super) fn log_notice(notice: Notice) -> Result<(), Fatal> {
             tracing::error!(why, "quarantined: this disk has lost state that its peers have seen")
         }
         Notice::Undecided => tracing::warn!(
-            "the last WAL record is unreadable and may have been acknowledged: this member counts towards no \
-             quorum until every other voter has responded"
+            "the last WAL record is unreadable and may have been acknowledged: until this member has caught \
+             up with a leader, an election that needs it waits for every voter"
         ),
         Notice::Decided { alone: false } => tracing::info!(
             "the unreadable WAL record is settled: whatever the other voters held of it is restored"

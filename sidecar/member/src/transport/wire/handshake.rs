@@ -1,8 +1,7 @@
 //! The handshake.
 
 use super::common::{
-    ballot_from_wire, ballot_to_wire, counters_from_wire, counters_to_wire, digest_from_wire, digest_to_wire,
-    gossip_from_wire, slot_from_wire,
+    counters_from_wire, counters_to_wire, digest_from_wire, digest_to_wire, gossip_from_wire, slot_from_wire,
 };
 use super::{Malformed, OnWire};
 use synod_paxos::MemberId;
@@ -45,8 +44,6 @@ impl OnWire for Welcome {
             genesis_digest: digest_to_wire(self.genesis),
             genesis: self.full_genesis.clone().unwrap_or_default(),
             chosen_through: self.chosen_through.0,
-            promised: Some(ballot_to_wire(self.promised)),
-            last_slot: self.last_slot.0,
         }
     }
 
@@ -58,8 +55,6 @@ impl OnWire for Welcome {
             genesis: digest_from_wire(&m.genesis_digest)?,
             full_genesis: Some(m.genesis).filter(|genesis| !genesis.is_empty()),
             chosen_through: slot_from_wire(m.chosen_through)?,
-            promised: ballot_from_wire(m.promised)?,
-            last_slot: slot_from_wire(m.last_slot)?,
         })
     }
 }

@@ -203,6 +203,7 @@ mod tests {
             has_quorum: true,
             taken: Some(peer::ForwardsTaken { incarnation: 3, through: 8 }),
             quorum_full: true,
+            last_proposed: Some(12),
             ..Default::default()
         };
         let incoming = decode(envelope(Some(Wire::Heartbeat(beat)))).unwrap();
@@ -223,6 +224,7 @@ mod tests {
             taken: Some(synod_paxos::messages::ForwardsTaken { incarnation: Incarnation(3), through: 8 }),
             counters: Vec::new(),
             quorum_full: true,
+            last_proposed: Some(Slot(12)),
         };
         assert_eq!(incoming.message, Message::Heartbeat(expected));
     }

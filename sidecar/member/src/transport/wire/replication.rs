@@ -107,6 +107,7 @@ impl OnWire for Heartbeat {
                 .map(|(member, counters)| counters_to_wire(*member, *counters))
                 .collect(),
             quorum_full: self.quorum_full,
+            last_proposed: self.last_proposed.map(|slot| slot.0),
         }
     }
 
@@ -122,6 +123,7 @@ impl OnWire for Heartbeat {
             taken: m.taken.map(last_forward_from_wire).transpose()?,
             counters: m.counters.iter().map(gossip_from_wire).collect::<Result<_, _>>()?,
             quorum_full: m.quorum_full,
+            last_proposed: m.last_proposed.map(slot_from_wire).transpose()?,
         })
     }
 }

@@ -130,7 +130,7 @@ impl Node {
             return self.shared.send(from, Nack { ballot, promised: self.promised });
         }
         self.note_leader_contact(now, ballot, has_quorum);
-        if self.is_backlog_full(&row) || self.may_have_unpolled_voters(slot) {
+        if self.is_backlog_full(&row) {
             return self.note_chosen_by_leader(ballot, chosen_through);
         }
         if slot <= self.shared.chosen_through {

@@ -18,8 +18,9 @@ impl Node {
         let (chosen_through, system) = (self.shared.chosen_through, self.shared.system.as_ref()?);
         let proposer = self.proposer.as_mut()?;
         // If it had been chosen under some ballot, every later ballot would have proposed it too. So all
-        // members that voted for it report it now.
-        let promisers = proposer.promised_members(chosen_through);
+        // members that voted for it report it now, except those that may have forgotten their vote.
+        let mut promisers = proposer.promised_members(chosen_through);
+        promisers.retain(|member| !proposer.undecided.contains(member) || mutant!(UndecidedDeniesVote));
         let reported =
             |member: &MemberId| proposer.unreadable.get(&slot).is_some_and(|by| by.contains(member));
         let conf = system.configurations.at(slot);

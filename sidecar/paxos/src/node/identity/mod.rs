@@ -11,17 +11,17 @@ use crate::messages::{Counters, Hello, Learned, Message, Retire, Welcome};
 use crate::row::Row;
 use crate::status::MemberState;
 use crate::storage::{Gated, Write};
-use crate::types::{ClusterId, Digest, Instant, MemberId, RequestId, Slot};
+use crate::types::{ClusterId, Digest, Instant, MemberId, RequestId, Slot, WriteCounter};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 use incarnations::Successors;
-use synod_log::configuration::Configuration;
 use synod_log::genesis::Genesis;
 use synod_log::state_machine::SystemState;
 
-/// Number of election timeouts that a start waits for voters that do not answer.
+/// Number of election timeouts that a start waits for peers that do not respond.
 const HANDSHAKE_WAIT_TIMEOUTS: u32 = 2;
 
 /// What this member has learnt from its peers since it started.
@@ -29,8 +29,14 @@ const HANDSHAKE_WAIT_TIMEOUTS: u32 = 2;
 pub(crate) struct Handshake {
     nonce: u64,
     began: Instant,
-    /// Whether the wait for voters that do not answer is over.
+    /// The write counter that the disk had at this start.
+    written_at_start: WriteCounter,
+    /// Whether the wait for peers that do not respond is over.
     has_waited: bool,
+    /// Whether this process has become active.
+    pub(crate) is_passed: bool,
+    /// See [`crate::Input::ListedPeers`]; `None` while one of the addresses has not been reached.
+    listed: Option<BTreeSet<MemberId>>,
     /// Peers that answered the nonce of this start.
     responders: BTreeSet<MemberId>,
     /// Peers that have the same genesis.
@@ -75,11 +81,11 @@ impl Peers {
 }
 
 impl Handshake {
-    pub(crate) fn new(now: Instant) -> Handshake {
-        Handshake { began: now, ..Handshake::default() }
+    pub(crate) fn new(now: Instant, written_at_start: WriteCounter) -> Handshake {
+        Handshake { began: now, written_at_start, ..Handshake::default() }
     }
 
-    /// Starts the wait for voters that do not answer again.
+    /// Starts the wait for peers that do not respond again.
     fn restart_wait(&mut self, now: Instant) {
         (self.began, self.has_waited) = (now, false);
     }
@@ -259,8 +265,15 @@ impl Node {
         matches!(self.lifecycle, MemberState::Recovering | MemberState::Joining)
     }
 
+    pub(crate) fn note_listed_peers(&mut self, members: BTreeSet<MemberId>) {
+        self.handshake.listed = Some(members);
+        self.try_activate();
+    }
+
+    /// Asks a peer which counters it remembers. An active member asks too, on each new connection: the peer that knows of a
+    /// rollback may have been away at the start.
     pub(crate) fn send_hello(&mut self, to: MemberId) {
-        if !self.needs_handshake() || self.shared.cluster.is_none() {
+        if !self.needs_handshake() && !self.is_active() {
             return;
         }
         let digest = self.genesis.as_ref().map(Genesis::digest).or(self.joined.map(|(_, digest)| digest));
@@ -290,19 +303,19 @@ impl Node {
         // The members whose responses are needed may have changed: a recovering member learns newer
         // configurations.
         self.try_activate();
-        if !self.needs_handshake() {
-            return;
-        }
-        let mut peers = self.handshake.joining_peers.clone();
-        if let Some(system) = &self.shared.system {
-            peers.extend(system.configurations.latest().members.keys());
-            peers.extend(self.phase_one_voters());
+        let mut peers = self.shared.connected.clone();
+        if self.needs_handshake() {
+            peers.extend(&self.handshake.joining_peers);
+            if let Some(system) = &self.shared.system {
+                peers.extend(system.configurations.latest().members.keys());
+                peers.extend(self.phase_one_voters());
+            }
         }
         peers.remove(&self.shared.me);
         for peer in peers {
             let done = match self.lifecycle {
                 MemberState::Joining => self.handshake.agreed.contains(&peer),
-                _ => self.handshake.responders.contains(&peer) && !self.is_polling_voters(),
+                _ => self.handshake.responders.contains(&peer),
             };
             if !done {
                 self.send_hello(peer);
@@ -327,6 +340,14 @@ impl Node {
         self.send_after_genesis(from, welcome);
     }
 
+    /// Responds to a `Hello` as a member that is quarantined, halted or removed. What it remembers may prove a rollback. But
+    /// it has stopped listening, so the response lacks the nonce and counts towards no quorum; nor does it offer any slot.
+    pub(crate) fn handle_hello_while_inactive(&mut self, from: MemberId) {
+        let Some(genesis) = self.genesis.as_ref().map(Genesis::digest) else { return };
+        let welcome = Welcome { chosen_through: Slot(0), ..self.build_welcome(from, 0, genesis) };
+        self.shared.send(from, welcome);
+    }
+
     fn build_welcome(&self, to: MemberId, nonce: u64, genesis: Digest) -> Welcome {
         Welcome {
             nonce,
@@ -335,18 +356,15 @@ impl Node {
             genesis,
             full_genesis: None,
             chosen_through: self.shared.chosen_through,
-            promised: self.promised,
-            last_slot: self.last_slot(),
         }
     }
 
     pub(crate) fn handle_welcome(&mut self, from: MemberId, mut welcome: Welcome) {
         let Welcome { nonce, remembered, genesis, chosen_through, .. } = welcome;
         self.catch_up.note_chosen(from, chosen_through);
-        if nonce != self.handshake.nonce {
-            if remembered.incarnation > self.shared.incarnation {
-                self.quarantine_if_behind(from, remembered);
-            }
+        // Peers remember only durable counters, so any response can prove a rollback. Only one to this start disproves it.
+        self.quarantine_if_behind(from, remembered);
+        if nonce != self.handshake.nonce || matches!(self.lifecycle, MemberState::Quarantined(_)) {
             return;
         }
         let full_genesis = welcome.full_genesis.take();
@@ -358,8 +376,7 @@ impl Node {
                     // A bootstrap member that was told to join still has to know that every other bootstrap member
                     // holds the genesis: others conclude that from its vote.
                     if !is_bootstrap_member {
-                        self.confirm_genesis();
-                        self.lifecycle = MemberState::Active;
+                        self.finish_joining();
                     }
                 }
                 _ => return,
@@ -368,9 +385,7 @@ impl Node {
         if self.genesis.as_ref().map(Genesis::digest) != Some(genesis) {
             return;
         }
-        self.quarantine_if_behind(from, remembered);
         self.record_gossiped_counters(from, &welcome.gossip);
-        self.note_voter_state(from, &welcome);
         self.handshake.agreed.insert(from);
         self.handshake.responders.insert(from);
         self.try_activate();
@@ -379,11 +394,17 @@ impl Node {
     /// Quarantines this member if a live peer remembers higher counters than this disk shows. The disk was then
     /// restored from an old copy and has forgotten promises, so it must never vote again.
     fn quarantine_if_behind(&mut self, by: MemberId, remembered: Counters) {
-        let own = Counters {
-            incarnation: self.shared.incarnation,
-            written: self.shared.disk.durable_write_counter(),
+        let mut own = self.shared.counters();
+        let is_behind = match remembered.incarnation.cmp(&own.incarnation) {
+            Ordering::Less => {
+                // Those are the writes of an earlier process. The writes of this one do not make up for them.
+                own.written = self.handshake.written_at_start;
+                remembered.written > own.written
+            }
+            // Peers remember an incarnation only once it is active. If this process is not, another one had its number.
+            Ordering::Equal => !self.handshake.is_passed || remembered.written > own.written,
+            Ordering::Greater => true,
         };
-        let is_behind = remembered.incarnation > own.incarnation || remembered.written > own.written;
         let is_inactive = matches!(
             self.lifecycle,
             MemberState::Quarantined(_) | MemberState::Halted(_) | MemberState::Removed
@@ -413,11 +434,31 @@ impl Node {
         let waits = self.lifecycle == MemberState::Joining && self.genesis.is_some();
         if waits && self.handshake.has_waited && self.handshake.agreed.contains(&from) {
             self.confirm_genesis();
-            self.lifecycle = MemberState::Recovering;
-            // The peer that remembers the highest counters of this disk may be slower than a quorum.
-            self.handshake.restart_wait(self.clock);
-            self.try_activate();
+            self.begin_recovering();
         }
+    }
+
+    /// Ends the state `Joining`. A disk that this process has created cannot have forgotten anything. Any other may be a
+    /// copy from the time when its member joined, so it continues as after a restart.
+    fn finish_joining(&mut self) {
+        self.confirm_genesis();
+        let is_new_disk = self.shared.incarnation.0 == 1;
+        if is_new_disk || mutant!(JoinSkipsHandshake) {
+            self.activate();
+        } else {
+            self.begin_recovering();
+        }
+    }
+
+    fn begin_recovering(&mut self) {
+        self.lifecycle = MemberState::Recovering;
+        self.handshake.restart_wait(self.clock);
+        self.try_activate();
+    }
+
+    fn activate(&mut self) {
+        self.lifecycle = MemberState::Active;
+        self.handshake.is_passed = true;
     }
 
     fn confirm_genesis(&mut self) {
@@ -427,41 +468,34 @@ impl Node {
         }
     }
 
-    /// Activates the member if it may vote. Joining ends when every bootstrap member has this genesis.
-    /// Recovering ends when every voter of every configuration in force or pending has answered, or after a
-    /// wait, when a quorum including this member has. The wait is needed because the peer that remembers this
-    /// disk's highest counters may be slower than a quorum (docs: decisions/0008).
+    /// Ends `Joining` when every bootstrap member has this genesis, and `Recovering` when the handshake is complete.
     fn try_activate(&mut self) {
         let Some(genesis) = &self.genesis else { return };
+        let has_genesis =
+            |member: &MemberId| *member == self.shared.me || self.handshake.agreed.contains(member);
         match self.lifecycle {
-            MemberState::Joining => {
-                let mut agreed = self.handshake.agreed.clone();
-                agreed.insert(self.shared.me);
-                if genesis.members.keys().all(|m| agreed.contains(m)) {
-                    self.confirm_genesis();
-                    self.lifecycle = MemberState::Active;
-                }
-            }
-            MemberState::Recovering => {
-                let mut responders = self.handshake.responders.clone();
-                responders.insert(self.shared.me);
-                let next = self.shared.chosen_through.next();
-                let configurations = &self.shared.state().configurations;
-                let waits = !self.handshake.has_waited && !mutant!(StartDoesNotWait);
-                let suffices = |c: &Configuration| match waits {
-                    true => c.voters().all(|voter| responders.contains(&voter)),
-                    false => c.has_quorum(&responders),
-                };
-                if configurations.from(next).all(suffices) && self.try_adopt_promise() {
-                    self.lifecycle = MemberState::Active;
-                }
-            }
-            MemberState::Uninitialized
-            | MemberState::Active
-            | MemberState::Quarantined(_)
-            | MemberState::Halted(_)
-            | MemberState::Removed => {}
+            MemberState::Joining if genesis.members.keys().all(has_genesis) => self.finish_joining(),
+            MemberState::Recovering if self.is_handshake_complete() => self.activate(),
+            _ => {}
         }
+    }
+
+    /// Whether enough peers have responded without finding this disk behind (docs: decisions/0008).
+    ///
+    /// Until the timeout that takes all of them, since the one that remembers the most may be the slowest. They include the
+    /// listed and the connected peers, because the disk under suspicion must not choose its own witnesses: a copy from the
+    /// time when its member was the only voter would name none. After the timeout, a quorum is enough.
+    fn is_handshake_complete(&self) -> bool {
+        let mut responders = self.handshake.responders.clone();
+        responders.insert(self.shared.me);
+        if self.handshake.has_waited || mutant!(StartDoesNotWait) {
+            let next = self.shared.chosen_through.next();
+            return self.shared.state().configurations.from(next).all(|c| c.has_quorum(&responders));
+        }
+        let Some(listed) = &self.handshake.listed else { return false };
+        let has_voters = self.phase_one_voters().iter().all(|voter| responders.contains(voter));
+        let has_peers = listed.is_subset(&responders) && self.shared.connected.is_subset(&responders);
+        has_voters && (has_peers || mutant!(ListedPeersNotAwaited))
     }
 
     /// Whether to ignore a message because its sender was removed. Removed members may not campaign once the

@@ -67,6 +67,7 @@ impl Node {
         };
         self.shared.chosen_through = slot;
         self.shared.record_chain();
+        self.protect_configuration(slot);
         self.catch_up.note_progress();
         self.rate_limiter.note_applied(
             bytes.len(),

@@ -126,6 +126,7 @@ impl Node {
         let chain = self.chain_point_to_compare(now);
         let counters = self.member_counters();
         let quorum_full = self.shared.space.quorum_full;
+        let last_proposed = self.last_proposed_slot();
         let Some(proposer) = self.proposer.as_mut() else { return };
         proposer.sequence += 1;
         let (ballot, sequence) = (proposer.ballot, proposer.sequence);
@@ -150,6 +151,7 @@ impl Node {
                 taken,
                 counters,
                 quorum_full,
+                last_proposed,
             };
             self.shared.send(to, beat);
         }
@@ -172,6 +174,7 @@ impl Node {
         }
         self.catch_up.note_source(beat.source);
         self.note_leader_contact(now, ballot, beat.has_quorum);
+        self.note_recovery_target(&beat);
         if self.election.leader == Some(ballot) {
             self.shared.space.quorum_full = beat.quorum_full;
         }

@@ -37,7 +37,7 @@ impl Node {
         let Promise { ballot, from: first, view, chunk, last, trim_through, chosen_through, rows, undecided } =
             promise;
         if first > self.shared.chosen_through.next() {
-            // It responds to an earlier process, whose ballot was lost with the WAL's end, and omits slots that this one lacks.
+            // It omits slots that this member lacks. Only a ballot that is used again after an undetected rollback leads here.
             return;
         }
         let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == ballot) else { return };

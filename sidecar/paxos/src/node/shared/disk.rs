@@ -44,6 +44,8 @@ pub(crate) struct Disk {
     completed_sequence: u64,
     written: WriteCounter,
     durable_written: WriteCounter,
+    /// Whether the next write that counts begins a generation; see [`WriteCounter::ceiling`].
+    begins_generation: bool,
     /// Chosen watermarks: the last one issued, and the last durable one.
     chosen_issued: Slot,
     chosen_durable: Slot,
@@ -80,6 +82,8 @@ impl Disk {
             completed_sequence: 0,
             written: state.written,
             durable_written: state.written,
+            // The previous process may have stored a configuration before its writes counted.
+            begins_generation: true,
             chosen_issued: state.chosen_through,
             chosen_durable: state.chosen_through,
             issued_watermarks: Vec::new(),
@@ -183,7 +187,16 @@ impl Disk {
         self.dirty_peers.insert(member, counters);
     }
 
+    /// Protects everything written so far from a lost WAL tail: the storage keeps the next write twice, and peers that
+    /// hear of it quarantine any disk without it, even an undecided one.
+    pub(crate) fn begin_generation(&mut self) {
+        self.begins_generation = true;
+    }
+
     pub(crate) fn write(&mut self, write: Write) {
+        if !write.may_be_lost_with_tail() {
+            self.begin_generation();
+        }
         match &write {
             Write::Row(row) => {
                 self.value_bytes += row.value.len();
@@ -210,7 +223,7 @@ impl Disk {
 
     /// Returns the pending writes, which are now in progress. The chosen watermark and peers' counters are added to
     /// them. Those are written alone only after a whole heartbeat interval without a write, so that the disks of
-    /// an idle cluster also record them, and before a clean stop. `counts` says whether the member is active.
+    /// an idle cluster also record them, and before a clean stop. `counts` says whether the handshake is passed.
     pub(crate) fn flush(
         &mut self,
         now: Instant,
@@ -234,6 +247,9 @@ impl Disk {
             if is_own && (counts || mutant!(RecoveryCounts)) {
                 // A member that is not active yet must show the counter with which its disk started. Its
                 // writes in the meantime must not hide that the disk was restored from an old copy.
+                if core::mem::take(&mut self.begins_generation) {
+                    self.written = self.written.ceiling();
+                }
                 self.written = self.written.next();
             }
             self.idle_beats = 0;
