@@ -77,7 +77,7 @@ def update_read_model(events, position):
 async def lifespan(app):
     async with log, http:
         timeouts, webhooks = log.queue("orders/timeouts"), log.queue("orders/webhooks")
-        events = Query(types=EVENTS, tags=["customer:*"])
+        events = Query(types=EVENTS, categories=["customer"])
         await timeouts.create(Query(types=["payment-due"]))
         await webhooks.create(events, order_by="customer:", max_attempts=20, on_dead_letter="block")
         position = db.execute("SELECT log_id, last FROM position").fetchone()

@@ -193,12 +193,22 @@ pub(crate) type JsonQuery = AllOr<JsonQueryItem>;
 pub(crate) struct JsonQueryItem {
     types: Vec<String>,
     tags: Vec<String>,
+    categories: Vec<String>,
+}
+
+impl JsonQueryItem {
+    fn query(&self) -> Query {
+        let has_only_categories =
+            self.types.is_empty() && self.tags.is_empty() && !self.categories.is_empty();
+        let query = if has_only_categories { Query::all() } else { Query::item(&self.types, &self.tags) };
+        self.categories.iter().fold(query, Query::in_category)
+    }
 }
 
 impl JsonQuery {
     fn query(&self) -> Result<Query, Problem> {
         let AllOr::List(items) = self else { return Ok(Query::all()) };
-        let query = items.iter().map(|item| Query::item(&item.types, &item.tags)).reduce(Query::or);
+        let query = items.iter().map(JsonQueryItem::query).reduce(Query::or);
         query.ok_or_else(|| Problem::usage("the SDK cannot express a query without items"))
     }
 }

@@ -73,7 +73,7 @@ func (a *appendOptions) applyStream() *Error {
 		a.conditions = append(a.conditions, Condition{FailIf: Tags(*a.stream), After: *a.version, Exact: true})
 	}
 	a.tags = append(a.tags, *a.stream)
-	return nil
+	return validStream(*a.stream)
 }
 
 func (a *appendOptions) encodeCondition() (*synodpb.Condition, *Error) {

@@ -3,6 +3,7 @@ package synod
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"synod.dev/sdk/go/synodpb"
 )
@@ -13,9 +14,10 @@ const (
 	queryTerms = 1_024
 )
 
-// QueryItem selects the entries that have any of its types and all of its tags. It needs at least one type or tag.
+// QueryItem selects the entries that have any of its types, all of its tags, and a tag of each of its categories. It needs
+// at least one type, tag or category.
 type QueryItem struct {
-	Types, Tags []string
+	Types, Tags, Categories []string
 }
 
 // Query selects entries by type and tags: those that match any of its items. It is immutable, and has at most 128 items
@@ -26,8 +28,11 @@ type Query struct {
 	all   bool
 }
 
-// Tags selects the entries that have all of these tags. "order:*" stands for any tag of the category "order".
+// Tags selects the entries that have all of these tags. Each names one stream: "order:*" is an invalid argument.
 func Tags(tags ...string) Query { return Match(QueryItem{Tags: tags}) }
+
+// Category selects the entries of all streams of a category: "order" for "order:17".
+func Category(name string) Query { return Match(QueryItem{Categories: []string{name}}) }
 
 // Types selects the entries that have any of these types.
 func Types(types ...string) Query { return Match(QueryItem{Types: types}) }
@@ -36,7 +41,9 @@ func Types(types ...string) Query { return Match(QueryItem{Types: types}) }
 func Match(items ...QueryItem) Query {
 	var query Query
 	for _, item := range items {
-		query.items = append(query.items, QueryItem{Types: sortedSet(item.Types), Tags: sortedSet(item.Tags)})
+		query.items = append(query.items, QueryItem{
+			Types: sortedSet(item.Types), Tags: sortedSet(item.Tags), Categories: sortedSet(item.Categories),
+		})
 	}
 	return query
 }
@@ -72,6 +79,39 @@ func validTerms(types, tags []string) (err *Error) {
 	return err
 }
 
+func isCategory(name string) bool { return name != "" && !strings.Contains(name, ":") }
+
+// wildcardCategory returns the category that this tag stands for in a request's query: "order" for "order:*".
+func wildcardCategory(tag string) (string, bool) {
+	category, found := strings.CutSuffix(tag, ":*")
+	return category, found && isCategory(category)
+}
+
+// validStream fails if a member would take this tag, which may contain a user's input, for a whole category.
+func validStream(tag string) *Error {
+	if _, isWildcard := wildcardCategory(tag); isWildcard {
+		return invalid(`%q is not a stream, because the id "*" is reserved: Category selects all streams of a category`, tag)
+	}
+	return nil
+}
+
+// encodeTags validates the item, and returns its tags and categories as a request has them.
+func (item QueryItem) encodeTags() ([]string, *Error) {
+	for _, tag := range item.Tags {
+		if err := validStream(tag); err != nil {
+			return nil, err
+		}
+	}
+	tags := slices.Clip(item.Tags)
+	for _, category := range item.Categories {
+		if !isCategory(category) {
+			return nil, invalid("a category must not be empty or have a colon, as %q does", category)
+		}
+		tags = append(tags, category+":*")
+	}
+	return tags, validTerms(item.Types, tags)
+}
+
 // encode validates the query, which is the argument of this name.
 func (q Query) encode(name string) (*synodpb.Query, *Error) {
 	if q.isZero() {
@@ -79,15 +119,16 @@ func (q Query) encode(name string) (*synodpb.Query, *Error) {
 	}
 	wire, terms := &synodpb.Query{}, 0
 	for _, item := range q.items {
-		if len(item.Types)+len(item.Tags) == 0 {
-			return nil, invalid("an item of %s has neither a type nor a tag: AllEntries selects every entry", name)
-		}
-		if err := validTerms(item.Types, item.Tags); err != nil {
+		tags, err := item.encodeTags()
+		if err != nil {
 			return nil, err
 		}
-		terms += len(item.Types) + len(item.Tags)
+		if len(item.Types)+len(tags) == 0 {
+			return nil, invalid("an item of %s has no type, tag or category: AllEntries selects every entry", name)
+		}
+		terms += len(item.Types) + len(tags)
 		if !q.all {
-			wire.Items = append(wire.Items, &synodpb.QueryItem{Types: item.Types, Tags: item.Tags})
+			wire.Items = append(wire.Items, &synodpb.QueryItem{Types: item.Types, Tags: tags})
 		}
 	}
 	if len(q.items) > queryItems || terms > queryTerms {
@@ -111,7 +152,15 @@ func encodeFilter(queries []Query) (*synodpb.Query, *Error) {
 func queryOf(wire *synodpb.Query) Query {
 	query := Query{all: len(wire.GetItems()) == 0}
 	for _, item := range wire.GetItems() {
-		query.items = append(query.items, QueryItem{Types: item.GetTypes(), Tags: item.GetTags()})
+		decoded := QueryItem{Types: item.GetTypes()}
+		for _, tag := range item.GetTags() {
+			if category, isWildcard := wildcardCategory(tag); isWildcard {
+				decoded.Categories = append(decoded.Categories, category)
+			} else {
+				decoded.Tags = append(decoded.Tags, tag)
+			}
+		}
+		query.items = append(query.items, decoded)
 	}
 	return query
 }

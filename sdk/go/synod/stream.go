@@ -30,7 +30,8 @@ type Stream struct {
 	tag    string
 }
 
-// Stream returns the stream of a tag, 1 to 255 bytes. It sends no request: a stream needs no creation.
+// Stream returns the stream of a tag, 1 to 255 bytes. It sends no request: a stream needs no creation. The id "*", as in
+// "order:*", is reserved: every request of such a stream fails with [ErrInvalidArgument].
 func (c *Client) Stream(tag string) *Stream { return &Stream{client: c, tag: tag} }
 
 // WithExpectedVersion appends to a [Stream] only if this is its version, as [Stream.Load] returns it; 0 expects an empty

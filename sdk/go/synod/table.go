@@ -51,8 +51,8 @@ func (t *Table) validate() *Error {
 }
 
 func (t *Table) validateKey(key string) *Error {
-	if key == "" {
-		return invalid("the key is empty")
+	if key == "" || key == "*" {
+		return invalid(`the key is empty or "*"`)
 	}
 	return cmp.Or(t.validate(), validText("the key", key))
 }

@@ -659,7 +659,8 @@ type QueryItem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The entry has any of these types; empty for any type.
 	Types []string `protobuf:"bytes,1,rep,name=types,proto3" json:"types,omitempty"`
-	// The entry has all of these tags: at most 64. "order:*" stands for any tag of the category "order".
+	// The entry has all of these tags: at most 64. "order:*" stands for any tag of the category "order", so a client
+	// that builds a tag from a user's input must reject the id "*", as the SDKs do.
 	Tags          []string `protobuf:"bytes,2,rep,name=tags,proto3" json:"tags,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1765,7 +1766,7 @@ type ReadRange struct {
 	From uint64 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
 	// Maximum number of entries, up to 4,096; 0 for the default, 1,024.
 	Limit uint64 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Return only the entries with this tag, as a query for it does; empty for all entries.
+	// Return only the entries of this stream; empty for all entries. A wildcard such as "order:*" fails the batch with INVALID.
 	Stream        string `protobuf:"bytes,3,opt,name=stream,proto3" json:"stream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

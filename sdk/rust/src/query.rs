@@ -14,6 +14,7 @@ const TERMS: usize = 1_024;
 /// # use synod_client::Query;
 /// let accounts = Query::tags(["account:17"]).or(Query::tags(["account:18"]));
 /// let closures = Query::item(["closed", "frozen"], ["account:17"]);
+/// let shipments = Query::types(["shipped"]).in_category("order");
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
@@ -29,6 +30,53 @@ pub struct QueryItem {
     pub types: Vec<String>,
     /// The entry has all of these tags.
     pub tags: Vec<String>,
+    /// The entry has a tag of each of these categories.
+    pub categories: Vec<String>,
+}
+
+/// The category that this tag stands for in a request's query: `order` for `order:*`.
+fn wildcard_category(tag: &str) -> Option<&str> {
+    tag.strip_suffix(":*").filter(|name| is_category(name))
+}
+
+fn is_category(name: &str) -> bool {
+    !name.is_empty() && !name.contains(':')
+}
+
+/// Fails if a member would take this tag, which may contain a user's input, for a whole category.
+pub(crate) fn check_tag(tag: &str) -> Result<(), String> {
+    if wildcard_category(tag).is_none() {
+        return Ok(());
+    }
+    Err(format!(
+        "{tag:?} is not a stream, because the id \"*\" is reserved: Query::category selects all streams of a category"
+    ))
+}
+
+impl QueryItem {
+    fn term_count(&self) -> usize {
+        self.types.len() + self.tags.len() + self.categories.len()
+    }
+
+    fn into_wire(self) -> Result<v1::QueryItem, RequestError> {
+        let QueryItem { types, mut tags, categories } = self;
+        for tag in &tags {
+            check_tag(tag).map_err(|message| RequestError::invalid_argument(&message))?;
+        }
+        for category in categories {
+            if !is_category(&category) {
+                return Err(RequestError::invalid_argument("a category must not be empty, or have a colon"));
+            }
+            tags.push(category + ":*");
+        }
+        Ok(v1::QueryItem { types, tags })
+    }
+
+    fn from_wire(v1::QueryItem { types, mut tags }: v1::QueryItem) -> QueryItem {
+        let categories = tags.iter().filter_map(|tag| wildcard_category(tag)).map(str::to_owned).collect();
+        tags.retain(|tag| wildcard_category(tag).is_none());
+        QueryItem { types, tags, categories }
+    }
 }
 
 const NONE: [String; 0] = [];
@@ -39,9 +87,30 @@ impl Query {
         Query { items: Vec::new() }
     }
 
-    /// Matches the entries that have all of these tags. `order:*` stands for any tag of the category `order`.
+    /// Matches the entries that have all of these tags. Each names one stream: `order:*` is an invalid argument.
     pub fn tags(tags: impl IntoIterator<Item: Into<String>>) -> Query {
         Query::item(NONE, tags)
+    }
+
+    /// Matches the entries of all streams of a category: `order` for `order:17`.
+    pub fn category(category: impl Into<String>) -> Query {
+        Query::all().in_category(category)
+    }
+
+    /// Matches the entries that match this query, and also have a tag of this category.
+    #[must_use]
+    pub fn in_category(mut self, category: impl Into<String>) -> Query {
+        let category = category.into();
+        if self.items.is_empty() {
+            return Query {
+                items: vec![QueryItem { types: Vec::new(), tags: Vec::new(), categories: vec![category] }],
+            };
+        }
+        // An empty item, as from an empty list of tags, stays invalid. It would otherwise select the whole category.
+        for item in self.items.iter_mut().filter(|item| item.term_count() > 0) {
+            item.categories.push(category.clone());
+        }
+        self
     }
 
     /// Matches the entries that have any of these types.
@@ -56,7 +125,13 @@ impl Query {
         tags: impl IntoIterator<Item: Into<String>>,
     ) -> Query {
         let types = types.into_iter().map(Into::into).collect();
-        Query { items: vec![QueryItem { types, tags: tags.into_iter().map(Into::into).collect() }] }
+        Query {
+            items: vec![QueryItem {
+                types,
+                tags: tags.into_iter().map(Into::into).collect(),
+                categories: Vec::new(),
+            }],
+        }
     }
 
     /// Matches the entries that match this query or `other`.
@@ -75,22 +150,21 @@ impl Query {
     }
 
     pub(crate) fn into_wire(self) -> Result<v1::Query, RequestError> {
-        let sizes = || self.items.iter().map(|item| item.types.len() + item.tags.len());
+        let sizes = || self.items.iter().map(QueryItem::term_count);
         if sizes().any(|terms| terms == 0) {
-            let message = "each item of a query needs a type or a tag: use Query::all() for every entry";
+            let message =
+                "each item of a query needs a type, a tag or a category: use Query::all() for every entry";
             return Err(RequestError::invalid_argument(message));
         }
         if self.items.len() > ITEMS || sizes().sum::<usize>() > TERMS {
             let message = format!("a query has at most {ITEMS} items, and {TERMS} types and tags together");
             return Err(RequestError::invalid_argument(&message));
         }
-        let item = |QueryItem { types, tags }| v1::QueryItem { types, tags };
-        Ok(v1::Query { items: self.items.into_iter().map(item).collect() })
+        Ok(v1::Query { items: self.items.into_iter().map(QueryItem::into_wire).collect::<Result<_, _>>()? })
     }
 
     pub(crate) fn from_wire(query: v1::Query) -> Query {
-        let item = |v1::QueryItem { types, tags }| QueryItem { types, tags };
-        Query { items: query.items.into_iter().map(item).collect() }
+        Query { items: query.items.into_iter().map(QueryItem::from_wire).collect() }
     }
 }
 
@@ -139,7 +213,11 @@ mod tests {
 
     #[test]
     fn empty_item_never_matches_everything() {
-        for query in [Query::tags(NONE), Query::types(["a"]).or(Query::types(NONE))] {
+        for query in [
+            Query::tags(NONE),
+            Query::tags(NONE).in_category("a"),
+            Query::types(["a"]).or(Query::types(NONE)),
+        ] {
             assert!(filter(Some(query)).unwrap_err().is_invalid_argument());
         }
         assert_eq!(filter(Some(Query::tags(["a"]).or(Query::all()))).unwrap(), None);

@@ -25,7 +25,8 @@ pub struct EventStream {
 }
 
 impl Client {
-    /// Returns the stream of the entries with this tag: 1 to 255 bytes without control characters.
+    /// Returns the stream of the entries with this tag: 1 to 255 bytes without control characters. The id `*`, as in
+    /// `order:*`, is reserved: every request of such a stream fails with an invalid argument.
     pub fn stream(&self, tag: impl Into<String>) -> EventStream {
         EventStream { client: self.clone(), tag: tag.into() }
     }
@@ -122,6 +123,7 @@ impl EventStream {
         if self.tag.is_empty() {
             return Err(AppendError::invalid_argument("the name of a stream must not be empty"));
         }
+        crate::query::check_tag(&self.tag).map_err(|message| AppendError::invalid_argument(&message))?;
         if let Some(version) = expected.into()
             && options
                 .condition

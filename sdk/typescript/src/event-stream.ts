@@ -13,7 +13,7 @@ import { APPEND_OPTIONS, type AppendOptions, rejectUndefined } from "./append/re
 import { type ConsistencyOptions, REQUEST_OPTIONS, type RequestOptions } from "./context.js";
 import type { Entry, NewEntry } from "./entry.js";
 import { ConditionFailedError, SynodError } from "./errors.js";
-import type { Query, QueryItem } from "./query.js";
+import { type Query, type QueryItem, rejectWildcard } from "./query.js";
 import type { LoadOptions, Matches, ReadOptions } from "./read.js";
 import type { Start, SubscribeOptions, Subscription } from "./subscription.js";
 import * as validate from "./validate.js";
@@ -67,6 +67,7 @@ export class EventStream {
   /** @internal */
   constructor(log: Log, tag: string) {
     if (validate.string(tag, "tag") === "") throw new RangeError("tag must not be empty");
+    rejectWildcard(tag);
     this.#log = log;
     this.tag = tag;
   }

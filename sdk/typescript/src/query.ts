@@ -5,17 +5,22 @@ import type * as wire from "./wire/messages.js";
 const MAX_ITEMS = 128;
 const MAX_TERMS = 1_024;
 
-/** Selects the entries that have any of `types` and all of `tags`. It needs at least one type or tag. */
+/** Selects the entries that have any of `types`, all of `tags`, and a tag of each of `categories`. It needs at least one of them. */
 export interface QueryItem {
   types?: readonly string[] | undefined;
+  /** Each names one stream: "order:*" is a RangeError. */
   tags?: readonly string[] | undefined;
+  /** The stream "order:17" is in the category "order". */
+  categories?: readonly string[] | undefined;
 }
 
 /** Selects the entries that match an item, any of up to 128 items with 1,024 types and tags together, or `all` entries. */
 export type Query = QueryItem | readonly QueryItem[] | "all";
 
+type OwnedItem = { types: string[]; tags: string[]; categories: string[] };
+
 /** A validated copy of a Query. */
-export type OwnedQuery = { types: string[]; tags: string[] }[] | "all";
+export type OwnedQuery = OwnedItem[] | "all";
 
 /** Makes an append fail with ConditionFailedError if an entry after the index `after` matches `failIf`. */
 export interface Condition {
@@ -47,10 +52,32 @@ export function lastIndexIs(index: number): Condition {
   return { failIf: "all", after: validate.integer(index, "index") };
 }
 
-function validateItem(value: unknown, name: string): { types: string[]; tags: string[] } {
-  const { types = [], tags = [] } = validate.fields(value, name, { types: validate.stringSet, tags: validate.stringSet });
-  if (types.length + tags.length === 0) throw new RangeError(`${name} needs a type or a tag: "all" selects every entry`);
-  return { types, tags };
+/** Whether this tag stands for a whole category in a request's query, as "order:*" does. */
+function isWildcard(tag: string): boolean {
+  return /^[^:]+:\*$/.test(tag);
+}
+
+/** Throws if a member would take this tag, which may contain a user's input, for a whole category. */
+export function rejectWildcard(tag: string): void {
+  if (!isWildcard(tag)) return;
+  const advice = "a query with categories selects all streams of a category";
+  throw new RangeError(`${JSON.stringify(tag)} is not a stream, because the id "*" is reserved: ${advice}`);
+}
+
+function termCount({ types, tags, categories }: OwnedItem): number {
+  return types.length + tags.length + categories.length;
+}
+
+function validateItem(value: unknown, name: string): OwnedItem {
+  const schema = { types: validate.stringSet, tags: validate.stringSet, categories: validate.stringSet };
+  const { types = [], tags = [], categories = [] } = validate.fields(value, name, schema);
+  const item = { types, tags, categories };
+  if (termCount(item) === 0) throw new RangeError(`${name} needs a type, a tag or a category: "all" selects every entry`);
+  for (const tag of tags) rejectWildcard(tag);
+  if (categories.some((category) => category === "" || category.includes(":"))) {
+    throw new RangeError(`a category of ${name} must not be empty or have a colon`);
+  }
+  return item;
 }
 
 export function validateQuery(value: unknown, name: string): OwnedQuery {
@@ -60,7 +87,7 @@ export function validateQuery(value: unknown, name: string): OwnedQuery {
   }
   const items = Array.isArray(value) ? validate.array(value, name, validateItem) : [validateItem(value, name)];
   if (items.length === 0) throw new RangeError(`${name} has no items: "all" selects every entry`);
-  const terms = items.reduce((sum, { types, tags }) => sum + types.length + tags.length, 0);
+  const terms = items.reduce((sum, item) => sum + termCount(item), 0);
   if (items.length > MAX_ITEMS || terms > MAX_TERMS) {
     throw new RangeError(
       `${name} has ${items.length} items with ${terms} types and tags; the limits are ${MAX_ITEMS} and ${MAX_TERMS}`,
@@ -76,10 +103,21 @@ export function validateCondition(value: unknown, name: string): OwnedCondition 
   return { failIf, after, retainedOnly, exact };
 }
 
+function encodeItem({ types, tags, categories }: OwnedItem): wire.QueryItem {
+  return { types, tags: [...tags, ...categories.map((category) => `${category}:*`)] };
+}
+
+function decodeItem(item: wire.QueryItem): QueryItem {
+  const types = item.types ?? [];
+  const tags = (item.tags ?? []).filter((tag) => !isWildcard(tag));
+  const categories = (item.tags ?? []).filter(isWildcard).map((tag) => tag.slice(0, -":*".length));
+  return categories.length > 0 ? { types, tags, categories } : { types, tags };
+}
+
 export function encodeQuery(query: OwnedQuery): wire.Query {
-  return { items: query === "all" ? [] : query };
+  return { items: query === "all" ? [] : query.map(encodeItem) };
 }
 
 export function decodeQuery(query: wire.Query | null | undefined): Query {
-  return query?.items?.length ? query.items.map(({ types, tags }) => ({ types: types ?? [], tags: tags ?? [] })) : "all";
+  return query?.items?.length ? query.items.map(decodeItem) : "all";
 }

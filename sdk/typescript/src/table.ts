@@ -64,7 +64,7 @@ export interface ListRowsOptions extends ConsistencyOptions {
 const LIST_OPTIONS = { ...CONSISTENCY_OPTIONS, prefix: validate.string, after: validate.string, limit: validate.integer };
 
 function validateKey(key: string): string {
-  if (validate.string(key, "key") === "") throw new RangeError("key must not be empty");
+  if (validate.string(key, "key") === "" || key === "*") throw new RangeError('key must not be empty or "*"');
   return key;
 }
 

@@ -179,7 +179,7 @@ pub(super) struct ReadOptions {
     /// The first index to print; the log's first is 1, which is the default with a filter.
     #[arg(
         value_name = "FROM",
-        required_unless_present_any = ["streams", "tags", "types"],
+        required_unless_present_any = ["streams", "categories", "tags", "types"],
         value_parser = clap::value_parser!(u64).range(1..)
     )]
     from: Option<u64>,

@@ -7,16 +7,31 @@ use synod_client::Query;
 /// Selects the entries that match every option that is given.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Filter {
-    /// Only entries of this stream; if repeated, of any of them. A stream is the entries with one tag; 'order:*' is every
-    /// stream of the category order.
-    #[arg(long = "stream", value_name = "TAG", value_parser = NonEmptyStringValueParser::new(), help_heading = "Filter")]
+    /// Only entries of this stream; if repeated, of any of them. A stream is the entries with one tag.
+    #[arg(long = "stream", value_name = "TAG", value_parser = parse_tag, help_heading = "Filter")]
     streams: Vec<String>,
+    /// Only entries of the streams of this category: order for order:17. If repeated, of any of them.
+    #[arg(long = "category", value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), help_heading = "Filter")]
+    categories: Vec<String>,
     /// Only entries with this tag; if repeated, with all of them.
-    #[arg(long = "tag", value_name = "TAG", value_parser = NonEmptyStringValueParser::new(), help_heading = "Filter")]
+    #[arg(long = "tag", value_name = "TAG", value_parser = parse_tag, help_heading = "Filter")]
     tags: Vec<String>,
     /// Only entries of this type; if repeated, of any of them.
     #[arg(long = "type", value_name = "TYPE", value_parser = NonEmptyStringValueParser::new(), help_heading = "Filter")]
     types: Vec<String>,
+}
+
+/// The SDK rejects these tags too, but its message cannot name the option to use.
+fn parse_tag(tag: &str) -> Result<String, String> {
+    if tag.is_empty() {
+        return Err("a value is required".to_owned());
+    }
+    match synod_log::query::wildcard_category(tag) {
+        Some(category) => {
+            Err(format!("the id * is reserved: for all streams of the category, pass --category {category}"))
+        }
+        None => Ok(tag.to_owned()),
+    }
 }
 
 impl Filter {
@@ -24,6 +39,17 @@ impl Filter {
     pub(super) fn query(&self) -> Option<Query> {
         let item = |stream: Option<&String>| Query::item(&self.types, self.tags.iter().chain(stream));
         let has_item = !self.tags.is_empty() || !self.types.is_empty();
-        self.streams.iter().map(Some).map(item).reduce(Query::or).or_else(|| has_item.then(|| item(None)))
+        let query = self
+            .streams
+            .iter()
+            .map(Some)
+            .map(item)
+            .reduce(Query::or)
+            .or_else(|| has_item.then(|| item(None)));
+        if self.categories.is_empty() {
+            return query;
+        }
+        let query = query.unwrap_or_else(Query::all);
+        self.categories.iter().map(|category| query.clone().in_category(category)).reduce(Query::or)
     }
 }

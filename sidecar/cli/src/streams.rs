@@ -16,6 +16,7 @@ pub(crate) enum Command {
     /// Print a line for each stream, in the order of their names: the name, the version, and the time of the last entry.
     List {
         /// Only the streams of this category: order for order:17.
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
         category: Option<String>,
         /// Begin after this name.
         #[arg(long, value_name = "NAME")]

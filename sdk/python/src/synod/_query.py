@@ -12,17 +12,20 @@ _MAX_ITEMS, _MAX_TERMS = 128, 1_024
 
 
 class Query:
-    """Selects the entries that have any of `types` and all of `tags`; at least one of them is required.
+    """Selects the entries that have any of `types`, all of `tags`, and a tag of each of `categories`; at least one of
+    them is required. The stream "order:17" is in the category "order".
 
     `a | b` selects what either selects. A query is immutable, and has at most 128 such alternatives, with 1,024 types
-    and tags together. The tag "order:*" stands for any tag of the category "order"."""
+    and tags together. A tag names one stream: "order:*" raises ValueError."""
 
     __slots__ = ("_items",)
 
-    def __init__(self, *, types: Collection[str] = (), tags: Collection[str] = ()) -> None:
-        item = _validate.texts("types", types), _validate.texts("tags", tags)
+    def __init__(
+        self, *, types: Collection[str] = (), tags: Collection[str] = (), categories: Collection[str] = ()
+    ) -> None:
+        item = _validate.texts("types", types), _encode_tags(tags, categories)
         if not any(item):
-            raise ValueError("a query needs a type or a tag: Query.all() selects every entry")
+            raise ValueError("a query needs a type, a tag or a category: Query.all() selects every entry")
         self._items = _limited((item,))
 
     @classmethod
@@ -48,12 +51,40 @@ class Query:
         return hash(self._items)
 
     def __repr__(self) -> str:
-        items = (f"Query(types={list(types)}, tags={list(tags)})" for types, tags in self._items)
-        return " | ".join(items) or "Query.all()"
+        return " | ".join(_describe(types, tags) for types, tags in self._items) or "Query.all()"
 
 
-#: The types and the tags of each alternative. Without one, every entry matches.
+#: The types and the tags of each alternative, as a request has them. Without one, every entry matches.
 _Items = tuple[tuple[tuple[str, ...], tuple[str, ...]], ...]
+
+
+def _is_wildcard(tag: str) -> bool:
+    """Whether this tag stands for a whole category in a request's query, as "order:*" does."""
+    category, _, rest = tag.partition(":")
+    return category != "" and rest == "*"
+
+
+def _encode_tags(tags: Collection[str], categories: Collection[str]) -> tuple[str, ...]:
+    encoded = list(_validate.texts("tags", tags))
+    for tag in encoded:
+        # It may contain a user's input, which must not select the streams of other users.
+        if _is_wildcard(tag):
+            raise ValueError(
+                f'{tag!r} is not a stream, because the id "*" is reserved: '
+                "Query(categories=[...]) selects all streams of a category"
+            )
+    for category in _validate.texts("categories", categories):
+        if not category or ":" in category:
+            raise ValueError(f"a category must not be empty or have a colon, as {category!r} does")
+        encoded.append(f"{category}:*")
+    return tuple(sorted(encoded))
+
+
+def _describe(types: tuple[str, ...], tags: tuple[str, ...]) -> str:
+    arguments = f"types={list(types)}, tags={[tag for tag in tags if not _is_wildcard(tag)]}"
+    if categories := [tag.removesuffix(":*") for tag in tags if _is_wildcard(tag)]:
+        arguments += f", categories={categories}"
+    return f"Query({arguments})"
 
 
 def _limited(items: _Items) -> _Items:

@@ -160,8 +160,8 @@ def _updates(link: Link, request: tables_pb2.WatchTableRequest) -> Source[TableU
 
 
 def _key(key: str) -> str:
-    if not _validate.text("key", key):
-        raise ValueError("key must not be empty")
+    if _validate.text("key", key) in ("", "*"):
+        raise ValueError('key must not be empty or "*"')
     return key
 
 

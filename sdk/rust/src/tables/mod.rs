@@ -75,7 +75,7 @@ impl Table {
         if self.name.is_empty() || self.name.contains(':') {
             return Err("the name of a table must not be empty, or have a colon");
         }
-        if key == Some("") { Err("a key must not be empty") } else { Ok(()) }
+        if matches!(key, Some("" | "*")) { Err("a `key` must not be empty or \"*\"") } else { Ok(()) }
     }
 
     fn stream(&self, key: &str) -> Result<EventStream, AppendError> {
@@ -83,9 +83,12 @@ impl Table {
         Ok(self.client.stream(format!("{}:{key}", self.name)))
     }
 
-    /// Returns the entry that puts a row, to append it together with others, or under a lock.
+    /// Returns the entry that puts a row, to append it together with others, or under a lock. If the key or the table's
+    /// name is invalid, that append is rejected.
     pub fn entry(&self, key: &str, value: impl Into<Bytes>) -> NewEntry {
-        NewEntry::new(value).tag(format!("{}:{key}", self.name))
+        // No member accepts an empty tag. With a colon in the name, the row would be put into another table.
+        let tag = if self.check(Some(key)).is_ok() { format!("{}:{key}", self.name) } else { String::new() };
+        NewEntry::new(value).tag(tag)
     }
 
     /// Puts a row, and returns its version. A key has at most 254 bytes together with the table's name.

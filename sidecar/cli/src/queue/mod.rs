@@ -69,8 +69,10 @@ pub(super) struct Target {
 }
 
 #[derive(Clone, Debug, Args)]
-#[command(after_help = "Without --stream, --tag and --type, every entry is a job.\n\nExample:\n  \
-                        synod queue create thumbnails --type uploaded")]
+#[command(
+    after_help = "Without --stream, --category, --tag and --type, every entry is a job.\n\nExample:\n  \
+                        synod queue create thumbnails --type uploaded"
+)]
 pub(super) struct Create {
     #[command(flatten)]
     settings: Settings,

@@ -15,7 +15,13 @@ use synod_client::{DeadLetter, Query, QueryItem, Queue, QueueStatus};
 use synod_member::api::entry_json::format_time;
 
 fn queue_json(queue: &QueueStatus) -> Value {
-    let item = |item: &QueryItem| json!({"types": item.types, "tags": item.tags});
+    let item = |item: &QueryItem| {
+        // As in the responses of the HTTP API.
+        let mut tags = item.tags.clone();
+        tags.extend(item.categories.iter().map(|category| format!("{category}:*")));
+        tags.sort_unstable();
+        json!({"types": item.types, "tags": tags})
+    };
     without_nulls(json!({
         "name": queue.name,
         "query": Vec::from_iter(queue.query.items().iter().map(item)),
@@ -55,7 +61,9 @@ pub(super) fn without_nulls(mut json: Value) -> Value {
 fn describe_query(query: &Query) -> String {
     let item = |item: &QueryItem| {
         let types = Some(format!("type {}", item.types.join(" or "))).filter(|_| !item.types.is_empty());
-        Vec::from_iter(types.into_iter().chain(item.tags.iter().map(|tag| format!("tag {tag}")))).join(", ")
+        let tags = item.tags.iter().map(|tag| format!("tag {tag}"));
+        let categories = item.categories.iter().map(|category| format!("category {category}"));
+        Vec::from_iter(types.into_iter().chain(tags).chain(categories)).join(", ")
     };
     match query.items() {
         [] => "every entry".to_owned(),

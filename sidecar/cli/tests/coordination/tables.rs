@@ -16,7 +16,11 @@ async fn rows_are_swapped_listed_and_watched() {
     let client = connect(&cluster.members[0]);
     let table = client.table("config");
     assert_eq!(table.get("a").await.unwrap(), None);
-    assert_invalid(table.get("*").await, "`key`");
+    assert!(table.get("*").await.unwrap_err().is_invalid_argument());
+    client
+        .append_entries(vec![client.table("config:a").entry("b", "in another table")], Default::default())
+        .await
+        .unwrap_err();
     assert_invalid(table.get(&"k".repeat(249)).await, "`key`");
     let version = table.put("a", "1", 0).await.unwrap();
     assert_eq!(conflict(client.stream("config:a").append("2", 0).await), version);
@@ -87,7 +91,7 @@ async fn rows_locks_and_schedules_outlast_retention_and_purges() {
     cluster.members[0].start();
     cluster.members[0].ready().await;
 
-    assert_eq!(read(&client, Some(Query::tags(["config:*"]))).await, [(version, "new".into())]);
+    assert_eq!(read(&client, Some(Query::category("config"))).await, [(version, "new".into())]);
     let row = table.get("a").await.unwrap().unwrap();
     assert_eq!(next(&mut table.watch("")).await, TableEvent::Snapshot(vec![row]));
     table.put("a", "newer", version).await.unwrap();

@@ -83,7 +83,7 @@ impl Model {
         let (client, mut versions) = (connect(member), self.versions());
         self.check_query(&client, None, |_| true).await;
         self.check_query(&client, Some(Query::types(["x"])), |row| row.event_type == "x").await;
-        self.check_query(&client, Some(Query::tags(["a:*"])), |row| {
+        self.check_query(&client, Some(Query::category("a")), |row| {
             row.tags.iter().any(|tag| tag.starts_with("a:"))
         })
         .await;

@@ -13,7 +13,7 @@ async fn jobs_of_a_deleted_stream_are_dropped() {
         append(&client, "send", tags).await;
     }
     let queue = client.queue("mails");
-    queue.create(Query::tags(["mail:*"])).await.unwrap();
+    queue.create(Query::category("mail")).await.unwrap();
     seal(&cluster.members[0]).await;
     let leased = claim_one(&queue).await;
     queue.dead_letter(&[claim_one(&queue).await], "bounced").await.unwrap();

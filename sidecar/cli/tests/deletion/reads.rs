@@ -13,7 +13,7 @@ async fn deletion_is_seen_at_once_except_by_raw_reads() {
     client.consumers().register("hold").await.unwrap();
     append(&client, "paid", &["order:1"]).await;
     append(&client, "paid", &["order:2"]).await;
-    let query = Some(Query::item(["shipped"], ["order:*"]));
+    let query = Some(Query::types(["shipped"]).in_category("order"));
     let mut live = client.subscribe_with(1, SubscribeOptions { query, ..Default::default() }).await.unwrap();
     // This fills the cache of encoded pages.
     assert_eq!(indexes(replay(&client, SubscribeOptions::default()).await), [1, 2]);
@@ -81,7 +81,7 @@ async fn only_reads_that_no_rule_covers_are_compacted() {
 
     for reverse in [false, true] {
         assert_eq!(
-            indexes(read(&client, ReadOptions { reverse, ..matching(Query::tags(["order:*"])) }).await),
+            indexes(read(&client, ReadOptions { reverse, ..matching(Query::category("order")) }).await),
             [1]
         );
     }

@@ -128,7 +128,7 @@ impl Workload {
         let (models, client) = (self.writers.join_all().await, connect(&cluster.members[0]));
         until("expired entries are removed", || async {
             let expired = read(&client, Some(Query::types(["job", "said"]))).await.len();
-            let configs = read(&client, Some(Query::tags(["config:*"]))).await.len();
+            let configs = read(&client, Some(Query::category("config"))).await.len();
             if (expired, configs) == (0, models.len()) { Ok(()) } else { Err((expired, configs)) }
         })
         .await;

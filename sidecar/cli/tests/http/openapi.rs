@@ -205,6 +205,7 @@ async fn check_parameters(socket: &Path, operation: &Value, real: &str, query: &
         let name = response["name"].as_str().unwrap();
         let is_name = name == "after" && response["schema"]["type"] == "string";
         if is_name
+            || name == "stream"
             || ["type", "tag", "order_by", "worker", "error", "name", "category", "holder", "value", "prefix"]
                 .contains(&name)
         {

@@ -156,6 +156,11 @@ async fn streams_are_listed_and_deleted() {
     let page = curl_ok(socket, "/v1/streams?category=user&limit=1", &[]).await;
     assert_eq!((&page["streams"][0]["version"], &page["next"]), (&json!(2), &json!("user:1")));
     assert_eq!(curl_ok(socket, "/v1/types?after=joined", &[]).await, json!({"types": ["met"]}));
+    for (filter, count) in [("stream=user:2", 1), ("category=user", 2), ("category=*", 0), ("tag=user:*", 2)]
+    {
+        let page = curl_ok(socket, &format!("/v1/entries?{filter}"), &[]).await;
+        assert_eq!(page["entries"].as_array().unwrap().len(), count, "{filter}");
+    }
 
     assert_eq!(
         curl(socket, "/v1/streams/user:1?expected=1", &delete).await.reason(),
@@ -164,6 +169,16 @@ async fn streams_are_listed_and_deleted() {
     for (path, arguments) in [
         ("/v1/streams/user:*", &delete[..]),
         ("/v1/streams/user:*", &[]),
+        ("/v1/streams/user%3A%2A", &[]),
+        ("/v1/entries?stream=user:*", &[]),
+        ("/v1/entries?stream=", &[]),
+        ("/v1/entries/stream?stream=user:*", &[]),
+        ("/v1/entries", &["-G", "--data-urlencode", r#"query=[{"streams":["user:*"]}]"#]),
+        ("/v1/entries?category=", &[]),
+        ("/v1/entries?category=user:1", &[]),
+        ("/v1/queues/q?stream=user:*", &["-X", "PUT"]),
+        ("/v1/queues/q?category=user&order_by=user:*", &["-X", "PUT"]),
+        ("/v1/tables/user/row?key=*", &[]),
         ("/v1/streams/user:1", &["-X", "DELETE", "-d", "erase=true"]),
         ("/v1/streams?category=user:", &[]),
         ("/v1/entries?raw=true&retained_only=true", &[]),

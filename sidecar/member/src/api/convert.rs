@@ -344,6 +344,16 @@ fn condition(v1::Condition { fail_if, after, retained_only, exact }: v1::Conditi
     Ok(Condition { retained_only, exact, ..Condition::new(&query(fail_if)?, Index(after)) })
 }
 
+/// Fails unless this is the name of one stream. It may contain a user's input, which must not become a wildcard in a query.
+pub(super) fn check_stream(name: &str) -> Result<()> {
+    if synod_log::query::wildcard_category(name).is_none() {
+        return Ok(());
+    }
+    Err(failure::invalid(format!(
+        "{name:?} is not a stream, because the id \"*\" is reserved: to select all streams of a category, query that category"
+    )))
+}
+
 /// A required query, in the core's form.
 pub(super) fn query(query: Option<v1::Query>) -> Result<Query> {
     let missing = || failure::invalid("the query is missing: to match every entry, give one without items");

@@ -28,7 +28,7 @@ fn grants() -> Vec<Value> {
 }
 
 /// What a new instance of a well-behaved application does. It needs a row in each table.
-async fn work(good: &Tenant) -> Outcome<()> {
+pub(super) async fn work(good: &Tenant) -> Outcome<()> {
     let session = good.open_session().await?;
     let round = async {
         good.register("view").await?;

@@ -35,10 +35,13 @@ pub(super) struct Possessions {
     pub(super) token: u64,
     /// One for each variant, so that a job which one variant extends is not acknowledged by another.
     pub(super) receipts: Vec<String>,
+    /// Values of string fields, by their names, instead of the usual ones.
+    pub(super) texts: BTreeMap<String, String>,
 }
 
 pub(super) struct Api {
-    messages: BTreeMap<String, DescriptorProto>,
+    /// By full name.
+    pub(super) messages: BTreeMap<String, DescriptorProto>,
     /// By path.
     pub(super) rpcs: BTreeMap<String, MethodDescriptorProto>,
 }
@@ -162,6 +165,9 @@ impl Builder<'_> {
     }
 
     fn text(&self, field: &str, item: u64) -> String {
+        if let Some(text) = self.has.texts.get(field) {
+            return text.clone();
+        }
         let grant = &self.has.grant;
         match (field, self.shape) {
             ("name" | "queue" | "consumer", Shape::Failing) => format!("{grant}/{:-<200}", "missing"),

@@ -6,6 +6,7 @@ mod categories;
 mod coordination;
 mod hostile;
 mod messages;
+mod special_names;
 
 use super::{ALL, SecuredCluster, grant, with_token};
 use crate::common::mounts::Mounts;

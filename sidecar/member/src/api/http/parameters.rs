@@ -190,15 +190,18 @@ pub(super) const EXPECTED: &[Parameter] = &[param(
 )];
 pub(super) const FILTER: &[Parameter] = &[
     param("type", Value::List(&TAG, MAX_VALUES), "Only entries of this type; if repeated, of any of them."),
+    param("stream", TAG, "Only entries of this stream."),
+    param("category", TAG, "Only entries of the streams of this category, such as `order`."),
     param(
         "tag",
         Value::List(&TAG, limits::TAGS),
-        "Only entries with this tag; if repeated, with all of them. `order:*` is any tag of the category `order`.",
+        "Only entries with this tag; if repeated, with all of them. `order:*` is any tag of the category `order`, so \
+         pass a name that contains a user's input as `stream`.",
     ),
     param(
         "query",
         Value::Query,
-        "Only entries that match any item of this query, instead of `type` and `tag`.",
+        "Only entries that match any item of this query, instead of `type`, `stream`, `category` and `tag`.",
     ),
 ];
 pub(super) const STREAM_FROM: &[Parameter] = &[param(

@@ -4,8 +4,8 @@ use super::parameters::MAX_NAMES;
 use super::problem::Problem;
 use super::{ApiRequest, ApiResult, Service, entries, filter, input, json_response};
 use crate::api::entry_json::{JsonEntry, format_time};
-use crate::api::failure;
 use crate::api::service::RequestContext;
+use crate::api::{convert, failure};
 use schemars::JsonSchema;
 use serde::Serialize;
 use synod_log::Time;
@@ -73,9 +73,7 @@ fn version_at(last: &v1::Entry) -> u64 {
 
 /// Reads a stream from index 1 by default, so that a lost beginning is an error and not a shorter stream.
 pub(super) async fn read(service: &Service, incoming: ApiRequest) -> ApiResult {
-    if incoming.name.split_once(':').is_some_and(|(_, rest)| rest == "*") {
-        return Err(Problem::invalid("this is a category, not a stream: pass it to /v1/entries as `tag`"));
-    }
+    convert::check_stream(&incoming.name)?;
     let from = entries::start(incoming.query.number("from")?)?.unwrap_or(1);
     let query = Some(filter::of_stream(incoming.name));
     let request = ReadRequest { from, query, ..entries::page_request(&incoming.query)? };

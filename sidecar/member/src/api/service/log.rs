@@ -178,6 +178,8 @@ impl Service {
         if ranges.iter().any(|range| range.from == 0) {
             return Err(index_zero());
         }
+        // An error, and not an unserved page: the client would repeat that as a query, where the name is a wildcard.
+        ranges.iter().try_for_each(|range| convert::check_stream(&range.stream))?;
         let (handle, last) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
         let view = ReadView::new(&handle).at(last);
         let Batch { pages, bytes, permit, .. } =

@@ -31,6 +31,12 @@ pub(in crate::api::service) fn from_proto(
         Ok(duration(field, wire)?.filter(|span| !span.is_zero()).unwrap_or(default))
     };
     let number = |wanted, default| if wanted == 0 { default } else { wanted };
+    // As a literal prefix it would put no job into a group, and all would run out of order without an error.
+    if let Some(category) = synod_log::query::wildcard_category(&wanted.order_by) {
+        return Err(failure::invalid(format!(
+            "`order_by` is a prefix and not a pattern: give \"{category}:\""
+        )));
+    }
     let backoff = span("backoff", wanted.backoff, default.backoff)?;
     Ok(QueueConfig {
         order_by: if wanted.order_by.is_empty() { default.order_by } else { wanted.order_by },
