@@ -5,6 +5,7 @@ mod bounds;
 mod categories;
 mod coordination;
 mod hostile;
+mod leases;
 mod messages;
 mod special_names;
 

@@ -2,17 +2,19 @@
 //! (docs: remote-access.md).
 
 mod browsers;
+mod clients;
 mod revocation;
 mod rules;
 
 use super::failure::{self, Result, ensure_active};
 use super::http;
 use super::service::scope::Remote;
-use crate::net::access::{Access, Cost, Credential, Permission, Principal};
+use crate::net::access::{Access, Cost, Credential, Permission, Principal, token_expired};
 use crate::net::audit::{self, Event};
 use crate::net::connections::{Caller, Gate, GateFactory, Source, tunnel};
 use crate::replica::driver::StatusSummary;
 use crate::replica::shared::Shared;
+use clients::Clients;
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
 use synod_paxos::Rejection;
@@ -35,7 +37,7 @@ pub(crate) fn gate_factory(shared: Arc<Shared>, zone: Option<String>) -> GateFac
             caller,
             tunnel: OnceLock::new(),
             last_token: Mutex::default(),
-            principal: watch::Sender::default(),
+            clients: Clients::default(),
             draining: watch::Sender::default(),
         })
     })
@@ -51,8 +53,7 @@ struct ClientGate {
     tunnel: OnceLock<Arc<Credential>>,
     /// The last valid `Authorization` header, so that a signature is verified once and not for each request.
     last_token: Mutex<Option<(Option<HeaderValue>, Principal)>>,
-    /// The client that authenticated last.
-    principal: watch::Sender<Option<Principal>>,
+    clients: Clients,
     /// Why the connection drains, once it does.
     draining: watch::Sender<Option<Failure>>,
 }
@@ -86,7 +87,13 @@ impl ClientGate {
             .as_ref()
             .filter(|(last, _)| last.as_ref() == header)
             .map(|(_, cached)| cached.clone());
-        if let Some(Ok(principal)) = cached.map(|cached| self.access.principal(cached.credential)) {
+        if let Some(cached) = cached
+            && let Ok(principal) = self.access.principal(cached.credential)
+        {
+            // The access file was reloaded, which may have ended the client as it was recorded.
+            if !Arc::ptr_eq(&cached.grant, &principal.grant) {
+                self.remember(header, &principal);
+            }
             return Ok(principal);
         }
         let principal = self.access.principal(Arc::new(
@@ -95,9 +102,13 @@ impl ClientGate {
         let source = grant_source(&principal);
         self.caller.admit_as(source).map_err(|limit| failure::rejected(Reason::Connections, limit))?;
         principal.actor().record(Event::Connection, "Authenticate", audit::OK, "");
-        *self.last_token.lock() = Some((header.cloned(), principal.clone()));
-        self.principal.send_replace(Some(principal.clone()));
+        self.remember(header, &principal);
         Ok(principal)
+    }
+
+    fn remember(&self, header: Option<&HeaderValue>, principal: &Principal) {
+        *self.last_token.lock() = Some((header.cloned(), principal.clone()));
+        self.clients.insert(principal);
     }
 
     /// Fails if another member is likely to serve this client better.
@@ -131,29 +142,9 @@ impl ClientGate {
         Ok(())
     }
 
-    /// Resolves when the last client's token is about to expire, or its grant is removed.
-    async fn wait_for_credential_end(&self) -> Failure {
-        let mut principals = self.principal.subscribe();
-        loop {
-            let principal = principals.borrow_and_update().clone();
-            let ends = async {
-                let Some(principal) = principal else { return std::future::pending().await };
-                tokio::select! {
-                    failure = Remote::renewal_due(&principal) => failure,
-                    failure = principal.clone().wait_for_revocation(None) => *failure,
-                }
-            };
-            tokio::select! {
-                failure = ends => return failure,
-                _ = principals.changed() => {}
-            }
-        }
-    }
-
     /// Resolves when this member is not active, but not before the client has sent a request, whose error says why.
     async fn wait_until_inactive(&self) -> Failure {
-        // `self` keeps the sender alive.
-        drop(self.principal.subscribe().wait_for(Option::is_some).await);
+        self.clients.wait_for_first().await;
         let mut summary = self.shared.handle().watch_summary();
         // If the core has ended, the client must leave as well.
         drop(summary.wait_for(|summary| summary.inactive_reason().is_some()).await);
@@ -209,9 +200,8 @@ impl Gate for ClientGate {
             {
                 return Err(principal.deny(name, why));
             }
-            // The service charges appends, since a stream has many.
-            if !name.contains("Log/Append") {
-                principal.charge(&[Cost::Request]).await?;
+            if let Some(class) = rule.rate_class() {
+                principal.charge(class, &[Cost::Request]).await?;
             }
             Ok((principal, rule))
         };
@@ -229,7 +219,7 @@ impl Gate for ClientGate {
     async fn drain(&self) {
         let why = tokio::select! {
             biased;
-            failure = self.wait_for_credential_end() => failure,
+            () = self.clients.wait_until_all_ended() => token_expired(),
             failure = self.wait_until_inactive() => failure,
             () = self.wait_for_lasting(|summary| summary.leader.is_none()) => failure::rejection(&Rejection::NoLeader),
             () = self.wait_for_lasting(StatusSummary::is_impaired) => failure::impaired(),

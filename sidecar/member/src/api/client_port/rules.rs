@@ -1,6 +1,7 @@
 //! The permission that each request needs, for gRPC and HTTP alike. A request without a rule is denied.
 
 use crate::net::access::Permission::{self, Append, Checkpoint, Consume, Lock, Read, Schedule};
+use crate::net::access::RateClass;
 
 /// How a response is delivered, which decides how it is ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +22,20 @@ pub(super) struct Rule {
     /// `None`: any grant is enough.
     pub(super) permission: Option<Permission>,
     pub(super) delivery: Delivery,
+}
+
+impl Rule {
+    /// The class in which a request is charged; `None` if the service charges it.
+    pub(super) fn rate_class(&self) -> Option<RateClass> {
+        match self.rpc.trim_start_matches("/synod.v1.") {
+            // A stream has many appends, and only its message tells a heartbeat from a settlement.
+            "Log/Append" | "Log/AppendStream" | "Queues/Settle" => None,
+            "Locks/Renew" => Some(RateClass::LockRenewal),
+            "Locks/Acquire" | "Locks/Release" => Some(RateClass::Settlement),
+            "Consumers/Register" | "Consumers/Advance" | "Consumers/Seek" => Some(RateClass::Consumer),
+            _ => Some(RateClass::General),
+        }
+    }
 }
 
 const fn rule(rpc: &'static str, permission: Option<Permission>, delivery: Delivery) -> Rule {

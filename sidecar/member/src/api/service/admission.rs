@@ -4,7 +4,7 @@ use super::read::consistency;
 use super::reserve::{Budgets, Exemption, Period};
 use super::{RequestContext, Service};
 use crate::api::failure::{self, Result, ensure_active};
-use crate::net::access::Cost;
+use crate::net::access::{Cost, RateClass};
 use crate::net::audit;
 use crate::replica::driver::Handle;
 use crate::runtime::rate_limit::Throttle;
@@ -13,7 +13,9 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::state_machine::grants::{Owner, Share};
-use synod_log::value::{Append, Operation};
+use synod_log::state_machine::locks::LockAction;
+use synod_log::state_machine::queues::{QueueAction, Settlement};
+use synod_log::value::{Append, ConsumerOperation, Operation};
 use synod_log::{ApplyError, Reply, SystemState, limits};
 use synod_paxos::Rejection;
 use synod_proto::v1::Reason;
@@ -34,7 +36,8 @@ const WRITE_BURST: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub(super) struct DiskAdmission {
     budgets: Mutex<Budgets>,
-    throttles: Mutex<BTreeMap<Owner, Throttle>>,
+    /// By client, and by whether the writes renew leases: those must not wait behind the client's own appends.
+    throttles: Mutex<BTreeMap<(Owner, bool), Throttle>>,
 }
 
 impl RequestContext {
@@ -47,10 +50,16 @@ impl RequestContext {
         self.share().map(|share| share.grant)
     }
 
+    /// Waits until the client's quota allows a request that the client port has not charged.
+    pub(super) async fn charge_request(&self, class: RateClass) -> Result<()> {
+        let Some(remote) = &self.remote else { return Ok(()) };
+        remote.principal.charge(class, &[Cost::Request]).await
+    }
+
     /// Waits until the client's quota allows it to write this much.
     pub(in crate::api) async fn charge_bytes(&self, bytes: usize) -> Result<()> {
         let Some(remote) = &self.remote else { return Ok(()) };
-        remote.principal.charge(&[Cost::Bytes(bytes)]).await
+        remote.principal.charge(RateClass::General, &[Cost::Bytes(bytes)]).await
     }
 }
 
@@ -89,9 +98,7 @@ impl Service {
             DryRun::Change(exemption) => exemption,
         };
         if let Some(remote) = &context.remote {
-            let is_settlement = matches!(exemption, Some(Exemption::Settlement | Exemption::Upkeep));
-            let cost = if is_settlement { Cost::SettlementBytes } else { Cost::Bytes };
-            remote.principal.charge(&[cost(operation.size())]).await?;
+            remote.principal.charge(rate_class(&operation), &[Cost::Bytes(operation.size())]).await?;
         }
         self.admit(context, &handle, &operation, exemption).await?;
         let event = context.begin_audit(&operation);
@@ -111,7 +118,7 @@ impl Service {
         operation: &Operation,
     ) -> Result<()> {
         if let Some(remote) = &context.remote {
-            remote.principal.charge(&[Cost::Request, Cost::Bytes(operation.size())]).await?;
+            remote.principal.charge(RateClass::General, &[Cost::Bytes(operation.size())]).await?;
         }
         let exemption =
             operation.as_append().is_some_and(Append::is_needed_by_worker).then_some(Exemption::JobResult);
@@ -131,7 +138,7 @@ impl Service {
         let space = self.shared.space();
         let is_limited = space.level() == SpaceLevel::Low || space.append_rate().is_some();
         if is_limited && (exemption.is_some() || space.rejection_reason().is_none()) {
-            Box::pin(self.slow_down(context, handle, disk_bytes(operation))).await?;
+            Box::pin(self.slow_down(context, handle, operation)).await?;
         }
         if context.remote.is_some() {
             // The other half is reserved for the member's own pod.
@@ -154,7 +161,13 @@ impl Service {
     /// Delays a write in proportion to the space that is left, as RocksDB does before a write stall. Free space is measured
     /// only after writes, so a client at full speed would use up the reserve before any of its requests is rejected.
     /// The same delay bounds the unsealed backlog.
-    async fn slow_down(&self, context: &RequestContext, handle: &Handle, bytes: u64) -> Result<()> {
+    async fn slow_down(
+        &self,
+        context: &RequestContext,
+        handle: &Handle,
+        operation: &Operation,
+    ) -> Result<()> {
+        let is_renewal = !matches!(rate_class(operation), RateClass::General | RateClass::Settlement);
         let space = self.shared.space();
         let [(bytes_in_flight, _), _] = handle.queue_usage();
         // Other members and grants may have as much in flight.
@@ -171,10 +184,11 @@ impl Service {
         let delay = {
             let mut throttles = self.disk.throttles.lock();
             // Forget the grants that no longer exist.
-            if throttles.len() > 2 * limits::GRANTS {
+            if throttles.len() > 4 * limits::GRANTS {
                 throttles.clear();
             }
-            throttles.entry(context.owner()).or_default().reserve(Instant::now(), bytes, rate, WRITE_BURST)
+            let throttle = throttles.entry((context.owner(), is_renewal)).or_default();
+            throttle.reserve(Instant::now(), disk_bytes(operation), rate, WRITE_BURST)
         };
         let delay =
             delay.map_err(|wait| failure::rejected(Reason::Backpressure, message).retry_after(wait))?;
@@ -207,6 +221,23 @@ impl Service {
         can_apply
             && space.free() >= if exemption == Exemption::Release { floor / 2 } else { floor }
             && self.disk.budgets.lock().during(period).try_spend(exemption, context.owner(), bytes, usable)
+    }
+}
+
+/// The class in which the bytes of an operation are charged. The client port's rules have the same classes for requests.
+fn rate_class(operation: &Operation) -> RateClass {
+    match operation.split().1 {
+        Operation::Lock(lock) if matches!(lock.action, LockAction::Renew(_)) => RateClass::LockRenewal,
+        Operation::Lock(_) => RateClass::Settlement,
+        Operation::Queue(queue) => match queue.action {
+            QueueAction::Settle(_, Settlement::Extend(_)) => RateClass::JobHeartbeat,
+            QueueAction::Settle(..) => RateClass::Settlement,
+            _ => RateClass::General,
+        },
+        Operation::Consumer(change) if !matches!(change, ConsumerOperation::Remove { .. }) => {
+            RateClass::Consumer
+        }
+        _ => RateClass::General,
     }
 }
 

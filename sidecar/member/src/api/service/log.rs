@@ -9,6 +9,7 @@ use super::read::subscription::{self, Format, Subscription};
 use super::{RequestContext, ResponseStream, Service, checkpoints, trace_headers};
 use crate::api::convert;
 use crate::api::failure::{self, Result, ensure_active};
+use crate::net::access::RateClass;
 use crate::net::connections::ResponseMemory;
 use crate::net::spans;
 use crate::replica::driver::{Handle, PageSize};
@@ -57,6 +58,8 @@ impl Service {
         handle: &Handle,
         mut request: AppendRequest,
     ) -> Result<PreparedAppend> {
+        // First, so that the rate also limits the work for appends that are rejected.
+        context.charge_request(RateClass::General).await?;
         if let Some(remote) = &context.remote {
             remote.scope_append(&mut request)?;
         }

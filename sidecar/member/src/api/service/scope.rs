@@ -41,7 +41,11 @@ impl Remote {
         let mut draining = self.draining.clone();
         let why = async { draining.wait_for(Option::is_some).await.ok().and_then(|why| why.clone()) };
         tokio::select! {
-            why = why => why.unwrap_or_else(failure::stopping),
+            why = why => match self.principal.check(None) {
+                // The connection's reason is the same for all its clients, and this one has its own.
+                Err(revoked) => *revoked,
+                Ok(()) => why.unwrap_or_else(failure::stopping),
+            },
             failure = Remote::renewal_due(&self.principal) => failure,
         }
     }

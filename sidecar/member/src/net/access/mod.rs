@@ -12,7 +12,7 @@ mod token;
 
 pub(crate) use categories::{Categories, is_category};
 pub(crate) use policy::{Grant, Permission};
-pub(crate) use quota::Cost;
+pub(crate) use quota::{Cost, RateClass};
 pub use signer::Signer;
 pub(crate) use token::fuzz as fuzz_token;
 
@@ -351,16 +351,16 @@ impl Principal {
     ///
     /// # Errors
     /// `QUOTA_EXCEEDED` if that would take more than a second.
-    pub(crate) async fn charge(&self, costs: &[Cost]) -> Result<(), Box<Failure>> {
+    pub(crate) async fn charge(&self, class: RateClass, costs: &[Cost]) -> Result<(), Box<Failure>> {
         // A stream outlives changes of the quota.
         let grant = self.access.policy.borrow().grant(&self.credential).unwrap_or(&self.grant).clone();
         for cost in costs {
-            let delay = grant.quota.reserve(*cost);
+            let delay = grant.quota.reserve(class, *cost);
             if delay != Ok(Duration::ZERO) {
                 self.access.metrics.throttled.get_or_create(&[("grant", grant.name.clone())]).inc();
                 tokio::time::sleep(delay?).await;
             }
-            if let Cost::Bytes(bytes) | Cost::SettlementBytes(bytes) = cost {
+            if let Cost::Bytes(bytes) = cost {
                 self.request_bytes.inc_by(*bytes as u64);
             }
         }

@@ -25,12 +25,30 @@ pub(crate) struct Quota {
     /// Subscriptions and role watches at one member.
     pub(crate) subscriptions: Option<usize>,
     retention_hold_seconds: Option<NonZeroU32>,
+    /// By [`RateClass`].
     #[serde(skip)]
-    requests: Throttle,
+    requests: [Throttle; RateClass::COUNT],
     #[serde(skip)]
-    bytes: Throttle,
-    #[serde(skip)]
-    settlement_bytes: Throttle,
+    bytes: [Throttle; RateClass::COUNT],
+}
+
+/// Requests that share a grant's rates. Each class has the full rates, so that a client's other requests cannot make it lose
+/// a lease (docs: decisions/0192).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RateClass {
+    /// Reads, appends, claims, and whatever no other class has.
+    General,
+    /// Settles jobs, or acquires or releases a lock.
+    Settlement,
+    LockRenewal,
+    /// Extends the leases of jobs.
+    JobHeartbeat,
+    /// Registers or moves a consumer, which restarts its expiry.
+    Consumer,
+}
+
+impl RateClass {
+    const COUNT: usize = RateClass::Consumer as usize + 1;
 }
 
 /// What a request uses of a rate.
@@ -38,8 +56,6 @@ pub(crate) struct Quota {
 pub(crate) enum Cost {
     Request,
     Bytes(usize),
-    /// Counted separately, so that a handler's large append does not make it lose its lease.
-    SettlementBytes(usize),
 }
 
 impl Quota {
@@ -54,16 +70,13 @@ impl Quota {
     }
 
     /// Returns how long a request must wait to stay within the rate.
-    pub(crate) fn reserve(&self, cost: Cost) -> Result<Duration, Box<Failure>> {
-        let (throttle, rate, units, field) = match cost {
+    pub(crate) fn reserve(&self, class: RateClass, cost: Cost) -> Result<Duration, Box<Failure>> {
+        let (throttles, rate, units, field) = match cost {
             Cost::Request => (&self.requests, self.requests_per_second, 1, "requestsPerSecond"),
-            Cost::SettlementBytes(bytes) => {
-                (&self.settlement_bytes, self.bytes_per_second, bytes as u64, "bytesPerSecond")
-            }
             Cost::Bytes(bytes) => (&self.bytes, self.bytes_per_second, bytes as u64, "bytesPerSecond"),
         };
         let Some(rate) = rate else { return Ok(Duration::ZERO) };
-        throttle.reserve(Instant::now(), units, rate.get(), BURST).map_err(|wait| {
+        throttles[class as usize].reserve(Instant::now(), units, rate.get(), BURST).map_err(|wait| {
             let message = format!(
                 "this grant has exceeded its quota.{field} of {rate}: retry later, or raise the quota"
             );

@@ -16,7 +16,7 @@ use super::read::consistency;
 use super::{RequestContext, Service};
 use crate::api::failure::{self, Result};
 use crate::api::receipts;
-use crate::net::access::Permission;
+use crate::net::access::{Permission, RateClass};
 use status::QueueState;
 use std::collections::BTreeSet;
 use synod_log::state_machine::Reply;
@@ -126,6 +126,10 @@ impl Service {
         request: SettleRequest,
     ) -> Result<SettleResponse> {
         let SettleRequest { name, receipts: texts, action } = request;
+        let is_heartbeat = matches!(action, Some(Action::Extend(_)));
+        context
+            .charge_request(if is_heartbeat { RateClass::JobHeartbeat } else { RateClass::Settlement })
+            .await?;
         if texts.len() > limits::JOBS_PER_REQUEST {
             return Err(failure::invalid("give 1 to 1,000 receipts"));
         }

@@ -3,7 +3,7 @@
 use super::calendar::CronCalendar;
 use crate::api::failure::Result;
 use crate::api::service::{RequestContext, Service};
-use crate::net::access::{Cost, Grant, Permission};
+use crate::net::access::{Cost, Grant, Permission, RateClass};
 use crate::replica::driver::Handle;
 use crate::runtime::clock;
 use futures::future::join_all;
@@ -119,7 +119,7 @@ impl Service {
         let Some(operation) = next_tick(name, schedule, now, &calendar) else { return Ok(()) };
         if let Some(grant) = grant {
             // It does not wait for a short delay, which would hold up the schedules of other grants.
-            grant.quota.reserve(Cost::Bytes(operation.size()))?;
+            grant.quota.reserve(RateClass::General, Cost::Bytes(operation.size()))?;
         }
         let context = RequestContext::new(&Extensions::new(), Some(TIMEOUT));
         self.admit_append(&context, handle, &operation).await?;
