@@ -50,6 +50,22 @@ fn append_request(
     AppendRequest { entries, condition, ack, ..AppendRequest::default() }
 }
 
+/// Reads all pages, since those of a costly query are short.
+async fn count_matches(
+    log: &mut LogClient<tonic::transport::Channel>,
+    mut request: v1::ReadRequest,
+) -> usize {
+    let mut count = 0;
+    loop {
+        let page = log.read(request.clone()).await.unwrap().into_inner();
+        count += page.entries.len();
+        if page.next > page.last_index {
+            return count;
+        }
+        request.from = page.next;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_queries_and_entries_are_rejected() {
     let cluster = Cluster::start_formed(1).await;
@@ -120,8 +136,7 @@ async fn invalid_queries_and_entries_are_rejected() {
     }
     // The largest valid requests work.
     assert_eq!(log.append(tagged(128, names(64))).await.unwrap().get_ref().first_index, 1);
-    let request = read(query(128, vec![], names(8)));
-    assert_eq!(log.read(request).await.unwrap().get_ref().entries.len(), 128);
+    assert_eq!(count_matches(&mut log, read(query(128, vec![], names(8)))).await, 128);
     assert!(connect(&cluster.members[0]).queues(Consistency::Linearizable).await.unwrap().is_empty());
 }
 

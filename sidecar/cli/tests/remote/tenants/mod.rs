@@ -4,6 +4,7 @@
 mod bounds;
 mod categories;
 mod coordination;
+mod expensive;
 mod hostile;
 mod leases;
 mod messages;

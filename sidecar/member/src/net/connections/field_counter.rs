@@ -22,14 +22,29 @@ const CONDITION: Shape = Shape { max_fields: ENTRY_FIELDS, nested: &[(1, &QUERY)
 /// An entry or an acknowledgement.
 const ENTRY: Shape = Shape { max_fields: ENTRY_FIELDS, nested: &[] };
 /// A read or subscription.
-pub(super) const READ: Shape = Shape { max_fields: ANY.max_fields, nested: &[(8, &QUERY), (10, &QUERY)] };
+const READ: Shape = Shape { max_fields: ANY.max_fields, nested: &[(8, &QUERY), (10, &QUERY)] };
 /// The creation of a queue, whose configuration begins with a query.
-pub(super) const CREATE_QUEUE: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &CONDITION)] };
+const CREATE_QUEUE: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &CONDITION)] };
 /// An append call.
-pub(super) const APPEND: Shape =
+const APPEND: Shape =
     Shape { max_fields: ANY.max_fields, nested: &[(10, &ENTRY), (2, &CONDITION), (3, &ENTRY), (15, &ENTRY)] };
 /// An append on a stream.
-pub(super) const STREAMED_APPEND: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &APPEND)] };
+const STREAMED_APPEND: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &APPEND)] };
+const SCHEDULE: Shape = Shape { max_fields: ANY.max_fields, nested: &[(3, &ANY)] };
+/// The creation of a schedule, whose configuration has an entry.
+const PUT_SCHEDULE: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &SCHEDULE)] };
+
+/// The shape of the requests of the RPC with this path.
+pub(super) fn request_shape(path: &str) -> &'static Shape {
+    match path.rsplit('/').next() {
+        Some("AppendStream") => &STREAMED_APPEND,
+        Some("Append") => &APPEND,
+        Some("Read" | "Subscribe") => &READ,
+        Some("Create" | "Update") => &CREATE_QUEUE,
+        Some("Put") => &PUT_SCHEDULE,
+        _ => &ANY,
+    }
+}
 
 /// The message has more fields than it may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,6 +180,8 @@ impl FieldCounter {
             Some((0, _)) => ParserState::Value(Integer::default()),
             Some((1, _)) => ParserState::Skip(8),
             Some((2, field)) => ParserState::Length(Integer::default(), field),
+            // The start or end of a group. The decoder skips an unknown one and continues, so the count must continue too.
+            Some((3 | 4, _)) => ParserState::Tag(Integer::default()),
             Some((5, _)) => ParserState::Skip(4),
             _ => ParserState::Invalid,
         };

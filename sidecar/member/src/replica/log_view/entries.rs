@@ -8,7 +8,11 @@ use crate::storage::StorageError;
 use synod_index::Direction;
 use synod_log::history::Range;
 use synod_log::value::LogEntry;
-use synod_log::{Index, Time};
+use synod_log::{Index, Time, limits};
+
+/// The most comparisons of a query's terms with the types and tags of one page. They run on the threads that serve all clients,
+/// and the largest query would need 256 times as many for the largest page.
+const MATCH_BUDGET: usize = 1 << 20;
 
 /// The entries in a part of the log.
 #[derive(Debug)]
@@ -17,6 +21,32 @@ pub(crate) struct Page {
     pub(crate) entries: Vec<(Index, LogEntry)>,
     /// The last index that was examined; the lowest one if the scan went backwards.
     pub(crate) through: Index,
+}
+
+impl Page {
+    /// How many entries can be matched at once against a query with this many terms, whatever their tags. At least one.
+    pub(crate) fn matchable_entries(terms: usize) -> usize {
+        (MATCH_BUDGET / (terms.max(1) * (1 + limits::TAGS))).max(1)
+    }
+
+    /// Ends the page where matching it against a query with this many terms exceeds the budget.
+    pub(crate) async fn within_match_budget(mut self, terms: usize) -> Page {
+        if self.entries.len() <= Page::matchable_entries(terms) {
+            return self;
+        }
+        let mut comparisons = 0;
+        let last = self.entries.iter().position(|(_, logged)| {
+            comparisons += terms * (1 + logged.entry.tags().count());
+            comparisons > MATCH_BUDGET
+        });
+        if let Some(last) = last {
+            self.through = self.entries[last].0;
+            self.entries.truncate(last + 1);
+            // Callers read page after page, and nothing else yields while the entries are cached.
+            tokio::task::yield_now().await;
+        }
+        self
+    }
 }
 
 /// The last index of a range in the order of a scan.

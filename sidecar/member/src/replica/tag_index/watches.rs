@@ -31,14 +31,24 @@ impl Waiter {
 
 #[derive(Debug, Default)]
 struct Registry {
-    /// By term and the number of the watch.
-    waiters: BTreeMap<(u64, u64), Arc<Waiter>>,
+    /// By term, the index after which the watch waits, and its number.
+    waiters: BTreeMap<(u64, u64, u64), Arc<Waiter>>,
     registrations: u64,
     /// Every entry up to this index has triggered the watches that existed then and that it may match.
     announced: u64,
 }
 
 impl Registry {
+    /// Triggers the watches that wait for this posting. Postings arrive in the order of the log, so later ones of its term
+    /// would change nothing: removing the watches makes a page cost its postings plus its watches, and not their product.
+    fn trigger_term(&mut self, posting: &Posting) {
+        let waiting = (posting.term, 0, 0)..(posting.term, posting.index, 0);
+        while let Some((&key, waiter)) = self.waiters.range(waiting.clone()).next() {
+            waiter.trigger(posting.index - 1);
+            self.waiters.remove(&key);
+        }
+    }
+
     fn skip_to(&mut self, through: u64) {
         if through > self.announced {
             let affected = self.waiters.values().filter(|waiter| waiter.after < through);
@@ -68,7 +78,7 @@ impl Watches {
         let mut registry = self.0.lock();
         registry.registrations += 1;
         let number = registry.registrations;
-        registry.waiters.extend(terms.iter().map(|term| ((term.0, number), waiter.clone())));
+        registry.waiters.extend(terms.iter().map(|term| ((term.0, after.0, number), waiter.clone())));
         (MatchWatch { watches: self, log, terms, number, waiter }, Index(registry.announced))
     }
 
@@ -76,10 +86,9 @@ impl Watches {
     pub(crate) fn announce(&self, span: Span, postings: &[Posting]) {
         let mut registry = self.0.lock();
         registry.skip_to(span.first - 1);
-        for posting in postings.iter().filter(|posting| posting.index > registry.announced) {
-            let waiters = registry.waiters.range((posting.term, 0)..=(posting.term, u64::MAX));
-            let affected = waiters.filter(|(_, waiter)| waiter.after < posting.index);
-            affected.for_each(|(_, waiter)| waiter.trigger(posting.index - 1));
+        let announced = registry.announced;
+        for posting in postings.iter().filter(|posting| posting.index > announced) {
+            registry.trigger_term(posting);
         }
         registry.announced = registry.announced.max(span.last);
     }
@@ -132,6 +141,26 @@ impl MatchWatch<'_> {
 impl Drop for MatchWatch<'_> {
     fn drop(&mut self) {
         let mut registry = self.watches.0.lock();
-        self.terms.iter().for_each(|term| drop(registry.waiters.remove(&(term.0, self.number))));
+        self.terms
+            .iter()
+            .for_each(|term| drop(registry.waiters.remove(&(term.0, self.waiter.after, self.number))));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn watch_is_visited_only_by_its_first_match() {
+        let watches = Watches::default();
+        let waiters = [0, 2, 3].map(|after| {
+            let waiter = Arc::new(Waiter { after, clear_through: UNTRIGGERED.into(), wake: Notify::new() });
+            watches.0.lock().waiters.insert((7, after, 1), waiter.clone());
+            waiter
+        });
+        watches.announce(Span { first: 1, last: 3 }, &[2, 3].map(|index| Posting { term: 7, index }));
+        assert_eq!(waiters.map(|waiter| waiter.clear_through.load(Ordering::Acquire)), [1, 2, UNTRIGGERED]);
+        assert_eq!(watches.0.lock().waiters.len(), 1);
     }
 }

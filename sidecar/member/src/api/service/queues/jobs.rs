@@ -5,7 +5,7 @@ use crate::api::service::read::pages::acquire_permit;
 use crate::api::service::read::selection::{Mode, Selection};
 use crate::api::service::scope::Remote;
 use crate::replica::driver::{Handle, PageSize};
-use crate::replica::log_view::{ReadError, ReadView, Scan, Searcher, with_view};
+use crate::replica::log_view::{Page, ReadError, ReadView, Scan, Searcher, with_view};
 use std::collections::BTreeMap;
 use synod_log::history::Range;
 use synod_log::query::{Query, TermQuery};
@@ -76,7 +76,7 @@ impl JobReader<'_> {
         let read = |view: ReadView| async move {
             let candidates = scan.candidates(&view, terms, self.deadline).await?;
             let _permit = acquire_permit().await;
-            let page = scan.read(&view, candidates).await?;
+            let page = scan.read(&view, candidates).await?.within_match_budget(self.query_terms()).await;
             Ok((self.jobs_among(&view.hide_deleted(page.entries)?), page.through))
         };
         let (jobs, index) = with_view(self.handle, self.deadline, read).await?;
@@ -103,6 +103,11 @@ impl JobReader<'_> {
         }
         let unread = timers.get(done).map(|next| Position { index: next.index.previous(), ..*next });
         Ok(JobPage { jobs, through: unread.unwrap_or(through) })
+    }
+
+    /// The number of terms in the largest of the queue's queries.
+    fn query_terms(self) -> usize {
+        self.queue.filter.versions.iter().map(|version| version.query.term_count()).max().unwrap_or(0)
     }
 
     fn jobs_among(self, entries: &[(Index, LogEntry)]) -> Vec<(Match, Time)> {
@@ -132,6 +137,12 @@ impl JobReader<'_> {
 
     /// A page of the visible entries at these ascending indexes, and the number of indexes that it covers.
     async fn read_some(self, indexes: &[Index]) -> Result<(Vec<(Index, LogEntry)>, usize)> {
+        // The caller matches each page against the queue's query, so other requests get a turn between costly pages.
+        let count = indexes.len().min(Page::matchable_entries(self.query_terms()));
+        if count < indexes.len() {
+            tokio::task::yield_now().await;
+        }
+        let indexes = &indexes[..count];
         let read = |view: ReadView| async move {
             let _permit = acquire_permit().await;
             let (stored, examined) = view.read_at(indexes, PAGE_BYTES).await?;
@@ -165,11 +176,11 @@ impl JobReader<'_> {
         self.handle.applied(*last, self.deadline).await?;
         let (mut entries, mut rest) = (Vec::new(), indexes);
         while !rest.is_empty() {
-            let (page, examined) = self.read_some(rest).await?;
+            let (mut page, examined) = self.read_some(rest).await?;
+            page.retain(|(index, logged)| self.queue.filter.job(*index, &logged.entry).is_some());
             entries.extend(page);
             rest = &rest[examined..];
         }
-        entries.retain(|(index, logged)| self.queue.filter.job(*index, &logged.entry).is_some());
         let selection = Selection::new(remote, Query { items: Vec::new() }, Mode::RetainedOnly);
         Ok(selection.messages(entries).into_iter().map(|entry| (Index(entry.index), entry)).collect())
     }

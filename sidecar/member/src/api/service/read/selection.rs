@@ -135,7 +135,9 @@ impl Selection {
         loop {
             let candidates = scan.candidates(view, &self.terms, deadline).await?;
             let permit = acquire_permit().await;
-            let Page { entries: stored, mut through } = scan.read(view, candidates).await?;
+            let page = scan.read(view, candidates).await?;
+            let Page { entries: stored, mut through } =
+                page.within_match_budget(self.query.term_count()).await;
             let is_full = stored.len() >= limit;
             let mut entries = self.select(view, stored)?;
             // Otherwise a read with a limit of 1 would take a request for each entry of a deleted stream.
