@@ -5,6 +5,7 @@
 //! build with the format level that exists only in tests (docs: decisions/0144).
 
 mod fixture;
+mod stopped;
 
 use crate::common::{Cluster, Member, stderr, until};
 use crate::torture::load::{Load, Report};
