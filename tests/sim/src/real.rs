@@ -153,7 +153,28 @@ impl RealDisk {
             Ok(())
         });
         self.apply_recorded();
-        done
+        done?;
+        // Opening the files is slow, so this checks a sample.
+        if self.commits.is_multiple_of(4) && self.flipped == 0 {
+            self.check_second_copy(writes)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that a promise among `writes` would survive a power cut that destroys its record. Random faults rarely come
+    /// between a promise and the next checkpoint.
+    fn check_second_copy(&self, writes: &[&Write]) -> Result<(), DiskError> {
+        let Some(Write::Promised(ballot)) = writes.iter().rfind(|write| matches!(write, Write::Promised(_)))
+        else {
+            return Ok(());
+        };
+        let mut image = self.power.synced.clone();
+        WalDamage::Flip.apply(&mut image, 0);
+        let kept = open_and_read(Disk::with(image).files())?.0.state.promised;
+        if kept < *ballot {
+            return Ok(violation("a promise is stored twice", format!("{ballot:?} would fall to {kept:?}"))?);
+        }
+        Ok(())
     }
 
     /// Passes the entries that an applied slot added to the engine, as the driver does.

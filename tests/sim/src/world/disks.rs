@@ -23,6 +23,7 @@ impl World {
             Ok(None) => return Ok(false),
             // The process ends, and its next start finds what is on the disk.
             Err(DiskError::Damaged(_)) if member.disk.has_bit_rot() => return self.crash(id, 0, false),
+            Err(DiskError::Wrong(violation)) => return Err(violation),
             Err(why) => return violation("a healthy disk accepts every write", format!("{why:?}")),
         };
         let disk = &member.disk;
