@@ -14,6 +14,7 @@ use std::sync::Arc;
 use synod_index::Posting;
 use synod_log::Index;
 use synod_log::history::{Content, Layout, Range, StreamSummary};
+use synod_log::query::TermHasher;
 use synod_log::value::{Entry, LogEntry};
 
 /// The resources of a writer. They do not affect the file's bytes.
@@ -34,6 +35,7 @@ impl Default for WriteOptions {
 /// A file that is being written. It must be dropped after an error, which leaves nothing on the disk.
 pub struct FileWriter {
     range: Range,
+    hasher: TermHasher,
     last: Index,
     out: BlockWriter<Import>,
     block: EntryBlockWriter,
@@ -53,10 +55,16 @@ impl FileWriter {
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn create(data_dir: &Path, range: Range, options: WriteOptions) -> Result<FileWriter, Error> {
+    pub fn create(
+        data_dir: &Path,
+        range: Range,
+        hasher: TermHasher,
+        options: WriteOptions,
+    ) -> Result<FileWriter, Error> {
         let WriteOptions { sort_bytes, check } = options;
         Ok(FileWriter {
             range,
+            hasher,
             last: range.after,
             out: BlockWriter::new(Import::create(data_dir)?, data_dir, check.clone())?,
             block: EntryBlockWriter::default(),
@@ -106,7 +114,7 @@ impl FileWriter {
         let (entries, tombstone) = if marker.is_some() { (0, index) } else { (1, Index(0)) };
         let row = |name: &str| StreamSummary { tag: name.to_owned(), entries, last: index, tombstone };
         entry
-            .terms()
+            .terms(self.hasher)
             .try_for_each(|term| self.postings.push(Posting { term: term.0, index: index.0 }, scratch))?;
         entry.tags().try_for_each(|tag| self.streams.push(row(tag), scratch))?;
         entry.event_type().map_or(Ok(()), |name| self.types.push(row(name), scratch))

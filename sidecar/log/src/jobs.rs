@@ -3,7 +3,7 @@
 //! A queue reads two *lanes*: ordinary jobs by index, and timers by tick and index.
 
 use crate::entry::{Entry, Position};
-use crate::query::{Query, TermHash, TermQuery};
+use crate::query::{Query, TermHash, TermHasher, TermQuery};
 use crate::types::Index;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -114,25 +114,25 @@ impl JobFilter {
     }
 
     /// The entry as a job, if it is one.
-    pub fn job(&self, index: Index, entry: &Entry) -> Option<Match> {
+    pub fn job(&self, index: Index, entry: &Entry, hasher: TermHasher) -> Option<Match> {
         let version =
             self.versions.iter().rfind(|version| version.after < index || mutant!(NewQueryForOldEntries))?;
         let group = || entry.tags().find(|tag| !self.order_by.is_empty() && tag.starts_with(&self.order_by));
         (entry.marker().is_none() && version.query.matches(entry)).then(|| Match {
             index,
             tick: entry.due_tick(),
-            group: group().map(TermHash::tag),
+            group: group().map(|name| hasher.tag(name)),
             bytes: u32::try_from(entry.size()).unwrap_or(u32::MAX),
         })
     }
 
     /// A query that matches at least the jobs after this index.
-    pub fn terms(&self, after: Index) -> TermQuery {
+    pub fn terms(&self, after: Index, hasher: TermHasher) -> TermQuery {
         let first = self.versions.iter().rposition(|version| version.after <= after).unwrap_or(0);
         let queries = || self.versions[first..].iter().map(|version| &version.query);
         match queries().any(Query::matches_all) {
             true => Query { items: Vec::new() },
-            false => Query { items: queries().flat_map(|query| query.terms().items).collect() },
+            false => Query { items: queries().flat_map(|query| query.terms(hasher).items).collect() },
         }
     }
 }

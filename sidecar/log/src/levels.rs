@@ -57,6 +57,7 @@ impl Value {
         match self {
             Value::NoOp
             | Value::LeaderStart { .. }
+            | Value::KeyedLeaderStart { .. }
             | Value::SnapshotPoint
             | Value::Trim { .. }
             | Value::Recovered { .. } => BASE_LEVEL,

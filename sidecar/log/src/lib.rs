@@ -57,6 +57,7 @@ pub mod resolver;
 pub mod settings;
 pub mod state_machine;
 mod terms;
+mod v0_2;
 
 pub use genesis::Genesis;
 pub use levels::MIGRATION_ADVICE;

@@ -4,7 +4,7 @@ use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::Entry;
 use crate::limits;
 use crate::terms::check_name;
-pub use crate::terms::{QueryError, TermHash, category_of, wildcard_category};
+pub use crate::terms::{QueryError, TermHash, TermHasher, TermKey, category_of, wildcard_category};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -76,6 +76,18 @@ impl<T> Query<T> {
     }
 }
 
+impl QueryItem {
+    /// See [`Query::matches`].
+    pub(crate) fn matches(&self, entry: &Entry) -> bool {
+        if entry.is_tombstone() {
+            return self.tags.iter().any(|wanted| entry.has_tag(wanted));
+        }
+        let event_type = entry.event_type();
+        (self.types.is_empty() || self.types.iter().any(|wanted| Some(wanted.as_str()) == event_type))
+            && self.tags.iter().all(|wanted| entry.has_tag(wanted))
+    }
+}
+
 impl Query {
     /// Returns the query with these items, with the types and tags of each sorted and without duplicates.
     ///
@@ -96,33 +108,26 @@ impl Query {
 
     /// Whether the entry matches. A tombstone matches each item that names its stream or category, whatever else it names.
     pub fn matches(&self, entry: &Entry) -> bool {
-        let event_type = entry.event_type();
-        let is_tombstone = entry.is_tombstone();
-        let matches = |item: &QueryItem| {
-            if is_tombstone {
-                return item.tags.iter().any(|wanted| entry.has_tag(wanted));
-            }
-            (item.types.is_empty() || item.types.iter().any(|wanted| Some(wanted.as_str()) == event_type))
-                && item.tags.iter().all(|wanted| entry.has_tag(wanted))
-        };
-        self.matches_all() || self.items.iter().any(matches)
+        self.matches_all() || self.items.iter().any(|item| item.matches(entry))
     }
 
     /// The same query over hashes.
-    pub fn terms(&self) -> TermQuery {
-        let tag =
-            |tag: &String| wildcard_category(tag).map_or_else(|| TermHash::tag(tag), TermHash::category);
+    pub fn terms(&self, hasher: TermHasher) -> TermQuery {
+        let tag = |tag: &String| match wildcard_category(tag) {
+            Some(category) => hasher.category(category),
+            None => hasher.tag(tag),
+        };
         let hash = |item: &QueryItem| QueryItem {
-            types: item.types.iter().map(TermHash::event_type).collect(),
+            types: item.types.iter().map(|name| hasher.event_type(name)).collect(),
             tags: item.tags.iter().map(tag).collect(),
         };
         Query { items: self.items.iter().map(hash).collect() }
     }
 
     /// The categories of each item's tags; nothing if no tag has one.
-    pub fn categories(&self) -> Vec<Vec<TermHash>> {
+    pub fn categories(&self, hasher: TermHasher) -> Vec<Vec<TermHash>> {
         let of_item = |item: &QueryItem| {
-            item.tags.iter().filter_map(|tag| category_of(tag)).map(TermHash::category).collect()
+            item.tags.iter().filter_map(|tag| category_of(tag)).map(|name| hasher.category(name)).collect()
         };
         let categories: Vec<Vec<TermHash>> = self.items.iter().map(of_item).collect();
         if categories.iter().all(Vec::is_empty) { Vec::new() } else { categories }

@@ -3,7 +3,9 @@
 use crate::limits;
 use crate::types::Index;
 use alloc::string::String;
+use core::hash::Hasher as _;
 use sha2::{Digest as _, Sha256};
+use siphasher::sip::SipHasher13;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The hash of a tag, a type or an idempotency key: what the conflict window and the tag index store.
@@ -34,8 +36,8 @@ pub fn wildcard_category(tag: &str) -> Option<&str> {
     tag.strip_suffix(":*").filter(|prefix| category_of(tag) == Some(prefix))
 }
 
-/// The terms of withdrawn jobs have all these bits, and no other term has. xxh3 can be inverted, so a client could otherwise
-/// make a tag that cancels the job of another.
+/// The terms of withdrawn jobs have all these bits, and no other term has. In a log without a [`TermKey`], a client could
+/// otherwise make a tag that cancels the job of another.
 const RESERVED: u64 = 0xff << 32;
 
 impl TermHash {
@@ -59,30 +61,71 @@ impl TermHash {
         TermHash::unreserved(xxh3_64_with_seed(&(bucket << 8 | u64::from(level)).to_le_bytes(), 7))
     }
 
-    /// The term of a category.
-    pub fn category(category: impl AsRef<[u8]>) -> TermHash {
-        TermHash::unreserved(xxh3_64_with_seed(category.as_ref(), 4))
-    }
-
     /// The term of the tombstones of this tag or category.
     #[must_use]
     pub fn tombstone(self) -> TermHash {
         TermHash::unreserved(xxh3_64_with_seed(&self.0.to_le_bytes(), 5))
     }
+}
+
+/// The secret with which a log hashes names. Whoever knows it can search for names that collide.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct TermKey(pub [u8; 16]);
+
+impl core::fmt::Debug for TermKey {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.write_str("TermKey(..)")
+    }
+}
+
+/// The function from names to terms. A log has one for all its life, also after a recovery or a restore, because its history
+/// files store terms (docs: decisions/0195).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TermHasher {
+    /// SipHash-1-3, so that no client can choose a name that has the term of another.
+    Keyed(TermKey),
+    /// The public function of a log that version 0.2 has created. A match of terms proves nothing there.
+    Unkeyed,
+}
+
+/// The kinds of names. Equal names of different kinds have unrelated terms.
+#[derive(Clone, Copy)]
+enum Domain {
+    Tag = 1,
+    Type = 2,
+    Key = 3,
+    Category = 4,
+}
+
+impl TermHasher {
+    fn hash(self, domain: Domain, name: &[u8]) -> TermHash {
+        let TermHasher::Keyed(TermKey(key)) = self else {
+            return TermHash::unreserved(crate::v0_2::hash_name(domain as u8, name));
+        };
+        let mut hasher = SipHasher13::new_with_key(&key);
+        hasher.write(name);
+        hasher.write_u8(domain as u8);
+        TermHash::unreserved(hasher.finish())
+    }
 
     /// The term of a tag.
-    pub fn tag(tag: impl AsRef<[u8]>) -> TermHash {
-        TermHash::unreserved(xxh3_64_with_seed(tag.as_ref(), 1))
+    pub fn tag(self, tag: impl AsRef<[u8]>) -> TermHash {
+        self.hash(Domain::Tag, tag.as_ref())
+    }
+
+    /// The term of a category.
+    pub fn category(self, category: impl AsRef<[u8]>) -> TermHash {
+        self.hash(Domain::Category, category.as_ref())
     }
 
     /// The term of a type.
-    pub fn event_type(event_type: impl AsRef<[u8]>) -> TermHash {
-        TermHash::unreserved(xxh3_64_with_seed(event_type.as_ref(), 2))
+    pub fn event_type(self, event_type: impl AsRef<[u8]>) -> TermHash {
+        self.hash(Domain::Type, event_type.as_ref())
     }
 
     /// The term of an idempotency key.
-    pub fn key(key: &[u8]) -> TermHash {
-        TermHash::unreserved(xxh3_64_with_seed(key, 3))
+    pub fn key(self, key: &[u8]) -> TermHash {
+        self.hash(Domain::Key, key)
     }
 }
 

@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::configuration::{Change, ConfigurationEntry};
+use synod_log::query::TermKey;
 use synod_log::settings::{Limits, Retention};
 use synod_log::state_machine::SystemState;
 use synod_log::value::{
@@ -112,6 +113,8 @@ fn value() -> impl Strategy<Value = Value> {
     prop_oneof![
         Just(Value::NoOp),
         ballot().prop_map(|ballot| Value::LeaderStart { ballot }),
+        (ballot(), any::<[u8; 16]>())
+            .prop_map(|(ballot, key)| Value::KeyedLeaderStart { ballot, key: TermKey(key) }),
         (ballot(), any::<u64>(), time(), prop::collection::vec(command(), 0..4)).prop_map(
             |(ballot, nanos, time, commands)| {
                 Value::Batch {

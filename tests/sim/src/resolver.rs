@@ -4,7 +4,7 @@ use crate::streams::requests::matches;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use synod_log::history::Manifest;
-use synod_log::query::{TermHash, TermQuery};
+use synod_log::query::{TermHasher, TermQuery};
 use synod_log::resolver::{FirstMatch, Lookahead, QueueProgress, Resolver, Search, Source};
 use synod_log::value::Entry;
 use synod_log::{Index, RequestId, Time};
@@ -61,6 +61,10 @@ pub(crate) struct Scan<'a> {
 impl Source for Scan<'_> {
     type Error = Infallible;
 
+    fn hasher(&self) -> TermHasher {
+        TermHasher::Unkeyed
+    }
+
     fn through(&self) -> Index {
         self.through
     }
@@ -85,7 +89,8 @@ impl Source for Scan<'_> {
     ) -> Result<FirstMatch, Infallible> {
         let key = query.items.first().and_then(|item| item.tags.first());
         for (index, entry) in entries(self.log, self.manifest.sealed.max(after), self.through) {
-            let has_key = entry.key_record().is_some_and(|record| key == Some(&TermHash::key(record.key)));
+            let has_key =
+                entry.key_record().is_some_and(|record| key == Some(&self.hasher().key(record.key)));
             if has_key || matches(query, entry) {
                 return Ok(FirstMatch::Found(index));
             }

@@ -1,9 +1,9 @@
 //! Tombstones, and what remains of an entry after its deletion (docs: history.md, "Deletion").
 
 use super::tags::KeyRecord;
-use super::{Entry, FORMER_TAGS, Fields, HEADERS, KEY, MARKER, TAGS};
+use super::{Entry, FORMER_TAGS, HEADERS, KEY, MARKER, TAGS};
 use crate::codec::DecodeError;
-use crate::terms::{NameDigest, QueryError, TermHash, name_digest};
+use crate::terms::{NameDigest, QueryError, TermHash, TermHasher, name_digest};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -49,8 +49,8 @@ impl Marker {
 }
 
 /// What stands for a key, which may be personal data, after its entry's removal: its term and its digest.
-fn hashed_key(key: &[u8]) -> Vec<u8> {
-    [&TermHash::key(key).0.to_le_bytes()[..], &name_digest(key)].concat()
+fn hashed_key(key: &[u8], hasher: TermHasher) -> Vec<u8> {
+    [&hasher.key(key).0.to_le_bytes()[..], &name_digest(key)].concat()
 }
 
 impl Entry {
@@ -93,31 +93,37 @@ impl Entry {
     /// Whether this is the first entry of an append with this idempotency key.
     pub fn has_key(&self, key: &[u8]) -> bool {
         self.key_record().is_some_and(|record| {
-            if self.is_key_hashed() { record.key == hashed_key(key) } else { record.key == key }
+            if self.is_key_hashed() { record.key.ends_with(&name_digest(key)) } else { record.key == key }
         })
     }
 
-    pub(super) fn key_term(&self) -> Option<TermHash> {
+    pub(super) fn key_term(&self, hasher: TermHasher) -> Option<TermHash> {
         let key = self.key_record()?.key;
         let stored = key.first_chunk().filter(|_| self.is_key_hashed());
-        Some(stored.map_or_else(|| TermHash::key(key), |term| TermHash(u64::from_le_bytes(*term))))
+        Some(stored.map_or_else(|| hasher.key(key), |term| TermHash(u64::from_le_bytes(*term))))
     }
 
-    /// The entry without its payload and headers.
+    /// The entry without its payload, its headers and its key record.
     pub(crate) fn redacted(&self) -> Entry {
-        let fields = self.fields.with(HEADERS, None).with(FORMER_TAGS, None);
-        let mut redacted = Entry { payload: Bytes::new(), grant: self.grant.clone(), fields };
-        if let Some(record) = self.key_record().filter(|_| !self.is_key_hashed()) {
-            redacted.set_key_record(KeyRecord { key: &hashed_key(record.key), ..record });
+        let fields = self.fields.with(HEADERS, None).with(FORMER_TAGS, None).with(KEY, None);
+        Entry { payload: Bytes::new(), grant: self.grant.clone(), fields }.with_marker(Marker::Redacted)
+    }
+
+    /// Gives what remains of `original` its key record, with the key hashed, so that a retry is still recognized.
+    pub(crate) fn keep_hashed_key(&mut self, original: &Entry, hasher: TermHasher) {
+        match original.key_record() {
+            Some(record) if original.is_key_hashed() => self.set_key_record(record),
+            Some(record) => self.set_key_record(KeyRecord { key: &hashed_key(record.key, hasher), ..record }),
+            None => {}
         }
-        redacted.with_marker(Marker::Redacted)
     }
 
     /// The entry's key record alone, if it has one.
-    pub(crate) fn key_only(&self) -> Option<Entry> {
+    pub(crate) fn key_only(&self, hasher: TermHasher) -> Option<Entry> {
         self.key_record()?;
-        let fields = Fields::one(KEY, self.redacted().fields.find(KEY)?);
-        Some(Entry { fields, ..Entry::default() }.with_marker(Marker::KeyOnly))
+        let mut remains = Entry::default().with_marker(Marker::KeyOnly);
+        remains.keep_hashed_key(self, hasher);
+        Some(remains)
     }
 
     /// The digests of the deleted streams that the entry was in, by which a later erasure finds it.

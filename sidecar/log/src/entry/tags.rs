@@ -3,7 +3,7 @@
 use super::{Entry, KEY, TAGS, TYPE};
 use crate::codec::{DecodeError, Writer};
 use crate::limits;
-use crate::terms::{self, QueryError, TermHash};
+use crate::terms::{self, QueryError, TermHash, TermHasher};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -111,12 +111,15 @@ impl Entry {
     }
 
     /// The hashes of the type, the tags, their categories and the idempotency key, and those of a tombstone, a timer or a withdrawal.
-    pub fn terms(&self) -> impl Iterator<Item = TermHash> {
-        let event_type = self.fields.find(TYPE).map(TermHash::event_type);
-        let streams = || self.tag_bytes().map(TermHash::tag).chain(self.categories().map(TermHash::category));
+    pub fn terms(&self, hasher: TermHasher) -> impl Iterator<Item = TermHash> {
+        let event_type = self.fields.find(TYPE).map(|name| hasher.event_type(name));
+        let streams = || {
+            let tags = self.tag_bytes().map(move |tag| hasher.tag(tag));
+            tags.chain(self.categories().map(move |category| hasher.category(category)))
+        };
         let tombstone =
             self.is_tombstone().then(|| streams().map(TermHash::tombstone).chain([TermHash::TOMBSTONE]));
-        let named = event_type.into_iter().chain(streams()).chain(self.key_term());
+        let named = event_type.into_iter().chain(streams()).chain(self.key_term(hasher));
         named.chain(tombstone.into_iter().flatten()).chain(self.job_terms())
     }
 

@@ -2,9 +2,10 @@
 
 use super::stored::stored;
 use crate::limits;
-use crate::query::{Query, TermHash, TermQuery};
+use crate::query::{Query, QueryItem, TermHash, TermHasher, TermQuery, category_of};
 use crate::settings::Retention;
 use crate::types::retention::{Lifetime, Policy, Rule, Selector};
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -80,15 +81,33 @@ impl Rules {
 
     /// Whether a rule governs every entry that the query can match, so that the default retention does not concern it.
     pub fn covers(&self, query: &Query) -> bool {
-        !self.is_empty() && self.covers_terms(&query.terms(), &query.categories())
+        let (mut types, mut categories) = (BTreeSet::new(), BTreeSet::new());
+        for rule in self.sets().flatten() {
+            match &rule.selector {
+                Selector::Types(names) => types.extend(names),
+                Selector::Category(name) => categories.extend([name.as_str()]),
+            }
+        }
+        let is_covered = |item: &QueryItem| {
+            let by_type = !item.types.is_empty() && item.types.iter().all(|name| types.contains(name));
+            by_type
+                || item.tags.iter().filter_map(|tag| category_of(tag)).any(|name| categories.contains(name))
+        };
+        !query.matches_all() && query.items.iter().all(is_covered)
     }
 
-    pub(crate) fn covers_terms(&self, query: &TermQuery, categories: &[Vec<TermHash>]) -> bool {
+    /// As [`Rules::covers`], for a condition.
+    pub(crate) fn covers_terms(
+        &self,
+        query: &TermQuery,
+        categories: &[Vec<TermHash>],
+        hasher: TermHasher,
+    ) -> bool {
         let mut ruled = Vec::new();
         for rule in self.sets().flatten() {
             match &rule.selector {
-                Selector::Types(types) => ruled.extend(types.iter().map(TermHash::event_type)),
-                Selector::Category(category) => ruled.push(TermHash::category(category)),
+                Selector::Types(types) => ruled.extend(types.iter().map(|name| hasher.event_type(name))),
+                Selector::Category(category) => ruled.push(hasher.category(category)),
             }
         }
         let has_rule = |term: &TermHash| ruled.contains(term);

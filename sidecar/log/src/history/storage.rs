@@ -2,6 +2,7 @@
 
 use super::manifest::{Content, HistoryFile, Layout, Range};
 use crate::entry::LogEntry;
+use crate::terms::TermHasher;
 use crate::types::Index;
 use alloc::string::String;
 
@@ -49,6 +50,7 @@ pub trait Storage {
     fn write(
         &self,
         range: Range,
+        hasher: TermHasher,
         entries: impl Iterator<Item = Result<(Index, LogEntry), Self::Error>>,
     ) -> Result<(Content, Layout), Self::Error>;
 }

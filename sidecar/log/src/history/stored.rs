@@ -4,7 +4,7 @@ use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::Position;
 use crate::jobs::{Backlog, Cursor, JobFilter, Match, QueryVersion};
 use crate::limits;
-use crate::query::{Query, TermHash};
+use crate::query::{Query, TermHash, TermHasher, TermKey};
 use crate::settings::{Retention, nanos};
 use crate::types::retention::{Lifetime, Policy, Rule, Selector};
 use crate::types::{Digest, Index, MemberId, Slot, Time};
@@ -91,6 +91,19 @@ impl<K: Stored + Ord, V: Stored> Stored for BTreeMap<K, V> {
         let rows: Vec<(K, V)> = r.list("rows", MAX_ITEMS, 2, |r| Ok((K::read(r)?, V::read(r)?)))?;
         let is_sorted = rows.is_sorted_by(|(one, _), (next, _)| one < next);
         is_sorted.then(|| rows.into_iter().collect()).ok_or(DecodeError::OutOfOrder)
+    }
+}
+
+impl Stored for TermHasher {
+    fn write(&self, w: &mut Writer) {
+        w.bool(*self != TermHasher::Unkeyed);
+        if let TermHasher::Keyed(key) = self {
+            w.array(&key.0);
+        }
+    }
+
+    fn read(r: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(if r.bool()? { TermHasher::Keyed(TermKey(r.array()?)) } else { TermHasher::Unkeyed })
     }
 }
 

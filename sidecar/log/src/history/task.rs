@@ -10,7 +10,7 @@ use super::tombstones::Tombstones;
 use crate::due;
 use crate::entry::{Entry, LogEntry, Marker};
 use crate::jobs::{Backlog, Cursor, JobFilter, Match};
-use crate::terms::{TermHash, name_digest};
+use crate::terms::{TermHash, TermHasher, name_digest};
 use crate::types::retention::Lifetime;
 use crate::types::{Index, Time};
 use alloc::collections::BTreeMap;
@@ -46,7 +46,7 @@ impl QueueHold {
         self.rows.binary_search(&index).is_ok()
     }
 
-    fn needs(&self, index: Index, entry: &Entry) -> bool {
+    fn needs(&self, index: Index, entry: &Entry, hasher: TermHasher) -> bool {
         let is_pending = |job: Match| {
             let backlog = job.group.and_then(|group| self.backlogs.get(&group));
             match self.scanned.has_passed(job.position()) {
@@ -58,7 +58,7 @@ impl QueueHold {
             }
         };
         entry.marker().is_none() && self.has_row(index) && !mutant!(JobExpires)
-            || self.filter.job(index, entry).is_some_and(is_pending)
+            || self.filter.job(index, entry, hasher).is_some_and(is_pending)
     }
 }
 
@@ -117,24 +117,29 @@ impl Task {
         &self,
         manifest: &Manifest,
         tombstones: &Tombstones,
+        hasher: TermHasher,
         storage: &S,
     ) -> Result<Outcome, S::Error> {
         let inputs = if self.seal.is_some() { &[] } else { manifest.files_in(self.range) };
         if let [file] = inputs
-            && let Some(outcome) = self.run_without_writing(file, manifest, tombstones, storage)?
+            && let Some(outcome) = self.run_without_writing(file, manifest, tombstones, hasher, storage)?
         {
             return Ok(outcome);
         }
         let slots =
             self.seal.filter(|_| self.range.after < self.range.through).map(|_| Source::Slots(self.range));
-        let mut filter = Filter::new(self, manifest, tombstones, storage)?;
+        let mut filter = Filter::new(self, manifest, tombstones, hasher, storage)?;
         let content = {
             let read =
                 inputs.iter().map(Source::File).chain(slots).flat_map(|source| storage.entries(source));
             let remaining =
                 read.filter_map(|read| read.map(|(index, logged)| filter.apply(index, logged)).transpose());
             let mut remaining = remaining.peekable();
-            if remaining.peek().is_some() { Some(storage.write(self.range, remaining)?) } else { None }
+            if remaining.peek().is_some() {
+                Some(storage.write(self.range, hasher, remaining)?)
+            } else {
+                None
+            }
         };
         Ok(filter.finish(content))
     }
@@ -145,6 +150,7 @@ impl Task {
         file: &HistoryFile,
         manifest: &Manifest,
         tombstones: &Tombstones,
+        hasher: TermHasher,
         storage: &S,
     ) -> Result<Option<Outcome>, S::Error> {
         // Only the first file's tombstones are certain to hide nothing in other files.
@@ -152,7 +158,7 @@ impl Task {
             let (removed, dropped_key) = (file.through, file.expiry.last_key);
             return Ok(Some(Outcome { removed, compacted: removed, dropped_key, ..Outcome::default() }));
         }
-        let mut filter = Filter::new(self, manifest, tombstones, storage)?;
+        let mut filter = Filter::new(self, manifest, tombstones, hasher, storage)?;
         if self.purges(file, tombstones, storage)? {
             return Ok(None);
         }
@@ -207,6 +213,7 @@ impl Task {
 struct Filter<'a> {
     task: &'a Task,
     tombstones: &'a Tombstones,
+    hasher: TermHasher,
     streams: Streams,
     sealed: Index,
     outcome: Outcome,
@@ -221,12 +228,14 @@ impl<'a> Filter<'a> {
         task: &'a Task,
         manifest: &Manifest,
         tombstones: &'a Tombstones,
+        hasher: TermHasher,
         storage: &S,
     ) -> Result<Filter<'a>, S::Error> {
         let Liveness { rules, now, .. } = &task.liveness;
         Ok(Filter {
             task,
             tombstones,
+            hasher,
             streams: Streams::load(storage, manifest, &rules.policy.rules, task.range)?,
             sealed: manifest.sealed,
             outcome: Outcome::default(),
@@ -272,9 +281,12 @@ impl<'a> Filter<'a> {
             return true;
         }
         let view = self.tombstones.view_at(index, entry.clone(), self.task.purge);
-        let Some(view) = view.filter(|view| !view.marker().is_some_and(Marker::is_deletion)) else {
+        let Some(mut view) = view.filter(|view| !view.marker().is_some_and(Marker::is_deletion)) else {
             return false;
         };
+        if view.marker() == Some(Marker::Redacted) {
+            view.keep_hashed_key(entry, self.hasher);
+        }
         if view.marker() != entry.marker() {
             self.note_removed(index);
         } else if view.fields() != entry.fields() {
@@ -317,7 +329,8 @@ impl<'a> Filter<'a> {
             Range::extend(&mut self.expiry.held, index);
             return true;
         }
-        let queues = self.task.queues.iter().filter(|queue| queue.needs(index, entry));
+        let hasher = self.hasher;
+        let queues = self.task.queues.iter().filter(|queue| queue.needs(index, entry, hasher));
         let tick = entry.due_tick();
         if tick > 0 && entry.marker().is_none() {
             // Its queue may not exist yet.
@@ -353,7 +366,7 @@ impl<'a> Filter<'a> {
             return None;
         };
         self.note_kept(index, decision);
-        entry.key_only()
+        entry.key_only(self.hasher)
     }
 
     /// Adds the withdrawal of a removed entry to what `remains` of it, while a scan may still find one of its jobs.

@@ -307,7 +307,12 @@ impl Resolver {
                 return Some(self.reply(&attempt, Err(ApplyError::ConditionFailed { conflict })));
             }
         }
-        let operation = attempt.operation.clone();
+        let mut operation = attempt.operation.clone();
+        if let Some(preconditions) =
+            operation.as_append_mut().and_then(|append| append.preconditions.as_mut())
+        {
+            preconditions.names = None;
+        }
         self.proposed.insert(request, attempt);
         Some(Step::Propose { request, operation })
     }

@@ -5,9 +5,10 @@
 //! skips the matches that it has, and the claim may get no job.
 
 use super::job_index::{Markers, TimerSearch};
+use crate::entry::Entry;
 use crate::history::Range;
 use crate::limits;
-use crate::query::{TermHash, TermQuery};
+use crate::query::{TermHash, TermHasher, TermQuery};
 use crate::state_machine::queues::{Backlog, Cursor, JobFilter, Match, Position, Queue, Scan, Segment};
 use crate::state_machine::{SystemState, Timers};
 use crate::types::{Index, Time};
@@ -38,6 +39,8 @@ pub struct QueueProgress {
     pub timers: Timers,
     /// The queue's markers.
     pub markers: Markers,
+    /// The log's hash function.
+    pub hasher: TermHasher,
     free_leases: usize,
     expedited: usize,
     idle_groups: Vec<(TermHash, Backlog)>,
@@ -58,6 +61,7 @@ impl QueueProgress {
             available: queue.jobs.available().len(),
             end: state.due_end(),
             timers: state.timers,
+            hasher: state.hasher,
             markers: Markers { queue: queue.id, last: queue.last_marker },
             free_leases: queue.free_leases(),
             expedited: queue.expedited_offers(),
@@ -65,6 +69,16 @@ impl QueueProgress {
             backlogs: queue.jobs.backlogs().len(),
             window_start: state.conflicts.start(),
         }
+    }
+
+    /// See [`JobFilter::job`].
+    pub fn job(&self, index: Index, entry: &Entry) -> Option<Match> {
+        self.filter.job(index, entry, self.hasher)
+    }
+
+    /// See [`JobFilter::terms`].
+    pub fn terms(&self, after: Index) -> TermQuery {
+        self.filter.terms(after, self.hasher)
     }
 
     /// Whether a claim can take the next job of a backlog.
@@ -126,7 +140,7 @@ impl JobSearch {
 
     /// The query for the candidates in `range`.
     pub fn terms(&self, queue: &QueueProgress, range: Range) -> TermQuery {
-        self.group.into_iter().fold(queue.filter.terms(range.after), |terms, group| terms.and(group))
+        self.group.into_iter().fold(queue.terms(range.after), |terms, group| terms.and(group))
     }
 }
 

@@ -1,10 +1,11 @@
 //! The search of the tag index for one append.
 
 use crate::limits;
-use crate::query::{Query, QueryItem, TermHash, TermQuery};
+use crate::query::{Query, QueryItem, TermHash, TermHasher, TermQuery};
 use crate::types::{Index, RequestId};
 use crate::value::{Append, Condition, Entry, IndexCheck, JobCheck, Marker};
 use alloc::collections::BTreeSet;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// The budget of an append's first search, so that an expensive condition does not delay the rest of its batch.
@@ -32,10 +33,12 @@ pub struct Search {
     pub is_expensive: bool,
     /// Whether several searches have not been enough, as while the member replays its log up to a trim.
     pub is_repeated: bool,
-    pub(super) key: Option<TermHash>,
+    pub(super) key: Option<Vec<u8>>,
     /// No entry up to this one has the key.
     pub(super) key_clear_through: Index,
     pub(super) condition: Option<Condition>,
+    /// See [`Preconditions::names`](crate::value::Preconditions::names).
+    names: Option<Arc<Query>>,
     /// An earlier search has checked the condition up to this entry.
     pub(super) condition_clear_through: Index,
     /// [`IndexCheck::removals`] of that search.
@@ -48,6 +51,9 @@ pub struct Search {
 pub trait Source {
     /// Why it cannot be read now.
     type Error;
+
+    /// The log's hash function.
+    fn hasher(&self) -> TermHasher;
 
     /// The last index that it covers.
     fn through(&self) -> Index;
@@ -144,9 +150,10 @@ impl Search {
             request,
             is_expensive: false,
             is_repeated: false,
-            key: append.indexed_key().map(|record| TermHash::key(record.key)),
+            key: append.indexed_key().map(|record| record.key.to_vec()),
             key_clear_through: through.max(collision),
             condition: append.searched_condition().cloned(),
+            names: append.preconditions.as_ref().and_then(|preconditions| preconditions.names.clone()),
             // An earlier search stopped at its conflict, which may have been trimmed since.
             condition_clear_through: if conflict.is_some() { Index(0) } else { through },
             removals,
@@ -160,7 +167,8 @@ impl Search {
     /// Returns the first error of the source.
     pub fn run<S: Source>(&self, source: &S) -> Result<SearchResult, S::Error> {
         let budget = &mut if self.is_expensive { Search::FULL_BUDGET } else { FIRST_BUDGET };
-        if let Some(key) = self.key {
+        if let Some(key) = &self.key {
+            let key = source.hasher().key(key);
             match source.first_match(&TermQuery::of(key), self.key_clear_through, budget)? {
                 FirstMatch::Found(index) => {
                     let mut entry = source.entry(index)?.unwrap_or_default();
@@ -188,21 +196,48 @@ impl Search {
         let checked =
             if source.removals() == self.removals { self.condition_clear_through } else { Index(0) };
         if *after == Index(0) {
-            let mut found =
-                fail_if.items.iter().map(|item| first_visible(source, item, *exact, checked, budget));
-            return found
-                .find(|found| !matches!(found, Ok(FirstMatch::Clear)))
-                .unwrap_or(Ok(FirstMatch::Clear));
+            for (position, item) in fail_if.items.iter().enumerate() {
+                let names = self.names.as_ref().and_then(|names| names.items.get(position));
+                match first_visible(source, item, names, *exact, checked, budget)? {
+                    FirstMatch::Clear => {}
+                    found => return Ok(found),
+                }
+            }
+            return Ok(FirstMatch::Clear);
         }
         let fail_if = fail_if.with_tombstones();
         if *exact && checked < *after && *after <= source.through() {
-            return Ok(match source.first_two_matches(&fail_if, after.previous(), budget)? {
-                [FirstMatch::Found(index), next] if index == *after => next,
-                [FirstMatch::Clear, _] => FirstMatch::Found(Condition::UNKNOWN_VERSION),
-                [other, _] => other,
-            });
+            let [first, second] = source.first_two_matches(&fail_if, after.previous(), budget)?;
+            return match self.skip_collisions(source, &fail_if, first, budget)? {
+                FirstMatch::Found(index) if index == *after => {
+                    self.skip_collisions(source, &fail_if, second, budget)
+                }
+                FirstMatch::Clear => Ok(FirstMatch::Found(Condition::UNKNOWN_VERSION)),
+                other => Ok(other),
+            };
         }
-        source.first_match(&fail_if, checked.max(*after), budget)
+        let first = source.first_match(&fail_if, checked.max(*after), budget)?;
+        self.skip_collisions(source, &fail_if, first, budget)
+    }
+
+    /// The first match of `terms`, from `candidate` on, that has the condition's names, if those must be compared.
+    fn skip_collisions<S: Source>(
+        &self,
+        source: &S,
+        terms: &TermQuery,
+        mut candidate: FirstMatch,
+        budget: &mut usize,
+    ) -> Result<FirstMatch, S::Error> {
+        let Some(names) = &self.names else { return Ok(candidate) };
+        while let FirstMatch::Found(index) = candidate {
+            let Some(left) = budget.checked_sub(READ_COST) else { return Ok(FirstMatch::Exhausted) };
+            *budget = left;
+            if source.entry(index)?.is_some_and(|entry| names.matches(&entry)) {
+                break;
+            }
+            candidate = source.first_match(terms, index, budget)?;
+        }
+        Ok(candidate)
     }
 
     fn check_jobs<S: Source>(&self, source: &S) -> Result<Option<JobCheck>, S::Error> {
@@ -224,7 +259,9 @@ impl Search {
             }
             match visible(source, index)?.filter(|entry| entry.marker().is_none()) {
                 Some(entry) if !entry.former_tags().is_empty() => tombstones.extend([TermHash::TOMBSTONE]),
-                Some(entry) => tombstones.extend(entry.tags().map(|tag| TermHash::tag(tag).tombstone())),
+                Some(entry) => {
+                    tombstones.extend(entry.tags().map(|tag| source.hasher().tag(tag).tombstone()))
+                }
                 None => return Ok(Some(JobCheck { deleted: Some(index), tombstones: Vec::new() })),
             }
         }
@@ -240,16 +277,25 @@ fn visible<S: Source>(source: &S, index: Index) -> Result<Option<Entry>, S::Erro
 }
 
 /// The first match of an item after `after` that is neither a tombstone nor deleted. If the item `is_stream`, the marker of an
-/// idle stream ends the earlier ones too.
+/// idle stream ends the earlier ones too. `names` is the same item, if a match of terms must be confirmed.
 fn first_visible<S: Source>(
     source: &S,
     item: &QueryItem<TermHash>,
+    names: Option<&QueryItem>,
     is_stream: bool,
     mut after: Index,
     budget: &mut usize,
 ) -> Result<FirstMatch, S::Error> {
     let query = Query { items: Vec::from([item.clone()]) };
     let ends = |marker: Marker| marker.is_deletion() || is_stream && marker == Marker::Idle;
+    let is_named = |tag: &&str| match names {
+        Some(names) => names.tags.iter().any(|name| name == tag),
+        None => item.tags.contains(&source.hasher().tag(tag)),
+    };
+    let still_matches = |view: Entry| match names {
+        Some(names) => names.matches(&view),
+        None => item.tags.iter().all(|tag| view.terms(source.hasher()).any(|term| term == *tag)),
+    };
     'candidates: loop {
         let index = match source.first_match(&query, after, budget)? {
             FirstMatch::Found(index) => index,
@@ -257,7 +303,7 @@ fn first_visible<S: Source>(
         };
         let Some(left) = budget.checked_sub(READ_COST) else { return Ok(FirstMatch::Exhausted) };
         (*budget, after) = (left, index);
-        if source.is_remote(index) {
+        if names.is_none() && source.is_remote(index) {
             match examine_unread(source, item, index, ends, budget)? {
                 Candidate::Visible => return Ok(FirstMatch::Found(index)),
                 Candidate::HiddenThrough(end) => {
@@ -270,20 +316,22 @@ fn first_visible<S: Source>(
         }
         let Some(entry) = source.entry(index)?.filter(|entry| !entry.is_tombstone()) else { continue };
         // Skip to the stream's next tombstone, so that the work does not depend on how much it has ended.
-        for tag in entry.tags().filter(|tag| item.tags.contains(&TermHash::tag(tag))) {
-            let end =
-                match source.first_match(&TermQuery::of(TermHash::tag(tag).tombstone()), index, budget)? {
-                    FirstMatch::Found(end) => end,
-                    FirstMatch::Clear => continue,
-                    FirstMatch::Exhausted => return Ok(FirstMatch::Exhausted),
-                };
+        for tag in entry.tags().filter(is_named) {
+            let end = match source.first_match(
+                &TermQuery::of(source.hasher().tag(tag).tombstone()),
+                index,
+                budget,
+            )? {
+                FirstMatch::Found(end) => end,
+                FirstMatch::Clear => continue,
+                FirstMatch::Exhausted => return Ok(FirstMatch::Exhausted),
+            };
             if source.tombstone(end)?.is_some_and(|end| end.has_tag(tag) && end.marker().is_some_and(ends)) {
                 after = end;
                 continue 'candidates;
             }
         }
-        let has_tags = |view: Entry| item.tags.iter().all(|tag| view.terms().any(|term| term == *tag));
-        if source.view(index, entry).is_some_and(has_tags) {
+        if source.view(index, entry).is_some_and(still_matches) {
             return Ok(FirstMatch::Found(index));
         }
     }
@@ -320,7 +368,7 @@ fn examine_unread<S: Source>(
             FirstMatch::Exhausted => return Ok(Candidate::Exhausted),
         };
         if let Some(tombstone) = source.tombstone(end)?.filter(|entry| entry.marker().is_some_and(&ends))
-            && let Some(tag) = tombstone.tags().find(|tag| item.tags.contains(&TermHash::tag(tag)))
+            && let Some(tag) = tombstone.tags().find(|tag| item.tags.contains(&source.hasher().tag(tag)))
             && source.has_tag(index, tag)?
         {
             return Ok(Candidate::HiddenThrough(end));

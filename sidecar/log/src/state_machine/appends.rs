@@ -9,10 +9,11 @@ use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::{Entry, Fields, Marker};
 use crate::limits;
 use crate::owner::{GrantName, read_grant_name};
-use crate::query::{Query, QueryError, QueryItem};
+use crate::query::{Query, QueryError, QueryItem, TermHasher};
 use crate::settings::Limits;
 use crate::types::{Index, SessionId, Slot};
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
@@ -24,6 +25,7 @@ const MINTED_AT: u8 = 4;
 const WITH_FIELDS: u8 = 8;
 const WITH_PRECONDITIONS: u8 = 16;
 const WITH_GRANT: u8 = 32;
+const CONFIRMS_BY_NAME: u8 = 64;
 
 /// Entries that share a slot and get consecutive indexes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,12 +49,13 @@ impl Append {
     ///
     /// # Errors
     /// If `tag` is not a valid tag.
-    pub fn idle_marker(tag: &str, version: Index) -> Result<Append, QueryError> {
+    pub fn idle_marker(tag: &str, version: Index, hasher: TermHasher) -> Result<Append, QueryError> {
         let query = Query::new([QueryItem { types: Vec::new(), tags: [tag.into()].into() }].into())?;
-        let condition = Condition { exact: true, ..Condition::new(&query, version) };
+        let condition = Condition { exact: true, ..Condition::new(&query, version, hasher) };
         let append =
             Append { entries: [Entry::tombstone(tag, Marker::Idle)?].into(), ..Append::plain(Vec::new()) };
-        Ok(append.with_condition(Some(condition).filter(|_| !mutant!(IdleMarkerUnconditional))))
+        let condition = Some(condition).filter(|_| !mutant!(IdleMarkerUnconditional));
+        Ok(append.with_condition(condition).with_names(query, hasher))
     }
 
     /// Returns this append with the condition, if there is one.
@@ -60,6 +63,18 @@ impl Append {
     pub fn with_condition(mut self, condition: Option<Condition>) -> Append {
         if condition.is_some() {
             self.preconditions.get_or_insert_default().condition = condition;
+        }
+        self
+    }
+
+    /// Returns this append with the query of its condition, if clients can make the log's terms collide.
+    #[must_use]
+    pub fn with_names(mut self, query: Query, hasher: TermHasher) -> Append {
+        if hasher == TermHasher::Unkeyed
+            && let Some(preconditions) = &mut self.preconditions
+        {
+            preconditions.confirms_by_name = true;
+            preconditions.names = Some(Arc::new(query));
         }
         self
     }
@@ -202,7 +217,7 @@ impl Append {
             Identity::Key { minted_at, .. } => WITH_KEY | if minted_at.is_some() { MINTED_AT } else { 0 },
         };
         let with_fields = self.has_fields();
-        let preconditions = if self.preconditions.is_some() { WITH_PRECONDITIONS } else { 0 };
+        let preconditions = self.preconditions.as_deref().map_or(0, precondition_flags);
         let grant = if self.grant().is_some() { WITH_GRANT } else { 0 };
         w.u8(identity | preconditions | grant | if with_fields { WITH_FIELDS } else { 0 });
         if let Some(grant) = self.grant() {
@@ -239,9 +254,10 @@ impl Append {
         let unknown = || DecodeError::Unknown { what: "append flags", found: u64::from(flags) };
         let grant = if flags & WITH_GRANT != 0 { Some(read_grant_name(r)?) } else { None };
         let preconditions =
-            if flags & WITH_PRECONDITIONS != 0 { Some(Box::new(Preconditions::read(r)?)) } else { None };
+            if flags & WITH_PRECONDITIONS != 0 { Some(read_preconditions(flags, r)?) } else { None };
+        let of_preconditions = preconditions.as_deref().map_or(0, precondition_flags);
         let with_fields = flags & WITH_FIELDS != 0;
-        let identity = match flags & !(WITH_FIELDS | WITH_PRECONDITIONS | WITH_GRANT) {
+        let identity = match flags & !(WITH_FIELDS | WITH_GRANT | of_preconditions) {
             0 => Identity::None,
             WITH_SESSION => {
                 Identity::Session { session: SessionId(r.u64()?), sequence: r.u64()?, acknowledged: r.u64()? }
@@ -265,6 +281,20 @@ impl Append {
         // Each append has only one valid encoding.
         if append.has_fields() == with_fields { Ok(append) } else { Err(unknown()) }
     }
+}
+
+fn precondition_flags(preconditions: &Preconditions) -> u8 {
+    let mut flags = WITH_PRECONDITIONS;
+    if preconditions.confirms_by_name {
+        flags |= CONFIRMS_BY_NAME;
+    }
+    flags
+}
+
+fn read_preconditions(flags: u8, r: &mut Reader) -> Result<Box<Preconditions>, DecodeError> {
+    let mut preconditions = Box::new(Preconditions::read(r)?);
+    preconditions.confirms_by_name = flags & CONFIRMS_BY_NAME != 0;
+    Ok(preconditions)
 }
 
 impl SystemState {
@@ -431,7 +461,7 @@ impl SystemState {
     pub(super) fn index_entries(&mut self, first: Index, entries: &[Entry]) {
         let count = if mutant!(OnlyFirstEntryInWindow) { 1 } else { entries.len() };
         for (index, entry) in (first.0..).map(Index).zip(entries).take(count) {
-            self.conflicts.add(index, entry.terms(), self.settings.conflict_window);
+            self.conflicts.add(index, entry.terms(self.hasher), self.settings.conflict_window);
             if entry.key_record().is_some() {
                 self.keys.record(index, self.log_time);
             }

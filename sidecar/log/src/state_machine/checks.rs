@@ -11,7 +11,7 @@ use super::outcome::{ApplyError, Reply};
 use super::preconditions::{Condition, IndexCheck};
 use super::sessions::{Identity, IdentityRejected, Outcome};
 use crate::entry::{Entry, KeyRecord};
-use crate::query::{TermHash, TermQuery};
+use crate::query::TermQuery;
 use crate::types::Index;
 
 impl Append {
@@ -23,6 +23,10 @@ impl Append {
     /// The append's condition, unless the last index alone decides it.
     pub(crate) fn searched_condition(&self) -> Option<&Condition> {
         self.condition().filter(|condition| !condition.fail_if.matches_all())
+    }
+
+    fn confirms_by_name(&self) -> bool {
+        self.preconditions.as_ref().is_some_and(|preconditions| preconditions.confirms_by_name)
     }
 
     /// Records the idempotency key, if there is one, in the first entry, so that the tag index remembers it.
@@ -80,7 +84,7 @@ impl SystemState {
         let Some(record) = append.indexed_key() else { return Ok(()) };
         let mut search = self.conflicts.search(self.searched_through(append.check())?)?;
         // Only the entry can tell a duplicate from a reused key or a hash collision.
-        if search.contains(TermHash::key(record.key))? { Err(Undecided) } else { Ok(()) }
+        if search.contains(self.hasher.key(record.key))? { Err(Undecided) } else { Ok(()) }
     }
 
     /// Whether an earlier attempt of a keyed append may have been appended and trimmed.
@@ -114,7 +118,7 @@ impl SystemState {
         // A load gives the last compacted index as the version of a stream without entries, whatever the rules.
         let is_compacted = condition.after == manifest.compacted
             || condition.after < manifest.compacted
-                && !self.history.rules.covers_terms(&condition.fail_if, &condition.categories);
+                && !self.history.rules.covers_terms(&condition.fail_if, &condition.categories, self.hasher);
         if is_compacted
             && condition.after < manifest.compacted
             && !condition.retained_only
@@ -129,7 +133,13 @@ impl SystemState {
         let conflict = match check.conflict {
             Some(Condition::UNKNOWN_VERSION) if has_version => check.conflict,
             Some(Condition::UNKNOWN_VERSION) | None => {
-                self.search_window(condition, has_version, searched)?
+                let found = self.search_window(condition, has_version, searched)?;
+                // The window has only terms, so the member must read the entry.
+                if append.confirms_by_name() && found.is_some_and(|index| index != Condition::UNKNOWN_VERSION)
+                {
+                    return Err(Undecided);
+                }
+                found
             }
             Some(conflict) if conflict <= condition.after || conflict == Condition::UNSEARCHED => {
                 return Err(Undecided);

@@ -73,7 +73,9 @@ use crate::genesis::Genesis;
 use crate::history::Timeline;
 use crate::history::stored::Stored;
 use crate::settings::{self, Limits, Settings, nanos};
+use crate::terms::{TermHasher, TermKey};
 use crate::types::{Ballot, Index, MemberId, Slot, Time};
+use crate::v0_2;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -88,7 +90,7 @@ use sessions::Sessions;
 use value::{Command, CommandError, DemotionOperation, Entry, Value};
 
 /// Version of the encoding.
-const VERSION: u8 = 6;
+const VERSION: u8 = 7;
 /// Approximate disk space of a slot beside its value, in bytes.
 pub const SLOT_OVERHEAD_BYTES: u64 = 64;
 
@@ -125,6 +127,8 @@ pub struct SystemState {
     pub recoveries: u32,
     /// The table of sessions, which makes appends exactly once.
     pub sessions: Sessions,
+    /// The function from names to terms: see [`SystemState::final_hasher`].
+    pub hasher: TermHasher,
     /// The terms of the newest entries.
     pub conflicts: ConflictWindow,
     /// Where the entries with idempotency keys are.
@@ -245,6 +249,7 @@ impl SystemState {
             leaders: Leaders::new(Vec::new()),
             recoveries: 0,
             sessions: Sessions::default(),
+            hasher: TermHasher::Unkeyed,
             conflicts: ConflictWindow::default(),
             keys: IndexedKeys::default(),
             queues: Queues::default(),
@@ -285,6 +290,13 @@ impl SystemState {
                 self.leaders.start(slot, ballot);
                 Effect::LeaderStart(ballot)
             }
+            Value::KeyedLeaderStart { ballot, key } => {
+                if self.final_hasher().is_none() {
+                    self.hasher = TermHasher::Keyed(key);
+                }
+                self.leaders.start(slot, ballot);
+                Effect::LeaderStart(ballot)
+            }
             // Its clients got the response that nothing was appended, so nothing may be.
             Value::Batch { ballot, .. } if self.is_void(ballot) => Effect::None,
             Value::Batch { advance, commands, .. } => {
@@ -316,6 +328,20 @@ impl SystemState {
             self.chain.add_point(slot);
         }
         effect
+    }
+
+    /// The log's hash function; `None` until the first leader has started, and so while the log has no entry.
+    pub fn final_hasher(&self) -> Option<TermHasher> {
+        (self.newest_leader().is_some() || self.last_index > Index(0)).then_some(self.hasher)
+    }
+
+    /// The value with which a leader starts after this state. The first one brings the log's key. A leader takes no
+    /// request before its start is applied, so no name is hashed without the key.
+    pub fn leader_start(&self, ballot: Ballot, key: Option<TermKey>) -> Value {
+        match key {
+            Some(key) if self.final_hasher().is_none() => Value::KeyedLeaderStart { ballot, key },
+            _ => Value::LeaderStart { ballot },
+        }
     }
 
     /// Trims only to a snapshot point, and only what may go, whatever the proposer assumed.
@@ -461,7 +487,8 @@ impl SystemState {
     pub fn encode(&self) -> Bytes {
         let mut w =
             Writer::with_capacity(512 + self.leaders.as_slice().len() * 24 + self.sessions.rows() * 96);
-        w.u8(VERSION);
+        let fits_v0_2 = self.hasher == TermHasher::Unkeyed;
+        w.u8(if fits_v0_2 { v0_2::STATE_VERSION } else { VERSION });
         settings::write(&self.settings, &mut w);
         w.u64(self.applied.0);
         w.u64(self.last_index.0);
@@ -490,6 +517,9 @@ impl SystemState {
         self.schedules.write(&mut w);
         self.timeline.write(&mut w);
         self.history.write(&mut w);
+        if !fits_v0_2 {
+            self.hasher.write(&mut w);
+        }
         w.finish()
     }
 
@@ -500,7 +530,8 @@ impl SystemState {
     pub fn decode(bytes: Bytes) -> Result<SystemState, DecodeError> {
         let mut r = Reader::new(bytes.clone());
         let version = r.u8()?;
-        if version != VERSION {
+        let is_v0_2 = version == v0_2::STATE_VERSION;
+        if version != VERSION && !is_v0_2 {
             return Err(DecodeError::Unknown { what: "system state version", found: u64::from(version) });
         }
         let settings = settings::read(&mut r)?;
@@ -533,6 +564,7 @@ impl SystemState {
             schedules: Schedules::read(&mut r)?,
             timeline: Timeline::read(&mut r)?,
             history: History::read(&mut r)?,
+            hasher: if is_v0_2 { TermHasher::Unkeyed } else { Stored::read(&mut r)? },
         };
         r.end()?;
         // Each state has only one valid encoding: a repeated session would make its tables

@@ -7,8 +7,9 @@ use super::schedules::Tick;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::history::stored::Stored;
 use crate::limits;
-use crate::query::{Query, TermHash, TermQuery};
+use crate::query::{Query, TermHash, TermHasher, TermQuery};
 use crate::types::Index;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// No entry after `after` may match `fail_if`. If `after` is 0, tombstones and deleted entries do not count.
@@ -35,14 +36,15 @@ impl Condition {
 
     /// The condition that `last_index` is the last index of the log.
     pub fn at_tail(last_index: Index) -> Condition {
-        Condition::new(&Query { items: Vec::new() }, last_index)
+        // It has no name to hash.
+        Condition::new(&Query { items: Vec::new() }, last_index, TermHasher::Unkeyed)
     }
 
     /// The condition that no entry after `after` matches the query.
-    pub fn new(query: &Query, after: Index) -> Condition {
+    pub fn new(query: &Query, after: Index, hasher: TermHasher) -> Condition {
         Condition {
-            fail_if: query.terms(),
-            categories: query.categories(),
+            fail_if: query.terms(hasher),
+            categories: query.categories(hasher),
             after,
             retained_only: false,
             exact: false,
@@ -120,6 +122,10 @@ impl Stub {
 pub struct Preconditions {
     /// The client's condition.
     pub condition: Option<Condition>,
+    /// Whether an entry with the condition's terms is a conflict only once a member has compared its names.
+    pub confirms_by_name: bool,
+    /// The condition's query, for that comparison. The resolver keeps it, and does not propose it.
+    pub names: Option<Arc<Query>>,
     /// Jobs that are acknowledged if and only if the entries are appended.
     pub ack: Option<Acknowledgement>,
     /// The lock that the client must hold.
@@ -215,6 +221,8 @@ impl Preconditions {
             first_checked: r.option(index)?,
             withdrawal: Stored::read(r)?,
             stub: r.option(Stub::read)?,
+            // The others are among the flags of the append.
+            ..Preconditions::default()
         })
     }
 }

@@ -17,6 +17,7 @@ pub use crate::entry::{Entry, Fields, HeaderError, KeyRecord, LogEntry, Marker, 
 use super::compact;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::configuration::{Change, ConfigurationEntry};
+use crate::terms::TermKey;
 use crate::types::{Ballot, Incarnation, MemberId, RequestId, Slot, Time};
 use crate::{entry, limits};
 use alloc::collections::BTreeMap;
@@ -39,6 +40,7 @@ const CONFIGURATION: u8 = 3;
 const SNAPSHOT_POINT: u8 = 4;
 const TRIM: u8 = 5;
 const RECOVERED: u8 = 6;
+const KEYED_LEADER_START: u8 = 7;
 
 const ADD_LEARNER: u8 = 0;
 const PROMOTE: u8 = 1;
@@ -53,6 +55,13 @@ pub enum Value {
     LeaderStart {
         /// The leader's ballot.
         ballot: Ballot,
+    },
+    /// Takes the place of `LeaderStart` once in a log: see [`SystemState::leader_start`](crate::SystemState::leader_start).
+    KeyedLeaderStart {
+        /// The leader's ballot.
+        ballot: Ballot,
+        /// The log's key, unless it has had a leader before.
+        key: TermKey,
     },
     /// Clients' commands, in order.
     Batch {
@@ -106,10 +115,10 @@ impl Value {
         });
         match self {
             Value::NoOp => w.u8(NO_OP),
-            Value::LeaderStart { ballot } => {
-                w.u8(LEADER_START);
-                w.u64(ballot.round);
-                w.u64(ballot.member.0);
+            Value::LeaderStart { ballot } => write_ballot(LEADER_START, *ballot, &mut w),
+            Value::KeyedLeaderStart { ballot, key } => {
+                write_ballot(KEYED_LEADER_START, *ballot, &mut w);
+                w.array(&key.0);
             }
             Value::Batch { ballot, advance, fields, commands } if !fields.is_empty() => {
                 w.u8(BATCH);
@@ -124,9 +133,7 @@ impl Value {
                 }
             }
             Value::Batch { ballot, advance, fields: _, commands } => {
-                w.u8(BATCH);
-                w.u64(ballot.round);
-                w.u64(ballot.member.0);
+                write_ballot(BATCH, *ballot, &mut w);
                 w.u64(crate::settings::nanos(*advance));
                 w.length(commands.len());
                 commands.iter().for_each(|command| command.write(&mut w));
@@ -200,6 +207,10 @@ impl Value {
             LEADER_START => {
                 Value::LeaderStart { ballot: Ballot { round: r.u64()?, member: MemberId(r.u64()?) } }
             }
+            KEYED_LEADER_START => {
+                let ballot = Ballot { round: r.u64()?, member: MemberId(r.u64()?) };
+                Value::KeyedLeaderStart { ballot, key: TermKey(r.array()?) }
+            }
             BATCH => {
                 let ballot = Ballot { round: r.u64()?, member: MemberId(r.u64()?) };
                 let advance = Duration::from_nanos(r.u64()?);
@@ -267,6 +278,13 @@ impl Value {
             _ => None,
         }
     }
+}
+
+/// Writes the kind of a value, and its ballot.
+fn write_ballot(kind: u8, ballot: Ballot, w: &mut Writer) {
+    w.u8(kind);
+    w.u64(ballot.round);
+    w.u64(ballot.member.0);
 }
 
 fn read_commands(r: &mut Reader, count: usize) -> Result<Vec<Command>, DecodeError> {

@@ -1,7 +1,7 @@
 //! Conditions and indexed keys: the cases that the simulator reaches rarely or never.
 
 use super::*;
-use synod_log::query::{Query, QueryItem};
+use synod_log::query::{Query, QueryItem, TermHasher};
 use synod_log::value::IndexCheck;
 
 pub(super) fn query(tags: &[&str]) -> Query {
@@ -18,7 +18,7 @@ pub(super) fn tagged(tags: &[&str]) -> Append {
 }
 
 pub(super) fn conditional(tags: &[&str], after: u64, retained_only: bool) -> Append {
-    let fail_if = query(tags).terms();
+    let fail_if = query(tags).terms(TermHasher::Unkeyed);
     tagged(tags).with_condition(Some(Condition {
         categories: Vec::new(),
         fail_if,
@@ -30,7 +30,7 @@ pub(super) fn conditional(tags: &[&str], after: u64, retained_only: bool) -> App
 
 /// An append to a stream that expects its version.
 pub(super) fn versioned(stream: &str, version: u64) -> Append {
-    let fail_if = query(&[stream]).terms();
+    let fail_if = query(&[stream]).terms(TermHasher::Unkeyed);
     tagged(&[stream]).with_condition(Some(Condition {
         categories: Vec::new(),
         fail_if,

@@ -12,7 +12,7 @@ use std::time::Duration;
 use synod_log::configuration::Configuration;
 use synod_log::due::Due;
 use synod_log::limits;
-use synod_log::query::{Query, QueryItem};
+use synod_log::query::{Query, QueryItem, TermHasher};
 use synod_log::settings::{ElectionSettings, Limits, Retention, Settings};
 use synod_log::state_machine::Reply;
 use synod_log::state_machine::locks::LockToken;
@@ -156,6 +156,7 @@ pub(super) fn status_to_proto(
         access_version: shared.access().version(),
         demoted: shared.handle().summary().demotion.is_some(),
         history: None,
+        unkeyed_hashes: shared.handle().final_hasher() == Some(TermHasher::Unkeyed),
         damage: describe_damage(&status.damaged, shared.handle().tag_index().state().unreadable_entry()),
     }
 }
@@ -340,8 +341,11 @@ fn new_tombstone(kind: i32, tags: &[String], has_only_tags: bool) -> Result<Entr
     }
 }
 
-fn condition(v1::Condition { fail_if, after, retained_only, exact }: v1::Condition) -> Result<Condition> {
-    Ok(Condition { retained_only, exact, ..Condition::new(&query(fail_if)?, Index(after)) })
+fn with_condition(append: Append, wanted: v1::Condition, hasher: TermHasher) -> Result<Append> {
+    let v1::Condition { fail_if, after, retained_only, exact } = wanted;
+    let query = query(fail_if)?;
+    let condition = Condition { retained_only, exact, ..Condition::new(&query, Index(after), hasher) };
+    Ok(append.with_condition(Some(condition)).with_names(query, hasher))
 }
 
 /// Fails unless this is the name of one stream. It may contain a user's input, which must not become a wildcard in a query.
@@ -396,14 +400,14 @@ pub(super) fn entry(index: u64, logged: LogEntry) -> v1::Entry {
 /// An append to the log with this id, in the core's form. The service resolves its `cancel`.
 pub(super) fn append(
     request: v1::AppendRequest,
+    hasher: TermHasher,
     log: impl FnOnce() -> Option<ClusterId>,
 ) -> Result<Operation> {
     let v1::AppendRequest { entries, condition: wanted, ack, cancel: _, lock, fence, identity } = request;
     let lock = lock.map(|v1::LockToken { name, token }| LockToken { name, token });
-    let condition = wanted.map(condition).transpose()?;
     let ack = ack.map(|ack| receipts::acknowledgement(ack, log())).transpose()?;
-    let preconditions = (condition.is_some() || ack.is_some() || lock.is_some())
-        .then(|| Box::new(Preconditions { condition, ack, lock, ..Preconditions::default() }));
+    let preconditions = (ack.is_some() || lock.is_some())
+        .then(|| Box::new(Preconditions { ack, lock, ..Preconditions::default() }));
     let identity = match identity {
         None => value::Identity::None,
         Some(append_request::Identity::Session(call)) => value::Identity::Session {
@@ -415,7 +419,10 @@ pub(super) fn append(
             value::Identity::Key { key, minted_at: minted_at.map(Index) }
         }
     };
-    let append = Append { identity, entries: new_entries(entries)?, preconditions };
+    let mut append = Append { identity, entries: new_entries(entries)?, preconditions };
+    if let Some(wanted) = wanted {
+        append = with_condition(append, wanted, hasher)?;
+    }
     Ok(match fence {
         None => Operation::Append(append),
         Some(fence) => Operation::FencedAppend { fence: Slot(fence), append },

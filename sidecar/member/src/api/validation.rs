@@ -3,6 +3,7 @@
 use super::admin::genesis_from_request;
 use super::convert;
 use prost::Message as _;
+use synod_log::query::{TermHasher, TermKey};
 use synod_log::value::{CheckpointOperation, Command, ConsumerOperation, Operation, Origin};
 use synod_log::{Genesis, Incarnation, Index, MemberId, RequestId, Settings};
 use synod_proto::admin::v1::{ChangeSettingsRequest, InitializeRequest};
@@ -10,14 +11,15 @@ use synod_proto::v1;
 
 /// Passes bytes through everything that a client's request passes on its way to the core.
 pub(crate) fn check_request(bytes: &[u8]) {
+    let hasher = TermHasher::Keyed(TermKey([7; 16]));
     if let Ok(request) = v1::AppendRequest::decode(bytes)
-        && let Ok(operation) = convert::append(request, || None)
+        && let Ok(operation) = convert::append(request, hasher, || None)
     {
         check_call(operation);
     }
     if let Ok(request) = v1::AppendStreamRequest::decode(bytes)
         && let Some(request) = request.append
-        && let Ok(operation) = convert::append(request, || None)
+        && let Ok(operation) = convert::append(request, hasher, || None)
     {
         check_call(operation);
     }

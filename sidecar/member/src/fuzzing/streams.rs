@@ -2,7 +2,7 @@
 
 use super::requests::RequestGenerator;
 use std::time::Duration;
-use synod_log::query::{Query, QueryItem, TermHash};
+use synod_log::query::{Query, QueryItem, TermHash, TermHasher};
 use synod_log::state_machine::locks::{LockAction, LockOperation, LockRequest};
 use synod_log::state_machine::queues::{
     Acknowledgement, JobAction, Match, QueueAction, QueueConfig, QueueOperation, QueueUpdate, Receipt, Scan,
@@ -59,7 +59,7 @@ impl RequestGenerator {
         let condition = (options & 1 != 0).then(|| Condition {
             retained_only: options & 2 != 0,
             exact: options & 32 != 0,
-            ..Condition::new(&self.query(), Index(self.likely_number()))
+            ..Condition::new(&self.query(), Index(self.likely_number()), TermHasher::Unkeyed)
         });
         let ack = (options & 4 != 0)
             .then(|| Acknowledgement { queue: self.common_name(), receipts: self.receipts() });

@@ -9,7 +9,9 @@ use super::slot_cache::SlotCache;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use synod_log::query::TermHasher;
 use synod_log::state_machine::SystemState;
 use synod_log::value::{Entry, LogEntry};
 use synod_paxos::{Applied, Index, Slot, Time};
@@ -66,6 +68,8 @@ pub struct EntryCache {
     position: watch::Sender<Position>,
     /// The last index that was trimmed from this member's log.
     trimmed: AtomicU64,
+    /// Set before `position` includes an entry.
+    pub(crate) hasher: OnceLock<TermHasher>,
     /// Never older than `position`.
     pub(crate) history: AppliedHistory,
     /// Older slots that were read from the disk.
@@ -79,6 +83,7 @@ impl EntryCache {
             state: Mutex::default(),
             position: watch::Sender::new(position),
             trimmed: AtomicU64::new(first.previous().0),
+            hasher: OnceLock::new(),
             history: AppliedHistory::default(),
             slots: SlotCache::default(),
         }
@@ -105,7 +110,14 @@ impl EntryCache {
     /// Takes the history of a state whose entries were not applied here.
     pub(crate) fn reset_history(&self, system: Option<&SystemState>) {
         if let Some(system) = system {
+            self.publish_hasher(system);
             self.history.reset(&system.history);
+        }
+    }
+
+    fn publish_hasher(&self, system: &SystemState) {
+        if let Some(hasher) = system.final_hasher() {
+            self.hasher.get_or_init(|| hasher);
         }
     }
 
@@ -135,6 +147,7 @@ impl EntryCache {
         let Some(last) = applied.last() else { return };
         let slot = last.slot;
         if let Some(system) = system {
+            self.publish_hasher(system);
             self.history.advance(&system.history, applied);
         }
         let mut index = self.position().index;

@@ -100,9 +100,14 @@ pub fn ahead_of_wall_clock(time: Time) -> Duration {
 /// # Errors
 /// If the system cannot provide random bytes.
 pub fn random_seed() -> std::io::Result<u64> {
-    let mut bytes = [0_u8; 8];
+    random_bytes().map(u64::from_le_bytes)
+}
+
+/// Random bytes from the operating system, fit for a secret.
+pub(crate) fn random_bytes<const N: usize>() -> std::io::Result<[u8; N]> {
+    let mut bytes = [0; N];
     getrandom::getrandom(&mut bytes)?;
-    Ok(u64::from_le_bytes(bytes))
+    Ok(bytes)
 }
 
 #[cfg(test)]

@@ -36,6 +36,7 @@ use crate::types::{Ballot, ClusterId, Digest, Instant, Slot, Time};
 use bytes::Bytes;
 use synod_log::codec::DecodeError;
 use synod_log::genesis::Genesis;
+use synod_log::query::TermKey;
 use synod_log::settings::{ElectionSettings, Settings};
 use synod_log::state_machine::SystemState;
 use synod_log::value::Value;
@@ -81,6 +82,8 @@ pub struct Node {
     has_tail_readers: bool,
     /// The newest format level that this member can read.
     readable_level: u32,
+    /// See [`Node::offer_term_key`].
+    term_key: Option<TermKey>,
     /// The newest proposal that got no vote because this member could not apply it.
     unreadable: Option<(Ballot, Slot)>,
     /// Whether a chosen value could not be decoded; then this member is no longer active.
@@ -125,6 +128,7 @@ impl Node {
             wall: Time(0),
             has_tail_readers: false,
             readable_level: Settings::MAX_FORMAT_LEVEL,
+            term_key: None,
             unreadable: None,
             halted: false,
             election: election::Election::new(now, disk.incarnation),
@@ -186,6 +190,11 @@ impl Node {
     /// [`Settings::MAX_FORMAT_LEVEL`].
     pub fn set_readable_level(&mut self, level: u32) {
         self.readable_level = level.min(Settings::MAX_FORMAT_LEVEL);
+    }
+
+    /// Sets the random key that the log gets if this member is its first leader. A driver must call this before any input.
+    pub fn offer_term_key(&mut self, key: TermKey) {
+        self.term_key = Some(key);
     }
 
     /// The newest format level that this member reads.

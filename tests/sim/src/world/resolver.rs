@@ -148,7 +148,7 @@ impl World {
                     let range = search.range();
                     let index = range.through.min(range.after.plus(CLAIM_PAGE));
                     let jobs = entries(&self.oracle.log, range.after, index)
-                        .filter_map(|(index, entry)| Some((progress.filter.job(index, entry)?, Time(0))));
+                        .filter_map(|(index, entry)| Some((progress.job(index, entry)?, Time(0))));
                     lookahead.record(
                         progress,
                         search,

@@ -31,8 +31,10 @@ impl Request {
     /// The first append of a stream.
     pub(super) fn create(tag: String) -> Request {
         let item = QueryItem { types: Vec::new(), tags: vec![tag] };
-        let condition =
-            Condition { exact: true, ..Condition::new(&Query::new(vec![item.clone()]).unwrap(), Index(0)) };
+        let condition = Condition {
+            exact: true,
+            ..Condition::new(&Query::new(vec![item.clone()]).unwrap(), Index(0), self.head.state.hasher)
+        };
         let entries = vec![Entry::from(bytes::Bytes::from("first")).with_tags("y", &item.tags).unwrap()];
         let append = Append { entries, ..Append::plain(Vec::new()) }.with_condition(Some(condition));
         Request { append, item: Some(item), may_fail: false, rules: u64::MAX }
@@ -104,7 +106,10 @@ impl World {
                     let rows =
                         self.model.rows[search.range().after.0 as usize..].iter().filter(|row| row.is_job());
                     let jobs = rows.filter_map(|row| {
-                        Some((queue.filter.job(row.index, row.stored.as_ref()?)?, synod_log::Time(0)))
+                        Some((
+                            queue.filter.job(row.index, row.stored.as_ref()?, self.head.state.hasher)?,
+                            synod_log::Time(0),
+                        ))
                     });
                     let through = Position { tick: 0, index: state.last_index };
                     lookahead.record(&progress, search, JobPage { jobs: jobs.collect(), through });
@@ -158,7 +163,8 @@ impl World {
         let last =
             self.model.rows.iter().rfind(|row| row.matches(&item, false) && !row.original.is_tombstone());
         let after = last.filter(|_| self.random.chance(600)).map_or(Index(0), |row| row.index);
-        let condition = Condition::new(&Query::new(vec![item.clone()]).unwrap(), after);
+        let condition =
+            Condition::new(&Query::new(vec![item.clone()]).unwrap(), after, self.head.state.hasher);
         (item, Condition { exact, retained_only: self.random.chance(300), ..condition })
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use synod_log::history::{
     Content, HistoryFile, Layout, Manifest, Range, Source, Storage, StreamSummary, Task, Tombstones,
 };
-use synod_log::query::{QueryItem, TermHash, TermQuery};
+use synod_log::query::{QueryItem, TermHash, TermHasher, TermQuery};
 use synod_log::resolver::{self, FirstMatch, Resolver, SearchResult};
 use synod_log::state_machine::history::Worker;
 use synod_log::value::{Entry, LogEntry};
@@ -60,7 +60,13 @@ impl Member {
         let mut tombstones = Tombstones::default();
         parts.iter().flat_map(|part| part.iter()).for_each(|(index, entry)| tombstones.add(*index, entry));
         tombstones.prune(manifest.stripped);
-        Ok(View { parts, tombstones, through: self.state.last_index, removals: manifest.removals })
+        Ok(View {
+            parts,
+            tombstones,
+            through: self.state.last_index,
+            removals: manifest.removals,
+            hasher: self.state.hasher,
+        })
     }
 }
 
@@ -99,6 +105,7 @@ impl Storage for Member {
     fn write(
         &self,
         range: Range,
+        _: TermHasher,
         entries: impl Iterator<Item = Result<(Index, LogEntry), Missing>>,
     ) -> Result<(Content, Layout), Missing> {
         let (mut file, mut hash) = (Entries::new(), Xxh3::with_seed(range.after.0 << 32 | range.through.0));
@@ -122,6 +129,7 @@ pub(crate) struct View {
     pub(crate) tombstones: Tombstones,
     through: Index,
     removals: u64,
+    hasher: TermHasher,
 }
 
 impl View {
@@ -136,6 +144,10 @@ impl View {
 impl resolver::Source for View {
     type Error = Missing;
 
+    fn hasher(&self) -> TermHasher {
+        self.hasher
+    }
+
     fn through(&self) -> Index {
         self.through
     }
@@ -146,7 +158,7 @@ impl resolver::Source for View {
 
     fn first_match(&self, query: &TermQuery, after: Index, _: &mut usize) -> Result<FirstMatch, Missing> {
         let matches = |entry: &Entry, item: &QueryItem<TermHash>| {
-            let has = |wanted: &TermHash| entry.terms().any(|term| term == *wanted);
+            let has = |wanted: &TermHash| entry.terms(self.hasher).any(|term| term == *wanted);
             item.tags.iter().all(has) && (item.types.is_empty() || item.types.iter().any(has))
         };
         let found = self.after(after).find(|(_, entry)| query.items.iter().any(|item| matches(entry, item)));

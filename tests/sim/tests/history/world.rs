@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use synod_log::configuration::{Change, ConfigurationEntry};
 use synod_log::history::{HistoryFile, LocalCopy, idle_streams};
+use synod_log::query::{TermHasher, TermKey};
 use synod_log::resolver::{self, Completion};
 use synod_log::state_machine::Effect;
 use synod_log::state_machine::history::{History, Local, Step};
@@ -77,7 +78,8 @@ impl World {
         genesis.settings.conflict_window = [8, 64, 4_096][random.below(3) as usize];
         (genesis.settings.seal_bytes, genesis.settings.deduplication_window) =
             (1_024 << random.below(5), WINDOW);
-        let member = || Member::new(SystemState::new(&genesis), BTreeMap::new());
+        let hasher = TermHasher::Keyed(TermKey(u128::from(seed).to_le_bytes()));
+        let member = || Member::new(SystemState { hasher, ..SystemState::new(&genesis) }, BTreeMap::new());
         let (values, proposals, requests, archive, clock, keyed, receipts, coverage) = Default::default();
         World {
             head: member(),
@@ -269,7 +271,9 @@ impl World {
                 Index(0) => Ok(Default::default()),
                 _ => member.view(&manifest).map(|view| view.tombstones),
             };
-            let outcome = tombstones.and_then(|tombstones| task.run(&manifest, &tombstones, member)).ok();
+            let outcome = tombstones
+                .and_then(|tombstones| task.run(&manifest, &tombstones, member.state.hasher, member))
+                .ok();
             if let Some(HistoryFile { digest, .. }) =
                 outcome.as_ref().and_then(|outcome| outcome.file.as_ref())
             {
@@ -322,7 +326,7 @@ impl World {
             self.submit(
                 id,
                 Request {
-                    append: Append::idle_marker(&tag, version).unwrap(),
+                    append: Append::idle_marker(&tag, version, self.head.state.hasher).unwrap(),
                     item: None,
                     may_fail: true,
                     rules: 0,

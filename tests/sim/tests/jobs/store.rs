@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use synod_log::history::Range;
-use synod_log::query::{QueryItem, TermHash, TermQuery};
+use synod_log::query::{QueryItem, TermHash, TermHasher, TermQuery};
 use synod_log::resolver::{JobPage, JobSearch, Postings, QueueProgress, TimerSearch, skip_timers};
 use synod_log::state_machine::queues::{Match, Position};
 use synod_log::value::Entry;
@@ -48,7 +48,7 @@ impl Postings for Store {
 
 impl Store {
     pub(super) fn add(&mut self, index: Index, entry: &Entry) {
-        self.postings.extend(entry.terms().map(|term| (term, index)));
+        self.postings.extend(entry.terms(TermHasher::Unkeyed).map(|term| (term, index)));
         self.entries.insert(index, entry.clone());
     }
 

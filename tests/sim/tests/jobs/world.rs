@@ -291,8 +291,14 @@ impl World {
             let member = &mut self.member;
             match member.worker.next(&member.state, &local, |_| LocalCopy::Whole) {
                 Some(Step::Run(task)) => {
-                    let outcome =
-                        task.run(&member.state.history.manifest, &Tombstones::default(), member).unwrap();
+                    let outcome = task
+                        .run(
+                            &member.state.history.manifest,
+                            &Tombstones::default(),
+                            member.state.hasher,
+                            member,
+                        )
+                        .unwrap();
                     member.worker.finish(task.id, Some(outcome), now);
                 }
                 Some(Step::Propose(report)) if member.state.history.task.is_some() => {

@@ -18,17 +18,19 @@ use crate::replica::log_view::{ReadView, Scan, with_view};
 use crate::runtime::clock;
 use futures::TryStreamExt;
 use std::sync::Arc;
+use std::time::Duration;
 use synod_index::Direction;
 use synod_log::history::Range;
 use synod_log::state_machine::Reply;
 use synod_log::value::{Identity, Operation, SessionOperation};
-use synod_paxos::{Index, SessionId};
+use synod_paxos::{Consistency, Index, SessionId};
 use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::{
     self, AppendRequest, AppendResponse, CloseSessionRequest, CloseSessionResponse, OpenSessionRequest,
     OpenSessionResponse, ReadBatchRequest, ReadBatchResponse, ReadRequest, ReadResponse, Reason,
     SubscribeRequest, SubscribeResponse, TailRequest, TailResponse,
 };
+use tokio::time::Instant;
 
 /// Largest number of ranges in one batch of reads.
 const MAX_RANGES: usize = 256;
@@ -64,8 +66,12 @@ impl Service {
             remote.scope_append(&mut request)?;
         }
         ensure_active(&self.shared)?;
+        if request.condition.is_some() && handle.final_hasher().is_none() {
+            Box::pin(wait_for_hasher(handle, context.deadline)).await?;
+        }
         let cancel = request.cancel.take();
-        let mut operation = convert::append(request, || self.shared.cluster())?.with_grant(context.share());
+        let mut operation =
+            convert::append(request, handle.hasher(), || self.shared.cluster())?.with_grant(context.share());
         if let Some((cancel, append)) = cancel.zip(operation.as_append_mut()) {
             append.set_withdrawal(Box::pin(self.resolve_cancellation(context, cancel)).await?);
         }
@@ -308,6 +314,17 @@ impl Service {
             consistency::read_point(&self.shared, request.consistency, context.deadline).await?;
         Ok(TailResponse { last_index: last.0, first_index: handle.first_index().0 })
     }
+}
+
+/// Waits for the first leader of a new log. A condition that was hashed without the log's key would miss its conflicts.
+async fn wait_for_hasher(handle: &Handle, deadline: Instant) -> Result<()> {
+    // The deadline of an append's stream may have passed long ago.
+    let deadline = deadline.max(Instant::now() + Duration::from_millis(100));
+    let caught_up = handle.read_point(Consistency::Linearizable, deadline).await;
+    if caught_up.is_ok() && handle.final_hasher().is_some() {
+        return Ok(());
+    }
+    Err(failure::rejected(Reason::NoLeader, "this member has not caught up with a leader yet: retry").into())
 }
 
 fn index_zero() -> Box<v1::Failure> {

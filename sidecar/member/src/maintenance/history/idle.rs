@@ -61,7 +61,9 @@ async fn mark_streams(shared: &Shared, handle: &Handle, category: &str, after: I
         last_tag = last.clone();
         let mut proposals = Vec::new();
         for (tag, version) in page {
-            if let Some(marker) = Append::idle_marker(&tag, version).ok().filter(|_| version > after) {
+            if let Some(marker) =
+                Append::idle_marker(&tag, version, handle.hasher()).ok().filter(|_| version > after)
+            {
                 proposals
                     .push(handle.propose_and_wait(Operation::Append(marker), Some(Instant::now() + TIMEOUT)));
             }

@@ -8,6 +8,7 @@ use synod_log::Index;
 use synod_log::history::{
     Content, HistoryFile, Layout, Manifest, Range, Source, Storage, StreamSummary, Tombstones,
 };
+use synod_log::query::TermHasher;
 use synod_log::value::LogEntry;
 use synod_paxos::recovery::{CommittedTask, Plan};
 
@@ -106,8 +107,9 @@ impl Disks {
                     && self.find(output).is_none()
             };
             if after.files_in(task.range).iter().any(is_needed)
-                && let Err(error) =
-                    self.tombstones(before, task.purge).and_then(|deleted| task.run(before, &deleted, self))
+                && let Err(error) = self
+                    .tombstones(before, task.purge)
+                    .and_then(|deleted| task.run(before, &deleted, plan.state.hasher, self))
             {
                 tracing::warn!(%error, range = %task.range, "a history file cannot be rebuilt");
             }
@@ -140,9 +142,10 @@ impl Storage for Disks {
     fn write(
         &self,
         range: Range,
+        hasher: TermHasher,
         entries: impl Iterator<Item = Result<(Index, LogEntry), TaskError>>,
     ) -> Result<(Content, Layout), TaskError> {
-        let mut writer = FileWriter::create(&self.dir, range, WriteOptions::default())?;
+        let mut writer = FileWriter::create(&self.dir, range, hasher, WriteOptions::default())?;
         for read in entries {
             let (index, logged) = read?;
             writer.push(index, &logged)?;

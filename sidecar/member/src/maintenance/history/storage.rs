@@ -12,6 +12,7 @@ use std::time::Duration;
 use synod_history::{DataSource, Direction, FileReader, FileWriter, WriteOptions};
 use synod_log::Index;
 use synod_log::history::{Content, HistoryFile, Layout, Range, Source, Storage, StreamSummary};
+use synod_log::query::TermHasher;
 use synod_log::value::LogEntry;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -158,6 +159,7 @@ impl Storage for LocalStorage {
     fn write(
         &self,
         range: Range,
+        hasher: TermHasher,
         entries: impl Iterator<Item = Result<(Index, LogEntry), TaskError>>,
     ) -> Result<(Content, Layout), TaskError> {
         let (store, space, caller) = (self.handle.history_store(), self.space.clone(), self.caller.clone());
@@ -169,8 +171,12 @@ impl Storage for LocalStorage {
                 "too little space is left: make the volume larger",
             )),
         });
-        let mut writer =
-            FileWriter::create(store.data_dir(), range, WriteOptions { check, ..Default::default() })?;
+        let mut writer = FileWriter::create(
+            store.data_dir(),
+            range,
+            hasher,
+            WriteOptions { check, ..Default::default() },
+        )?;
         for read in entries {
             let (index, logged) = read?;
             writer.push(index, &logged)?;

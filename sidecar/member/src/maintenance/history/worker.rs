@@ -128,7 +128,9 @@ async fn run_task(
             }
         };
         let task = task.clone();
-        let outcome = with_storage(shared, handle, move |storage| task.run(&manifest, &tombstones, storage));
+        let hasher = handle.hasher();
+        let outcome =
+            with_storage(shared, handle, move |storage| task.run(&manifest, &tombstones, hasher, storage));
         outcome.await.map_err(|error| error.to_string())
     };
     let mut history = handle.watch_history();

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use synod_archive::LogView;
+use synod_log::query::TermHasher;
 use synod_log::resolver::{Search, SearchResult};
 use synod_log::state_machine::{Checkpoints, Reply, SystemState, history};
 use synod_log::value::{Append, Operation};
@@ -437,6 +438,17 @@ impl Handle {
     /// The same with the table of tombstones.
     pub(crate) fn applied_history(&self) -> &AppliedHistory {
         &self.0.cache.history
+    }
+
+    /// The log's hash function; `None` until this member has applied the start of the first leader.
+    pub(crate) fn final_hasher(&self) -> Option<TermHasher> {
+        self.0.cache.hasher.get().copied()
+    }
+
+    /// The hash function of the entries that are applied by now. Terms for later ones need [`Handle::final_hasher`].
+    pub(crate) fn hasher(&self) -> TermHasher {
+        // Without entries, any function finds the same.
+        self.final_hasher().unwrap_or(TermHasher::Unkeyed)
     }
 
     /// Whether this applied entry and all later ones are in memory.

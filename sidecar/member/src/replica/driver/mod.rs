@@ -30,6 +30,7 @@ pub use peers::Identity;
 pub(crate) use peers::Link;
 pub use reports::{ApplicationState, History, StatusReport, StatusSummary};
 pub use slot_reads::PageSize;
+use synod_log::query::TermKey;
 
 use crate::replica::history::store::HistoryStore;
 use crate::replica::page_cache::PageCache;
@@ -51,8 +52,8 @@ use synod_log::state_machine::Checkpoints;
 use synod_log::state_machine::SystemState;
 use synod_log::value::{Operation, SessionOperation};
 use synod_paxos::{
-    Applied, Incoming, Input, Instant, MemberId, Node, Notice, Output, RequestId, SessionId, Slot, Write,
-    WriteBatch,
+    Applied, DurableState, Incoming, Input, Instant, MemberId, Node, Notice, Output, RequestId, SessionId,
+    Slot, Write, WriteBatch,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
@@ -85,6 +86,13 @@ pub enum Fatal {
         /// The slot of the value.
         slot: Slot,
     },
+}
+
+/// Starts the core with the randomness that it cannot draw itself.
+fn new_node(state: DurableState) -> Result<Node, Fatal> {
+    let mut node = Node::new(state, clock::now(), clock::random_seed()?)?;
+    node.offer_term_key(TermKey(clock::random_bytes()?));
+    Ok(node)
 }
 
 /// Makes the core read no format level above `readable`, even if this build could decode it.
@@ -185,7 +193,7 @@ impl Driver {
     ) -> Result<(Driver, Handle), Fatal> {
         let Opened { state, storage, reader } = disk;
         let position = stored_position(&state.system)?;
-        let mut node = Node::new(state, clock::now(), clock::random_seed()?)?;
+        let mut node = new_node(state)?;
         limit_format_level(&mut node, readable_level)?;
         if let Some(election) = election {
             tracing::warn!(?election, "overriding the log's election timing");

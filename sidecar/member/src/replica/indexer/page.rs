@@ -35,9 +35,9 @@ impl Page {
                 why: format!("entry {} is missing", span.first),
             });
         }
-        let mut terms = Vec::new();
+        let (mut terms, hasher) = (Vec::new(), handle.hasher());
         for (index, logged) in (span.first..).zip(&entries) {
-            terms.extend(logged.entry.terms());
+            terms.extend(logged.entry.terms(hasher));
             // Two terms of an entry may have one hash.
             terms.sort_unstable();
             terms.dedup();

@@ -6,7 +6,7 @@ use crate::runtime::blocking::run_blocking;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::history::Range;
-use synod_log::query::{TermHash, TermQuery};
+use synod_log::query::TermQuery;
 use synod_log::resolver::{Search, SearchResult};
 use synod_log::value::Entry;
 use synod_log::{Index, RequestId};
@@ -49,7 +49,8 @@ async fn run_batch(handle: &Handle, searches: Vec<Search>) -> BTreeMap<RequestId
 pub(crate) async fn find_key(handle: &Handle, key: &[u8], deadline: Instant) -> Option<(Index, Entry)> {
     let scan = Scan::forward(Range { after: Index(0), through: handle.position().index }, PageSize::ONE);
     let view = ReadView::new(handle);
-    let candidates = scan.candidates(&view, &TermQuery::of(TermHash::key(key)), deadline).await.ok()??;
+    let candidates =
+        scan.candidates(&view, &TermQuery::of(handle.hasher().key(key)), deadline).await.ok()??;
     let (index, logged) = scan.read(&view, Some(candidates)).await.ok()?.entries.pop()?;
     Some((index, logged.entry))
 }

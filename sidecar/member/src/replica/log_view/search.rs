@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_index::{Direction, Matches, Span};
 use synod_log::history::{HistoryFile, Range};
-use synod_log::query::TermQuery;
+use synod_log::query::{TermHasher, TermQuery};
 use synod_log::resolver::{FirstMatch, Postings, Search, SearchResult, Source};
 use synod_log::value::{Entry, LogEntry};
 use synod_log::{Index, limits};
@@ -301,6 +301,10 @@ impl ResolverSource<'_> {
 
 impl Source for ResolverSource<'_> {
     type Error = ReadError;
+
+    fn hasher(&self) -> TermHasher {
+        self.searcher.view.handle.hasher()
+    }
 
     fn through(&self) -> Index {
         self.searcher.through

@@ -43,7 +43,8 @@ impl Tally {
             let through =
                 versions.get(position + 1).map_or(range.through, |next| next.after.min(range.through));
             let mut rest = Range { after: range.after.max(version.after), through };
-            let terms = bucket.into_iter().fold(version.query.terms(), |terms, bucket| terms.and(bucket));
+            let terms =
+                bucket.into_iter().fold(version.query.terms(queue.hasher), |terms, bucket| terms.and(bucket));
             while rest.after < rest.through && self.count < MAX_COUNT && self.pages < MAX_PAGES {
                 let (jobs, end) = match bucket {
                     Some(_) => postings.find(&terms, rest, PAGE)?,
@@ -69,8 +70,7 @@ impl Tally {
         if let Ok((stored, examined)) = view.read_at(suspects, PAGE_BYTES).await
             && let Ok(visible) = view.hide_deleted(stored)
         {
-            let jobs =
-                visible.iter().filter_map(|(index, logged)| reader.queue.filter.job(*index, &logged.entry));
+            let jobs = visible.iter().filter_map(|(index, logged)| reader.queue.job(*index, &logged.entry));
             self.sample.splice(..examined, jobs.map(|job| job.index));
         }
         self.count -= (sampled - self.sample.len()) as u64;
@@ -132,7 +132,7 @@ impl Untracked {
     fn search(postings: &Searcher, queue: &QueueProgress) -> Result<Untracked, ReadError> {
         let mut counts = Untracked::default();
         if queue.may_have_timers(queue.scanned.timer) {
-            let query = queue.filter.terms(Index(0));
+            let query = queue.terms(Index(0));
             let scheduled =
                 TimerSearch { query, ..TimerSearch::all(queue.end.timer, queue.timers.last_index) };
             let due =

@@ -112,7 +112,7 @@ impl JobReader<'_> {
 
     fn jobs_among(self, entries: &[(Index, LogEntry)]) -> Vec<(Match, Time)> {
         let job = |(index, logged): &(Index, LogEntry)| {
-            Some((self.queue.filter.job(*index, &logged.entry)?, logged.time.unwrap_or_default()))
+            Some((self.queue.job(*index, &logged.entry)?, logged.time.unwrap_or_default()))
         };
         entries.iter().filter_map(job).collect()
     }
@@ -177,7 +177,7 @@ impl JobReader<'_> {
         let (mut entries, mut rest) = (Vec::new(), indexes);
         while !rest.is_empty() {
             let (mut page, examined) = self.read_some(rest).await?;
-            page.retain(|(index, logged)| self.queue.filter.job(*index, &logged.entry).is_some());
+            page.retain(|(index, logged)| self.queue.job(*index, &logged.entry).is_some());
             entries.extend(page);
             rest = &rest[examined..];
         }

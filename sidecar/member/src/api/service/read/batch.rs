@@ -48,8 +48,11 @@ impl Batch {
             .enumerate()
             .filter_map(|(position, range)| batch.validate(remote, position, range))
             .partition(|request| request.selection.is_filtered());
-        let scans =
-            Vec::from_iter(filtered.iter().map(|request| (request.scan, request.selection.terms.clone())));
+        let scans = Vec::from_iter(
+            filtered
+                .iter()
+                .map(|request| (request.scan, request.selection.terms(&batch.view.handle).clone())),
+        );
         // Before the permit is taken, because it may wait for the tag index.
         let candidates = match scans.is_empty() {
             true => Vec::new(),

@@ -7,7 +7,7 @@ use crate::api::service::scope::Remote;
 use crate::net::access::{Grant, Permission};
 use crate::replica::driver::Handle;
 use crate::replica::log_view::{Page, ReadError, ReadView, Scan};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use synod_index::Direction;
 use synod_log::Index;
 use synod_log::query::{Query, TermQuery};
@@ -43,8 +43,7 @@ impl Mode {
 /// What one reader asks for, within its grant.
 pub(in crate::api) struct Selection {
     query: Query,
-    /// The query's hashes, with those of its tombstones.
-    pub(super) terms: TermQuery,
+    terms: OnceLock<TermQuery>,
     mode: Mode,
     /// Set if it limits the categories that the reader may see.
     grant: Option<Arc<Grant>>,
@@ -55,7 +54,7 @@ impl Selection {
     pub(in crate::api) fn new(remote: Option<&Remote>, query: Query, mode: Mode) -> Selection {
         let grant =
             remote.filter(|remote| remote.readable().is_some()).map(|remote| remote.principal.grant.clone());
-        Selection { terms: query.terms().with_tombstones(), query, mode, grant }
+        Selection { terms: OnceLock::new(), query, mode, grant }
     }
 
     /// Validates and authorizes a request.
@@ -72,6 +71,16 @@ impl Selection {
             remote.scope_query("read", &mut query)?;
         }
         Ok(Selection::new(remote, convert::query(Some(query))?, mode))
+    }
+
+    /// The query's hashes, with those of its tombstones. A subscription may begin before the log has its hash function; until
+    /// then, every entry is a candidate.
+    pub(super) fn terms(&self, handle: &Handle) -> &TermQuery {
+        static ALL: TermQuery = Query { items: Vec::new() };
+        match handle.final_hasher() {
+            Some(hasher) => self.terms.get_or_init(|| self.query.terms(hasher).with_tombstones()),
+            None => &ALL,
+        }
     }
 
     pub(in crate::api) fn is_filtered(&self) -> bool {
@@ -133,7 +142,7 @@ impl Selection {
         }
         let limit = scan.bounds.entries;
         loop {
-            let candidates = scan.candidates(view, &self.terms, deadline).await?;
+            let candidates = scan.candidates(view, self.terms(&view.handle), deadline).await?;
             let permit = acquire_permit().await;
             let page = scan.read(view, candidates).await?;
             let Page { entries: stored, mut through } =

@@ -249,8 +249,8 @@ impl Subscription {
         let progress_interval = self.progress_interval();
         let may_progress = self.selection.is_filtered() || self.has_progress();
         let Subscription { handle, next, selection, .. } = self;
-        let watch =
-            selection.is_filtered().then(|| handle.tag_index().watch(&selection.terms, next.previous()));
+        let terms = selection.terms(handle);
+        let watch = (!terms.matches_all()).then(|| handle.tag_index().watch(terms, next.previous()));
         let bound = self.until.into_iter().chain(self.catching_up).min();
         let step = tokio::select! {
             biased;

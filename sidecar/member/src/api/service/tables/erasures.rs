@@ -30,8 +30,11 @@ impl ErasureSearch<'_> {
             range.after = through;
             entries.retain(|(_, logged)| logged.entry.marker() == Some(Marker::Erase));
             let Some((first, _)) = entries.first() else { continue };
-            let streams =
-                entries.iter().flat_map(|(_, logged)| logged.entry.tags()).map(TermHash::tag).collect();
+            let streams = entries
+                .iter()
+                .flat_map(|(_, logged)| logged.entry.tags())
+                .map(|name| self.handle.hasher().tag(name))
+                .collect();
             // A purge removes the tags by which the rows are found.
             if self.has_redacted_row(streams, through).await?
                 || self.deletions().purge.is_some_and(|purge| purge.target >= *first)
@@ -49,7 +52,7 @@ impl ErasureSearch<'_> {
     async fn has_redacted_row(&self, streams: Vec<TermHash>, through: Index) -> Result<bool> {
         // An item needs any of its `types`, which may be terms of any kind.
         let shared = TermQuery {
-            items: vec![QueryItem { types: streams, tags: vec![TermHash::category(self.table)] }],
+            items: vec![QueryItem { types: streams, tags: vec![self.handle.hasher().category(self.table)] }],
         };
         let (prefix, mut range) =
             ([self.table, ":", self.prefix].concat(), Range { after: Index(0), through });

@@ -8,7 +8,7 @@ use crate::replica::log_view::{ReadError, ReadView, Scan, Searcher, with_view};
 use synod_index::Direction;
 use synod_log::Index;
 use synod_log::history::Range;
-use synod_log::query::{Query, QueryItem, TermHash, TermQuery};
+use synod_log::query::{Query, QueryItem, TermQuery};
 use synod_log::value::LogEntry;
 use synod_proto::v1::{GetRowsResponse, Row};
 use tokio::time::Instant;
@@ -85,7 +85,7 @@ impl RowReader<'_> {
     async fn search(&self, view: ReadView, tags: &[String]) -> Result<Batch, ReadError> {
         let through = self.through(&view)?;
         let view = view.at(through);
-        let queries = tags.iter().map(|tag| TermQuery::of(TermHash::tag(tag))).collect();
+        let queries = tags.iter().map(|tag| TermQuery::of(self.handle.hasher().tag(tag))).collect();
         let last = Searcher::last_matches(&view, queries, through, self.deadline).await?;
         let mut indexes = Vec::from_iter(last.iter().copied().filter(|index| *index > Index(0)));
         indexes.sort_unstable();
