@@ -76,6 +76,9 @@ func (r *Replica[R]) applyAll(entries *synod.Subscription) error {
 func (r *Replica[R]) apply(entry synod.Entry) error {
 	var out outcome[R]
 	err := r.call("Apply", entry.Index, func() error {
+		if entry.System {
+			return nil
+		}
 		result, err := r.machine.Apply(entry)
 		if errors.Is(err, ErrInvalidEntry) {
 			slog.Warn("synod: skipping an invalid entry", "index", entry.Index, "error", err)

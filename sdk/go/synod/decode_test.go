@@ -21,6 +21,7 @@ func TestEveryPrefixOfAPageDecodesAsWithTheGeneratedCode(t *testing.T) {
 		{Index: 4, Payload: []byte("four"), Headers: map[string]string{"h": "v"}},
 		{Index: 5, Tags: []string{"a"}, Tombstone: synodpb.Tombstone_TOMBSTONE_ERASE},
 		{Index: 6, Redacted: true},
+		{Index: 6, Type: "synod.cancel", System: true},
 		{Index: 7, DueTime: at},
 		newer,
 	}})

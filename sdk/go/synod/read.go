@@ -83,6 +83,8 @@ type Entry struct {
 	Tombstone Tombstone
 	// Redacted: one of the entry's streams was erased, so it has lost its payload and headers.
 	Redacted bool
+	// System: the log has appended it for itself. Only raw reads, and queries for its type, return it.
+	System bool
 	// DueTime is when queues may deliver the entry; zero if it has no delay.
 	DueTime time.Time
 }
@@ -93,7 +95,7 @@ func (e Entry) Text() string { return string(e.Payload) }
 func entryOf(wire *synodpb.Entry) Entry {
 	return Entry{
 		Index: wire.GetIndex(), Payload: wire.GetPayload(), Headers: wire.GetHeaders(), Type: wire.GetType(), Tags: wire.GetTags(),
-		Grant: wire.GetGrant(), Tombstone: Tombstone(wire.GetTombstone()), Redacted: wire.GetRedacted(),
+		Grant: wire.GetGrant(), Tombstone: Tombstone(wire.GetTombstone()), Redacted: wire.GetRedacted(), System: wire.GetSystem(),
 		Time: timeOf(wire.GetTime()), DueTime: timeOf(wire.GetDueTime()),
 	}
 }

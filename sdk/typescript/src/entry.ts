@@ -50,6 +50,8 @@ export class Entry {
   readonly tombstone: Tombstone | undefined = undefined;
   /** Whether one of its streams was erased, so that it has lost its payload and headers. */
   readonly redacted: boolean = false;
+  /** Whether the log has appended it for itself. Only raw reads, and queries for its type, return it. */
+  readonly system: boolean = false;
   /** When it was proposed, by the wall clock of the leader, and never before the previous entry. */
   readonly time: Date | undefined;
   /** When queues may deliver it; undefined if it has no delay. */
@@ -74,7 +76,7 @@ export class Entry {
 
 /** An entry of a response. It bypasses the constructor, which would copy the payload. */
 export function decodeEntry(message: wire.Entry): Entry {
-  const { index, payload, headers, type, tags, grant, tombstone, redacted, time, dueTime } = message;
+  const { index, payload, headers, type, tags, grant, tombstone, redacted, system, time, dueTime } = message;
   const entry = Object.create(Entry.prototype);
   entry.index = toNumber(index);
   // An empty payload is not on the wire.
@@ -85,6 +87,7 @@ export function decodeEntry(message: wire.Entry): Entry {
   entry.grant = grant ?? "";
   entry.tombstone = TOMBSTONES[tombstone ?? 0];
   entry.redacted = redacted ?? false;
+  entry.system = system ?? false;
   entry.time = time ? toDate(time) : undefined;
   entry.dueTime = dueTime ? toDate(dueTime) : undefined;
   return entry;

@@ -55,6 +55,7 @@ export function synchronous<T>(result: T, name: string): T {
 }
 
 export function applyEntry(machine: StateMachine, entry: Entry): ApplyOutcome {
+  if (entry.system) return { result: undefined };
   const { index } = entry;
   try {
     return { result: synchronous(machine.apply(entry), "apply") };

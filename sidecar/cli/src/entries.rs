@@ -272,5 +272,6 @@ pub(super) fn entry_json(entry: &Entry) -> JsonEntry {
         .with_tags(entry.event_type.clone(), entry.tags.clone())
         .with_grant(entry.grant.clone())
         .with_markers(tombstone, entry.redacted)
+        .with_system(entry.system)
         .with_due_time(entry.due_time.and_then(log_time))
 }

@@ -428,7 +428,11 @@ pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
         .flat_map(|source| disks.entries(source))
     {
         let (index, LogEntry { time, entry }) = read.context(unreadable)?;
-        let Some(entry) = tombstones.view(index, entry).filter(|_| range.contains(index)) else { continue };
+        let Some(entry) =
+            tombstones.view(index, entry).filter(|entry| range.contains(index) && !entry.is_system())
+        else {
+            continue;
+        };
         // Convert to an I/O error, so that a closed pipe is recognised and ignored.
         serde_json::to_writer(&mut out, &JsonEntry::from_logged(index.0, &LogEntry { time, entry }))
             .map_err(std::io::Error::from)?;

@@ -69,6 +69,8 @@ class Entry:
     redacted: bool = False
     #: When queues may deliver it; None if it has no delay.
     due_time: datetime | None = None
+    #: The log has appended it for itself. Only raw reads, and queries for its type, return it.
+    system: bool = False
 
     @property
     def text(self) -> str:
@@ -99,7 +101,9 @@ def decode_entry(wire: log_pb2.Entry) -> Entry:
     """The entry of a response."""
     time, due = optional_time(wire, "time"), optional_time(wire, "due_time")
     headers, tags, tombstone = dict(wire.headers), tuple(wire.tags), _TOMBSTONES.get(wire.tombstone)
-    return Entry(wire.index, wire.payload, time, headers, wire.type, tags, wire.grant, tombstone, wire.redacted, due)
+    return Entry(
+        wire.index, wire.payload, time, headers, wire.type, tags, wire.grant, tombstone, wire.redacted, due, wire.system
+    )
 
 
 def decode(

@@ -428,7 +428,8 @@ class Replica(Generic[M]):
         with self._using_machine(self._scope):
             result = invalid = None
             try:
-                result = self._call("apply", entry.index, entry)
+                if not entry.system:
+                    result = self._call("apply", entry.index, entry)
             except InvalidEntryError as error:
                 invalid = InvalidEntryError(f"entry {entry.index} is invalid: {error.message}", index=entry.index)
                 logger.warning("%s; it is skipped", invalid.message)

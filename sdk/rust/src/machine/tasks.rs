@@ -144,6 +144,10 @@ async fn apply_all<M: Machine>(
 
 fn apply_one<M: Machine>(shared: &Shared<M>, entry: &Entry) -> Result<(), ReplicaError> {
     shared.write(|state| {
+        if entry.system {
+            state.applied = entry.index;
+            return Ok(());
+        }
         let result = run_catching_panics("apply", entry.index, || match state.machine.apply(entry) {
             Ok(output) => Ok(Ok(output)),
             Err(ApplyError::InvalidEntry(message)) => Ok(Err(message)),

@@ -122,6 +122,8 @@ pub struct Entry {
     pub tombstone: Option<Tombstone>,
     /// Whether one of its streams was erased, so that it has lost its payload and headers.
     pub redacted: bool,
+    /// Whether the log has appended it for itself. Only raw reads, and queries for its type, return it.
+    pub system: bool,
     /// No queue delivers it before this time; `None` if it was appended without a delay or due time.
     pub due_time: Option<SystemTime>,
 }
@@ -139,6 +141,7 @@ impl Entry {
             grant: None,
             tombstone: None,
             redacted: false,
+            system: false,
             due_time: None,
         }
     }
@@ -155,11 +158,25 @@ impl Entry {
 impl From<v1::Entry> for Entry {
     fn from(entry: v1::Entry) -> Entry {
         let tombstone = Tombstone::from_wire(entry.tombstone());
-        let v1::Entry { index, payload, time, headers, r#type, tags, grant, redacted, due_time, .. } = entry;
+        let v1::Entry {
+            index, payload, time, headers, r#type, tags, grant, redacted, system, due_time, ..
+        } = entry;
         let grant = Some(grant).filter(|name| !name.is_empty());
         let event_type = Some(r#type).filter(|name| !name.is_empty());
         let (time, due_time) = (time.and_then(system_time), due_time.and_then(system_time));
-        Entry { index, payload, time, headers, event_type, tags, grant, tombstone, redacted, due_time }
+        Entry {
+            index,
+            payload,
+            time,
+            headers,
+            event_type,
+            tags,
+            grant,
+            tombstone,
+            redacted,
+            system,
+            due_time,
+        }
     }
 }
 

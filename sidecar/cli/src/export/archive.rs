@@ -19,7 +19,10 @@ pub(super) async fn export(archive: &Archive, to: Repository, file_bytes: u64) -
     let after = Index(dataset.exported()).min(through);
     let tombstones = find_tombstones(archive, &tail, after).await?;
     let mut push = async |(index, LogEntry { time, entry }): (Index, LogEntry)| {
-        let Some(entry) = tombstones.view(index, entry).filter(|_| index > after) else { return Ok(()) };
+        let Some(entry) = tombstones.view(index, entry).filter(|entry| index > after && !entry.is_system())
+        else {
+            return Ok(());
+        };
         dataset.push(&client_entry(index, LogEntry { time, entry })).await
     };
     for file in manifest.files_in(Range { after, through }) {

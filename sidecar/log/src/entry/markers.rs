@@ -54,6 +54,9 @@ fn hashed_key(key: &[u8], hasher: TermHasher) -> Vec<u8> {
 }
 
 impl Entry {
+    /// The types of system entries begin with this, and no client can append such a type.
+    pub const SYSTEM_TYPE_PREFIX: &str = "synod.";
+
     /// Returns the tombstone of a stream.
     ///
     /// # Errors
@@ -70,6 +73,12 @@ impl Entry {
     /// Whether the entry ends its stream, which is its only tag.
     pub fn is_tombstone(&self) -> bool {
         self.marker().is_some_and(Marker::is_tombstone)
+    }
+
+    /// Whether the log has appended it for itself. Applications get it only if they ask for it.
+    #[inline]
+    pub fn is_system(&self) -> bool {
+        self.has_fields() && self.marker() == Some(Marker::Withdrawal)
     }
 
     pub(super) fn check_marker(&self) -> Result<(), DecodeError> {

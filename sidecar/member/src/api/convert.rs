@@ -303,6 +303,7 @@ pub(super) fn new_entries(entries: Vec<v1::NewEntry>) -> Result<Vec<Entry>> {
         } else if headers.is_empty() && r#type.is_empty() && tags.is_empty() {
             Entry::from(payload)
         } else {
+            check_not_reserved(&r#type)?;
             let entry = Entry::new(payload, &headers).map_err(failure::invalid)?;
             entry.with_tags(&r#type, &tags).map_err(failure::invalid)?
         };
@@ -312,6 +313,17 @@ pub(super) fn new_entries(entries: Vec<v1::NewEntry>) -> Result<Vec<Entry>> {
         });
     }
     Ok(converted)
+}
+
+fn check_not_reserved(event_type: &str) -> Result<()> {
+    let prefix = Entry::SYSTEM_TYPE_PREFIX;
+    if event_type.starts_with(prefix) {
+        let message = format!(
+            "types that begin with {prefix:?} are reserved for system entries: choose another `type`"
+        );
+        return Err(failure::invalid(message));
+    }
+    Ok(())
 }
 
 fn new_due(due: v1::new_entry::Due) -> Result<Due> {
@@ -382,6 +394,7 @@ pub(super) fn entry(index: u64, logged: LogEntry) -> v1::Entry {
         Some(Marker::Redacted | Marker::KeyOnly | Marker::Withdrawal) | None => v1::Tombstone::Unspecified,
     });
     let redacted = entry.marker() == Some(Marker::Redacted);
+    let system = entry.is_system();
     let due_time = entry.due_time().map(|time| synod_proto::timestamp(time.0));
     v1::Entry {
         index,
@@ -394,6 +407,7 @@ pub(super) fn entry(index: u64, logged: LogEntry) -> v1::Entry {
         grant,
         tombstone,
         redacted,
+        system,
     }
 }
 

@@ -47,6 +47,9 @@ pub struct JsonEntry {
     /// True if one of its streams was erased, so that it has lost its payload and headers; otherwise absent.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     redacted: bool,
+    /// True if the log has appended it for itself; otherwise absent. Only raw reads, and queries for its type, return it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    system: bool,
 }
 
 impl JsonEntry {
@@ -73,6 +76,7 @@ impl JsonEntry {
             grant: None,
             tombstone: None,
             redacted: false,
+            system: false,
         }
     }
 
@@ -106,6 +110,12 @@ impl JsonEntry {
         JsonEntry { tombstone, redacted, ..self }
     }
 
+    /// The same entry as a system entry, or as that of an application.
+    #[must_use]
+    pub fn with_system(self, system: bool) -> JsonEntry {
+        JsonEntry { system, ..self }
+    }
+
     /// An entry read from a disk.
     pub fn from_logged(index: u64, logged: &LogEntry) -> JsonEntry {
         super::convert::entry(index, logged.clone()).into()
@@ -125,6 +135,7 @@ impl From<v1::Entry> for JsonEntry {
             grant,
             tombstone: _,
             redacted,
+            system,
             due_time,
         } = wire;
         let time = time.and_then(|time| synod_proto::micros(&time)).map(Time);
@@ -132,6 +143,7 @@ impl From<v1::Entry> for JsonEntry {
         JsonEntry::new(index, &payload, time, headers)
             .with_tags(event_type, tags)
             .with_markers(tombstone, redacted)
+            .with_system(system)
             .with_due_time(due_time.as_ref().and_then(synod_proto::micros).map(Time))
             .with_grant(Some(grant).filter(|name| !name.is_empty()))
     }

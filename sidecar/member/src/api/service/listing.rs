@@ -7,6 +7,7 @@ use crate::net::access::is_category;
 use crate::replica::driver::RequestError;
 use crate::replica::log_view::{Listing, NameCache, NameKind, ReadView, with_view};
 use synod_log::limits;
+use synod_log::value::Entry;
 use synod_proto::v1::{
     ListStreamsRequest, ListStreamsResponse, ListTypesRequest, ListTypesResponse, Reason, StreamInfo,
 };
@@ -47,7 +48,8 @@ impl Service {
         request: ListTypesRequest,
     ) -> Result<ListTypesResponse> {
         let (listing, next) = self.list_names(context, NameKind::Type, "", request).await?;
-        Ok(ListTypesResponse { types: listing.names.into_keys().collect(), next })
+        let types = listing.names.into_keys().filter(|name| !name.starts_with(Entry::SYSTEM_TYPE_PREFIX));
+        Ok(ListTypesResponse { types: types.collect(), next })
     }
 
     /// A page of the names with this prefix, and `after` of the next page.

@@ -86,6 +86,7 @@ mod tests {
             grant: _,
             tombstone: _,
             redacted: _,
+            system: _,
             due_time: _,
         } = v1::Entry::default();
         let entry = |bits: u64| {

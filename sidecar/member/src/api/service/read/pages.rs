@@ -34,17 +34,24 @@ pub(crate) async fn acquire_permit() -> Option<PagePermit> {
 }
 
 /// Returns placeholders for the encoded pages at the start of `range`, and their last index. Its entries must be
-/// [unchanged](ReadView::is_unchanged_from), so that they are the same for all readers.
-pub(super) async fn encoded_pages(view: &ReadView, range: Range) -> Result<(Vec<Entry>, Index), ReadError> {
+/// [unchanged](ReadView::is_unchanged_from), so that they are the same for all readers. `None` if the first page has a system
+/// entry, which only some readers get.
+pub(super) async fn encoded_pages(
+    view: &ReadView,
+    range: Range,
+) -> Result<Option<(Vec<Entry>, Index)>, ReadError> {
     let (cache, first) = (view.handle.page_cache(), range.after.next());
     let through = match cache.get(first, range.through, PAGE.bytes) {
-        Ok((pages, last)) => return Ok((pages.into_iter().map(codec::encoded_page).collect(), last)),
+        Ok((pages, last)) => return Ok(Some((pages.into_iter().map(codec::encoded_page).collect(), last))),
         Err(through) => through,
     };
     let page = view.read_range(Range { through, ..range }, Direction::Forward, ENCODED_PAGE).await?;
+    if page.entries.iter().any(|(_, logged)| logged.entry.is_system()) {
+        return Ok(None);
+    }
     let encoded = encode_page(page.entries);
     cache.insert(first, page.through, encoded.clone());
-    Ok((vec![codec::encoded_page(encoded)], page.through))
+    Ok(Some((vec![codec::encoded_page(encoded)], page.through)))
 }
 
 /// A requested limit, where 0 means the default.

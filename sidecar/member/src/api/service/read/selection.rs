@@ -171,6 +171,9 @@ impl Selection {
         let mut entries = if self.mode == Mode::Raw { stored } else { view.hide_deleted(stored)? };
         if self.is_filtered() {
             entries.retain(|(_, logged)| self.query.matches(&logged.entry));
+        } else if self.mode != Mode::Raw {
+            // They have no tags, so a query matches them only if it names their type.
+            entries.retain(|(_, logged)| !logged.entry.is_system());
         }
         Ok(entries)
     }

@@ -237,8 +237,9 @@ impl Subscription {
         if self.format == Format::EncodedPages && view.is_unchanged_from(range.after.next()) {
             // The subscribers who wait for a permit then find this page in the cache.
             let permit = pages::acquire_permit().await;
-            let (entries, through) = pages::encoded_pages(&view, range).await?;
-            return Ok((entries, through, permit));
+            if let Some((entries, through)) = pages::encoded_pages(&view, range).await? {
+                return Ok((entries, through, permit));
+            }
         }
         let (page, permit) =
             Box::pin(self.selection.page(&view, Scan::forward(range, PAGE), deadline)).await?;
