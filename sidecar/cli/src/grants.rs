@@ -75,6 +75,7 @@ fn to_json(grant: &GrantUsage) -> Value {
         "checkpoints": grant.checkpoints,
         "lock_rows": grant.lock_rows,
         "schedules": grant.schedules,
+        "pending_deletions": grant.pending_deletions,
         "retention_hold_ms": held,
         "retention_hold_limit_ms": limit,
     })

@@ -1,6 +1,7 @@
 //! Appends: the operation that adds entries to the log, with its conditions and its duplicate detection.
 
 use super::SystemState;
+use super::grants::Share;
 use super::outcome::{ApplyError, CommandError, QueueReply, Reply};
 use super::preconditions::{Condition, Preconditions, Stub};
 use super::queues::Acknowledgement;
@@ -26,6 +27,7 @@ const WITH_FIELDS: u8 = 8;
 const WITH_PRECONDITIONS: u8 = 16;
 const WITH_GRANT: u8 = 32;
 const CONFIRMS_BY_NAME: u8 = 64;
+const WITH_DELETION_SHARE: u8 = 128;
 
 /// Entries that share a slot and get consecutive indexes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,6 +89,18 @@ impl Append {
     /// Records the grant in every entry.
     pub fn set_grant(&mut self, grant: &GrantName) {
         self.entries.iter_mut().for_each(|entry| entry.grant = Some(grant.clone()));
+    }
+
+    /// Records the grant, and its share if the entries delete streams.
+    pub(super) fn set_share(&mut self, share: &Share) {
+        self.set_grant(&share.grant);
+        if self.entries.iter().any(Entry::is_tombstone) {
+            self.preconditions.get_or_insert_default().deletion_share = Some(share.percent);
+        }
+    }
+
+    fn deletion_share(&self) -> Option<Share> {
+        Some(Share { percent: self.preconditions.as_ref()?.deletion_share?, grant: self.grant()?.clone() })
     }
 
     /// The jobs that the append completes, if there are any.
@@ -225,6 +239,9 @@ impl Append {
         }
         if let Some(preconditions) = &self.preconditions {
             preconditions.write(w);
+            if let Some(percent) = preconditions.deletion_share {
+                w.u8(percent);
+            }
         }
         match &self.identity {
             Identity::None => {}
@@ -288,12 +305,18 @@ fn precondition_flags(preconditions: &Preconditions) -> u8 {
     if preconditions.confirms_by_name {
         flags |= CONFIRMS_BY_NAME;
     }
+    if preconditions.deletion_share.is_some() {
+        flags |= WITH_DELETION_SHARE;
+    }
     flags
 }
 
 fn read_preconditions(flags: u8, r: &mut Reader) -> Result<Box<Preconditions>, DecodeError> {
     let mut preconditions = Box::new(Preconditions::read(r)?);
     preconditions.confirms_by_name = flags & CONFIRMS_BY_NAME != 0;
+    if flags & WITH_DELETION_SHARE != 0 {
+        preconditions.deletion_share = Some(r.u8()?);
+    }
     Ok(preconditions)
 }
 
@@ -407,7 +430,8 @@ impl SystemState {
         let withdrawn =
             append.withdrawal().map(|withdrawal| self.check_withdrawal(withdrawal)).transpose()?;
         if has_fields && append.entries.iter().any(|entry| entry.marker().is_some()) {
-            self.admit_tombstones(&append.entries, append.condition().map(|condition| condition.after))?;
+            let version = append.condition().map(|condition| condition.after);
+            self.admit_tombstones(&append.entries, version, append.deletion_share())?;
         }
         if let Some(ack) = append.ack() {
             self.queues.acknowledge(ack, self.log_time);

@@ -103,7 +103,7 @@ impl Operation {
     pub fn with_grant(mut self, share: Option<Share>) -> Operation {
         let Some(share) = share else { return self };
         if let Some(append) = self.as_append_mut() {
-            append.set_grant(&share.grant);
+            append.set_share(&share);
         }
         if self.may_add_rows() { Operation::Granted(share, Box::new(self)) } else { self }
     }

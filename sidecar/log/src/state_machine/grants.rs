@@ -31,7 +31,12 @@ impl Share {
     /// The rows that an owner with this share may have, in a table in which others have `others`.
     pub(super) fn rows(share: Option<&Share>, others: usize, capacity: usize) -> usize {
         let free = capacity.saturating_sub(others);
-        share.map_or(free, |share| (free * usize::from(share.percent) / 100).max(usize::from(free > 1)))
+        share.map_or(free, |share| Share::part(free, share.percent.into()))
+    }
+
+    /// This percentage of the `free` rows, and at least one unless that is the last.
+    pub(super) fn part(free: usize, percent: usize) -> usize {
+        (free * percent / 100).max(usize::from(free > 1))
     }
 
     pub(super) fn write(&self, w: &mut Writer) {

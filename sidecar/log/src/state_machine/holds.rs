@@ -30,6 +30,8 @@ pub struct Holdings {
     pub lock_rows: usize,
     /// The names of its schedules.
     pub schedules: Vec<String>,
+    /// Its deletions that await their purge. A release does not remove them.
+    pub deletions: u64,
     /// For how much log time it has needed entries that retention would delete; `None` if it needs none.
     pub retention_hold: Option<Duration>,
 }
@@ -37,9 +39,15 @@ pub struct Holdings {
 impl SystemState {
     /// Whether the log after `point` exceeds `times` its retention.
     pub fn exceeds_retention(&self, point: &SnapshotPoint, times: u32) -> bool {
-        let (end, former) = (self.end_point(), &self.history.rules.former);
+        let (end, former) = (self.counted_end(point), &self.history.rules.former);
         point.exceeds(&end, &self.settings.retention, times)
             && former.iter().all(|former| point.exceeds(&end, &former.retention, times))
+    }
+
+    /// The end of the log, without what retention does not count after `point`.
+    fn counted_end(&self, point: &SnapshotPoint) -> SnapshotPoint {
+        let end = self.end_point();
+        self.overhead.as_ref().map_or(end, |overhead| overhead.discount(point, end))
     }
 
     /// Records since when each snapshot point is beyond the default retention, or the age of a rule.
@@ -201,6 +209,9 @@ impl SystemState {
         }
         for (owner, rows) in self.locks.rows_by_owner() {
             all.entry(owner.clone()).or_default().lock_rows = *rows;
+        }
+        for (grant, pending) in self.deletion_shares.pending() {
+            all.entry(Some(grant.clone())).or_default().deletions = pending;
         }
         for (name, schedule) in self.schedules.all() {
             all.entry(schedule.owner.clone()).or_default().schedules.push(name.clone());

@@ -21,6 +21,7 @@
 //! | `demotion` | whether the log accepts writes | [`DemotionOperation`](value::DemotionOperation) |
 //! | [`grants`], `holds` | how long each grant may hold back retention | [`GrantOperation`](value::GrantOperation) |
 //! | `leaders` | leaderships and fencing epochs | [`Value::LeaderStart`] |
+//! | `overhead` | what retention does not count | every slot |
 //! | `chain` | the hash chain | every slot |
 //!
 //! A new operation is a variant in its machine's module, with a new format level; `outcome` has the replies and errors.
@@ -45,6 +46,7 @@ mod keys;
 mod leaders;
 pub mod locks;
 mod outcome;
+mod overhead;
 mod preconditions;
 pub mod queues;
 pub mod schedules;
@@ -65,6 +67,7 @@ pub use holds::Holdings;
 pub use keys::IndexedKeys;
 pub use leaders::Leaders;
 pub use outcome::{ApplyError, CommandOutcome, Reply};
+pub use overhead::Overhead;
 pub use trimming::Trimming;
 
 use crate::codec::{DecodeError, Reader, Writer};
@@ -82,7 +85,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 use grants::{HoldLimits, Owner, Share};
-use history::History;
+use history::{DeletionShares, History};
 use locks::Locks;
 use queues::Queues;
 use schedules::Schedules;
@@ -149,6 +152,11 @@ pub struct SystemState {
     pub timeline: Timeline,
     /// The files with the sealed entries, and the rules for their retention.
     pub history: History,
+    /// Whose the pending deletions are.
+    pub deletion_shares: DeletionShares,
+    /// What retention does not count; `None` up to the [`Value::KeyedLeaderStart`], so that the slots of version 0.2 are
+    /// replayed as that version applied them.
+    pub overhead: Option<Overhead>,
     /// The trim hold of the log's archive; `None` if trims do not wait for one.
     pub archive: Option<ArchiveHold>,
     /// Whether the log accepts writes, and which log takes over if not.
@@ -260,6 +268,8 @@ impl SystemState {
             trimming: Trimming::default(),
             timeline: Timeline::default(),
             history: History::default(),
+            deletion_shares: DeletionShares::default(),
+            overhead: None,
             archive: None,
             demotions: Demotions::default(),
             hold_limits: HoldLimits::default(),
@@ -283,7 +293,8 @@ impl SystemState {
         assert!(slot == self.applied.next(), "applied {slot:?} after {:?}", self.applied);
         let (first, time) = (self.last_index.next(), value.time());
         let mut outcomes = Writer::default();
-        self.stored_bytes = self.stored_bytes.saturating_add(bytes.len() as u64 + SLOT_OVERHEAD_BYTES);
+        let slot_bytes = bytes.len() as u64 + SLOT_OVERHEAD_BYTES;
+        self.stored_bytes = self.stored_bytes.saturating_add(slot_bytes);
         let effect = match value {
             Value::NoOp => Effect::None,
             Value::LeaderStart { ballot } => {
@@ -294,6 +305,7 @@ impl SystemState {
                 if self.final_hasher().is_none() {
                     self.hasher = TermHasher::Keyed(key);
                 }
+                self.overhead.get_or_insert_default();
                 self.leaders.start(slot, ballot);
                 Effect::LeaderStart(ballot)
             }
@@ -322,6 +334,7 @@ impl SystemState {
             }
         };
         self.applied = slot;
+        self.record_overhead(slot_bytes, &effect);
         self.update_due_points();
         self.chain.extend(slot, bytes, first, self.last_index, &outcomes.finish());
         if slot.0.is_multiple_of(u64::from(self.settings.chain_interval)) {
@@ -336,11 +349,24 @@ impl SystemState {
     }
 
     /// The value with which a leader starts after this state. The first one brings the log's key. A leader takes no
-    /// request before its start is applied, so no name is hashed without the key.
+    /// request before its start is applied, so no name is hashed without the key. In a log of version 0.2, the same
+    /// value only marks where [`SystemState::overhead`] begins.
     pub fn leader_start(&self, ballot: Ballot, key: Option<TermKey>) -> Value {
         match key {
-            Some(key) if self.final_hasher().is_none() => Value::KeyedLeaderStart { ballot, key },
+            Some(key) if self.overhead.is_none() => Value::KeyedLeaderStart { ballot, key },
             _ => Value::LeaderStart { ballot },
+        }
+    }
+
+    fn record_overhead(&mut self, slot_bytes: u64, effect: &Effect) {
+        let Some(overhead) = &mut self.overhead else { return };
+        match effect {
+            Effect::Batch { commands, entries, .. } => overhead.add_slot(slot_bytes, commands, entries),
+            _ => overhead.add_slot(slot_bytes, &[], &[]),
+        }
+        if matches!(effect, Effect::SnapshotPoint) {
+            let points = self.timeline.points().iter().chain(&self.trimming.points);
+            overhead.add_point(self.applied, &points.map(|point| point.slot).collect());
         }
     }
 
@@ -487,7 +513,9 @@ impl SystemState {
     pub fn encode(&self) -> Bytes {
         let mut w =
             Writer::with_capacity(512 + self.leaders.as_slice().len() * 24 + self.sessions.rows() * 96);
-        let fits_v0_2 = self.hasher == TermHasher::Unkeyed;
+        let fits_v0_2 = self.hasher == TermHasher::Unkeyed
+            && self.overhead.is_none()
+            && self.deletion_shares.pending().next().is_none();
         w.u8(if fits_v0_2 { v0_2::STATE_VERSION } else { VERSION });
         settings::write(&self.settings, &mut w);
         w.u64(self.applied.0);
@@ -519,6 +547,8 @@ impl SystemState {
         self.history.write(&mut w);
         if !fits_v0_2 {
             self.hasher.write(&mut w);
+            self.overhead.write(&mut w);
+            self.deletion_shares.write(&mut w);
         }
         w.finish()
     }
@@ -565,6 +595,8 @@ impl SystemState {
             timeline: Timeline::read(&mut r)?,
             history: History::read(&mut r)?,
             hasher: if is_v0_2 { TermHasher::Unkeyed } else { Stored::read(&mut r)? },
+            overhead: if is_v0_2 { None } else { Stored::read(&mut r)? },
+            deletion_shares: if is_v0_2 { DeletionShares::default() } else { Stored::read(&mut r)? },
         };
         r.end()?;
         // Each state has only one valid encoding: a repeated session would make its tables

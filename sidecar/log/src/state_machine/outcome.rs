@@ -381,6 +381,12 @@ pub enum CommandError {
         limits::TOMBSTONES
     )]
     TooManyDeletions,
+    /// The client's grant has used its share of those.
+    #[error(
+        "this grant has used its share of the deletions that await their purge: retry after the purge, or raise its \
+         quota.rowsPercent. `synod purge` says what delays it"
+    )]
+    DeletionShareUsed,
     /// An entry has a marker that the rules in force do not allow.
     #[error("only a deletion, or the marker of a stream that is idle by its rule, can be appended")]
     Marker,

@@ -128,6 +128,8 @@ pub struct Preconditions {
     pub names: Option<Arc<Query>>,
     /// Jobs that are acknowledged if and only if the entries are appended.
     pub ack: Option<Acknowledgement>,
+    /// Set if a remote client deletes streams: its grant's share of the pending deletions, in percent.
+    pub deletion_share: Option<u8>,
     /// The lock that the client must hold.
     pub lock: Option<LockToken>,
     /// Set if the append is a tick of a schedule. Clients cannot set it.

@@ -141,6 +141,7 @@ fn invalid_command(error: &CommandError) -> Failure {
         | CommandError::ConditionTooExpensive
         | CommandError::Marker
         | CommandError::TooManyDeletions
+        | CommandError::DeletionShareUsed
         | CommandError::Expiry => rejected(Reason::Invalid, error),
         CommandError::Settings(_) | CommandError::Policy(_) => rejected(Reason::InvalidSettings, error),
         CommandError::EntryTooLarge { .. } => rejected(Reason::EntryTooLarge, error),

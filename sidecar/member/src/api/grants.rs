@@ -32,6 +32,7 @@ pub(super) async fn usage(shared: &Shared) -> Result<Vec<GrantUsage>> {
         checkpoints: holdings.checkpoints,
         lock_rows: holdings.lock_rows as u64,
         schedules: holdings.schedules,
+        pending_deletions: holdings.deletions,
         retention_hold: holdings.retention_hold.map(synod_proto::duration),
         retention_hold_limit: limits.get(&name).copied().map(synod_proto::duration),
     });

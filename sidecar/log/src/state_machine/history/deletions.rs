@@ -6,6 +6,7 @@ use crate::history::Range;
 use crate::limits;
 use crate::settings::nanos;
 use crate::state_machine::SystemState;
+use crate::state_machine::grants::Share;
 use crate::state_machine::outcome::CommandError;
 use crate::terms::category_of;
 use crate::types::{Index, MemberId};
@@ -57,11 +58,12 @@ impl SystemState {
     }
 
     /// Checks the tombstones among entries that are appended unless this fails, and counts them. `version` is the one that
-    /// their append expects.
+    /// their append expects, and `share` that of its grant.
     pub(crate) fn admit_tombstones(
         &mut self,
         entries: &[Entry],
         version: Option<Index>,
+        share: Option<Share>,
     ) -> Result<(), CommandError> {
         let mut deletions = self.history.deletions;
         for (index, entry) in (self.last_index.next().0..).map(Index).zip(entries) {
@@ -79,6 +81,12 @@ impl SystemState {
             }
             deletions.last_tombstone = index;
         }
+        let before = self.history.deletions.pending;
+        if let Some(share) = share
+            && !self.deletion_shares.try_add(share, deletions.pending - before, before)
+        {
+            return Err(CommandError::DeletionShareUsed);
+        }
         self.history.deletions = deletions;
         Ok(())
     }
@@ -95,6 +103,7 @@ impl SystemState {
         let not_before = Duration::from_nanos(nanos(self.log_time.saturating_add(delay)));
         if let Some(since) = deletions.waiting_since.take() {
             let since = deletions.purge.map_or(since, |unfinished| unfinished.since);
+            self.deletion_shares.start_purge();
             deletions.purge = Some(Purge {
                 target: deletions.last,
                 cursor: Index(0),
@@ -121,8 +130,9 @@ impl SystemState {
 
     pub(super) fn advance_purge(&mut self) {
         let deletions = self.history.deletions;
-        let is_due =
-            self.time_to_purge() == Some(Duration::ZERO) || deletions.pending >= limits::TOMBSTONES / 8 * 7;
+        let is_due = self.time_to_purge() == Some(Duration::ZERO)
+            || deletions.pending >= limits::TOMBSTONES / 8 * 7
+            || self.deletion_shares.is_any_nearly_used(deletions.pending);
         if is_due && deletions.purge.is_none() && deletions.trimmed == self.history.manifest.stripped {
             // Subscribers and conditions in flight must get to see the newest tombstones.
             self.start_purge(
@@ -137,6 +147,7 @@ impl SystemState {
         if let Some(purge) = deletions.purge.take_if(|purge| purge.cursor >= purge.target) {
             Arc::make_mut(manifest).stripped = purge.target;
             deletions.pending = deletions.pending.saturating_sub(purge.count);
+            self.deletion_shares.finish_purge();
             deletions.clearing_since.get_or_insert(purge.since);
             deletions.swept_at = self.applied.next();
         }

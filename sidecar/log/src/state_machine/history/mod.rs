@@ -8,11 +8,13 @@ mod commit;
 mod deletions;
 mod operation;
 mod schedule;
+mod shares;
 mod state;
 mod tiering;
 mod worker;
 
 pub use deletions::{PurgeDelay, PurgeStatus};
 pub use operation::{HistoryOperation, RemoteCheck, Report, Work};
+pub use shares::DeletionShares;
 pub use state::{Deletions, History, Progress, Purge, Tiering};
 pub use worker::{Local, Step, Worker};

@@ -28,7 +28,7 @@ pub(super) async fn register_history(registry: &mut Registry, shared: &Shared) {
     coordination.register(registry);
     registry.register(
         "stored_bytes",
-        "Bytes of all slots so far, as retention counts them",
+        "Bytes of all slots so far, also of those without entries",
         ConstCounter::new(stored),
     );
     let (store, manifest) = (handle.history_store(), &history.manifest);

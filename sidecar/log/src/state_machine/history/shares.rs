@@ -1,0 +1,79 @@
+//! Each grant's part of the deletions that await their purge (docs: remote-access.md, "Quotas").
+
+use crate::history::stored::stored;
+use crate::limits;
+use crate::state_machine::grants::{GrantName, Share};
+use alloc::collections::BTreeMap;
+
+/// A revoked grant keeps its row until the purge, so there may be more rows than grants.
+const MAX_ROWS: usize = 4 * limits::GRANTS;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Row {
+    pending: u64,
+    /// Those of them that the purge in progress removes.
+    in_purge: u64,
+    /// The grant's share at its last deletion.
+    percent: u32,
+}
+stored!(Row: pending, in_purge, percent);
+
+impl Row {
+    /// The deletions that the grant may have, while the log has `total`.
+    fn limit(&self, total: u64) -> u64 {
+        let others = total.saturating_sub(self.pending);
+        let free = limits::TOMBSTONES.saturating_sub(others);
+        Share::part(free as usize, self.percent as usize) as u64
+    }
+}
+
+/// The pending deletions of each grant that has any.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DeletionShares {
+    rows: BTreeMap<GrantName, Row>,
+}
+stored!(DeletionShares: rows);
+
+impl DeletionShares {
+    /// Each grant, with its number of pending deletions.
+    pub fn pending(&self) -> impl Iterator<Item = (&GrantName, u64)> {
+        self.rows.iter().map(|(grant, row)| (grant, row.pending))
+    }
+
+    /// Adds `count` deletions of a grant to a log that has `total`, if they are within its share.
+    pub(super) fn try_add(&mut self, share: Share, count: u64, total: u64) -> bool {
+        let mut row = match self.rows.get(&share.grant) {
+            Some(row) => *row,
+            None if self.rows.len() < MAX_ROWS => Row::default(),
+            None => return false,
+        };
+        row.percent = share.percent.into();
+        if row.pending.saturating_add(count) > row.limit(total) {
+            return false;
+        }
+        row.pending += count;
+        self.rows.insert(share.grant, row);
+        true
+    }
+
+    /// Whether a grant is so close to its share that a purge should begin. A small share may have no room for its next request
+    /// long before seven eighths of it are used.
+    pub(super) fn is_any_nearly_used(&self, total: u64) -> bool {
+        self.rows.values().any(|row| {
+            let limit = row.limit(total);
+            let margin = (limit / 8).max(limits::BATCH_ENTRIES as u64);
+            row.pending.saturating_add(margin) > limit
+        })
+    }
+
+    pub(super) fn start_purge(&mut self) {
+        self.rows.values_mut().for_each(|row| row.in_purge = row.pending);
+    }
+
+    pub(super) fn finish_purge(&mut self) {
+        self.rows.retain(|_, row| {
+            row.pending = row.pending.saturating_sub(core::mem::take(&mut row.in_purge));
+            row.pending > 0
+        });
+    }
+}
