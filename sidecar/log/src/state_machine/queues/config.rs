@@ -15,6 +15,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3_600);
 pub(super) const LEASE_RULE: &str = "a lease must be between 1 s and 24 h";
 
+// The flags in the last byte of an encoded configuration.
+const BLOCKS_ON_DEAD_LETTER: u8 = 1;
+const NEEDS_GRANT: u8 = 2;
+
 pub(super) fn require(holds: bool, rule: &'static str) -> Result<(), CommandError> {
     if holds { Ok(()) } else { Err(CommandError::Queue(rule)) }
 }
@@ -51,6 +55,8 @@ pub struct QueueConfig {
     pub millirate: u32,
     /// Whether a group waits behind its dead letter.
     pub blocks_on_dead_letter: bool,
+    /// Whether a grant that is limited to categories has declared the query, which is then too wide without that grant.
+    pub needs_grant: bool,
 }
 
 impl QueueConfig {
@@ -69,6 +75,7 @@ impl QueueConfig {
             max_leased: 0,
             millirate: 0,
             blocks_on_dead_letter: false,
+            needs_grant: false,
         }
     }
 
@@ -149,11 +156,12 @@ impl Stored for QueueConfig {
         self.timeout.write(w);
         self.max_leased.write(w);
         self.millirate.write(w);
-        w.bool(self.blocks_on_dead_letter);
+        let blocks = if self.blocks_on_dead_letter { BLOCKS_ON_DEAD_LETTER } else { 0 };
+        w.u8(blocks | if self.needs_grant { NEEDS_GRANT } else { 0 });
     }
 
     fn read(r: &mut Reader) -> Result<QueueConfig, DecodeError> {
-        let config = QueueConfig {
+        let mut config = QueueConfig {
             query: Query::read(r, |r| r.short_text("type or tag", limits::TAG_BYTES))?,
             order_by: r.short_text("tag prefix", limits::TAG_BYTES)?,
             lease: Duration::from_nanos(r.u64()?),
@@ -165,8 +173,15 @@ impl Stored for QueueConfig {
             timeout: Stored::read(r)?,
             max_leased: u32::read(r)?,
             millirate: u32::read(r)?,
-            blocks_on_dead_letter: r.bool()?,
+            blocks_on_dead_letter: false,
+            needs_grant: false,
         };
+        let flags = r.u8()?;
+        if flags & !(BLOCKS_ON_DEAD_LETTER | NEEDS_GRANT) != 0 {
+            return Err(DecodeError::Unknown { what: "queue flags", found: flags.into() });
+        }
+        config.blocks_on_dead_letter = flags & BLOCKS_ON_DEAD_LETTER != 0;
+        config.needs_grant = flags & NEEDS_GRANT != 0;
         config.validate().map_err(|_| DecodeError::OutOfBounds { what: "queue", found: 0 })?;
         Ok(config)
     }

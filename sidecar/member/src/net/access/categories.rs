@@ -3,6 +3,7 @@
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use synod_log::limits;
+use synod_log::query::{Query, QueryItem};
 
 /// Largest number of categories in one list.
 const MAX_CATEGORIES: usize = 64;
@@ -46,6 +47,19 @@ impl Categories {
     /// Whether this tag, or every tag with this prefix, is in one of them.
     pub(crate) fn contain(&self, tag: &str) -> bool {
         tag.split_once(':').is_some_and(|(category, _)| self.0.contains(category))
+    }
+
+    /// The query with its items without tags confined to these categories; `None` if nothing can match then.
+    pub(crate) fn narrow(&self, query: &Query) -> Option<Query> {
+        let (untagged, mut items): (Vec<_>, Vec<_>) =
+            query.items.iter().cloned().partition(|item| item.tags.is_empty());
+        if query.matches_all() || !untagged.is_empty() {
+            let types: BTreeSet<String> = untagged.into_iter().flat_map(|item| item.types).collect();
+            let types = Vec::from_iter(types);
+            items.extend(self.patterns().map(|tag| QueryItem { types: types.clone(), tags: vec![tag] }));
+        }
+        // A query without items would match every entry.
+        (!items.is_empty()).then_some(Query { items })
     }
 
     /// Each of them as a query names it.

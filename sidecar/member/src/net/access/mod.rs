@@ -118,6 +118,12 @@ impl Access {
         unique.into_iter().map(|(name, grant)| (name.clone(), grant.clone())).collect()
     }
 
+    /// The grant with this name, unless it is revoked.
+    pub(crate) fn grant_named(&self, name: &str) -> Option<Arc<Grant>> {
+        let policy = self.policy.borrow();
+        policy.grants.values().chain(&policy.anonymous).find(|grant| grant.name == name).cloned()
+    }
+
     /// The `version` of the access file in use; empty if there is none.
     pub(crate) fn version(&self) -> String {
         self.policy.borrow().version.clone()

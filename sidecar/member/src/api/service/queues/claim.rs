@@ -16,7 +16,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::resolver::{ClaimDemand, ClaimStep, Lookahead};
-use synod_log::state_machine::queues::{Lease, QueueAction, QueueReply, Scan, Settlement};
+use synod_log::state_machine::queues::{
+    JobFilter, Lease, QueueAction, QueueReply, Receipt, Scan, Settlement,
+};
 use synod_log::{ClusterId, Index, limits};
 use synod_proto::v1::{ClaimRequest, ClaimResponse, Job, Reason};
 use tokio::sync::watch;
@@ -36,7 +38,8 @@ pub(in crate::api::service) struct Dispatchers(Mutex<HashMap<(ClusterId, u64), A
 /// What the claims on one queue share at one member.
 #[derive(Default)]
 struct Dispatcher {
-    lookahead: tokio::sync::Mutex<Lookahead>,
+    /// With the filter by which it has found its jobs.
+    lookahead: tokio::sync::Mutex<(Lookahead, Option<Arc<JobFilter>>)>,
     /// Held by the waiting claim that is first in line; only that one watches the log.
     first_in_line: tokio::sync::Mutex<()>,
     /// Number of jobs that the claims in flight ask for.
@@ -91,14 +94,14 @@ impl Claim<'_> {
     async fn run(&mut self, service: &Service) -> Result<ClaimResponse> {
         let began = Instant::now();
         loop {
-            let Some(state) = QueueState::read(&self.handle, self.name).await? else {
+            let Some(state) = QueueState::read(self.shared, &self.handle, self.name).await? else {
                 match self.catch_up().await? {
                     true => continue,
                     false => return Err(unknown_queue(self.name)),
                 }
             };
             self.context.check_job_filter(&state.progress.filter)?;
-            if let Some(failure) = state.compacted_failure() {
+            if let Some(failure) = state.compacted_failure().or_else(|| state.suspended_failure()) {
                 match self.catch_up().await? {
                     true => continue,
                     false => return Err(failure.into()),
@@ -170,8 +173,8 @@ impl Claim<'_> {
             };
             self.wait_for(change).await?;
             positions.mark_unchanged();
-            match QueueState::read(&self.handle, self.name).await? {
-                Some(next) if next.revision == state.revision && next.compacted.is_none() => state = next,
+            match QueueState::read(self.shared, &self.handle, self.name).await? {
+                Some(next) if has_same_jobs(&next, &state) && next.compacted.is_none() => state = next,
                 _ => break,
             }
         }
@@ -185,7 +188,12 @@ impl Claim<'_> {
         QueueState { progress, .. }: &QueueState,
         mut reserved: impl FnMut() -> usize,
     ) -> Result<Option<Scan>> {
-        let (mut lookahead, deadline) = (dispatcher.lookahead.lock().await, self.context.deadline);
+        let (lookahead, filter) = &mut *dispatcher.lookahead.lock().await;
+        if filter.as_ref() != Some(&progress.filter) {
+            // A change of the grant also concerns the entries that were examined already.
+            (*lookahead, *filter) = (Lookahead::default(), Some(progress.filter.clone()));
+        }
+        let deadline = self.context.deadline;
         let mut has_searched = false;
         loop {
             let demand = ClaimDemand { max: self.max as usize, reserved: reserved() };
@@ -225,7 +233,7 @@ impl Claim<'_> {
         ensure_writable(self.shared)
     }
 
-    /// Returns the leased jobs, and acknowledges those whose entries were deleted instead.
+    /// Returns the leased jobs, and settles those that cannot be delivered.
     async fn deliver(&self, service: &Service, state: &QueueState, leases: &[Lease]) -> Result<Vec<Job>> {
         let mut indexes: Vec<Index> = leases.iter().map(|lease| lease.receipt.index).collect();
         indexes.sort_unstable();
@@ -253,17 +261,52 @@ impl Claim<'_> {
         if dropped.is_empty() {
             return Ok(jobs);
         }
-        // If the queue was changed or created again meanwhile, they may be the jobs of another query.
-        let settlement = match QueueState::read(&self.handle, self.name).await? {
-            Some(now) if now.revision == state.revision => Settlement::Ack,
-            _ => Settlement::Release,
-        };
-        match service.act_on_queue(self.context, self.name, QueueAction::Settle(dropped, settlement)).await {
+        match self.settle_undelivered(service, state, dropped).await {
             Err(failure) if jobs.is_empty() => Err(failure),
             // After a failure, their leases expire, and another claim drops them.
             _ => Ok(jobs),
         }
     }
+
+    /// Acknowledges the jobs whose entries were deleted. Those of a category that the grant has lost fail instead, and so end as
+    /// dead letters: a mistake in the grants must not finish them.
+    async fn settle_undelivered(
+        &self,
+        service: &Service,
+        state: &QueueState,
+        receipts: Vec<Receipt>,
+    ) -> Result<()> {
+        let settle = |receipts, settlement| {
+            service.act_on_queue(self.context, self.name, QueueAction::Settle(receipts, settlement))
+        };
+        // If the queue was changed or created again meanwhile, they may be the jobs of another query.
+        let now = QueueState::read(self.shared, &self.handle, self.name).await?;
+        if !now.is_some_and(|now| has_same_jobs(&now, state)) {
+            return settle(receipts, Settlement::Release).await.map(drop);
+        }
+        let mut indexes = Vec::from_iter(receipts.iter().map(|receipt| receipt.index));
+        indexes.sort_unstable();
+        let declared = state.declared_progress();
+        let reader = JobReader { handle: &self.handle, queue: &declared, deadline: self.context.deadline };
+        let existing = reader.read(None, &indexes).await?;
+        let (denied, deleted): (Vec<_>, Vec<_>) =
+            receipts.into_iter().partition(|receipt| existing.contains_key(&receipt.index));
+        if !denied.is_empty() {
+            let error = "the job is in no category that the queue's grant may read".to_owned();
+            settle(denied, Settlement::Retry { delay: None, error }).await?;
+        }
+        if !deleted.is_empty() {
+            settle(deleted, Settlement::Ack).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether neither the queue nor the categories of its grant differ between two states.
+fn has_same_jobs(one: &QueueState, other: &QueueState) -> bool {
+    one.revision == other.revision
+        && one.is_suspended == other.is_suspended
+        && one.progress.filter == other.progress.filter
 }
 
 fn response(jobs: Vec<Job>, lease: Duration, waited: Duration, state: &QueueState) -> ClaimResponse {

@@ -50,6 +50,7 @@ pub(in crate::api::service) fn from_proto(
         timeout: duration("timeout", wanted.timeout)?.filter(|span| !span.is_zero()).or(default.timeout),
         max_leased: wanted.max_leased.unwrap_or(default.max_leased),
         millirate: wanted.rate.map_or(Ok(default.millirate), millirate)?,
+        needs_grant: default.needs_grant,
         blocks_on_dead_letter: match v1::OnDeadLetter::try_from(wanted.on_dead_letter) {
             Ok(v1::OnDeadLetter::Unspecified) => default.blocks_on_dead_letter,
             Ok(policy) => policy == v1::OnDeadLetter::Block,

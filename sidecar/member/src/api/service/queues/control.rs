@@ -9,6 +9,7 @@ use crate::api::service::read::consistency;
 use crate::api::service::{RequestContext, Service};
 use std::time::Duration;
 use synod_log::history::Range;
+use synod_log::query::Query;
 use synod_log::state_machine::queues::{
     JobAction, QueueAction, QueueConfig, QueueReply, QueueUpdate, Withdrawal,
 };
@@ -24,17 +25,26 @@ use tokio::time::Instant;
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl RequestContext {
-    /// The requested options, with the query narrowed to the client's categories.
-    fn scope_config(&self, name: &str, wanted: Option<v1::QueueConfig>) -> Result<v1::QueueConfig> {
+    /// The requested options, if they name only the client's categories.
+    fn check_config(&self, name: &str, wanted: Option<v1::QueueConfig>) -> Result<v1::QueueConfig> {
         self.check_queue_and_read(name)?;
-        let mut wanted = wanted.unwrap_or_default();
-        if let (Some(remote), Some(query)) = (&self.remote, &mut wanted.query) {
-            remote.scope_query("queue", query)?;
-            if !self.may_read_query(&convert::query(Some(query.clone()))?, &wanted.order_by) {
+        let wanted = wanted.unwrap_or_default();
+        if let (Some(remote), Some(mut query)) = (&self.remote, wanted.query.clone()) {
+            remote.scope_query("queue", &mut query)?;
+            if !self.may_read_query(&convert::query(Some(query))?, &wanted.order_by) {
                 return Err(remote.deny_category("queue"));
             }
         }
         Ok(wanted)
+    }
+
+    /// The query within the client's categories, if that is another one.
+    fn narrowed(&self, query: &Query) -> Option<Query> {
+        self.remote.as_ref()?.readable()?.narrow(query).filter(|narrowed| narrowed != query)
+    }
+
+    fn owns(&self, queue: &QueueState) -> bool {
+        self.grant() == queue.owner.as_ref().map(|owner| owner.as_str())
     }
 
     fn new_withdrawal(&self, name: String, action: JobAction, indexes: Vec<u64>) -> Result<Withdrawal> {
@@ -56,7 +66,7 @@ impl Service {
             return Err(failure::impaired().into());
         }
         let (handle, _) = consistency::read_point(&self.shared, None, deadline).await?;
-        QueueState::read(&handle, name).await
+        QueueState::read(&self.shared, &handle, name).await
     }
 
     pub(in crate::api) async fn create_queue(
@@ -64,23 +74,33 @@ impl Service {
         context: &RequestContext,
         CreateQueueRequest { name, config, after }: CreateQueueRequest,
     ) -> Result<CreateQueueResponse> {
-        let mut wanted = context.scope_config(&name, config)?;
-        let query = convert::query(wanted.query.take())?;
+        let mut wanted = context.check_config(&name, config)?;
+        let declared = wanted.query.take();
+        let query = convert::query(declared.clone())?;
+        let narrowed = context.narrowed(&query);
         while let Some(state) = self.current_queue(&name, context.deadline).await? {
             // A worker of an earlier release may declare an earlier query.
-            let filter = &state.progress.filter;
+            let is_declared = |known: &Query| *known == query || Some(known) == narrowed.as_ref();
+            let filter = &state.declared;
             if filter.order_by != wanted.order_by
-                || filter.versions.iter().all(|version| version.query != query)
+                || !filter.versions.iter().any(|version| is_declared(&version.query))
             {
                 return Err(failure::rejection(&ApplyError::QueueExists { name }.into()).into());
             }
-            match self.try_update(context, &state, wanted.clone(), None).await {
+            let mut wanted = wanted.clone();
+            // Version 0.2 stored the narrowed query. With the declared one, the queue follows its grant from now on.
+            if narrowed.as_ref() == Some(&state.config.query) && filter.versions.len() < limits::QUEUE_QUERIES
+            {
+                wanted.query.clone_from(&declared);
+            }
+            match self.try_update(context, &state, wanted, None).await {
                 Ok(true) => return Ok(CreateQueueResponse { created: false }),
                 Err(failure) if failure.reason() != Reason::UnknownQueue => return Err(failure),
                 Ok(false) | Err(_) => {}
             }
         }
-        let config = config::from_proto(wanted, QueueConfig::new(query))?;
+        let defaults = QueueConfig { needs_grant: narrowed.is_some(), ..QueueConfig::new(query) };
+        let config = config::from_proto(wanted, defaults)?;
         let reply = self
             .act_on_queue(context, &name, QueueAction::Create { config, after: after.map(Index) })
             .await?;
@@ -92,7 +112,7 @@ impl Service {
         context: &RequestContext,
         UpdateQueueRequest { name, config, paused }: UpdateQueueRequest,
     ) -> Result<UpdateQueueResponse> {
-        let wanted = context.scope_config(&name, config)?;
+        let wanted = context.check_config(&name, config)?;
         loop {
             let state =
                 self.current_queue(&name, context.deadline).await?.ok_or_else(|| unknown_queue(&name))?;
@@ -111,8 +131,14 @@ impl Service {
         paused: Option<bool>,
     ) -> Result<bool> {
         context.check_job_filter(&state.progress.filter)?;
-        let (config, versions) =
-            (config::from_proto(wanted, state.config.clone())?, &state.progress.filter.versions);
+        let mut config = config::from_proto(wanted, state.config.clone())?;
+        match context.narrowed(&config.query) {
+            Some(_) if context.owns(state) => config.needs_grant = true,
+            // The queue of another owner does not follow this client's grant.
+            Some(narrowed) => config.query = narrowed,
+            None => {}
+        }
+        let versions = &state.declared.versions;
         let may_drop_query =
             config.query != state.config.query && versions.len() >= limits::QUEUE_QUERIES && {
                 let range = Range { after: versions[0].after, through: versions[1].after };
@@ -154,7 +180,7 @@ impl Service {
     ) -> Result<Withdrawal> {
         let (_permit, handle) = (self.read_permit(context)?, self.shared.handle());
         // Any state with the jobs will do, since apply checks what came later.
-        let mut state = QueueState::read(&handle, &withdrawal.queue).await?;
+        let mut state = QueueState::read(&self.shared, &handle, &withdrawal.queue).await?;
         if state.as_ref().map(|state| &state.progress.end.index) < withdrawal.indexes.last() {
             state = self.current_queue(&withdrawal.queue, deadline).await?;
         }

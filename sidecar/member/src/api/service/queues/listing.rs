@@ -129,6 +129,7 @@ pub(super) async fn job_page(
     let (reader, name, id) = (state.reader(handle, context.deadline), state.name.clone(), state.progress.id);
     let (found, mut through) = match selection.state {
         JobState::Leased | JobState::Retrying | JobState::Dead => (Vec::new(), selection.range.through),
+        _ if state.is_suspended => (Vec::new(), selection.range.through),
         _ => find_pending(reader, name.clone(), selection.range).await?,
     };
     selection.range.through = through;
@@ -146,6 +147,13 @@ pub(super) async fn job_page(
         }
         indexes.push(*index);
     }
+    // A client that may read everything also sees the rows of categories that the queue's grant has lost.
+    let declared = state.declared_progress();
+    let reader = if context.may_read_queue(&declared.filter) {
+        JobReader { queue: &declared, ..reader }
+    } else {
+        reader
+    };
     let mut entries = reader.read(context.remote.as_ref(), &indexes).await?;
     let jobs = described.into_iter().filter_map(|(index, (_, job))| {
         let entry = entries.remove(&index)?;
@@ -170,7 +178,8 @@ impl Service {
         let limit = if limit == 0 { DEFAULT_LIMIT } else { limits::JOBS_PER_REQUEST.min(limit as usize) };
         let _permit = self.read_permit(context)?;
         let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
-        let queue = QueueState::read(&handle, &name).await?.ok_or_else(|| unknown_queue(&name))?;
+        let queue =
+            QueueState::read(&self.shared, &handle, &name).await?.ok_or_else(|| unknown_queue(&name))?;
         context.check_job_filter(&queue.progress.filter)?;
         let (mut jobs, mut range) =
             (Vec::new(), Range { after: Index(after), through: last.min(queue.progress.end.index) });

@@ -83,7 +83,11 @@ impl RequestContext {
 
     fn check_job_filter(&self, filter: &JobFilter) -> Result<()> {
         match &self.remote {
-            Some(remote) if !self.may_read_queue(filter) => Err(remote.deny_category("queue")),
+            Some(remote) if !self.may_read_queue(filter) => {
+                // If the grant has changed during the request, the filter is that of the new one, and a retry succeeds.
+                remote.principal.check(None)?;
+                Err(remote.deny_category("queue"))
+            }
             _ => Ok(()),
         }
     }
@@ -184,7 +188,8 @@ impl Service {
         context.check_queue(&name)?;
         let _permit = self.read_permit(context)?;
         let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
-        let state = QueueState::read(&handle, &name).await?.ok_or_else(|| unknown_queue(&name))?;
+        let state =
+            QueueState::read(&self.shared, &handle, &name).await?.ok_or_else(|| unknown_queue(&name))?;
         context.check_job_filter(&state.progress.filter)?;
         Ok(GetQueueResponse { queue: Some(state.describe(&self.shared, context.deadline).await?) })
     }
@@ -198,7 +203,7 @@ impl Service {
         let (handle, _) =
             consistency::read_point(&self.shared, request.consistency, context.deadline).await?;
         let mut queues = Vec::new();
-        let mut states = QueueState::read_all(&handle).await?;
+        let mut states = QueueState::read_all(&self.shared, &handle).await?;
         states.retain(|state| context.may_see(&state.name) && context.may_read_queue(&state.progress.filter));
         for state in states {
             queues.push(state.describe(&self.shared, context.deadline).await?);

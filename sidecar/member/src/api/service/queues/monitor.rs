@@ -42,8 +42,9 @@ pub(crate) async fn monitor(shared: Arc<Shared>, stats: QueueStats) {
             tracing::debug!(error = failure.message, "the next timer was not found");
         }
         for (state, point) in states {
-            let deadline = Instant::now() + TIMEOUT;
+            let (state, deadline) = (state.within_grant(&shared), Instant::now() + TIMEOUT);
             if state.compacted.is_none()
+                && !state.is_suspended
                 && let Err(failure) = advance(&shared, &state, point, deadline).await
             {
                 tracing::debug!(queue = state.name, error = failure.message, "the queue was not advanced");

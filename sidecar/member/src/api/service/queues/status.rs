@@ -4,13 +4,16 @@ use super::config;
 use super::count::Untracked;
 use super::jobs::JobReader;
 use crate::api::failure::{self, Result};
+use crate::net::access::Categories;
 use crate::replica::driver::Handle;
 use crate::replica::log_view::ReadView;
 use crate::replica::shared::Shared;
+use std::sync::Arc;
 use synod_log::history::Range;
 use synod_log::resolver::QueueProgress;
 use synod_log::state_machine::SystemState;
-use synod_log::state_machine::queues::{Queue, QueueConfig};
+use synod_log::state_machine::grants::Owner;
+use synod_log::state_machine::queues::{JobFilter, Queue, QueueConfig};
 use synod_log::{ApplyError, Index};
 use synod_proto::v1;
 use tokio::time::Instant;
@@ -20,7 +23,13 @@ use tokio::time::Instant;
 pub(super) struct QueueState {
     pub(super) name: String,
     pub(super) config: QueueConfig,
+    /// Its filter is narrowed to the categories of the owner.
     pub(super) progress: QueueProgress,
+    /// The filter as the log has it.
+    pub(super) declared: Arc<JobFilter>,
+    pub(super) owner: Owner,
+    /// Whether its grant does not say which entries are its jobs. It must then neither take nor skip any.
+    pub(super) is_suspended: bool,
     /// The first index of the log, if the queue needs earlier entries.
     pub(super) compacted: Option<Index>,
     tracked: u64,
@@ -34,6 +43,15 @@ pub(super) struct QueueState {
     pub(super) revision: u64,
 }
 
+/// The filter within these categories; `None` if nothing can match then.
+fn narrow(filter: &JobFilter, readable: &Categories) -> Option<JobFilter> {
+    let mut narrowed = filter.clone();
+    for version in &mut narrowed.versions {
+        version.query = readable.narrow(&version.query)?;
+    }
+    Some(narrowed)
+}
+
 impl QueueState {
     pub(super) fn new(name: &str, queue: &Queue, system: &SystemState) -> QueueState {
         let (jobs, progress) = (&queue.jobs, QueueProgress::new(queue, system));
@@ -42,6 +60,9 @@ impl QueueState {
             name: name.to_owned(),
             config: queue.config.clone(),
             progress,
+            declared: queue.filter.clone(),
+            owner: queue.owner.clone(),
+            is_suspended: false,
             compacted: match queue.check_retained(system.history.manifest.start()) {
                 Err(ApplyError::Compacted { first }) => Some(first),
                 _ => None,
@@ -58,6 +79,33 @@ impl QueueState {
         }
     }
 
+    /// Narrows the queue to the categories that its grant has now (docs: decisions/0196). The grant is read after the state,
+    /// so an entry that was appended after a change of the grant is never judged by the former categories.
+    pub(super) fn within_grant(mut self, shared: &Shared) -> QueueState {
+        let Some(owner) = &self.owner else { return self };
+        let Some(grant) = shared.access().grant_named(owner) else {
+            self.is_suspended = self.config.needs_grant;
+            return self;
+        };
+        if let Some(readable) = &grant.categories.read {
+            match narrow(&self.declared, readable) {
+                Some(narrowed) => self.progress.filter = Arc::new(narrowed),
+                None => self.is_suspended = true,
+            }
+        }
+        self
+    }
+
+    /// Why no job can be claimed, if the queue is suspended.
+    pub(super) fn suspended_failure(&self) -> Option<v1::Failure> {
+        let owner = self.owner.as_ref().filter(|_| self.is_suspended)?;
+        let message = format!(
+            "the queue takes its jobs from the categories of grant {owner}, which is revoked or has none: restore the \
+             grant, or delete the queue"
+        );
+        Some(failure::rejected(v1::Reason::PermissionDenied, message))
+    }
+
     /// Why no job can be claimed, if the queue has exceeded its grant's retention hold.
     pub(super) fn compacted_failure(&self) -> Option<v1::Failure> {
         let first = self.compacted?;
@@ -68,24 +116,28 @@ impl QueueState {
         Some(v1::Failure { message, ..failure::compacted(first, None) })
     }
 
-    pub(super) async fn read(handle: &Handle, name: &str) -> Result<Option<QueueState>> {
+    pub(super) async fn read(shared: &Shared, handle: &Handle, name: &str) -> Result<Option<QueueState>> {
         let name = name.to_owned();
         let read =
             move |system: &SystemState| Some(QueueState::new(&name, system.queues.all().get(&name)?, system));
-        Ok(handle.inspect(read).await?.flatten())
+        Ok(handle.inspect(read).await?.flatten().map(|state| state.within_grant(shared)))
     }
 
-    pub(super) async fn read_all(handle: &Handle) -> Result<Vec<QueueState>> {
+    pub(super) async fn read_all(shared: &Shared, handle: &Handle) -> Result<Vec<QueueState>> {
         let read = |system: &SystemState| {
             system.queues.all().iter().map(|(name, queue)| QueueState::new(name, queue, system)).collect()
         };
-        Ok(handle.inspect(read).await?.unwrap_or_default())
+        let states: Vec<QueueState> = handle.inspect(read).await?.unwrap_or_default();
+        Ok(states.into_iter().map(|state| state.within_grant(shared)).collect())
     }
 
     pub(super) async fn describe(&self, shared: &Shared, deadline: Instant) -> Result<v1::Queue> {
         let handle = shared.handle();
         handle.applied(self.progress.end.index, deadline).await?;
-        let Untracked { due, scheduled } = Untracked::count(self.reader(&handle, deadline)).await?;
+        let Untracked { due, scheduled } = match self.is_suspended {
+            true => Untracked::default(),
+            false => Untracked::count(self.reader(&handle, deadline)).await?,
+        };
         let oldest = self.oldest.or(due.sample.first().copied());
         let time = self.time_of(&handle, oldest, deadline).await;
         let count = |count| u32::try_from(count).unwrap_or(u32::MAX);
@@ -108,7 +160,7 @@ impl QueueState {
     }
 
     fn explain_stall(&self, untracked: u64) -> Option<String> {
-        if let Some(failure) = self.compacted_failure() {
+        if let Some(failure) = self.compacted_failure().or_else(|| self.suspended_failure()) {
             return Some(failure.message);
         }
         if self.dead_letters >= self.config.max_dead_letters as usize {
@@ -128,6 +180,13 @@ impl QueueState {
 
     pub(super) fn reader<'a>(&'a self, handle: &'a Handle, deadline: Instant) -> JobReader<'a> {
         JobReader { handle, queue: &self.progress, deadline }
+    }
+
+    /// The queue's progress with the filter that the log has, which also matches the jobs of categories that the grant has lost.
+    pub(super) fn declared_progress(&self) -> QueueProgress {
+        let mut progress = self.progress.clone();
+        progress.filter = self.declared.clone();
+        progress
     }
 
     /// Since when a job is due. A status must not wait for object storage.
