@@ -59,6 +59,23 @@ func resultUnknown(err error, index uint64) bool {
 	return ok && at.Index == index && errors.Is(err, machine.ErrResultUnknown)
 }
 
+func TestSystemEntriesAreNotApplied(t *testing.T) {
+	client, ctx := synodtest.Start(t, 1).Client(0), t.Context()
+	replica, queue := start(t, client, &counter{}), client.Queue("jobs")
+	if _, err := replica.Propose(ctx, []byte("job")); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := queue.Create(ctx, synod.QueueConfig{Query: synod.AllEntries()}); err != nil {
+		t.Fatal(err)
+	}
+	if count, err := queue.Cancel(ctx, 1); err != nil || count != 1 {
+		t.Fatalf("the cancellation gave %d, %v", count, err)
+	}
+	if count, err := replica.Propose(ctx, []byte("next")); err != nil || count != 2 || replica.Applied() != 3 {
+		t.Errorf("the next command gave %d, %v, at index %d", count, err, replica.Applied())
+	}
+}
+
 func TestReplica(t *testing.T) {
 	cluster := synodtest.Start(t, 1)
 	client := cluster.Client(0)

@@ -697,7 +697,10 @@ type StatusResponse struct {
 	// Which rows of its log are damaged and not repaired yet, and what fails until then; empty if none is known.
 	Damage string `protobuf:"bytes,30,opt,name=damage,proto3" json:"damage,omitempty"`
 	// History files, retention rules and the purge. Unset without a log, and for a grant without `allConsumers`.
-	History       *HistoryStatus `protobuf:"bytes,31,opt,name=history,proto3" json:"history,omitempty"`
+	History *HistoryStatus `protobuf:"bytes,31,opt,name=history,proto3" json:"history,omitempty"`
+	// Whether version 0.2 has created the log, so that it hashes names without a secret. Clients can then choose names that
+	// collide, and members confirm each conflict by name.
+	UnkeyedHashes bool `protobuf:"varint,40,opt,name=unkeyed_hashes,json=unkeyedHashes,proto3" json:"unkeyed_hashes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -947,6 +950,13 @@ func (x *StatusResponse) GetHistory() *HistoryStatus {
 		return x.History
 	}
 	return nil
+}
+
+func (x *StatusResponse) GetUnkeyedHashes() bool {
+	if x != nil {
+		return x.UnkeyedHashes
+	}
+	return false
 }
 
 // The sealed part of the log and what is removed from it, as far as a member has applied the log.
@@ -2041,7 +2051,7 @@ type Retention struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Keep at least this many entries.
 	Entries *uint64 `protobuf:"varint,1,opt,name=entries,proto3,oneof" json:"entries,omitempty"`
-	// Keep at least this many stored bytes: entries, and also requests that added none.
+	// Keep at least this many stored bytes of entries. Requests that added none do not count.
 	Bytes *uint64 `protobuf:"varint,2,opt,name=bytes,proto3,oneof" json:"bytes,omitempty"`
 	// Keep entries that are younger than this, in milliseconds of log time.
 	AgeMs *uint64 `protobuf:"varint,3,opt,name=age_ms,json=ageMs,proto3,oneof" json:"age_ms,omitempty"`
@@ -2700,7 +2710,7 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x18\n" +
 	"\aretired\x18\x04 \x01(\bR\aretired\"\x0f\n" +
-	"\rStatusRequest\"\x9a\t\n" +
+	"\rStatusRequest\"\xc1\t\n" +
 	"\x0eStatusResponse\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x06R\x06member\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -2735,7 +2745,8 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x0eaccess_version\x18\x1c \x01(\tR\raccessVersion\x12\x18\n" +
 	"\ademoted\x18\x1d \x01(\bR\ademoted\x12\x16\n" +
 	"\x06damage\x18\x1e \x01(\tR\x06damage\x121\n" +
-	"\ahistory\x18\x1f \x01(\v2\x17.synod.v1.HistoryStatusR\ahistoryB\t\n" +
+	"\ahistory\x18\x1f \x01(\v2\x17.synod.v1.HistoryStatusR\ahistory\x12%\n" +
+	"\x0eunkeyed_hashes\x18( \x01(\bR\runkeyedHashesB\t\n" +
 	"\a_leader\"\xc2\x03\n" +
 	"\rHistoryStatus\x12\x14\n" +
 	"\x05files\x18\x01 \x01(\x04R\x05files\x12\x14\n" +

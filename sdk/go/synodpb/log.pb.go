@@ -1487,7 +1487,10 @@ type Entry struct {
 	// Whether one of its streams was erased, so that it has lost its payload and headers.
 	Redacted bool `protobuf:"varint,9,opt,name=redacted,proto3" json:"redacted,omitempty"`
 	// No queue delivers the entry before this time; unset if it was appended without a delay or due time.
-	DueTime       *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=due_time,json=dueTime,proto3" json:"due_time,omitempty"`
+	DueTime *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=due_time,json=dueTime,proto3" json:"due_time,omitempty"`
+	// Whether the log has appended it for itself, as the record of a cancelled job. Only raw reads, and queries that name its
+	// type, return such an entry. A state machine must skip it.
+	System        bool `protobuf:"varint,11,opt,name=system,proto3" json:"system,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1590,6 +1593,13 @@ func (x *Entry) GetDueTime() *timestamppb.Timestamp {
 		return x.DueTime
 	}
 	return nil
+}
+
+func (x *Entry) GetSystem() bool {
+	if x != nil {
+		return x.System
+	}
+	return false
 }
 
 // A request for a page of entries.
@@ -2987,7 +2997,7 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"request_id\x18\x01 \x01(\x04R\trequestId\x126\n" +
 	"\bappended\x18\x02 \x01(\v2\x18.synod.v1.AppendResponseH\x00R\bappended\x12-\n" +
 	"\afailure\x18\x03 \x01(\v2\x11.synod.v1.FailureH\x00R\afailureB\t\n" +
-	"\aoutcome\"\x9f\x03\n" +
+	"\aoutcome\"\xb7\x03\n" +
 	"\x05Entry\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x18\n" +
 	"\apayload\x18\x02 \x01(\fR\apayload\x12.\n" +
@@ -2999,7 +3009,8 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\ttombstone\x18\b \x01(\x0e2\x13.synod.v1.TombstoneR\ttombstone\x12\x1a\n" +
 	"\bredacted\x18\t \x01(\bR\bredacted\x125\n" +
 	"\bdue_time\x18\n" +
-	" \x01(\v2\x1a.google.protobuf.TimestampR\adueTime\x1a:\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\adueTime\x12\x16\n" +
+	"\x06system\x18\v \x01(\bR\x06system\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x85\x02\n" +

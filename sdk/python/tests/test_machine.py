@@ -62,6 +62,16 @@ def test_replicas_agree_and_results_are_exact() -> None:
             assert lost.value.index == 4
 
 
+def test_system_entries_are_not_applied(cluster: Cluster) -> None:
+    with cluster.client(0) as log, Replica(log, Counter()) as replica:
+        job, queue = log.append("1", type="job").last_index, log.queue("jobs")
+        queue.create(synod.Query(types=["job"]))
+        queue.cancel([job])
+        assert [entry.system for entry in log.read(raw=True)] == [False, True]
+        assert replica.query(lambda counter: counter.sum) == 1
+        assert replica.propose("2") == 3
+
+
 class Gated(Counter):
     """Blocks in `apply` until the gate opens."""
 

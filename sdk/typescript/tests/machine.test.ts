@@ -46,6 +46,19 @@ test("the example is the same at every member, and skips what is no command", as
   assert.ok(source.split("\n").length <= 50);
 });
 
+test("system entries are not applied", async () => {
+  await using cluster = await startCluster();
+  await using log = new Client({ socket: cluster.sockets[0] as string });
+  const machine = new Counter();
+  machine.apply = () => ++machine.sum;
+  await using replica = await Replica.start(log, machine);
+  await log.append("1", { type: "job" });
+  await log.queue("jobs").create({ types: ["job"] });
+  assert.equal(await log.queue("jobs").cancel([1]), 1);
+  assert.equal(await replica.query(({ sum }) => sum), 1);
+  assert.equal(await replica.propose("1"), 2);
+});
+
 test("replicas agree, results are exact, and a new replica starts from a checkpoint", async () => {
   await using cluster = await startCluster();
   // One beside each member: the one whose member leads saves the checkpoints.

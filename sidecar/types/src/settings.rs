@@ -84,7 +84,7 @@ impl Default for Limits {
 pub struct Retention {
     /// Number of newest entries to keep.
     pub entries: Option<u64>,
-    /// Bytes of the newest slots to keep, with or without entries.
+    /// Bytes of the newest entries to keep, as their slots store them.
     pub bytes: Option<u64>,
     /// Maximum age of the entries to keep, in log time.
     pub age: Option<Duration>,
