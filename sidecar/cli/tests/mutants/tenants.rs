@@ -53,11 +53,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         killed_by: "bounds::revoked_grant_is_reported_and_released",
     },
     Mutant {
-        name: "retention-counts-entries-only",
-        file: "../../log/src/state_machine/mod.rs",
-        original: "self.applied = slot;",
-        patched: "ORIGINAL if ACTIVE && self.last_index < first && bytes.len() > 64 { self.stored_bytes -= bytes.len() as u64 + SLOT_OVERHEAD_BYTES; }",
-        killed_by: "bounds::requests_without_entries_count_for_retention",
+        name: "retention-counts-all-requests",
+        file: "../../log/src/state_machine/holds.rs",
+        original: "self.overhead.as_ref()",
+        patched: "ORIGINAL.filter(|_| !ACTIVE)",
+        killed_by: "bounds::requests_without_entries_are_trimmed",
     },
     Mutant {
         name: "results-rejected-with-producers",

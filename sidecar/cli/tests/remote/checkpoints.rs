@@ -7,7 +7,7 @@ use crate::common::{append_numbers, command};
 use std::io::Cursor;
 use synod_client::{CheckpointError, Checkpoints};
 
-fn client_of(secured: &SecuredCluster, subject: &str) -> Client {
+pub(super) fn client_of(secured: &SecuredCluster, subject: &str) -> Client {
     secured.write(subject, &secured.token(subject));
     secured.write("client-ca.crt", &secured.ca.pem);
     let endpoint = synod_client::Endpoint::new(format!("https://{}", secured.ports[0]));
@@ -16,7 +16,7 @@ fn client_of(secured: &SecuredCluster, subject: &str) -> Client {
         .timeout(TIMEOUT)
 }
 
-async fn save(checkpoints: &Checkpoints, index: u64, state: &str) -> Result<(), Reason> {
+pub(super) async fn save(checkpoints: &Checkpoints, index: u64, state: &str) -> Result<(), Reason> {
     match checkpoints.save(index, Cursor::new(state)).await {
         Ok(_) => Ok(()),
         Err(CheckpointError::Request(error)) => Err(error.reason),

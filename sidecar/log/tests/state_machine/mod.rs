@@ -15,6 +15,7 @@ mod queues;
 mod resolver;
 mod sessions;
 mod settings;
+mod tenants;
 
 use bytes::Bytes;
 use std::time::Duration;

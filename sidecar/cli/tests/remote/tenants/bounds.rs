@@ -38,10 +38,11 @@ async fn wait_for_trim(tenant: &Tenant) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn requests_without_entries_count_for_retention() {
+async fn requests_without_entries_are_trimmed() {
     let lab = Lab::start(1, &[grant("app", &ALL)]).await;
     let app = lab.tenant("app", 0);
     app.append(append_of("job", 1)).await.unwrap();
+    let appended = lab.members()[0].status().await.applied_slot;
     let tags = (0..60).map(|tag| format!("{tag:-<255}")).collect();
     let query = Some(Query { items: vec![QueryItem { types: Vec::new(), tags }] });
     until("the log is trimmed", || async {
@@ -50,10 +51,10 @@ async fn requests_without_entries_count_for_retention() {
             let request = CreateQueueRequest { name: app.own("jobs"), config, after: Some(1) };
             app.call::<()>("Queues/Create", request).await.unwrap();
         }
-        let tail: TailResponse = app.call("Log/Tail", TailRequest::default()).await.unwrap();
-        (tail.first_index > 1).then_some(()).ok_or(tail)
+        (lab.members()[0].status().await.trim_through > appended).then_some(()).ok_or(())
     })
     .await;
+    assert_eq!(app.call::<TailResponse>("Log/Tail", TailRequest::default()).await.unwrap().first_index, 1);
 }
 
 /// Works off all jobs in a new session, with a result of this size for each claim.

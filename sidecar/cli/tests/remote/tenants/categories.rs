@@ -128,6 +128,10 @@ async fn new_limit_applies_to_subscriptions_and_queues_that_exist() {
     assert_eq!(stream_failure(&mut entries).await.reason(), Reason::TokenExpired);
 
     let (name, shop) = (shop.own("jobs"), Tenant { channel: secured.channel(), ..shop });
+    assert_only_orders(shop.claim(9).await.unwrap().into_iter().filter_map(|job| job.entry));
+
+    secured.set_grants(&[limited(&[])]).await;
+    let shop = Tenant { channel: secured.channel(), ..shop };
     for outcome in [
         shop.claim(1).await.map(drop),
         shop.call("Queues/Get", GetQueueRequest { name: name.clone(), consistency: None }).await,
@@ -139,9 +143,6 @@ async fn new_limit_applies_to_subscriptions_and_queues_that_exist() {
         shop.call::<ListQueuesResponse>("Queues/List", ListQueuesRequest::default()).await.unwrap().queues,
         []
     );
-
-    secured.set_grants(&[limited(&[])]).await;
-    let shop = Tenant { channel: secured.channel(), ..shop };
     assert_eq!(reason(shop.subscribe(Start::From(1)).await), Reason::PermissionDenied);
 }
 
@@ -161,5 +162,84 @@ async fn stream_is_deleted_on_a_full_disk() {
     assert_eq!(
         reason(shop.append(AppendRequest { entries: mixed, ..Default::default() }).await),
         Reason::DiskFull
+    );
+}
+
+async fn claim_indexes(tenant: &Tenant, max: u32) -> Vec<u64> {
+    let request = ClaimRequest { name: tenant.own("jobs"), max, ..Default::default() };
+    let jobs = tenant.call::<ClaimResponse>("Queues/Claim", request).await.unwrap().jobs;
+    jobs.into_iter().map(|job| job.entry.unwrap().index).collect()
+}
+
+#[tokio::test]
+async fn queue_follows_the_categories_of_its_grant() {
+    let (secured, [shop, _]) = start(limited(&["order"])).await;
+    let (name, local) = (shop.own("jobs"), secured.cluster.members[0].client());
+    // A worker declares its queue at every start.
+    let restart_with = async |categories: &[&str]| {
+        secured.set_grants(&[limited(categories)]).await;
+        let shop = Tenant::connect(&secured, "shop");
+        let config = Some(QueueConfig {
+            query: of_type("job"),
+            max_attempts: 1,
+            lease: Some(synod_proto::duration(TIMEOUT * 60)),
+            ..Default::default()
+        });
+        shop.call::<()>("Queues/Create", CreateQueueRequest { name: name.clone(), config, after: None })
+            .await
+            .unwrap();
+        shop
+    };
+    assert_eq!(claim_indexes(&restart_with(&["order"]).await, 9).await, [2, 3]);
+
+    let shop = restart_with(&["order", "refund"]).await;
+    for tag in ["refund:1", "refund:2", "order:3"] {
+        shop.append(tagged(&[tag])).await.unwrap();
+    }
+    assert_eq!(claim_indexes(&shop, 1).await, [6]);
+
+    // The queue has taken job 7, which must be neither shown nor lost.
+    let shop = restart_with(&["order"]).await;
+    assert_eq!(claim_indexes(&shop, 9).await, [8]);
+    let list = ListDeadLettersRequest { name: name.clone(), ..Default::default() };
+    let listed: ListDeadLettersResponse = shop.call("Queues/ListDeadLetters", list).await.unwrap();
+    assert_eq!(listed.dead_letters, []);
+
+    // Without the grant, the query would match the entries of every tenant.
+    secured.set_grants(&[]).await;
+    let error = local.queue(&name).claim(1, Default::default()).await.map(drop).unwrap_err();
+    assert!(error.to_string().contains("restore the grant"), "{error}");
+
+    let shop = restart_with(&["order", "refund"]).await;
+    let all = DeadLettersRequest { name: name.clone(), indexes: Vec::new(), all: true };
+    shop.call::<()>("Queues/Requeue", all).await.unwrap();
+    assert_eq!(claim_indexes(&shop, 9).await, [7]);
+}
+
+#[tokio::test]
+async fn queue_with_a_narrowed_query_follows_its_grant_once_it_is_declared_again() {
+    let (secured, [shop, _]) = start(limited(&["order"])).await;
+    // As version 0.2 stored it.
+    let mut query = of_tags(&["order:*"]);
+    query.as_mut().unwrap().items[0].types.push("job".into());
+    let config = Some(QueueConfig { query, ..Default::default() });
+    shop.call::<()>("Queues/Create", CreateQueueRequest { name: shop.own("jobs"), config, after: None })
+        .await
+        .unwrap();
+    shop.create_queue(None).await.unwrap();
+    secured.set_grants(&[limited(&["order", "refund"])]).await;
+    let shop = Tenant::connect(&secured, "shop");
+    shop.append(tagged(&["refund:1"])).await.unwrap();
+    assert_eq!(claim_indexes(&shop, 9).await, [2, 3, 6]);
+}
+
+#[tokio::test]
+async fn wider_queue_of_another_owner_delivers_nothing() {
+    let (secured, [shop, _]) = start(limited(&["order"])).await;
+    let socket = synod_client::wire::channel(&secured.cluster.members[0].socket).unwrap();
+    Tenant { channel: socket, ..shop.clone() }.create_queue(None).await.unwrap();
+    assert_eq!(
+        [reason(shop.create_queue(None).await), reason(shop.claim(1).await)],
+        [Reason::PermissionDenied; 2]
     );
 }

@@ -1,8 +1,11 @@
 //! Isolation between grants, on small volumes and with small tables: no client stops the log for the others, and every bound
 //! has a way out.
 
+mod bounded_tables;
 mod bounds;
 mod categories;
+mod collisions;
+mod consume_only;
 mod coordination;
 mod expensive;
 mod hostile;
@@ -113,6 +116,10 @@ fn append_of(r#type: &str, bytes: usize) -> AppendRequest {
 }
 
 impl Tenant {
+    fn connect(secured: &SecuredCluster, name: &str) -> Tenant {
+        Tenant { name: name.to_owned(), token: secured.token(name), channel: secured.channel() }
+    }
+
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = with_token(&self.token, message);
         request.set_timeout(TIMEOUT / 4);

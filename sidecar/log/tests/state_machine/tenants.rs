@@ -1,0 +1,118 @@
+//! What keeps the clients of one log apart: its key, the shares of deletions, and what retention counts.
+
+use super::*;
+use synod_log::limits;
+use synod_log::query::{Query, QueryItem, TermHasher, TermKey};
+use synod_log::state_machine::grants::Share;
+use synod_log::value::{ConsumerOperation, HistoryOperation, Marker};
+
+const KEY: TermKey = TermKey([1; 16]);
+const OTHER_KEY: TermKey = TermKey([2; 16]);
+
+/// Applies the value, and continues from a snapshot.
+fn choose(state: &mut SystemState, value: &Value) {
+    state.apply(state.applied.next(), &value.encode_checked().unwrap()).unwrap();
+    let decoded = SystemState::decode(state.encode()).unwrap();
+    assert_eq!(decoded, *state);
+    *state = decoded;
+}
+
+fn started(key: Option<TermKey>) -> SystemState {
+    let mut state = state(Limits::default());
+    assert_eq!(state.final_hasher(), None);
+    let start = state.leader_start(BALLOT, key);
+    choose(&mut state, &start);
+    state
+}
+
+#[test]
+fn first_leader_fixes_the_hash_function_of_a_lineage() {
+    for (key, hasher) in [(Some(KEY), TermHasher::Keyed(KEY)), (None, TermHasher::Unkeyed)] {
+        let mut state = started(key);
+        recover(&mut state);
+        choose(&mut state, &Value::KeyedLeaderStart { ballot: BALLOT, key: OTHER_KEY });
+        assert_eq!(state.final_hasher(), Some(hasher));
+        assert_eq!(state.leader_start(BALLOT, Some(KEY)), Value::LeaderStart { ballot: BALLOT });
+    }
+    assert_eq!(format!("{KEY:?}"), format!("{OTHER_KEY:?}"));
+}
+
+#[test]
+fn every_term_of_a_name_depends_on_the_key() {
+    let entries = vec![
+        Entry::default().with_tags("a", &["a".into(), "a:1".into()]).unwrap(),
+        Entry::tombstone("b:1", Marker::Erase).unwrap(),
+    ];
+    let mut append = Append { identity: key_identity("a", None), entries, preconditions: None };
+    append.index_key();
+    let mut terms = Vec::new();
+    for hasher in [KEY, OTHER_KEY].map(TermHasher::Keyed) {
+        terms.extend(append.entries.iter().flat_map(|entry| entry.terms(hasher)));
+    }
+    let distinct = std::collections::BTreeSet::from_iter(&terms);
+    // Only the term that all tombstones have is repeated.
+    assert_eq!((terms.len(), distinct.len()), (20, 19));
+}
+
+#[test]
+fn unkeyed_terms_alone_reject_no_append() {
+    let conflict = ApplyError::ConditionFailed { conflict: Index(1) };
+    for (key, expected) in [(Some(KEY), conflict), (None, ApplyError::Recheck)] {
+        let (mut state, tags) = (started(key), vec!["a:1".to_owned()]);
+        let entries = vec![Entry::default().with_tags("", &tags).unwrap()];
+        let query = Query::new(vec![QueryItem { types: Vec::new(), tags }]).unwrap();
+        let append = Append { entries, ..Append::plain(Vec::new()) }
+            .with_condition(Some(Condition::new(&query, Index(0), state.hasher)))
+            .with_names(query, state.hasher);
+        assert_eq!(command(&mut state, Operation::Append(append.clone())).0, appended_at(1, false));
+        assert_eq!(command(&mut state, Operation::Append(append)).0, Err(expected));
+    }
+}
+
+#[test]
+fn grant_at_its_share_of_deletions_starts_a_purge_that_frees_it() {
+    let mut state = started(Some(KEY));
+    let delete = |state: &mut SystemState, grant: &str, count| {
+        let entries = vec![Entry::tombstone("t:1", Marker::Delete).unwrap(); count];
+        let share = Share { grant: grant.to_owned().into(), percent: 1 };
+        command(
+            state,
+            Operation::Append(Append { entries, ..Append::plain(Vec::new()) }).with_grant(Some(share)),
+        )
+        .0
+        .map(drop)
+    };
+    let outcomes = [(); 3].map(|()| delete(&mut state, "greedy", limits::BATCH_ENTRIES));
+    assert_eq!(outcomes, [Ok(()), Ok(()), Err(CommandError::DeletionShareUsed.into())]);
+    assert!(state.history.deletions.purge.is_some());
+    assert_eq!(delete(&mut state, "other", 1), Ok(()));
+
+    // With the entries trimmed, the purge has nothing left to do. It began before the last deletion.
+    choose(&mut state, &Value::SnapshotPoint);
+    let through = state.applied;
+    choose(&mut state, &Value::Trim { through });
+    assert_eq!(
+        Vec::from_iter(state.deletion_shares.pending().map(|(grant, count)| (grant.as_str(), count))),
+        [("other", 1)]
+    );
+    command(&mut state, HistoryOperation::Purge.into()).0.unwrap();
+    assert_eq!(state.deletion_shares.pending().count(), 0);
+    assert_eq!(delete(&mut state, "greedy", limits::BATCH_ENTRIES), Ok(()));
+}
+
+#[test]
+fn requests_count_for_retention_neither_alone_nor_beside_an_append() {
+    let mut state = started(Some(KEY));
+    state.settings.retention.bytes = Some(200);
+    choose(&mut state, &Value::SnapshotPoint);
+    let point = state.trimming.points[0];
+    let request = Operation::Consumer(ConsumerOperation::Set { name: "x".repeat(250), index: Index(0) });
+    let rejected = append(Identity::None, Some(99), &"x".repeat(250));
+    for operation in [request, rejected] {
+        choose(&mut state, &Value::internal_batch(BALLOT, [operation.clone()]));
+        choose(&mut state, &Value::internal_batch(BALLOT, [operation, append(Identity::None, None, "x")]));
+        assert!(!state.exceeds_retention(&point, 1));
+    }
+    command(&mut state, append(Identity::None, None, &"x".repeat(200))).0.unwrap();
+    assert!(state.exceeds_retention(&point, 1));
+}
