@@ -3,7 +3,7 @@
 use super::world::{GRACE, WINDOW, World};
 use std::time::Duration;
 use synod_log::history::{Lifetime, Policy, Rule, Selector};
-use synod_log::query::{Query, QueryItem};
+use synod_log::query::{Query, QueryItem, TermHasher};
 use synod_log::resolver::{ClaimDemand, ClaimStep, JobPage, Lookahead, QueueProgress};
 use synod_log::state_machine::queues::{Acknowledgement, Position, QueueAction, QueueConfig, QueueOperation};
 use synod_log::state_machine::sessions::IdentityRejected;
@@ -29,11 +29,11 @@ pub(super) struct Request {
 
 impl Request {
     /// The first append of a stream.
-    pub(super) fn create(tag: String) -> Request {
+    pub(super) fn create(tag: String, hasher: TermHasher) -> Request {
         let item = QueryItem { types: Vec::new(), tags: vec![tag] };
         let condition = Condition {
             exact: true,
-            ..Condition::new(&Query::new(vec![item.clone()]).unwrap(), Index(0), self.head.state.hasher)
+            ..Condition::new(&Query::new(vec![item.clone()]).unwrap(), Index(0), hasher)
         };
         let entries = vec![Entry::from(bytes::Bytes::from("first")).with_tags("y", &item.tags).unwrap()];
         let append = Append { entries, ..Append::plain(Vec::new()) }.with_condition(Some(condition));

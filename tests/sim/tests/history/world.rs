@@ -403,7 +403,7 @@ impl World {
             self.model.append(entry.clone());
             // No member has applied the deletion yet.
             if entry.marker() == Some(Marker::Delete) && self.random.chance(300) {
-                self.submit(self.ids()[0], Request::create(entry.tags().collect()));
+                self.submit(self.ids()[0], Request::create(entry.tags().collect(), self.head.state.hasher));
             }
         }
         match (operation, outcome) {

@@ -54,7 +54,6 @@ impl Store {
 
     pub(super) fn job(&self, queue: &QueueProgress, index: Index) -> Option<Match> {
         queue
-            .filter
             .job(index, self.entries.get(&index)?)
             .filter(|_| queue.markers.withdraw(self, index) == Ok(false))
     }
