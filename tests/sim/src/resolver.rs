@@ -1,5 +1,6 @@
 //! What a simulated process holds for the real resolver, and the tag index that it searches: a scan of the log.
 
+use crate::setup::HASHER;
 use crate::streams::requests::matches;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -62,7 +63,7 @@ impl Source for Scan<'_> {
     type Error = Infallible;
 
     fn hasher(&self) -> TermHasher {
-        TermHasher::Unkeyed
+        HASHER
     }
 
     fn through(&self) -> Index {

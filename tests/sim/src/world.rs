@@ -34,7 +34,7 @@ use crate::invariants::stickiness::LeaderStickiness;
 use crate::invariants::trims::Trims;
 use crate::member::{Clock, Member};
 use crate::oracle::{Oracle, Outcome};
-use crate::setup::Setup;
+use crate::setup::{Setup, TERM_KEY};
 use crate::streams::StreamsOracle;
 use crate::trace::Trace;
 use crate::violation::{Violation, violation};
@@ -231,6 +231,7 @@ impl World {
         member.fetched_at_start = state.fetched.last().map(SnapshotChunk::end);
         let node = Node::new(state, clock.local_time(now), seed);
         let mut node = node.expect("a simulated disk holds what the core wrote");
+        node.offer_term_key(TERM_KEY);
         node.set_bounds(self.bounds);
         node.set_tail_readers(seed.is_multiple_of(3));
         if !seed.is_multiple_of(4) {

@@ -1,10 +1,10 @@
 //! A queue without bounds or indexes: every unfinished matching entry of the log, searched linearly.
 
+use crate::setup::HASHER;
 use crate::violation::{Violation, violation};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::Index;
-use synod_log::query::TermHasher;
 use synod_log::state_machine::queues::{
     Lease, Match, Queue, QueueAction, QueueConfig, QueueReply, Receipt, Settlement,
 };
@@ -39,7 +39,7 @@ impl QueueModel {
 
     /// Makes the entry a job if it matches.
     pub(super) fn offer(&mut self, index: Index, entry: &Entry) {
-        if super::requests::matches(&self.config.query.terms(TermHasher::Unkeyed), entry) {
+        if super::requests::matches(&self.config.query.terms(HASHER), entry) {
             let group = self.config.group_tag(entry).map(str::to_owned);
             self.jobs.insert(index, ModelJob { group, ..ModelJob::default() });
         }
@@ -180,7 +180,7 @@ impl QueueModel {
             real.is_pending(&Match {
                 index: **index,
                 tick: 0,
-                group: job.group.as_ref().map(|name| TermHasher::Unkeyed.tag(name)),
+                group: job.group.as_ref().map(|name| HASHER.tag(name)),
                 bytes: 0,
             })
         };

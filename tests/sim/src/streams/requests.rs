@@ -1,10 +1,11 @@
 //! What clients ask of streams and queues. Few tags are used, so that conditions conflict and groups block.
 
 use crate::random::Random;
+use crate::setup::HASHER;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use synod_log::Index;
-use synod_log::query::{Query, QueryItem, TermHash, TermHasher, TermQuery};
+use synod_log::query::{Query, QueryItem, TermHash, TermQuery};
 use synod_log::state_machine::queues::{Acknowledgement, QueueAction, QueueConfig, Receipt, Settlement};
 use synod_log::value::{Condition, Entry, Preconditions};
 
@@ -115,7 +116,7 @@ impl Events {
     pub(crate) fn preconditions(&self) -> Option<Box<Preconditions>> {
         let condition = self.after.map(|after| Condition {
             categories: Vec::new(),
-            fail_if: self.query().terms(TermHasher::Unkeyed),
+            fail_if: self.query().terms(HASHER),
             after: Index(after),
             retained_only: self.retained_only,
             exact: self.exact,
@@ -160,8 +161,8 @@ fn settlement(kind: u64) -> Settlement {
 /// Whether an entry matches, decided from its type and tags themselves.
 pub(crate) fn matches(query: &TermQuery, entry: &Entry) -> bool {
     let (event_type, tags) = (
-        entry.event_type().map(|name| TermHasher::Unkeyed.event_type(name)),
-        Vec::from_iter(entry.tags().map(|name| TermHasher::Unkeyed.tag(name))),
+        entry.event_type().map(|name| HASHER.event_type(name)),
+        Vec::from_iter(entry.tags().map(|name| HASHER.tag(name))),
     );
     let matches_item = |item: &QueryItem<TermHash>| {
         (item.types.is_empty() || event_type.is_some_and(|term| item.types.contains(&term)))
