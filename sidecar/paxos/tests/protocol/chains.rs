@@ -74,7 +74,8 @@ fn all_members_halt_without_an_agreeing_quorum() {
 
 #[test]
 fn only_the_leaders_report_of_a_divergence_stops_a_member() {
-    for agreed in [Vec::new(), vec![MemberId(1), MemberId(3)]] {
+    // The last is the quorum of a log that has forked, and has other voters by now.
+    for agreed in [Vec::new(), vec![MemberId(1), MemberId(3)], vec![MemberId(1), MemberId(7)]] {
         let mut lab = lab(3, &[]);
         let state = lab.member(2).node.system().unwrap();
         let at = ChainPoint { slot: state.applied, chain: state.chain.head ^ 1 };

@@ -340,7 +340,7 @@ impl Node {
         self.send_after_genesis(from, welcome);
     }
 
-    /// Responds to a `Hello` as a member that is quarantined, halted or removed. What it remembers may prove a rollback. But
+    /// Responds to a `Hello` as a member that is quarantined or removed. What it remembers may prove a rollback. But
     /// it has stopped listening, so the response lacks the nonce and counts towards no quorum; nor does it offer any slot.
     pub(crate) fn handle_hello_while_inactive(&mut self, from: MemberId) {
         let Some(genesis) = self.genesis.as_ref().map(Genesis::digest) else { return };
@@ -361,7 +361,10 @@ impl Node {
 
     pub(crate) fn handle_welcome(&mut self, from: MemberId, mut welcome: Welcome) {
         let Welcome { nonce, remembered, genesis, chosen_through, .. } = welcome;
-        self.catch_up.note_chosen(from, chosen_through);
+        if self.needs_handshake() {
+            // An active member learns this from its leader, which also compares the members' chains.
+            self.catch_up.note_chosen(from, chosen_through);
+        }
         // Peers remember only durable counters, so any response can prove a rollback. Only one to this start disproves it.
         self.quarantine_if_behind(from, remembered);
         if nonce != self.handshake.nonce || matches!(self.lifecycle, MemberState::Quarantined(_)) {

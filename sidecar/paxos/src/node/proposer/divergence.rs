@@ -136,9 +136,14 @@ impl Node {
         if agreed.is_empty() {
             return self.halt_as_diverged(at);
         }
-        let quorum = self.shared.state().configurations.at(at.slot.next()).has_quorum(&agreed);
-        if own != at.chain && quorum && !agreed.contains(&self.shared.me) {
+        if own == at.chain || agreed.contains(&self.shared.me) {
+            return;
+        }
+        if self.shared.state().configurations.at(at.slot.next()).has_quorum(&agreed) {
             self.quarantine_as_diverged(at, self.shared.chains.last_common_index(&history));
+        } else {
+            // The two logs do not even agree on their voters, so this member cannot tell which one has forked.
+            self.halt_as_diverged(at);
         }
     }
 
