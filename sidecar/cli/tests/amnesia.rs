@@ -44,7 +44,7 @@ async fn a_copy_of_a_sole_voter_is_quarantined_before_it_leads() {
 }
 
 /// Makes every record of a killed member's WAL unreadable. As after a power cut, the unsynced witness does not help.
-fn lose_wal_records(member: &Member) {
+pub(crate) fn lose_wal_records(member: &Member) {
     let log = member.data_dir.join("log");
     let mut wal = std::fs::read(log.join("wal-0")).unwrap();
     wal[4 << 10..].fill(0);

@@ -44,3 +44,14 @@ async fn restores_an_archive_of_the_baseline() {
     run(binary().args(arguments).current_dir(dir.path()));
     assert_recorded_state(dir.path(), "restored").await;
 }
+
+/// That version stored a promise only once, and the recovery of this one relies on a second copy.
+#[tokio::test]
+async fn halts_on_an_unreadable_wal_of_the_baseline() {
+    let dir = unpack();
+    let mut member = Member::new(dir.path(), "member");
+    crate::amnesia::lose_wal_records(&member);
+    member.start();
+    let status = member.status().await;
+    assert!(status.reason.contains("version 0.2 has left an unreadable WAL record"), "{status:?}");
+}
