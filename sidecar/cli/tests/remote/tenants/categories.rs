@@ -5,13 +5,13 @@ use crate::remote::stream_failure;
 use serde_json::json;
 use subscribe_request::Start;
 
-fn limited(categories: &[&str]) -> Value {
+pub(super) fn limited(categories: &[&str]) -> Value {
     let mut grant = grant("shop", &["read", "append", "consume", "delete"]);
     grant["categories"] = json!({"read": categories, "append": categories});
     grant
 }
 
-fn tagged(tags: &[&str]) -> AppendRequest {
+pub(super) fn tagged(tags: &[&str]) -> AppendRequest {
     let mut request = append_of("job", 1);
     request.entries[0].tags = tags.iter().map(|tag| (*tag).to_owned()).collect();
     request
@@ -165,7 +165,7 @@ async fn stream_is_deleted_on_a_full_disk() {
     );
 }
 
-async fn claim_indexes(tenant: &Tenant, max: u32) -> Vec<u64> {
+pub(super) async fn claim_indexes(tenant: &Tenant, max: u32) -> Vec<u64> {
     let request = ClaimRequest { name: tenant.own("jobs"), max, ..Default::default() };
     let jobs = tenant.call::<ClaimResponse>("Queues/Claim", request).await.unwrap().jobs;
     jobs.into_iter().map(|job| job.entry.unwrap().index).collect()

@@ -11,6 +11,7 @@ mod expensive;
 mod hostile;
 mod leases;
 mod messages;
+mod queue_owners;
 mod special_names;
 
 use super::{ALL, SecuredCluster, grant, with_token};

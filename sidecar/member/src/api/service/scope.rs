@@ -121,11 +121,8 @@ impl Remote {
         if entries.iter().any(|entry| entry.tombstone() != Tombstone::Unspecified) {
             self.principal.require("delete", Some(Permission::Delete))?;
         }
-        let Some(allowed) = &self.principal.grant.categories.append else { return Ok(()) };
-        if entries
-            .iter()
-            .all(|entry| !entry.tags.is_empty() && entry.tags.iter().all(|tag| allowed.contain(tag)))
-        {
+        let categories = &self.principal.grant.categories;
+        if entries.iter().all(|entry| categories.may_append(entry.tags.iter().map(String::as_str))) {
             return Ok(());
         }
         let why = "may append only entries that have tags, all of them in the grant's `categories.append`";

@@ -18,6 +18,15 @@ pub(crate) struct CategoryLimits {
     pub(crate) append: Option<Categories>,
 }
 
+impl CategoryLimits {
+    /// Whether the grant may append an entry with these tags.
+    pub(crate) fn may_append<'a>(&self, tags: impl Iterator<Item = &'a str>) -> bool {
+        let Some(allowed) = &self.append else { return true };
+        let mut tags = tags.peekable();
+        tags.peek().is_some() && tags.all(|tag| allowed.contain(tag))
+    }
+}
+
 /// Names of categories.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "BTreeSet<String>")]

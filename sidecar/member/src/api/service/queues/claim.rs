@@ -185,9 +185,10 @@ impl Claim<'_> {
     async fn resolve(
         &self,
         dispatcher: &Dispatcher,
-        QueueState { progress, .. }: &QueueState,
+        state: &QueueState,
         mut reserved: impl FnMut() -> usize,
     ) -> Result<Option<Scan>> {
+        let progress = &state.progress;
         let (lookahead, filter) = &mut *dispatcher.lookahead.lock().await;
         if filter.as_ref() != Some(&progress.filter) {
             // A change of the grant also concerns the entries that were examined already.
@@ -209,7 +210,7 @@ impl Claim<'_> {
                 )
                 .into());
             }
-            let reader = JobReader { handle: &self.handle, queue: progress, deadline };
+            let reader = state.reader(&self.handle, deadline);
             lookahead.record(progress, search, reader.page(search, search.limit()).await?);
             has_searched = true;
         }
@@ -268,8 +269,8 @@ impl Claim<'_> {
         }
     }
 
-    /// Acknowledges the jobs whose entries were deleted. Those of a category that the grant has lost fail instead, and so end as
-    /// dead letters: a mistake in the grants must not finish them.
+    /// Acknowledges the jobs whose entries were deleted. Those that the grant may not read fail instead, and end as dead
+    /// letters if that lasts: neither a mistake in the grants nor an outdated access file must finish them.
     async fn settle_undelivered(
         &self,
         service: &Service,
@@ -287,7 +288,7 @@ impl Claim<'_> {
         let mut indexes = Vec::from_iter(receipts.iter().map(|receipt| receipt.index));
         indexes.sort_unstable();
         let declared = state.declared_progress();
-        let reader = JobReader { handle: &self.handle, queue: &declared, deadline: self.context.deadline };
+        let reader = JobReader { queue: &declared, ..state.reader(&self.handle, self.context.deadline) };
         let existing = reader.read(None, &indexes).await?;
         let (denied, deleted): (Vec<_>, Vec<_>) =
             receipts.into_iter().partition(|receipt| existing.contains_key(&receipt.index));

@@ -157,7 +157,12 @@ impl Service {
         state: &QueueState,
         mut range: Range,
     ) -> Result<bool> {
+        if let Some(failure) = state.suspended_failure() {
+            return Err(failure.into());
+        }
         let (_permit, handle, mut jobs) = (self.read_permit(context)?, self.shared.handle(), Vec::new());
+        // The jobs that this client may not see need their query too.
+        let context = &RequestContext { remote: None, ..context.clone() };
         while jobs.is_empty() && range.after < range.through {
             if Instant::now() >= context.deadline {
                 let message =

@@ -1,5 +1,6 @@
 //! Finds and reads the entries of jobs. An entry that is deleted or redacted is no job, and neither is a tombstone.
 
+use super::strays::Strays;
 use crate::api::failure::Result;
 use crate::api::service::read::pages::acquire_permit;
 use crate::api::service::read::selection::{Mode, Selection};
@@ -43,18 +44,25 @@ pub(super) async fn look_up<T: Send + 'static>(
 pub(super) struct JobReader<'a> {
     pub(super) handle: &'a Handle,
     pub(super) queue: &'a QueueProgress,
+    /// Searches find these too, but [`JobReader::read`] does not return them.
+    pub(super) strays: Option<&'a Strays>,
     pub(super) deadline: Instant,
 }
 
-impl JobReader<'_> {
+impl<'a> JobReader<'a> {
+    /// The queue with a filter that matches all candidates. The index does not know the grant of an entry.
+    pub(super) fn candidates(self) -> &'a QueueProgress {
+        self.strays.map_or(self.queue, |strays| &strays.declared)
+    }
+
     /// Runs a search of the resolver, for at most `limit` candidates.
     pub(super) async fn page(self, search: JobSearch, limit: usize) -> Result<JobPage> {
         self.handle.applied(self.queue.end.index, self.deadline).await?;
-        if let Some(timers) = search.timers(self.queue) {
+        if let Some(timers) = search.timers(self.candidates()) {
             return self.timer_page(timers, limit).await;
         }
         let range = search.range();
-        let terms = search.terms(self.queue, range);
+        let terms = search.terms(self.candidates(), range);
         let timers = Range { through: range.through.min(self.queue.timers.last_index), ..range };
         let long_run = range.after.plus(search.limit() as u64);
         if timers.through > long_run {
@@ -112,7 +120,8 @@ impl JobReader<'_> {
 
     fn jobs_among(self, entries: &[(Index, LogEntry)]) -> Vec<(Match, Time)> {
         let job = |(index, logged): &(Index, LogEntry)| {
-            Some((self.queue.job(*index, &logged.entry)?, logged.time.unwrap_or_default()))
+            let stray = || self.strays?.job(*index, &logged.entry);
+            Some((self.queue.job(*index, &logged.entry).or_else(stray)?, logged.time.unwrap_or_default()))
         };
         entries.iter().filter_map(job).collect()
     }

@@ -109,7 +109,7 @@ async fn find_pending(reader: JobReader<'_>, name: String, range: Range) -> Resu
     });
     let (oldest, floor) = bounds.await?.flatten().unwrap_or_default();
     let mut range = Range { after: range.after.max(oldest).min(range.through), ..range };
-    let mut terms = reader.queue.terms(range.after);
+    let mut terms = reader.candidates().terms(range.after);
     if range.after < floor {
         (terms, range.through) = (all_timers(&terms), range.through.min(floor));
     }

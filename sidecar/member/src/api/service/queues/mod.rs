@@ -8,6 +8,7 @@ mod jobs;
 mod listing;
 mod monitor;
 mod status;
+mod strays;
 
 pub(super) use claim::Dispatchers;
 pub(crate) use monitor::{QueueStats, monitor};

@@ -3,6 +3,7 @@
 use super::config;
 use super::count::Untracked;
 use super::jobs::JobReader;
+use super::strays::Strays;
 use crate::api::failure::{self, Result};
 use crate::net::access::Categories;
 use crate::replica::driver::Handle;
@@ -27,6 +28,7 @@ pub(super) struct QueueState {
     pub(super) progress: QueueProgress,
     /// The filter as the log has it.
     pub(super) declared: Arc<JobFilter>,
+    strays: Option<Arc<Strays>>,
     pub(super) owner: Owner,
     /// Whether its grant does not say which entries are its jobs. It must then neither take nor skip any.
     pub(super) is_suspended: bool,
@@ -63,6 +65,7 @@ impl QueueState {
             declared: queue.filter.clone(),
             owner: queue.owner.clone(),
             is_suspended: false,
+            strays: None,
             compacted: match queue.check_retained(system.history.manifest.start()) {
                 Err(ApplyError::Compacted { first }) => Some(first),
                 _ => None,
@@ -92,6 +95,9 @@ impl QueueState {
                 Some(narrowed) => self.progress.filter = Arc::new(narrowed),
                 None => self.is_suspended = true,
             }
+        }
+        if self.progress.filter != self.declared {
+            self.strays = Strays::new(self.declared_progress(), grant).map(Arc::new);
         }
         self
     }
@@ -179,7 +185,7 @@ impl QueueState {
     }
 
     pub(super) fn reader<'a>(&'a self, handle: &'a Handle, deadline: Instant) -> JobReader<'a> {
-        JobReader { handle, queue: &self.progress, deadline }
+        JobReader { handle, queue: &self.progress, strays: self.strays.as_deref(), deadline }
     }
 
     /// The queue's progress with the filter that the log has, which also matches the jobs of categories that the grant has lost.

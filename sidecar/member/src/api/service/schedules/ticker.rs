@@ -26,9 +26,7 @@ const MAX_CLOCK_AGE: u64 = 10_000_000;
 
 fn may_append(grant: &Grant, entry: &Entry) -> bool {
     [Permission::Schedule, Permission::Append].iter().all(|permission| grant.allow.contains(permission))
-        && grant.categories.append.as_ref().is_none_or(|allowed| {
-            entry.tags().next().is_some() && entry.tags().all(|tag| allowed.contain(tag))
-        })
+        && grant.categories.may_append(entry.tags())
 }
 
 /// The schedules that are due, or that have changed since the revision `checked`.

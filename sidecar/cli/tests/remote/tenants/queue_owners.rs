@@ -1,0 +1,88 @@
+//! A queue loses no job while its grant changes.
+
+use super::categories::{claim_indexes, limited, tagged};
+use super::*;
+use serde_json::json;
+use std::time::Duration;
+
+/// Returns a new client of `shop`, once that is the only grant and has these categories.
+async fn shop_with(secured: &SecuredCluster, categories: &[&str]) -> Tenant {
+    secured.set_grants(&[limited(categories)]).await;
+    Tenant::connect(secured, "shop")
+}
+
+/// A client of the same queue on the member's own socket.
+fn on_socket(secured: &SecuredCluster) -> Tenant {
+    let channel = synod_client::wire::channel(&secured.cluster.members[0].socket).unwrap();
+    Tenant { channel, ..Tenant::connect(secured, "shop") }
+}
+
+/// Changes the query, and gives each job one long attempt.
+async fn select_type(tenant: &Tenant, r#type: &str) -> Outcome<()> {
+    let lease = Some(synod_proto::duration(TIMEOUT * 60));
+    let config = Some(QueueConfig { query: of_type(r#type), max_attempts: 1, lease, ..Default::default() });
+    tenant.call("Queues/Update", UpdateQueueRequest { name: tenant.own("jobs"), config, paused: None }).await
+}
+
+async fn requeue_and_claim(tenant: &Tenant) -> Vec<u64> {
+    let all = DeadLettersRequest { name: tenant.own("jobs"), indexes: Vec::new(), all: true };
+    tenant.call::<()>("Queues/Requeue", all).await.unwrap();
+    let mut indexes = claim_indexes(tenant, 9).await;
+    indexes.sort_unstable();
+    indexes
+}
+
+#[tokio::test]
+async fn member_with_the_former_access_file_skips_no_job_of_the_grant() {
+    let secured = SecuredCluster::start(1, &[limited(&["order", "refund", "outbox"])]).await;
+    let shop = Tenant::connect(&secured, "shop");
+    shop.create_queue(None).await.unwrap();
+    select_type(&shop, "job").await.unwrap();
+    let timer = |tag| {
+        let mut request = tagged(&[tag]);
+        request.entries[0].due =
+            Some(new_entry::Due::Delay(synod_proto::duration(Duration::from_millis(200))));
+        request
+    };
+    shop.append(tagged(&["refund:1"])).await.unwrap();
+    shop.append(timer("refund:2")).await.unwrap();
+    // Neither the entry of another client is a job, nor one in a category that the grant only writes.
+    on_socket(&secured).append(tagged(&["salary:1"])).await.unwrap();
+    shop.append(tagged(&["outbox:1"])).await.unwrap();
+    shop.append(timer("order:1")).await.unwrap();
+
+    // The member now has the log and the file of one that the change has not reached.
+    let mut former = limited(&["order"]);
+    former["categories"]["append"] = json!(["order", "outbox"]);
+    secured.set_grants(&[former]).await;
+    let shop = Tenant::connect(&secured, "shop");
+    let claimed = until("the last timer is due", || async {
+        let indexes = claim_indexes(&shop, 9).await;
+        if indexes.is_empty() { Err("no job") } else { Ok(indexes) }
+    });
+    assert_eq!(claimed.await, [5]);
+
+    let shop = shop_with(&secured, &["order", "refund", "outbox", "salary"]).await;
+    assert_eq!(requeue_and_claim(&shop).await, [1, 2]);
+}
+
+#[tokio::test]
+async fn oldest_query_is_kept_for_jobs_that_the_grant_may_not_read() {
+    let secured = SecuredCluster::start(1, &[limited(&["order", "refund"])]).await;
+    let shop = Tenant::connect(&secured, "shop");
+    shop.create_queue(None).await.unwrap();
+    shop.append(tagged(&["refund:1"])).await.unwrap();
+    for version in 1..synod_log::limits::QUEUE_QUERIES {
+        select_type(&shop, &format!("job-{version}")).await.unwrap();
+    }
+
+    secured.set_grants(&[]).await;
+    assert_eq!(reason(select_type(&on_socket(&secured), "last").await), Reason::PermissionDenied);
+
+    let shop = shop_with(&secured, &["order"]).await;
+    assert_eq!(reason(select_type(&shop, "last").await), Reason::Invalid);
+    assert!(claim_indexes(&shop, 9).await.is_empty());
+    assert_eq!(reason(select_type(&shop, "last").await), Reason::Invalid);
+
+    assert_eq!(requeue_and_claim(&shop_with(&secured, &["refund"]).await).await, [1]);
+}
