@@ -32,7 +32,7 @@ pub(crate) struct Arguments {
     pub(crate) retained_only: bool,
     pub(crate) raw: bool,
     pub(crate) erase: bool,
-    pub(crate) category: String,
+    pub(crate) category: Option<String>,
     pub(crate) after_name: String,
     pub(crate) consistency: Fresh,
     pub(crate) start: StartArgument,

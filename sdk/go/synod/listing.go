@@ -14,8 +14,8 @@ const pageNames = 1_000
 
 // ListOptions select the streams of [Client.Streams]. The zero value selects all.
 type ListOptions struct {
-	// Category limits the list to one category, such as "order".
-	Category string
+	// Category limits the list to one category, such as new("order"); nil for all. An empty name is an invalid argument.
+	Category *string
 	// After is the name after which the list begins. To continue a list, pass its last name.
 	After string
 	// Limit is the maximum number of streams; 0 for all. A shorter list is complete.
@@ -35,7 +35,13 @@ type StreamInfo struct {
 
 // Streams returns the streams that have entries, in the byte order of their names. A long list is not one view of the log.
 func (c *Client) Streams(ctx context.Context, options ListOptions) ([]StreamInfo, error) {
-	misuse := cmp.Or(validText("Category", options.Category), validText("After", options.After))
+	var category string
+	if options.Category != nil {
+		if category = *options.Category; category == "" {
+			return nil, invalid("Category is empty: nil lists all streams")
+		}
+	}
+	misuse := cmp.Or(validText("Category", category), validText("After", options.After))
 	if err := cmp.Or(validContext(ctx), misuse, options.Consistency.validate()); err != nil {
 		return nil, err
 	}
@@ -43,7 +49,7 @@ func (c *Client) Streams(ctx context.Context, options ListOptions) ([]StreamInfo
 	wanted := cmp.Or(options.Limit, math.MaxUint64)
 	for after := options.After; ; {
 		page, err := retry(ctx, c, c.log.ListStreams, &synodpb.ListStreamsRequest{
-			Category: options.Category, After: after, Consistency: c.wire(options.Consistency),
+			Category: category, After: after, Consistency: c.wire(options.Consistency),
 			Limit: uint32(min(wanted-uint64(len(streams)), pageNames)),
 		})
 		if err != nil {

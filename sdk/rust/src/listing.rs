@@ -12,8 +12,8 @@ const PAGE_NAMES: u32 = 1_000;
 /// Options of [`Client::streams`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListOptions {
-    /// Lists only the streams of this category, such as `order`; empty for all.
-    pub category: String,
+    /// Lists only the streams of this category, such as `order`; `None` for all. An empty name is an invalid argument.
+    pub category: Option<String>,
     /// Lists the names after this one. To continue a list, pass its last name.
     pub after: String,
     /// Maximum number of streams; `None` for all. A shorter list is complete.
@@ -41,6 +41,10 @@ impl Client {
     /// See [`RequestError`]. The timeout applies to each page.
     pub async fn streams(&self, options: ListOptions) -> Result<Vec<StreamInfo>, RequestError> {
         let ListOptions { category, mut after, limit, consistency } = options;
+        if category.as_deref() == Some("") {
+            return Err(RequestError::invalid_argument("the category is empty: `None` lists all streams"));
+        }
+        let category = category.unwrap_or_default();
         let send = |request| async { log(self.channels.requests.clone()).list_streams(request).await };
         let (mut streams, wanted) = (Vec::new(), limit.unwrap_or(usize::MAX));
         while streams.len() < wanted {

@@ -9,7 +9,7 @@ const PAGE_NAMES = 1_000;
 
 /** The options of `Client.streams`. The timeout applies to each page. */
 export interface ListOptions extends ConsistencyOptions {
-  /** List only the streams of this category, such as "order". */
+  /** List only the streams of this category, such as "order". An empty name is a RangeError. */
   category?: string | undefined;
   /** List the names after this one. To continue a list, pass its last name. */
   after?: string | undefined;
@@ -30,8 +30,9 @@ export interface StreamInfo {
 const LIST_OPTIONS = { ...CONSISTENCY_OPTIONS, category: validate.string, after: validate.string, limit: validate.integer };
 
 export async function listStreams(channel: Channel, given: unknown): Promise<StreamInfo[]> {
-  const { category = "", after = "", limit = Infinity, consistency, ...rest } = validate.options(given, LIST_OPTIONS);
-  const request = { category, after, limit, consistency: channel.context.encodeConsistency(consistency) };
+  const { category, after = "", limit = Infinity, consistency, ...rest } = validate.options(given, LIST_OPTIONS);
+  if (category === "") throw new RangeError("category must not be empty: omit it to list all streams");
+  const request = { category: category ?? "", after, limit, consistency: channel.context.encodeConsistency(consistency) };
   const streams: StreamInfo[] = [];
   while (streams.length < limit) {
     request.limit = Math.min(limit - streams.length, PAGE_NAMES);

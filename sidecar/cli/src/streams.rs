@@ -48,7 +48,7 @@ pub(crate) enum Command {
 pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::List { category, after, limit, options } => {
-            let (category, after) = (category.unwrap_or_default(), after.unwrap_or_default());
+            let after = after.unwrap_or_default();
             list(ListOptions { category, after, limit, ..ListOptions::default() }, &options).await
         }
         Command::Delete { tag, erase, expected, options } => {

@@ -46,7 +46,7 @@ type arguments struct {
 	RetainedOnly         bool            `json:"retained_only"`
 	Raw                  bool            `json:"raw"`
 	Erase                bool            `json:"erase"`
-	Category             string          `json:"category"`
+	Category             *string         `json:"category"`
 	AfterName            string          `json:"after_name"`
 	queueArguments
 	coordinationArguments

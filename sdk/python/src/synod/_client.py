@@ -183,7 +183,7 @@ class Client:
 
     def streams(
         self,
-        category: str = "",
+        category: str | None = None,
         *,
         after: str = "",
         limit: int | None = None,

@@ -28,15 +28,17 @@ class StreamInfo:
 
 def list_streams(
     connection: Connection,
-    category: str,
+    category: str | None,
     after: str,
     limit: int | None,
     consistency: Consistency,
     timeout: float | None,
 ) -> list[StreamInfo]:
     """Requests pages up to the limit or the end."""
+    if category is not None and not _validate.text("category", category):
+        raise ValueError("category must not be empty: omit it to list all streams")
     request = log_pb2.ListStreamsRequest(
-        category=_validate.text("category", category),
+        category=category,
         after=_validate.text("after", after),
         consistency=consistency_of(consistency, connection),
     )

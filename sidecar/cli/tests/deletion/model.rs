@@ -97,8 +97,10 @@ impl Model {
             );
         }
         self.check_small_pages(member).await;
-        let listed =
-            client.streams(ListOptions { category: "a".into(), ..ListOptions::default() }).await.unwrap();
+        let listed = client
+            .streams(ListOptions { category: Some("a".into()), ..ListOptions::default() })
+            .await
+            .unwrap();
         versions.retain(|tag, _| tag.starts_with("a:"));
         assert!(listed.iter().all(|stream| stream.time.is_some()));
         assert_eq!(

@@ -152,7 +152,10 @@ async fn only_cold_reads_wait_for_a_hanging_store() {
     append_orders(&client, 300).await;
     client.stream("order:2").delete(None).await.unwrap();
     let list = async |client: &Client| {
-        client.streams(ListOptions { category: "order".into(), ..ListOptions::default() }).await.unwrap()
+        client
+            .streams(ListOptions { category: Some("order".into()), ..ListOptions::default() })
+            .await
+            .unwrap()
     };
     let streams = list(&client).await;
     overrun_conflict_window(&client).await;

@@ -181,6 +181,7 @@ async fn streams_are_listed_and_deleted() {
         ("/v1/tables/user/row?key=*", &[]),
         ("/v1/streams/user:1", &["-X", "DELETE", "-d", "erase=true"]),
         ("/v1/streams?category=user:", &[]),
+        ("/v1/streams?category=", &[]),
         ("/v1/entries?raw=true&retained_only=true", &[]),
     ] {
         assert_eq!(curl(socket, path, arguments).await.reason(), (400, "INVALID"), "{path}");

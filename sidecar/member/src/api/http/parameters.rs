@@ -229,7 +229,7 @@ pub(super) const ERASE: &[Parameter] = &[param(
 /// Maximum number of streams or types in a page.
 pub(super) const MAX_NAMES: u64 = 1_000;
 pub(super) const CATEGORY: &[Parameter] =
-    &[param("category", Value::AnyText, "Only the streams of this category, such as `order`.")];
+    &[param("category", TAG, "Only the streams of this category, such as `order`.")];
 pub(super) const NAME_PAGE: &[Parameter] = &[
     param("after", Value::AnyText, "Return the names after this one."),
     param("limit", Value::Number(1, MAX_NAMES), "Maximum number of names; 100 by default."),

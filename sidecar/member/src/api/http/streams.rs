@@ -132,7 +132,7 @@ pub(super) fn list_request(query: &input::Query) -> Result<ListTypesRequest, Pro
 
 pub(super) async fn list(service: &Service, incoming: ApiRequest) -> ApiResult {
     let ListTypesRequest { after, limit, consistency } = list_request(&incoming.query)?;
-    let category = incoming.query.text("category").unwrap_or_default().to_owned();
+    let category = incoming.query.nonempty_text("category")?.unwrap_or_default().to_owned();
     let request = ListStreamsRequest { category, after, limit, consistency };
     let page = service.list_streams(&incoming.context, request).await?;
     let streams = page.streams.into_iter().map(|v1::StreamInfo { name, version, time }| {
