@@ -275,11 +275,7 @@ impl FaultScheduler {
             Event::Deliver(incoming, number) => self.deliver(*incoming, number),
             Event::Tick(member, wanted) => self.tick(member, wanted),
             Event::Synced(member, boot) if self.is_same_process(member, boot) => self.finish_sync(member),
-            Event::Read(member, boot) if self.is_same_process(member, boot) => {
-                let rows = self.swarm.rows;
-                self.record(|| Action::Read { member: member.0, rows });
-                self.world.read_rows(member, rows).map(drop)
-            }
+            Event::Read(member, boot) if self.is_same_process(member, boot) => self.finish_read(member),
             Event::Search(member, boot) if self.is_same_process(member, boot) => {
                 self.record(|| Action::Search { member: member.0 });
                 self.world.finish_searches(member).map(drop)
@@ -351,6 +347,12 @@ impl FaultScheduler {
             self.world.tick(member)?;
         }
         Ok(())
+    }
+
+    fn finish_read(&mut self, member: MemberId) -> Result<(), Violation> {
+        let rows = self.swarm.rows;
+        self.record(|| Action::Read { member: member.0, rows });
+        self.world.read_rows(member, rows).map(drop)
     }
 
     fn repair_disk(&mut self, member: MemberId) {
