@@ -7,7 +7,6 @@
 //! ```
 
 use crate::image::{Image, Rows};
-use crate::invariants::lost_tails::Vote;
 use crate::real::{DiskError, RealDisk, ScrubFindings, reconcile};
 use crate::violation::{Violation, violation};
 use crate::wal::{MAX_LOST_RECORDS, Undo, WalDamage};
@@ -17,9 +16,12 @@ use synod_log::state_machine::SystemState;
 use synod_paxos::messages::ViewId;
 use synod_paxos::storage::counter_after_lost_tail;
 use synod_paxos::{
-    Applied, ClusterId, DurableState, Incarnation, MemberId, Row, Slot, Storage, Write, WriteBatch,
+    Applied, Ballot, ClusterId, DurableState, Incarnation, MemberId, Row, Slot, Storage, Write, WriteBatch,
     WriteCounter, row,
 };
+
+/// The slot and the ballot of a vote.
+pub type Vote = (Slot, Ballot);
 
 /// The durable contents of a disk and the unfinished writes.
 #[derive(Debug)]

@@ -40,6 +40,7 @@ pub mod setup;
 pub mod shrink;
 pub mod streams;
 pub mod sweep;
+mod terms;
 pub mod topologies;
 pub mod trace;
 pub mod violation;

@@ -1,7 +1,7 @@
 //! What a simulated process holds for the real resolver, and the tag index that it searches: a scan of the log.
 
-use crate::setup::HASHER;
 use crate::streams::requests::matches;
+use crate::terms::HASHER;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use synod_log::history::Manifest;

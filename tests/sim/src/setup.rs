@@ -2,12 +2,7 @@
 
 use crate::action::RequestedSettings;
 use serde::{Deserialize, Serialize};
-use synod_log::query::{TermHasher, TermKey};
 use synod_log::{ClusterId, Genesis, MemberId};
-
-/// Every member offers this key, so that the simulated clients can hash their conditions without asking one.
-pub(crate) const TERM_KEY: TermKey = TermKey([7; 16]);
-pub(crate) const HASHER: TermHasher = TermHasher::Keyed(TERM_KEY);
 
 /// The initial conditions of a run, in the first line of an event file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,15 +3,12 @@
 //!
 //! Losing an entry takes several further faults in the right order. These checks fail at the first wrong step instead.
 
-use crate::disk::SimDisk;
+use crate::disk::{SimDisk, Vote};
 use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_log::SystemState;
 use synod_log::configuration::ConfigurationHistory;
-use synod_paxos::{Ballot, DurableState, MemberId, Slot};
-
-/// The slot and the ballot of a vote.
-pub type Vote = (Slot, Ballot);
+use synod_paxos::{DurableState, MemberId, Slot};
 
 /// The votes that disks have lost.
 #[derive(Debug, Default)]

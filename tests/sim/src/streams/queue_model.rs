@@ -1,6 +1,6 @@
 //! A queue without bounds or indexes: every unfinished matching entry of the log, searched linearly.
 
-use crate::setup::HASHER;
+use crate::terms::HASHER;
 use crate::violation::{Violation, violation};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! What clients ask of streams and queues. Few tags are used, so that conditions conflict and groups block.
 
 use crate::random::Random;
-use crate::setup::HASHER;
+use crate::terms::HASHER;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use synod_log::Index;
