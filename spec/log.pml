@@ -248,6 +248,7 @@ end:
   :: d_step { VOTES(n) && !B.used && b > M.promised ->
        printf("%d (re)starts a campaign under ballot %d\n", n, b);
        raise_promise(n, b); B.used = true; B.leader = n; receive_promise(n, b) }
+  /* Also after a higher promise: this is then a promise that was delayed. */
   :: d_step { VOTES(n) && B.leader && !HAS(B.promisers, n) && !(B.started && SET(THEN) == SET(VOTERS)) ->
        printf("%d promises ballot %d\n", n, b);
        raise_promise(n, b); receive_promise(n, b) }
@@ -267,6 +268,12 @@ end:
        :: QUORUM(B.voted[s], voters[s]) && IS_COUNTED(b) -> choose(s, B.accept[s])
        :: else
        fi }
+#ifdef NO_LIMIT_2 /* Limit 2: one process at a time has an identity. This copy of member 3 has promised only ballot 1. */
+  :: d_step { n == 3 && b == 1 && B.accept[s] && !HAS(B.voted[s], n) ->
+       printf("a copy of 3 votes in slot %d under ballot 1, on its own disk\n", s);
+       B.voted[s] = B.voted[s] | BIT(n);
+       B.lost[s] = B.lost[s] | BIT(n) }
+#endif
   od
 }
 

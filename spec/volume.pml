@@ -140,10 +140,6 @@ end:
        disk.written = CEILING(disk.written)
 #endif
      }
-#ifdef NO_LIMIT_2 /* Limit 2: one process at a time has the identity. */
-  :: d_step { state == running && rolled_back ->
-       printf("the partitioned original promises\n"); given.promises++; assert(IS_COMPLETE) }
-#endif
 #ifdef NO_LIMIT_3 /* Limit 3: damage is visible. */
   :: d_step { state == stopped && remembered[0] == 0 && remembered[1] == 0 ->
        printf("the last commits vanish without a trace\n"); assign(disk, database) }
