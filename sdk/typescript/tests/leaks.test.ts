@@ -26,6 +26,8 @@ const PRELUDE = `
   const { signal } = new AbortController();
   async function leftovers() {
     await pause();
+    // Node runs the destroy hooks just before the immediates. On a busy machine the pause can end before that phase.
+    await new Promise(setImmediate);
     const found = { timers: sdkTimers(), listeners: getEventListeners(signal, "abort").length };
     for (let round = 0; round < 500 && sockets().length > 0; round += 1) await pause();
     return JSON.stringify({ ...found, sockets: sockets().length });
