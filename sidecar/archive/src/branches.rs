@@ -40,7 +40,7 @@ pub(crate) async fn split(archive: &Archive, catalog: &Catalog) -> Result<Vec<(B
             Name::Snapshot(snapshot) => snapshot.slot <= tip.last,
             _ => true,
         });
-        Some((Branch { id: BranchId(trace.iter().find(is_exclusive).unwrap_or(&tip).history), tip }, own))
+        Some((Branch { id: BranchId(trace.iter().find(is_exclusive).unwrap_or(&tip).digest), tip }, own))
     };
     Ok(traces.iter().filter_map(branch).collect())
 }
@@ -49,7 +49,7 @@ pub(crate) async fn split(archive: &Archive, catalog: &Catalog) -> Result<Vec<(B
 async fn trace(archive: &Archive, objects: &[SlotsName], tip: SlotsName) -> Result<BTreeSet<SlotsName>> {
     // `evidence` also has objects of other branches that are shared with this one up to the slots that are left to place.
     let (mut members, mut evidence, mut lowest) = (BTreeSet::new(), Vec::new(), tip);
-    let mut digests = BTreeMap::from([(tip.last, tip.history)]);
+    let mut digests = BTreeMap::from([(tip.last, tip.digest)]);
     let (mut foreign_starts, mut searched) = (BTreeSet::new(), None);
     for name in objects {
         while name.last.next() < lowest.first
@@ -62,7 +62,7 @@ async fn trace(archive: &Archive, objects: &[SlotsName], tip: SlotsName) -> Resu
         }
         let is_member = match digests.get(&name.last) {
             _ if name.last > tip.last => false,
-            Some(history) => *history == name.history,
+            Some(history) => *history == name.digest,
             // Nothing links the two sides of a gap, but no log goes back.
             None if name.last < lowest.first => {
                 name.index <= lowest.index && name.time <= lowest.time && name.log_millis <= lowest.log_millis
@@ -70,10 +70,10 @@ async fn trace(archive: &Archive, objects: &[SlotsName], tip: SlotsName) -> Resu
             // Another branch has it, and this one does not need it.
             None if name.first >= lowest.first && foreign_starts.contains(&name.end()) => false,
             // Damage is no evidence of a fork. A replay checks the chain of each object that it uses.
-            None => archive.history_at(&evidence, name.last).await?.is_none_or(|own| own == name.history),
+            None => archive.history_at(&evidence, name.last).await?.is_none_or(|own| own == name.digest),
         };
         if is_member {
-            digests.insert(name.last, name.history);
+            digests.insert(name.last, name.digest);
             digests.entry(name.first.previous()).or_insert(name.parent);
             lowest = std::cmp::min_by_key(lowest, *name, |name| name.first);
             members.insert(*name);
@@ -94,7 +94,7 @@ async fn find_containing(
 ) -> Result<Option<SlotsName>> {
     for name in objects {
         if (name.first..=name.last).contains(&prefix.slot)
-            && archive.history_at(&[*name], prefix.slot).await? == Some(prefix.history)
+            && archive.history_at(&[*name], prefix.slot).await? == Some(prefix.digest)
         {
             return Ok(Some(*name));
         }

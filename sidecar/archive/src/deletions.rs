@@ -6,7 +6,7 @@ use crate::replay::{ObjectReader, Replay};
 use crate::store::Archive;
 use crate::target::Target;
 use synod_log::state_machine::Effect;
-use synod_log::value::Marker;
+use synod_log::value::SystemEntryKind;
 use synod_log::{Index, Slot, SystemState, limits};
 
 /// A tombstone in an archive.
@@ -29,19 +29,21 @@ pub(crate) async fn find_later(
 ) -> Result<()> {
     let gap = || Error::Gap("the archive has a gap after the target".to_owned());
     // The restore may have cut its last slot short.
-    let before = restored.applied.previous();
+    let before = restored.applied().previous();
     let starts = catalog.runs().into_iter().flat_map(|run| run.starts);
     let mut replay = Replay::new(match starts.filter(|start| *start <= before).max().ok_or_else(gap)? {
         Slot(0) => SystemState::new(&archive.get_genesis(catalog).await?),
         slot => archive.get_snapshot(archive.find_snapshot(catalog, slot).await?.ok_or_else(gap)?).await?,
     });
-    let mut reader = ObjectReader::new(archive, catalog, replay.state.applied);
-    while let Some((name, slots)) = reader.next(replay.state.applied).await? {
+    let mut reader = ObjectReader::new(archive, catalog, replay.state.applied());
+    while let Some((name, slots)) = reader.next(replay.state.applied()).await? {
         replay.apply(&reader, name, slots, Target::End, &mut |_, effect, _| {
             let Effect::Batch { first, entries, .. } = effect else { return Ok(()) };
             for (index, entry) in (first.0..).map(Index).zip(entries) {
-                if index > restored.last_index && entry.marker().is_some_and(Marker::is_deletion) {
-                    let is_erasure = entry.marker() == Some(Marker::Erase);
+                if index > restored.last_index()
+                    && entry.system_kind().is_some_and(SystemEntryKind::is_deletion)
+                {
+                    let is_erasure = entry.system_kind() == Some(SystemEntryKind::Erase);
                     found.push(Deletion { index, stream: entry.tags().collect(), is_erasure });
                 }
             }
@@ -52,5 +54,5 @@ pub(crate) async fn find_later(
             }
         })?;
     }
-    if catalog.last().is_some_and(|last| last.last > replay.state.applied) { Err(gap()) } else { Ok(()) }
+    if catalog.last().is_some_and(|last| last.last > replay.state.applied()) { Err(gap()) } else { Ok(()) }
 }

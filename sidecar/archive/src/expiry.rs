@@ -43,8 +43,8 @@ pub async fn expired_objects(archive: &Archive, keep: Duration) -> Result<Vec<Na
     let Some(start) = start.filter(|start| start.0 > 0) else { return Ok(Vec::new()) };
     let Some(snapshot) = archive.find_snapshot(&catalog, start).await? else { return Ok(Vec::new()) };
     let state = archive.get_snapshot(snapshot).await?;
-    let (manifest, listed) = (&state.history.manifest, state.checkpoints.states());
-    let is_purged = manifest.stripped > Index(0);
+    let (manifest, listed) = (&state.history().manifest, state.checkpoints().states());
+    let is_purged = manifest.purged_through > Index(0);
     if is_purged {
         split_at(archive, &catalog, start).await?;
     }
@@ -58,8 +58,9 @@ pub async fn expired_objects(archive: &Archive, keep: Duration) -> Result<Vec<Na
         .map(Name::Slots);
     // A checkpoint before the trim point is of use only if the entries after it are in history files.
     let has_history = catalog.history_parts().next().is_some();
-    let oldest = listed.first().map_or(manifest.removed, |oldest| oldest.index.max(manifest.removed));
-    let first_index = if has_history { oldest } else { state.last_index };
+    let oldest =
+        listed.first().map_or(manifest.last_changed, |oldest| oldest.index.max(manifest.last_changed));
+    let first_index = if has_history { oldest } else { state.last_index() };
     let parts = catalog.checkpoint_parts().filter(|part| part.index < first_index).map(Name::Checkpoint);
     Ok(snapshots
         .map(Name::Snapshot)
@@ -98,8 +99,12 @@ pub async fn purged_through(archive: &Archive) -> Result<Index> {
     let is_start =
         |oldest: &Prefix| branches.is_empty() && catalog.slots().all(|name| name.first > oldest.slot);
     let Some(oldest) = catalog.snapshots().next().filter(is_start) else { return Ok(Index(0)) };
-    let manifest = archive.get_snapshot(oldest).await?.history.manifest;
-    Ok(if replaced_history(&catalog, &manifest).next().is_none() { manifest.stripped } else { Index(0) })
+    let manifest = archive.get_snapshot(oldest).await?.history().manifest.clone();
+    Ok(if replaced_history(&catalog, &manifest).next().is_none() {
+        manifest.purged_through
+    } else {
+        Index(0)
+    })
 }
 
 /// Returns the archives of the logs that this one took over from more than `keep` of log time ago, each with its objects in
@@ -174,7 +179,7 @@ pub async fn branch_objects(archive: &Archive) -> Result<Vec<Name>> {
     let snapshots = unwanted.snapshots().map(|snapshot| (Name::Snapshot(snapshot), snapshot));
     let mut names = Vec::new();
     // What the branch has stated about its end would otherwise count as evidence of missing objects.
-    for (name, Prefix { slot, history }) in listing.liveness.ends().into_iter().chain(snapshots) {
+    for (name, Prefix { slot, digest: history }) in listing.liveness.ends().into_iter().chain(snapshots) {
         let mut is_needed = slot < shared;
         for other in &others {
             let objects: Vec<SlotsName> = other.slots().collect();

@@ -61,7 +61,7 @@ pub use fuzzing::check_decoders;
 pub use keys::Keys;
 pub use limits::OBJECT_BYTES;
 pub use location::Location;
-pub use marker::{Marker, MarkerKind};
+pub use marker::{MarkerKind, TakeoverMarker};
 pub use merge::{delete_merged, merge};
 pub use names::{BranchId, CheckpointPart, Name, SlotsName};
 pub use records::{Heartbeat, LogView, Position, Prefix, Verification};

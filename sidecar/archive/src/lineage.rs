@@ -5,7 +5,7 @@
 use crate::error::{Error, Result};
 use crate::limits::MAX_RECOVERIES;
 use crate::listing::Listing;
-use crate::marker::{Marker, MarkerKind};
+use crate::marker::{MarkerKind, TakeoverMarker};
 use crate::store::{Archive, Repository};
 use crate::summary::{Lineage, Summary, format_time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ pub(crate) struct Directory {
 }
 
 /// Whether the successor knew everything that the archive has now.
-pub(crate) fn covers(marker: &Marker, listing: &Listing) -> bool {
+pub(crate) fn covers(marker: &TakeoverMarker, listing: &Listing) -> bool {
     // A demoted log continues to elect leaders, which takes slots, but its log time stands still.
     let is_demoted = marker.kind != MarkerKind::Unconfirmed
         && listing.branches.is_empty()
@@ -92,7 +92,7 @@ impl Directory {
     pub(crate) fn successors<'a>(
         &'a self,
         listing: &'a Listing,
-    ) -> impl Iterator<Item = (ClusterId, &'a Marker)> {
+    ) -> impl Iterator<Item = (ClusterId, &'a TakeoverMarker)> {
         let readable =
             listing.undismissed_markers().filter_map(|(id, marker)| Some((*id, marker.as_ref().ok()?)));
         // Only markers are left of an archive that has expired.
@@ -104,7 +104,10 @@ impl Directory {
     }
 
     /// A log that has taken over from all of this archive, with its marker.
-    pub(crate) fn successor_of<'a>(&'a self, listing: &'a Listing) -> Option<(ClusterId, &'a Marker)> {
+    pub(crate) fn successor_of<'a>(
+        &'a self,
+        listing: &'a Listing,
+    ) -> Option<(ClusterId, &'a TakeoverMarker)> {
         self.successors(listing).find(|(_, marker)| covers(marker, listing))
     }
 
@@ -192,7 +195,7 @@ impl Directory {
 
 /// Describes an archive to a user who must choose one.
 fn describe(summary: &Summary) -> String {
-    let successor = |(id, marker): (&ClusterId, &Result<Marker>)| match marker {
+    let successor = |(id, marker): (&ClusterId, &Result<TakeoverMarker>)| match marker {
         Ok(marker) => format!(
             "; it continued after {id} began at index {}, which {}",
             marker.index,

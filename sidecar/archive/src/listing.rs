@@ -3,7 +3,7 @@
 use crate::branches::{self, Branch};
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
-use crate::marker::Marker;
+use crate::marker::TakeoverMarker;
 use crate::names::{BranchId, Name};
 use crate::records::Prefix;
 use crate::store::Archive;
@@ -22,7 +22,7 @@ pub(crate) struct Listing {
     pub(crate) liveness: Liveness,
     /// None unless the archive has forked.
     pub(crate) branches: Vec<(Branch, Catalog)>,
-    pub(crate) markers: BTreeMap<ClusterId, Result<Marker>>,
+    pub(crate) markers: BTreeMap<ClusterId, Result<TakeoverMarker>>,
 }
 
 impl Listing {
@@ -66,7 +66,7 @@ impl Listing {
     }
 
     /// The markers that the log has not dismissed, as of its last heartbeat.
-    pub(crate) fn undismissed_markers(&self) -> impl Iterator<Item = (&ClusterId, &Result<Marker>)> {
+    pub(crate) fn undismissed_markers(&self) -> impl Iterator<Item = (&ClusterId, &Result<TakeoverMarker>)> {
         let heartbeat = self.liveness.heartbeat.as_ref();
         self.markers.iter().filter(move |(id, _)| heartbeat.is_none_or(|last| !last.dismissed.contains(id)))
     }
@@ -86,7 +86,7 @@ impl Listing {
 
     /// The objects of the branch that `archive` names, or of the only history.
     pub(crate) fn select(&self, archive: &Archive) -> Result<&Catalog> {
-        let has = |catalog: &Catalog, id: BranchId| catalog.slots().any(|name| name.history == id.0);
+        let has = |catalog: &Catalog, id: BranchId| catalog.slots().any(|name| name.digest == id.0);
         let mut candidates = self.catalogs();
         candidates.retain(|catalog| archive.branch.is_none_or(|id| has(catalog, id)));
         if let [only] = candidates[..] {

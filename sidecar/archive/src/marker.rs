@@ -30,7 +30,7 @@ pub(crate) struct Choice {
 
 /// States that another log has taken over. The object's name has that log's id.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Marker {
+pub struct TakeoverMarker {
     /// How it has taken over.
     pub kind: MarkerKind,
     /// The last index that it began with.
@@ -48,7 +48,7 @@ pub struct Marker {
     pub(crate) choice: Choice,
 }
 
-impl Marker {
+impl TakeoverMarker {
     /// Where the successor's archive is, for a message.
     pub(crate) fn describe_location(&self) -> String {
         match self.location.as_str() {
@@ -71,9 +71,9 @@ impl Marker {
         })
     }
 
-    pub(crate) fn decode(bytes: Bytes) -> Result<Marker, DecodeError> {
+    pub(crate) fn decode(bytes: Bytes) -> Result<TakeoverMarker, DecodeError> {
         decode(bytes, |r| {
-            Ok(Marker {
+            Ok(TakeoverMarker {
                 kind: match r.u8()? {
                     0 => MarkerKind::Unconfirmed,
                     1 => MarkerKind::Forced,

@@ -28,7 +28,7 @@ pub enum Name {
     Snapshot(Prefix),
     /// The marker of a member that has shut down.
     Stop(MemberId),
-    /// The [`Marker`](crate::Marker) of the log with this id.
+    /// The [`TakeoverMarker`](crate::TakeoverMarker) of the log with this id.
     Successor(ClusterId),
     /// The last [`Verification`](crate::Verification).
     Verification,
@@ -52,7 +52,7 @@ pub struct SlotsName {
     /// The history digest before the first slot.
     pub parent: u64,
     /// The history digest after the last slot.
-    pub history: u64,
+    pub digest: u64,
     /// Whether the object is large or the result of a merge, and so is not merged again.
     pub is_final: bool,
 }
@@ -61,24 +61,24 @@ impl SlotsName {
     /// The name of an object with this content, which has at least one value and at most one for each slot of the log.
     pub(crate) fn of(slots: &Slots, is_final: bool) -> SlotsName {
         let slot = Slot(slots.end.slot.0.saturating_sub(slots.values.len() as u64));
-        let added = Prefix { slot, history: 0 }.extend(&slots.values).history;
-        SlotsName::new(Prefix { slot, history: slots.end.history.wrapping_sub(added) }, &slots.end, is_final)
+        let added = Prefix { slot, digest: 0 }.extend(&slots.values).digest;
+        SlotsName::new(Prefix { slot, digest: slots.end.digest.wrapping_sub(added) }, &slots.end, is_final)
     }
 
     fn new(start: Prefix, end: &Position, is_final: bool) -> SlotsName {
-        let Position { slot: last, index, time, log_millis, base, history, chain: _ } = *end;
-        let (first, parent) = (start.slot.next(), start.history);
-        SlotsName { last, first, index, time, log_millis, base, parent, history, is_final }
+        let Position { slot: last, index, time, log_millis, base, digest, chain: _ } = *end;
+        let (first, parent) = (start.slot.next(), start.digest);
+        SlotsName { last, first, index, time, log_millis, base, parent, digest, is_final }
     }
 
     /// The log before the object.
     pub(crate) fn start(&self) -> Prefix {
-        Prefix { slot: self.first.previous(), history: self.parent }
+        Prefix { slot: self.first.previous(), digest: self.parent }
     }
 
     /// The log after the object.
     pub(crate) fn end(&self) -> Prefix {
-        Prefix { slot: self.last, history: self.history }
+        Prefix { slot: self.last, digest: self.digest }
     }
 
     /// Whether the name describes this position.
@@ -158,14 +158,16 @@ impl fmt::Display for Name {
                 log_millis,
                 base,
                 parent,
-                history,
+                digest,
                 is_final,
             }) => {
                 let kind = if *is_final { "final" } else { "small" };
                 write!(f, "slots/{:020}-{first}-{index}-{}-{log_millis}-{base}-", last.0, time.0)?;
-                write!(f, "{parent:016x}-{history:016x}-{kind}")
+                write!(f, "{parent:016x}-{digest:016x}-{kind}")
             }
-            Name::Snapshot(Prefix { slot, history }) => write!(f, "snapshots/{:020}-{history:016x}", slot.0),
+            Name::Snapshot(Prefix { slot, digest }) => {
+                write!(f, "snapshots/{:020}-{digest:016x}", slot.0)
+            }
             Name::Successor(cluster) => write!(f, "successors/{cluster}"),
             Name::Stop(member) => write!(f, "stops/{member}"),
             Name::Verification => f.write_str("verification"),
@@ -218,13 +220,13 @@ impl Name {
                     log_millis: number(log_millis)?,
                     base: Slot(number(base)?),
                     parent: digest(parent)?,
-                    history: digest(history)?,
+                    digest: digest(history)?,
                     is_final: kind == "final",
                 })
             }
             ["snapshots", slot, history] => Name::Snapshot(Prefix {
                 slot: Slot(number(slot).filter(|slot| *slot > 0)?),
-                history: digest(history)?,
+                digest: digest(history)?,
             }),
             ["successors", ..] => Name::Successor(text.split_once('/')?.1.parse().ok()?),
             ["stops", member] => Name::Stop(member.parse().ok()?),

@@ -16,31 +16,31 @@ const MAX_ERROR_BYTES: usize = 4 << 10;
 pub struct Prefix {
     /// The last slot.
     pub slot: Slot,
-    /// The history digest after it; see [`Chain::history`].
-    pub history: u64,
+    /// The history digest after it; see [`Chain::digest`].
+    pub digest: u64,
 }
 
 impl Prefix {
     /// The prefix that a state has applied.
     pub fn of(state: &SystemState) -> Prefix {
-        Prefix { slot: state.applied, history: state.chain.history }
+        Prefix { slot: state.applied(), digest: state.chain().digest }
     }
 
     /// This prefix with the values of the next slots.
     pub(crate) fn extend(self, values: &[Bytes]) -> Prefix {
-        values.iter().fold(self, |Prefix { slot, history }, value| Prefix {
+        values.iter().fold(self, |Prefix { slot, digest }, value| Prefix {
             slot: slot.next(),
-            history: history.wrapping_add(Chain::summand(slot.next(), value)),
+            digest: digest.wrapping_add(Chain::summand(slot.next(), value)),
         })
     }
 
     pub(crate) fn write(&self, w: &mut Writer) {
         w.u64(self.slot.0);
-        w.u64(self.history);
+        w.u64(self.digest);
     }
 
     pub(crate) fn read(r: &mut Reader) -> Result<Prefix, DecodeError> {
-        Ok(Prefix { slot: Slot(r.position("slot")?), history: r.u64()? })
+        Ok(Prefix { slot: Slot(r.position("slot")?), digest: r.u64()? })
     }
 }
 
@@ -60,26 +60,26 @@ pub struct Position {
     /// The hash chain over all slots so far and their outcomes.
     pub chain: u128,
     /// The history digest.
-    pub history: u64,
+    pub digest: u64,
 }
 
 impl Position {
     /// The position of a state.
     pub fn of(state: &SystemState) -> Position {
         Position {
-            slot: state.applied,
-            index: state.last_index,
-            time: state.entry_time,
-            log_millis: u64::try_from(state.log_time.as_millis()).unwrap_or(u64::MAX),
-            base: state.trimming.base.slot,
-            chain: state.chain.head,
-            history: state.chain.history,
+            slot: state.applied(),
+            index: state.last_index(),
+            time: state.entry_time(),
+            log_millis: u64::try_from(state.log_time().as_millis()).unwrap_or(u64::MAX),
+            base: state.trimming().base.slot,
+            chain: state.chain().head,
+            digest: state.chain().digest,
         }
     }
 
     /// The prefix that ends here.
     pub fn prefix(&self) -> Prefix {
-        Prefix { slot: self.slot, history: self.history }
+        Prefix { slot: self.slot, digest: self.digest }
     }
 
     fn write(&self, w: &mut Writer) {
@@ -87,7 +87,7 @@ impl Position {
             .into_iter()
             .for_each(|n| w.u64(n));
         w.array(&self.chain.to_le_bytes());
-        w.u64(self.history);
+        w.u64(self.digest);
     }
 
     fn read(r: &mut Reader) -> Result<Position, DecodeError> {
@@ -98,7 +98,7 @@ impl Position {
             log_millis: r.position("log time")?,
             base: Slot(r.position("slot")?),
             chain: u128::from_le_bytes(r.array()?),
-            history: r.u64()?,
+            digest: r.u64()?,
         })
     }
 }
@@ -270,20 +270,20 @@ pub struct LogView {
 impl LogView {
     /// The view of a member that has applied `state`, and whose log begins after `trimmed`.
     pub fn new(genesis: &Genesis, state: &SystemState, trimmed: Slot) -> LogView {
-        let base = state.trimming.point_at(trimmed).unwrap_or(state.trimming.base);
+        let base = state.trimming().point_at(trimmed).unwrap_or(state.trimming().base);
         let trimmed = trimmed.max(base.slot);
-        let points = state.trimming.points.iter().filter(|point| point.slot > trimmed);
+        let points = state.trimming().points.iter().filter(|point| point.slot > trimmed);
         LogView {
             genesis: genesis.clone(),
-            recoveries: state.recoveries,
-            members: state.configurations.latest().members.keys().copied().collect(),
+            recoveries: state.recoveries(),
+            members: state.configurations().latest().members.keys().copied().collect(),
             trimmed,
-            manifest: state.history.manifest.clone(),
+            manifest: state.history().manifest.clone(),
             end: Position::of(state),
             points: points.map(|point| (point.slot, point.index)).collect(),
-            checkpoints: state.checkpoints.clone(),
+            checkpoints: state.checkpoints().clone(),
             trim_limit: state.trim_limit(),
-            demotions: state.demotions.clone(),
+            demotions: state.demotions().clone(),
         }
     }
 

@@ -49,7 +49,7 @@ impl PendingSlots {
     fn release(self, observer: &mut Observer<'_>) -> Result<SystemState> {
         let mut state = self.before;
         for value in &self.values {
-            let effect = state.apply(state.applied.next(), value).map_err(Error::local)?;
+            let effect = state.apply(state.applied().next(), value).map_err(Error::local)?;
             observer(value, &effect, &state)?;
         }
         Ok(state)
@@ -124,12 +124,12 @@ impl<'a> ObjectReader<'a> {
 
 impl Replay {
     pub(crate) fn new(state: SystemState) -> Replay {
-        Replay::resume(state.applied, state)
+        Replay::resume(state.applied(), state)
     }
 
     /// Continues a replay that began after `start`.
     pub(crate) fn resume(start: Slot, state: SystemState) -> Replay {
-        let (read_through, checkpoints) = (Prefix::of(&state), state.checkpoints.clone());
+        let (read_through, checkpoints) = (Prefix::of(&state), state.checkpoints().clone());
         Replay {
             start,
             state,
@@ -168,20 +168,21 @@ impl Replay {
         let undecodable = |error| {
             Error::Local(format!("object {} has a slot that this version cannot read: {error}", label(name)))
         };
-        let known = if mutant!(OverlapAppliedTwice) { 0 } else { self.state.applied.next().0 - name.first.0 };
+        let known =
+            if mutant!(OverlapAppliedTwice) { 0 } else { self.state.applied().next().0 - name.first.0 };
         // Objects that this one overlaps are not downloaded, but their names must agree with it.
-        let lowest = Name::Slots(SlotsName { last: self.state.applied.next(), first: Slot(0), ..name });
+        let lowest = Name::Slots(SlotsName { last: self.state.applied().next(), first: Slot(0), ..name });
         let mut ends = reader.catalog.objects.range(lowest..).map(|(name, _)| *name).peekable();
         let mut at_target = None;
         for bytes in slots.values.iter().skip(usize::try_from(known).unwrap_or(usize::MAX)) {
             let value = Value::decode(bytes.clone()).map_err(undecodable)?;
             match at_target {
                 None => at_target = self.apply_slot(bytes, value, target, observer)?,
-                Some(_) => drop(self.state.apply_decoded(self.state.applied.next(), bytes, value)),
+                Some(_) => drop(self.state.apply_decoded(self.state.applied().next(), bytes, value)),
             }
             self.note_checkpoints(&reader.catalog);
             let is_here =
-                |other: &Name| matches!(other, Name::Slots(other) if other.last == self.state.applied);
+                |other: &Name| matches!(other, Name::Slots(other) if other.last == self.state.applied());
             while let Some(Name::Slots(other)) = ends.next_if(is_here) {
                 if !other.ends_at(&Position::of(&self.state)) {
                     return Err(Error::Conflict(label(other)));
@@ -206,7 +207,7 @@ impl Replay {
         target: Target,
         observer: &mut Observer<'_>,
     ) -> Result<Option<SystemState>> {
-        let slot = self.state.applied.next();
+        let slot = self.state.applied().next();
         if target.includes(&self.state, &value) {
             self.pending.take().map(|pending| pending.release(observer)).transpose()?;
             let effect = self.state.apply_decoded(slot, bytes, value);
@@ -216,8 +217,8 @@ impl Replay {
         let mut pending = self.pending.take().unwrap_or_else(fresh);
         let effect = self.state.apply_decoded(slot, bytes, value.clone());
         match target {
-            Target::Index(index) if index <= pending.before.last_index => Ok(Some(pending.before)),
-            Target::Index(index) if index <= self.state.last_index => {
+            Target::Index(index) if index <= pending.before.last_index() => Ok(Some(pending.before)),
+            Target::Index(index) if index <= self.state.last_index() => {
                 pending.values.push(cut_batch(value, &effect, index)?);
                 pending.release(observer).map(Some)
             }
@@ -233,7 +234,7 @@ impl Replay {
     }
 
     fn note_checkpoints(&mut self, catalog: &Catalog) {
-        let listed = &self.state.checkpoints;
+        let listed = self.state.checkpoints();
         let before = std::mem::replace(&mut self.checkpoints, listed.clone());
         if before == *listed {
             return;

@@ -121,8 +121,8 @@ impl<S: Sink> Restore<S> {
     pub fn new(archive: Archive, mut sink: S) -> Restore<S> {
         let replay = sink.resume().map(|(start, state)| Replay::resume(start, state));
         let position = |Replay { state, .. }: &Replay| Progress {
-            index: state.last_index,
-            time: state.entry_time,
+            index: state.last_index(),
+            time: state.entry_time(),
             ..Progress::default()
         };
         Restore {
@@ -242,11 +242,11 @@ impl<S: Sink> Restore<S> {
         }
         let stalled = self.read_slots(&mut replay, &plan, target, report).await?;
         let state = &replay.state;
-        let is_trimmed = state.trimming.base.slot >= replay.start || mutant!(RestoreAfterTrimPoint);
+        let is_trimmed = state.trimming().base.slot >= replay.start || mutant!(RestoreAfterTrimPoint);
         // A target before the first entry is a mistake, not a wish for an empty log.
-        let is_valid = is_trimmed && (target == Target::End || state.last_index > Index(0));
-        let (listed, base) = (state.checkpoints.clone(), state.trimming.base);
-        let mut manifest = Manifest::clone(&state.history.manifest);
+        let is_valid = is_trimmed && (target == Target::End || state.last_index() > Index(0));
+        let (listed, base) = (state.checkpoints().clone(), state.trimming().base);
+        let mut manifest = Manifest::clone(&state.history().manifest);
         let substitutes = self.needed_substitutes(&replay);
         self.replay = Some(replay);
         stalled.map_or(Ok(()), Err)?;
@@ -269,7 +269,7 @@ impl<S: Sink> Restore<S> {
         }
         self.give_up_lost_history(&mut manifest).await?;
         self.read_history(&manifest, open, report).await?;
-        let read = self.read_checkpoints(&listed, &substitutes, manifest.removed, report).await;
+        let read = self.read_checkpoints(&listed, &substitutes, manifest.last_changed, report).await;
         // Only a replay from the start knows the older checkpoints that can replace a missing one.
         self.replay.take_if(|_| self.is_resumed && matches!(read, Err(Error::Missing(_))));
         read
@@ -365,27 +365,29 @@ impl<S: Sink> Restore<S> {
                 .objects
                 .iter()
                 .filter(is_new)
-                .any(|name| name.time > state.entry_time && !target.is_before_end_of(name))
+                .any(|name| name.time > state.entry_time() && !target.is_before_end_of(name))
         };
         let is_within = self.target == target && !is_outdated
             || self.target == Target::End
-                && target.includes_position(&plan.run)(state.last_index, state.entry_time);
+                && target.includes_position(&plan.run)(state.last_index(), state.entry_time());
         Ok(is_within
             && self.archive.history_at(&plan.run.objects, read_through.slot).await?
-                == Some(read_through.history))
+                == Some(read_through.digest))
     }
 
     /// For each name whose checkpoints were all replaced before an upload, an older one that the archive has and the
     /// application can start from.
     fn needed_substitutes(&self, replay: &Replay) -> BTreeMap<String, Checkpoint> {
-        let (state, trimmed) = (&replay.state, replay.state.history.manifest.removed);
+        let (state, trimmed) = (&replay.state, replay.state.history().manifest.last_changed);
         let is_usable = |checkpoint: &Checkpoint| {
-            (trimmed..=state.last_index).contains(&checkpoint.index)
+            (trimmed..=state.last_index()).contains(&checkpoint.index)
                 && self.catalog.missing_part(*checkpoint).is_none()
         };
         let mut needed = replay.substitutes.clone();
         needed.retain(|name, substitute| {
-            trimmed > Index(0) && is_usable(substitute) && !state.checkpoints.get(name).iter().any(is_usable)
+            trimmed > Index(0)
+                && is_usable(substitute)
+                && !state.checkpoints().get(name).iter().any(is_usable)
         });
         needed
     }
@@ -424,14 +426,14 @@ impl<S: Sink> Restore<S> {
         target: Target,
         report: &mut dyn FnMut(Progress),
     ) -> Result<Option<Error>> {
-        let mut reader = ObjectReader::new(&self.archive, &self.catalog, replay.state.applied);
+        let mut reader = ObjectReader::new(&self.archive, &self.catalog, replay.state.applied());
         self.progress.bytes_total = self.progress.bytes_done + reader.bytes_to(target);
-        while !replay.has_ended && replay.state.applied < plan.run.end.last {
-            let (name, slots) = match reader.next(replay.state.applied).await {
+        while !replay.has_ended && replay.state.applied() < plan.run.end.last {
+            let (name, slots) = match reader.next(replay.state.applied()).await {
                 Ok(Some(object)) => object,
                 Ok(None) => {
                     let missing =
-                        || Error::Gap(format!("no object has slot {}", replay.state.applied.next()));
+                        || Error::Gap(format!("no object has slot {}", replay.state.applied().next()));
                     return Ok(Some(reader.failures.pop().map_or_else(missing, |(_, error)| error)));
                 }
                 Err(error) => return Ok(Some(error)),
@@ -443,7 +445,7 @@ impl<S: Sink> Restore<S> {
                 self.sink.persist(&replay.state)?;
             }
             let bytes_done = self.progress.bytes_done + reader.size(name);
-            let (index, time) = (replay.state.last_index, replay.state.entry_time);
+            let (index, time) = (replay.state.last_index(), replay.state.entry_time());
             self.progress =
                 Progress { index, time, bytes_done, bytes_total: self.progress.bytes_total.max(bytes_done) };
             report(self.progress);
@@ -505,7 +507,8 @@ impl<S: Sink> Restore<S> {
     fn checkpoint_corrections(&self, replay: &Replay) -> Vec<Operation> {
         let substitutes = self.needed_substitutes(replay);
         let is_held = |checkpoint: &Checkpoint| self.checkpoints.contains(checkpoint);
-        let incomplete = replay.state.checkpoints.by_name().filter(|(_, listed)| !listed.iter().all(is_held));
+        let incomplete =
+            replay.state.checkpoints().by_name().filter(|(_, listed)| !listed.iter().all(is_held));
         let corrections = incomplete.map(|(name, listed)| {
             let checkpoints = listed.iter().chain(substitutes.get(name)).copied().filter(is_held).collect();
             Operation::Checkpoint(CheckpointOperation::Replace { name: name.to_owned(), checkpoints })
@@ -523,34 +526,34 @@ impl<S: Sink> Restore<S> {
         let (mut corrections, source) = (self.checkpoint_corrections(&replay), replay.state);
         corrections
             .extend(self.lost_history.iter().map(|range| Operation::from(HistoryOperation::Abandon(*range))));
-        let has_downloaded = source.history.has_remote_files() && self.destination.is_none();
-        if (has_downloaded || source.history.tiering.is_enabled && !self.history.keeps_tiering)
+        let has_downloaded = source.history().has_remote_files() && self.destination.is_none();
+        if (has_downloaded || source.history().tiering.is_enabled && !self.history.keeps_tiering)
             && !mutant!(RestoreKeepsTiering)
         {
             corrections.push(HistoryOperation::ResetTiering.into());
         }
         let lost =
-            source.checkpoints.states().into_iter().filter(|listed| !self.checkpoints.contains(listed));
+            source.checkpoints().states().into_iter().filter(|listed| !self.checkpoints.contains(listed));
         let lost_checkpoints: Vec<Index> = lost.map(|checkpoint| checkpoint.index).collect();
         let mut values = Vec::new();
         if !corrections.is_empty() {
             values.push(Value::internal_batch(source.highest_ballot(), corrections));
         }
-        if source.demotions != Demotions::default() || self.is_copy {
+        if *source.demotions() != Demotions::default() || self.is_copy {
             let dismissal = self.is_copy.then_some(DemotionOperation::Resume(self.archive.cluster()));
             let operations =
                 std::iter::once(DemotionOperation::Reset).chain(dismissal).map(Operation::Demotion);
             values.insert(0, Value::internal_batch(source.highest_ballot(), operations));
         }
         // Each recovery counts one, so a higher count takes several, which leave the members as they are.
-        let members = source.configurations.latest().members.iter();
+        let members = source.configurations().latest().members.iter();
         let members: BTreeMap<MemberId, String> =
             members.map(|(id, member)| (*id, member.name.clone())).collect();
-        let missing = if mutant!(EpochFalls) { 0 } else { recoveries.saturating_sub(source.recoveries) };
+        let missing = if mutant!(EpochFalls) { 0 } else { recoveries.saturating_sub(source.recoveries()) };
         values.extend((0..missing).map(|_| Value::Recovered { members: members.clone() }));
         let mut state = source.clone();
         for value in values.iter().map(Value::encode) {
-            let effect = state.apply(state.applied.next(), &value).map_err(Error::local)?;
+            let effect = state.apply(state.applied().next(), &value).map_err(Error::local)?;
             self.sink.push(&value, &effect, &state)?;
         }
         Ok((

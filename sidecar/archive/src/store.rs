@@ -4,7 +4,7 @@ use crate::catalog::{Catalog, ObjectInfo};
 use crate::error::{Error, Result};
 use crate::keys::Keys;
 use crate::limits::{BLOCK_BYTES, OBJECT_BYTES};
-use crate::marker::Marker;
+use crate::marker::TakeoverMarker;
 use crate::names::{BranchId, CheckpointPart, Name, PART_BYTES, SlotsName};
 use crate::records::{Heartbeat, Prefix, Slots, Verification};
 use crate::{foreign, format};
@@ -393,7 +393,7 @@ impl Archive {
         for name in &candidates {
             let named = [name.start(), name.end()].into_iter().find(|prefix| prefix.slot == slot);
             let cached = self.repository.digests.lock().get(&(name.end(), slot)).copied();
-            if let Some(history) = named.map(|prefix| prefix.history).or(cached) {
+            if let Some(history) = named.map(|prefix| prefix.digest).or(cached) {
                 return Ok(Some(history));
             }
         }
@@ -405,7 +405,7 @@ impl Archive {
             };
             values.truncate(usize::try_from(slot.next().0 - name.first.0).unwrap_or(usize::MAX));
             let (history, mut digests) =
-                (name.start().extend(&values).history, self.repository.digests.lock());
+                (name.start().extend(&values).digest, self.repository.digests.lock());
             if digests.len() == MAX_CACHED_DIGESTS {
                 digests.pop_first();
             }
@@ -421,11 +421,11 @@ impl Archive {
         // Without an intact object to compare it with, no replay gets past the snapshot anyway.
         Ok(catalog
             .snapshots()
-            .find(|found| found.slot == slot && history.is_none_or(|own| own == found.history)))
+            .find(|found| found.slot == slot && history.is_none_or(|own| own == found.digest)))
     }
 
-    pub(crate) async fn get_marker(&self, successor: ClusterId) -> Result<Marker> {
-        self.get_record(Name::Successor(successor), Marker::decode).await
+    pub(crate) async fn get_marker(&self, successor: ClusterId) -> Result<TakeoverMarker> {
+        self.get_record(Name::Successor(successor), TakeoverMarker::decode).await
     }
 
     pub(crate) async fn get_snapshot(&self, prefix: Prefix) -> Result<SystemState> {

@@ -3,7 +3,7 @@
 use crate::branches::Branch;
 use crate::catalog::{Catalog, Range};
 use crate::error::{Error, Result};
-use crate::marker::Marker;
+use crate::marker::TakeoverMarker;
 use crate::names::Name;
 use crate::records::{Heartbeat, Prefix};
 use crate::store::Archive;
@@ -129,7 +129,7 @@ pub struct Summary {
     /// Its branches; none unless it has forked.
     pub branches: Vec<Branch>,
     /// The marker of each successor, or why it cannot be read.
-    pub successors: BTreeMap<ClusterId, Result<Marker>>,
+    pub successors: BTreeMap<ClusterId, Result<TakeoverMarker>>,
     /// `None` unless the whole directory was listed.
     pub lineage: Option<Lineage>,
 }
@@ -155,7 +155,7 @@ impl Summary {
             is_stopped: liveness.stop_time(last_slot).is_some(),
             objects: catalog.objects.len() as u64,
             bytes: catalog.objects.values().map(|object| object.bytes).sum(),
-            history: last.map_or(0, |name| name.history),
+            history: last.map_or(0, |name| name.digest),
             branches: Vec::new(),
             successors: BTreeMap::new(),
             lineage: None,

@@ -33,19 +33,21 @@ pub async fn read_tail(archive: &Archive) -> Result<Tail> {
         Slot(0) => SystemState::new(&archive.get_genesis(catalog).await?),
         slot => archive.get_snapshot(archive.find_snapshot(catalog, slot).await?.ok_or_else(gap)?).await?,
     });
-    let (start, mut unsealed) = (replay.state.last_index, VecDeque::new());
-    let mut reader = ObjectReader::new(archive, catalog, replay.state.applied);
-    while let Some((name, slots)) = reader.next(replay.state.applied).await? {
+    let (start, mut unsealed) = (replay.state.last_index(), VecDeque::new());
+    let mut reader = ObjectReader::new(archive, catalog, replay.state.applied());
+    while let Some((name, slots)) = reader.next(replay.state.applied()).await? {
         replay.apply(&reader, name, slots, Target::End, &mut |_, effect, state| {
             if let Effect::Batch { first, time, entries, .. } = effect {
                 let entries = entries.iter().map(|entry| LogEntry { time: *time, entry: entry.clone() });
                 unsealed.extend((first.0..).map(Index).zip(entries));
             }
-            unsealed.drain(..unsealed.partition_point(|(index, _)| *index <= state.history.manifest.sealed));
+            unsealed.drain(
+                ..unsealed.partition_point(|(index, _)| *index <= state.history().manifest.sealed_through),
+            );
             Ok(())
         })?;
     }
-    if replay.state.applied < plan.run.end.last || replay.state.history.manifest.sealed < start {
+    if replay.state.applied() < plan.run.end.last || replay.state.history().manifest.sealed_through < start {
         return Err(reader.failures.pop().map_or_else(gap, |(_, error)| error));
     }
     Ok(Tail { state: replay.state, unsealed })

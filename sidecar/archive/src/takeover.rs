@@ -3,7 +3,7 @@
 
 use crate::error::{Error, Result};
 use crate::lineage::Directory;
-use crate::marker::{Choice, Marker, MarkerKind};
+use crate::marker::{Choice, MarkerKind, TakeoverMarker};
 use crate::names::{BranchId, Name};
 use crate::records::{Position, Prefix};
 use crate::restore::{Completion, OpenDestination, Progress, Restore, Sink};
@@ -197,7 +197,7 @@ impl<S: Sink> Takeover<S> {
     }
 
     fn demotion(&self) -> Option<Demotion> {
-        self.restore.state()?.demotions.current
+        self.restore.state()?.demotions().current
     }
 
     /// Reads what is new, and decides whether the new log may be created. Call it about once a second.
@@ -453,7 +453,7 @@ impl<S: Sink> Takeover<S> {
             Mode::Force if !order.is_confirmed => Choice { source: None, ..order.choice() },
             _ => order.choice(),
         };
-        let marker = Marker { kind, index, location, is_local, slot, log_millis, ends, choice };
+        let marker = TakeoverMarker { kind, index, location, is_local, slot, log_millis, ends, choice };
         let own = if is_local { &self.directory } else { &elsewhere };
         for (cluster, listing) in &own.archives {
             // A promotion is no choice between the source and a third log.
@@ -462,7 +462,7 @@ impl<S: Sink> Takeover<S> {
                 false => is_local && order.mode != Mode::Standby || !own.is_head(*cluster),
             };
             if let Some(backup) = backup.filter(|_| is_replaced) {
-                let marker = Marker {
+                let marker = TakeoverMarker {
                     kind: MarkerKind::Unconfirmed,
                     is_local: true,
                     ends: listing.ends(),
@@ -490,7 +490,11 @@ fn own_backup_error(error: Error) -> Error {
 }
 
 /// Writes a marker. Returns a warning if the store can be read but rejects it: read access must be enough to recover.
-async fn put_marker(archive: &Archive, successor: ClusterId, marker: &Marker) -> Result<Option<String>> {
+async fn put_marker(
+    archive: &Archive,
+    successor: ClusterId,
+    marker: &TakeoverMarker,
+) -> Result<Option<String>> {
     let mut warning = None;
     for _ in 0..MARKER_ATTEMPTS {
         let Err(error) = archive.put(Name::Successor(successor), marker.encode()).await else {

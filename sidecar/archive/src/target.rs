@@ -48,7 +48,7 @@ impl Target {
     }
 
     pub(crate) fn is_before_state(self, state: &SystemState) -> bool {
-        self.is_before(state.last_index, state.entry_time)
+        self.is_before(state.last_index(), state.entry_time())
     }
 
     pub(crate) fn is_before_end_of(self, object: &SlotsName) -> bool {
@@ -62,10 +62,10 @@ impl Target {
             (_, Value::Trim { .. }) if mutant!(LaterTrimsRestored) => true,
             (Target::Time(target), _) => value.time().is_some_and(|time| time <= target),
             (Target::Index(target), Value::Batch { commands, .. }) => {
-                state.last_index.plus(commands.iter().map(Command::entry_count).sum::<usize>() as u64)
+                state.last_index().plus(commands.iter().map(Command::entry_count).sum::<usize>() as u64)
                     < target
             }
-            (Target::Index(target), _) => state.last_index < target,
+            (Target::Index(target), _) => state.last_index() < target,
         }
     }
 

@@ -144,10 +144,10 @@ async fn verify_once(
     if let Some(state) = last {
         verifier.check_end(&state);
         // Nor does the log wait for a copy that `backup save` makes, which has no heartbeat after its last request.
-        if liveness.heartbeat.is_none_or(|heartbeat| heartbeat.time < state.entry_time) {
+        if liveness.heartbeat.is_none_or(|heartbeat| heartbeat.time < state.entry_time()) {
             verifier.complete_since = u64::MAX;
         }
-        let listed = state.history.manifest.files.iter().filter(|_| since == Slot(0));
+        let listed = state.history().manifest.files.iter().filter(|_| since == Slot(0));
         verifier.files.extend(listed.map(|file| (file.version, file.clone())));
     }
     verifier.read_history().await?;
@@ -189,7 +189,7 @@ impl Verifier<'_> {
                 }
             }
         }
-        let applied = first.as_ref().map_or(run.end.last, |state| state.applied);
+        let applied = first.as_ref().map_or(run.end.last, |state| state.applied());
         let cover: BTreeSet<_> = self.catalog.cover(applied).into_iter().collect();
         for slots in run.objects.iter().filter(|name| name.last > start && !cover.contains(name)) {
             let name = Name::Slots(*slots);
@@ -198,7 +198,7 @@ impl Verifier<'_> {
             }
         }
         let Some(mut replay) = first.map(Replay::new) else { return Ok(None) };
-        *first_index = replay.state.last_index.min(*first_index);
+        *first_index = replay.state.last_index().min(*first_index);
         match self.replay(&mut replay, &expected).await {
             Err(error @ (Error::Conflict(_) | Error::Local(_))) => {
                 self.report.problems.push(error);
@@ -207,21 +207,21 @@ impl Verifier<'_> {
             replayed => replayed?,
         }
         // After a damaged object, the others are still read, so that all can be repaired at once.
-        for slots in cover.into_iter().filter(|name| name.last > replay.state.applied) {
+        for slots in cover.into_iter().filter(|name| name.last > replay.state.applied()) {
             if self.report.failures.iter().all(|(failed, _)| *failed != Name::Slots(slots)) {
                 self.check(Name::Slots(slots), self.archive.get_slots(slots).await)?;
             }
         }
-        Ok(Some(replay.state).filter(|state| state.applied == run.end.last))
+        Ok(Some(replay.state).filter(|state| state.applied() == run.end.last))
     }
 
     async fn replay(&mut self, replay: &mut Replay, expected: &Expectations) -> Result<()> {
-        let (archive, mut version) = (self.archive, replay.state.history.manifest.version);
-        let mut reader = ObjectReader::new(archive, self.catalog, replay.state.applied);
-        while let Some((name, slots)) = reader.next(replay.state.applied).await? {
+        let (archive, mut version) = (self.archive, replay.state.history().manifest.version);
+        let mut reader = ObjectReader::new(archive, self.catalog, replay.state.applied());
+        while let Some((name, slots)) = reader.next(replay.state.applied()).await? {
             replay.apply(&reader, name, slots, Target::End, &mut |_, _, state| {
-                let manifest = &state.history.manifest;
-                if state.history.archived == 0 {
+                let manifest = &state.history().manifest;
+                if state.history().archived == 0 {
                     self.complete_since = manifest.version;
                 }
                 if manifest.version > version {
@@ -230,15 +230,15 @@ impl Verifier<'_> {
                     version = manifest.version;
                 }
                 let differs = |(name, hash): &&(Name, u128)| match name {
-                    Name::Snapshot(of_branch) if of_branch.history != state.chain.history => false,
+                    Name::Snapshot(of_branch) if of_branch.digest != state.chain().digest => false,
                     Name::Snapshot(_) => *hash != xxh3_128(&state.encode()),
-                    _ => *hash != state.chain.head,
+                    _ => *hash != state.chain().head,
                 };
-                let conflict = expected.get(&state.applied).into_iter().flatten().find(differs);
+                let conflict = expected.get(&state.applied()).into_iter().flatten().find(differs);
                 conflict.map_or(Ok(()), |(name, _)| Err(Error::Conflict(archive.label(*name))))
             })?;
             (self.progress)(reader.size(name));
-            (self.report.slot, self.report.index) = (replay.state.applied, replay.state.last_index);
+            (self.report.slot, self.report.index) = (replay.state.applied(), replay.state.last_index());
         }
         reader.failures.retain(|(name, _)| self.report.failures.iter().all(|(known, _)| known != name));
         self.report.failures.append(&mut reader.failures);
@@ -274,10 +274,10 @@ impl Verifier<'_> {
 
     /// Checks that each application could start from the end of the archive.
     fn check_end(&mut self, state: &SystemState) {
-        let manifest = &state.history.manifest;
+        let manifest = &state.history().manifest;
         self.report_missing(manifest.files.iter().flat_map(Name::parts_of));
-        for (_, listed) in state.checkpoints.required(manifest.removed) {
-            let usable = listed.iter().filter(|checkpoint| checkpoint.index >= manifest.removed);
+        for (_, listed) in state.checkpoints().required(manifest.last_changed) {
+            let usable = listed.iter().filter(|checkpoint| checkpoint.index >= manifest.last_changed);
             let missing: Option<Vec<_>> =
                 usable.map(|checkpoint| self.catalog.missing_part(*checkpoint)).collect();
             if let Some(part) = missing.and_then(|mut parts| parts.pop()) {
@@ -285,7 +285,7 @@ impl Verifier<'_> {
                 self.report.failures.push((name, Error::Missing(self.archive.label(name))));
             }
         }
-        if self.report.summary.ranges.last().is_none_or(|range| range.last_index < state.last_index) {
+        if self.report.summary.ranges.last().is_none_or(|range| range.last_index < state.last_index()) {
             self.report.problems.push(Target::End.out_of_range(&self.report.summary));
         }
     }

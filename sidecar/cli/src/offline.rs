@@ -140,7 +140,7 @@ fn stored_system(state: &DurableState) -> anyhow::Result<Option<SystemState>> {
 /// The first and the last index in history files and slots.
 fn entry_span(offline: &Offline, manifest: &Manifest) -> anyhow::Result<Option<(Index, Index)>> {
     let slots = offline.span()?;
-    let last = slots.map_or(manifest.sealed, |(_, last)| last.max(manifest.sealed));
+    let last = slots.map_or(manifest.sealed_through, |(_, last)| last.max(manifest.sealed_through));
     Ok(manifest.files.first().map(|oldest| (oldest.after.next(), last)).or(slots))
 }
 
@@ -148,10 +148,10 @@ fn inspect_report(offline: &Offline) -> anyhow::Result<InspectReport> {
     let state = offline.state(Rows::None)?;
     let system = stored_system(&state)?;
     let chosen = offline.state(Rows::AboveApplied).ok().and_then(|state| system_at_chosen(&state));
-    let manifest = chosen.map(|system| system.history.manifest).unwrap_or_default();
+    let manifest = chosen.map(|system| system.history().manifest.clone()).unwrap_or_default();
     let span = entry_span(offline, &manifest)?;
     let configuration = system.as_ref().map(|system| {
-        let latest = system.configurations.latest();
+        let latest = system.configurations().latest();
         let named = |voter| {
             let members = latest.members.iter().filter(|(_, m)| m.voter == voter);
             members.map(|(id, member)| (id.to_string(), member.name.clone())).collect()
@@ -171,10 +171,10 @@ fn inspect_report(offline: &Offline) -> anyhow::Result<InspectReport> {
         rows: offline.row_count()?,
         first_index: span.map(|(first, _)| first.0),
         last_index: span.map(|(_, last)| last.0),
-        recoveries: system.as_ref().map_or(0, |system| system.recoveries),
-        settings_version: system.as_ref().map(|system| system.settings.version),
+        recoveries: system.as_ref().map_or(0, |system| system.recoveries()),
+        settings_version: system.as_ref().map(|system| system.settings().version),
         configuration,
-        sessions: system.as_ref().map_or(0, |system| system.sessions.open_session_count()),
+        sessions: system.as_ref().map_or(0, |system| system.sessions().open_session_count()),
         snapshots: state.snapshots.keys().map(|slot| slot.0).collect(),
         history_files: manifest.files.len(),
         history_bytes: manifest.bytes(),
@@ -288,8 +288,8 @@ struct FileReport {
 fn system_at_chosen(state: &DurableState) -> Option<SystemState> {
     let mut system = stored_system(state).ok()??;
     let cluster = state.genesis.as_ref()?.cluster;
-    while system.applied < state.chosen_through {
-        let slot = system.applied.next();
+    while system.applied() < state.chosen_through {
+        let slot = system.applied().next();
         let row = state.rows.get(&slot).filter(|row| row.is_intact(cluster));
         if row.and_then(|row| system.apply(slot, &row.value).ok()).is_none() {
             break;
@@ -302,9 +302,9 @@ fn verify_files(offline: &Offline, dir: &Path) -> anyhow::Result<FileReport> {
     let mut report = FileReport::default();
     let Some(system) = system_at_chosen(&offline.state(Rows::AboveApplied)?) else { return Ok(report) };
     let progress = status::byte_progress_bar(
-        system.checkpoints.states().iter().map(|checkpoint| checkpoint.length).sum(),
+        system.checkpoints().states().iter().map(|checkpoint| checkpoint.length).sum(),
     )?;
-    for checkpoint in &system.checkpoints.states() {
+    for checkpoint in &system.checkpoints().states() {
         progress.set_message(format!("checkpoint {}", checkpoint.index));
         match checkpoints::verify(dir, checkpoint, |read| progress.inc(read)) {
             Integrity::Intact => report.intact += 1,
@@ -312,8 +312,8 @@ fn verify_files(offline: &Offline, dir: &Path) -> anyhow::Result<FileReport> {
             Integrity::Damaged(why) => report.damaged.push(why),
         }
     }
-    progress.inc_length(system.history.manifest.bytes());
-    for file in &system.history.manifest.files {
+    progress.inc_length(system.history().manifest.bytes());
+    for file in &system.history().manifest.files {
         progress.set_message(format!("history {}", file.range()));
         match synod_history::verify(dir, file) {
             Ok(()) => report.history_files += 1,
@@ -390,17 +390,17 @@ pub(super) fn fsck(options: &InspectOptions) -> anyhow::Result<()> {
 fn last_accepted_index(offline: &Offline) -> Option<Index> {
     let state = offline.state(Rows::AboveApplied).ok()?;
     let mut system = system_at_chosen(&state)?;
-    while let Some(row) = state.rows.get(&system.applied.next()) {
+    while let Some(row) = state.rows.get(&system.applied().next()) {
         system.apply(row.slot, &row.value).ok()?;
     }
-    (system.last_index > system.trimming.base.index).then_some(system.last_index)
+    (system.last_index() > system.trimming().base.index).then_some(system.last_index())
 }
 
 /// Entries as lines of JSON: `text` where the payload is UTF-8, else `base64`.
 pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
     let offline = options.directory.open()?;
     let system = system_at_chosen(&offline.state(Rows::AboveApplied)?);
-    let history = system.map(|system| system.history).unwrap_or_default();
+    let history = system.map(|system| system.history().clone()).unwrap_or_default();
     let (manifest, span) = (&history.manifest, entry_span(&offline, &history.manifest)?);
     let last = span.map_or(Index(0), |(_, last)| last);
     if let Some(accepted) = last_accepted_index(&offline).filter(|accepted| *accepted > last) {
@@ -418,7 +418,7 @@ pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
     let disks = Disks::new(&options.directory.dir, &[], vec![offline.reader()]);
     let tombstones = disks.tombstones(manifest, history.deletions.last.min(last)).context(unreadable)?;
     let range = Range { after: first.max(Index(options.from)).previous(), through: last };
-    let slots = Source::Slots(Range { after: range.after.max(manifest.sealed), ..range });
+    let slots = Source::Slots(Range { after: range.after.max(manifest.sealed_through), ..range });
     let mut out = BufWriter::new(std::io::stdout().lock());
     for read in manifest
         .files_in(range)

@@ -124,7 +124,7 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
     };
     let mut plan = survivors.plan(&choices)?.map_err(|error| explain(error, &survivors.disks))?;
     let history = HistorySources::find(&mut plan, &options.from, readers)?;
-    let sources = find_checkpoint_sources(&plan.checkpoints, &options.from)?;
+    let sources = find_checkpoint_sources(&plan.state.checkpoints().states(), &options.from)?;
     let undecided = survivors.disks.iter().filter(|disk| disk.undecided && !plan.missing.is_empty());
     let mut report = RecoveryReport {
         done: false,
@@ -193,7 +193,7 @@ impl HistorySources {
     /// Reads every file, rebuilds the missing ones if it can, and gives up the rest in the plan.
     fn find(plan: &mut Plan, dirs: &[PathBuf], slots: Vec<LogReader>) -> anyhow::Result<HistorySources> {
         let (manifest, mut files, mut missing) =
-            (plan.state.history.manifest.clone(), Vec::new(), Vec::new());
+            (plan.state.history().manifest.clone(), Vec::new(), Vec::new());
         let progress = status::byte_progress_bar(manifest.bytes())?.with_message("reading history");
         for file in &manifest.files {
             let find = |copy| {

@@ -275,7 +275,7 @@ fn a_lost_quorum_is_recovered_only_with_every_attestation() {
     assert_eq!(opened.state.member.to_string(), done["new_member"].as_str().unwrap());
     let node = synod_paxos::Node::new(opened.state.clone(), synod_paxos::Instant(0), 1).unwrap();
     let system = node.system().unwrap();
-    assert_eq!((system.last_index, system.recoveries), (Index(3), 1));
-    assert_eq!(system.configurations.latest().voters().collect::<Vec<_>>(), [opened.state.member]);
+    assert_eq!((system.last_index(), system.recoveries()), (Index(3), 1));
+    assert_eq!(system.configurations().latest().voters().collect::<Vec<_>>(), [opened.state.member]);
     opened.storage.commit(opened.state.written.next(), &mut [].iter()).unwrap();
 }

@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 use synod_index::Posting;
 use synod_log::codec::{DecodeError, Reader};
 use synod_log::history::StreamSummary;
-use synod_log::value::Marker;
+use synod_log::value::SystemEntryKind;
 use synod_log::{Index, Time, limits};
 
 /// Approximate memory of an allocation beside its content.
@@ -155,7 +155,7 @@ impl Row for TimeRow {
 #[derive(Clone, Debug)]
 pub(crate) struct TombstoneRow {
     pub(crate) index: Index,
-    pub(crate) marker: Marker,
+    pub(crate) marker: SystemEntryKind,
     pub(crate) tag: String,
 }
 
@@ -174,8 +174,9 @@ impl Row for TombstoneRow {
 
     fn read(_: Option<&Self>, r: &mut ColumnReader) -> Result<Self, DecodeError> {
         let (index, found) = (Index(r.bounded(0, MAX_INDEX)?), r.number(1)?);
-        let marker =
-            [Marker::Delete, Marker::Erase, Marker::Idle].into_iter().find(|marker| *marker as u64 == found);
+        let marker = [SystemEntryKind::Delete, SystemEntryKind::Erase, SystemEntryKind::Idle]
+            .into_iter()
+            .find(|marker| *marker as u64 == found);
         let marker = marker.ok_or(DecodeError::Unknown { what: "tombstone", found })?;
         Ok(TombstoneRow { index, marker, tag: r.name(2, &[], limits::TAG_BYTES)? })
     }

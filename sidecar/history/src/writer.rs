@@ -107,7 +107,7 @@ impl FileWriter {
 
     fn add_to_tables(&mut self, index: Index, entry: &Entry) -> Result<(), Error> {
         let scratch = &mut self.scratch;
-        let marker = entry.marker().filter(|marker| marker.is_tombstone());
+        let marker = entry.system_kind().filter(|marker| marker.is_tombstone());
         if let Some(marker) = marker {
             self.tombstones.push(TombstoneRow { index, marker, tag: entry.tags().collect() }, scratch)?;
         }

@@ -9,7 +9,7 @@ use synod_history::{Cache, Direction, Error, FileReader, FileWriter, Import, Wri
 use synod_index::{Item, Span};
 use synod_log::history::{HistoryFile, LocalCopy, Range, StreamSummary};
 use synod_log::query::TermHasher;
-use synod_log::value::{Entry, LogEntry, Marker};
+use synod_log::value::{Entry, LogEntry, SystemEntryKind};
 use synod_log::{Index, Time, limits};
 
 type Entries = Vec<(Index, LogEntry)>;
@@ -28,7 +28,7 @@ fn entries(count: u64) -> Entries {
             (format!("user:é{}", random(n) % 50), bytes::Bytes::from(format!("payload {n}")));
         let mut entry = match n % 20 {
             3 => Entry::from(payload),
-            7 => Entry::tombstone(&user, Marker::Erase).unwrap(),
+            7 => Entry::tombstone(&user, SystemEntryKind::Erase).unwrap(),
             _ => Entry::from(payload)
                 .with_tags(&format!("type-{}", n % 3), &[user, format!("order:{n}")])
                 .unwrap(),

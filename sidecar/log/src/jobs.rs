@@ -2,7 +2,7 @@
 //!
 //! A queue reads two *lanes*: ordinary jobs by index, and timers by tick and index.
 
-use crate::entry::{Entry, Position};
+use crate::entry::{Entry, JobPosition};
 use crate::query::{Query, TermHash, TermHasher, TermQuery};
 use crate::types::Index;
 use alloc::string::String;
@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 pub struct Match {
     /// Its index.
     pub index: Index,
-    /// See [`Position::tick`].
+    /// See [`JobPosition::tick`].
     pub tick: u64,
     /// Its ordered group. Groups whose hashes collide are ordered as one.
     pub group: Option<TermHash>,
@@ -23,8 +23,8 @@ pub struct Match {
 
 impl Match {
     /// Its place in its lane.
-    pub fn position(&self) -> Position {
-        Position { tick: self.tick, index: self.index }
+    pub fn position(&self) -> JobPosition {
+        JobPosition { tick: self.tick, index: self.index }
     }
 }
 
@@ -34,16 +34,16 @@ pub struct Cursor {
     /// It has passed the ordinary jobs up to this index.
     pub index: Index,
     /// It has passed the timers up to this position.
-    pub timer: Position,
+    pub timer: JobPosition,
 }
 
 impl Cursor {
     /// The cursor that has passed the ordinary jobs up to `index`, and no timer.
     pub fn at(index: Index) -> Cursor {
-        Cursor { index, timer: Position::default() }
+        Cursor { index, timer: JobPosition::default() }
     }
 
-    pub(crate) fn has_passed(self, job: Position) -> bool {
+    pub(crate) fn has_passed(self, job: JobPosition) -> bool {
         if job.tick == 0 { job.index <= self.index } else { job <= self.timer }
     }
 
@@ -62,13 +62,13 @@ impl Cursor {
     }
 
     /// The cursor with this position in the position's lane.
-    pub(crate) fn with(self, job: Position) -> Cursor {
+    pub(crate) fn with(self, job: JobPosition) -> Cursor {
         if job.tick == 0 { Cursor { index: job.index, ..self } } else { Cursor { timer: job, ..self } }
     }
 
     /// The cursor, moved back if it has passed the job.
     pub(crate) fn before(self, job: &Match) -> Cursor {
-        self.meet(self.with(Position { tick: job.tick, index: job.index.previous() }))
+        self.meet(self.with(JobPosition { tick: job.tick, index: job.index.previous() }))
     }
 }
 
@@ -84,7 +84,7 @@ pub struct Backlog {
 }
 
 impl Backlog {
-    pub(crate) fn contains(&self, job: Position) -> bool {
+    pub(crate) fn contains(&self, job: JobPosition) -> bool {
         self.through.has_passed(job) && !self.after.has_passed(job)
     }
 }
@@ -118,7 +118,7 @@ impl JobFilter {
         let version =
             self.versions.iter().rfind(|version| version.after < index || mutant!(NewQueryForOldEntries))?;
         let group = || entry.tags().find(|tag| !self.order_by.is_empty() && tag.starts_with(&self.order_by));
-        (entry.marker().is_none() && version.query.matches(entry)).then(|| Match {
+        (entry.system_kind().is_none() && version.query.matches(entry)).then(|| Match {
             index,
             tick: entry.due_tick(),
             group: group().map(|name| hasher.tag(name)),

@@ -39,6 +39,22 @@ macro_rules! mutant {
     };
 }
 
+/// Injects a mutant's fault. A reader can skip every `inject!`: it does nothing, except in the build of the mutation tests.
+///
+/// `inject!(Name, variable = wrong_value)` shadows a variable, and `inject!(Name, return false)` evaluates an expression.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! inject {
+    ($mutant:ident, $variable:ident = $wrong:expr) => {
+        let $variable = if $crate::mutant!($mutant) { $wrong } else { $variable };
+    };
+    ($mutant:ident, $fault:expr) => {
+        if $crate::mutant!($mutant) {
+            $fault;
+        }
+    };
+}
+
 pub mod codec;
 pub mod configuration;
 pub mod due;
@@ -58,6 +74,7 @@ pub mod settings;
 pub mod state_machine;
 mod terms;
 mod v0_2;
+mod violation;
 
 pub use genesis::Genesis;
 pub use levels::MIGRATION_ADVICE;
@@ -68,3 +85,4 @@ pub use types::{
     Ballot, ClusterId, Digest, Incarnation, Index, Instant, MemberId, RequestId, SessionId, Slot, Time,
     WriteCounter,
 };
+pub use violation::Violation;

@@ -357,7 +357,7 @@ proptest! {
 #[test]
 fn full_tables_accept_rows_after_a_removal() {
     fn apply(state: &mut SystemState, value: &Value) {
-        state.apply(state.applied.next(), &value.encode()).unwrap();
+        state.apply(state.applied().next(), &value.encode()).unwrap();
     }
     fn run(state: &mut SystemState, operation: Operation) {
         let commands = vec![command(operation)];
@@ -367,28 +367,28 @@ fn full_tables_accept_rows_after_a_removal() {
         );
     }
     fn change(state: &mut SystemState, change: Change) {
-        let expected_version = state.configurations.latest().version;
+        let expected_version = state.configurations().latest().version;
         apply(
             state,
             &Value::Configuration(ConfigurationEntry { expected_version, operation: [1; 16], change }),
         );
-        (0..state.configurations.alpha()).for_each(|_| apply(state, &Value::NoOp));
+        (0..state.configurations().alpha()).for_each(|_| apply(state, &Value::NoOp));
     }
     let state = &mut SystemState::new(&genesis());
     let register =
         |n: usize| Operation::Consumer(ConsumerOperation::Set { name: n.to_string(), index: Index(0) });
     (0..=limits::CONSUMERS).for_each(|n| run(state, register(n)));
-    assert_eq!(state.consumers.positions.len(), limits::CONSUMERS);
+    assert_eq!(state.consumers().positions.len(), limits::CONSUMERS);
     run(state, Operation::Consumer(ConsumerOperation::Remove { name: "0".into() }));
     run(state, register(limits::CONSUMERS));
-    assert!(state.consumers.positions.contains_key(&limits::CONSUMERS.to_string()));
+    assert!(state.consumers().positions.contains_key(&limits::CONSUMERS.to_string()));
 
     let add = |n: u64| Change::AddLearner { member: MemberId(n), name: "learner".into() };
     (4..=40).for_each(|n| change(state, add(n)));
-    assert_eq!(state.configurations.latest().members.len(), limits::MEMBERS);
+    assert_eq!(state.configurations().latest().members.len(), limits::MEMBERS);
     change(state, Change::Remove { member: MemberId(4) });
     change(state, add(40));
-    assert!(state.configurations.latest().members.contains_key(&MemberId(40)));
+    assert!(state.configurations().latest().members.contains_key(&MemberId(40)));
 
     for index in 1..=limits::CHECKPOINTS as u64 + 1 {
         run(state, Operation::Append(Append::plain(vec![Bytes::new()])));
@@ -396,7 +396,7 @@ fn full_tables_accept_rows_after_a_removal() {
         run(state, Operation::Checkpoint(CheckpointOperation::Save { name: "app".into(), checkpoint }));
     }
     assert_eq!(
-        (state.checkpoints.get("app").len(), state.checkpoints.get("app")[0].index),
+        (state.checkpoints().get("app").len(), state.checkpoints().get("app")[0].index),
         (limits::CHECKPOINTS, Index(2))
     );
 }

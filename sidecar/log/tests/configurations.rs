@@ -107,9 +107,9 @@ fn history_stays_bounded_across_a_recovery() {
         let value = Value::Configuration(entry(n + 1, change)).encode();
         state.apply(Slot(n + 1), &value).unwrap();
     }
-    assert_eq!(state.configurations.all().len() as u64, retained);
+    assert_eq!(state.configurations().all().len() as u64, retained);
     let members = BTreeMap::from([(MemberId(7), "new".to_owned())]);
     state.apply(Slot(retained + 1), &Value::Recovered { members }.encode()).unwrap();
-    assert_eq!(state.configurations.all().len() as u64, retained);
+    assert_eq!(state.configurations().all().len() as u64, retained);
     assert_eq!(SystemState::decode(state.encode()).as_ref(), Ok(&state));
 }

@@ -119,7 +119,7 @@ pub fn accepted(bytes: &[u8]) {
     let mut state = SystemState::new(&genesis);
     for value in generator.values(&state) {
         let Some(bytes) = value.encode_checked() else { panic!("accepted, and not read back: {value:?}") };
-        let next = state.applied.next();
+        let next = state.applied().next();
         assert!(state.apply(next, &bytes).is_ok(), "{value:?}");
         assert_eq!(SystemState::decode(state.encode()).as_ref(), Ok(&state), "{value:?}");
     }
@@ -134,9 +134,9 @@ pub fn snapshot(bytes: &[u8]) {
     let again = state.encode();
     assert_eq!(SystemState::decode(again.clone()).as_ref(), Ok(&state));
     // A no-op can be applied to any state that has a next slot.
-    if state.applied < Slot(u64::MAX) {
+    if state.applied() < Slot(u64::MAX) {
         let mut state = state;
-        let next = state.applied.next();
+        let next = state.applied().next();
         assert!(state.apply(next, &Value::NoOp.encode()).is_ok());
     }
 }

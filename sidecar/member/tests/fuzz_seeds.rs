@@ -12,8 +12,8 @@ use synod_log::settings::Settings;
 use synod_log::state_machine::SystemState;
 use synod_log::state_machine::history::{HistoryOperation, Progress, Report, Work};
 use synod_log::value::{
-    Append, Command, Condition, ConsumerOperation, DemotionOperation, Entry, Fields, Identity, Marker,
-    Operation, Origin, SessionOperation, Value,
+    Append, Command, Condition, ConsumerOperation, DemotionOperation, Entry, Fields, Identity, Operation,
+    Origin, SessionOperation, SystemEntryKind, Value,
 };
 use synod_paxos::{
     AdminCommand, Ballot, ClusterId, DurableState, Incarnation, Index, Input, Instant, MemberId, Node,
@@ -100,7 +100,7 @@ fn operations() -> Vec<Operation> {
         Operation::Append(append.with_condition(tail.map(Condition::at_tail)))
     };
     let key = Bytes::from_static(b"a key");
-    let tombstone = Entry::tombstone("order:1", Marker::Erase).expect("a valid tag");
+    let tombstone = Entry::tombstone("order:1", SystemEntryKind::Erase).expect("a valid tag");
     let rule = Rule { selector: Selector::Category("order".into()), lifetime: Lifetime::KeepLast(1) };
     let (range, mut outcome) = (Range { after: Index(0), through: Index(3) }, Outcome::default());
     outcome.file = Some(HistoryFile::new(

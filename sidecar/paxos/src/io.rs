@@ -145,7 +145,7 @@ pub enum Rejection {
     /// The new settings are rejected.
     #[error(transparent)]
     Settings(#[from] SettingsError),
-    /// The state machine rejected it for another reason: a condition, a consumer, a checkpoint or a queue.
+    /// The state machine rejected it for another reason.
     #[error("{0}")]
     State(ApplyError),
     /// This member belongs to no cluster, or is not active in it.

@@ -17,7 +17,7 @@ use synod_log::history::{Manifest, Range, Task};
 use synod_log::limits;
 use synod_log::names::{self, NameError};
 use synod_log::state_machine::{Effect, SystemState};
-use synod_log::value::{Checkpoint, Value};
+use synod_log::value::Value;
 use xxhash_rust::xxh3::Xxh3;
 
 /// Why a recovery from these disks is rejected.
@@ -133,9 +133,6 @@ pub struct Plan {
     pub state: SystemState,
     /// The last index that is kept.
     pub last_index: Index,
-    /// The application's checkpoints that the kept log lists, by index. Their files are copied next to the
-    /// disk.
-    pub checkpoints: Vec<Checkpoint>,
     /// The last tasks that the kept slots commit, oldest first. A history file that no survivor has can be rebuilt by its task.
     pub tasks: Vec<CommittedTask>,
     /// The ranges of the history files that are given up. The caller adds them, since the core knows no files.
@@ -202,7 +199,7 @@ pub fn plan_streaming(
     let base = survivors.iter().max_by_key(best).ok_or(RecoveryError::NoSurvivors)?;
     let trim_through = choices.begin_after.unwrap_or(base.trim_through);
     let (snapshot, mut state) = starting_state(&genesis, survivors, trim_through)?;
-    let trimmed = state.last_index;
+    let trimmed = state.last_index();
     stream.begin(&genesis, &state);
     let (mut kept, mut rows_hash, mut value_bytes) = (Vec::new(), Xxh3::new(), 0);
     let top = survivors.iter().filter_map(|disk| disk.rows.keys().next_back()).max();
@@ -238,10 +235,10 @@ pub fn plan_streaming(
     Ok(Plan {
         base: base.member,
         trim_through,
-        trimmed: if state.history.manifest.files.is_empty() {
+        trimmed: if state.history().manifest.files.is_empty() {
             trimmed
         } else {
-            state.history.manifest.floor()
+            state.history().manifest.empty_through()
         },
         tasks,
         lost_history: Vec::new(),
@@ -249,12 +246,11 @@ pub fn plan_streaming(
         promised: survivors.iter().map(|disk| disk.promised).max().unwrap_or(Ballot::ZERO),
         kept_through,
         chosen_through: base.chosen_through.min(kept_through),
-        last_index: state.last_index,
-        checkpoints: state.checkpoints.states(),
+        last_index: state.last_index(),
         skipped: skipped.clone(),
         lost,
         later,
-        missing: state.configurations.latest().voters().filter(|voter| !given(voter)).collect(),
+        missing: state.configurations().latest().voters().filter(|voter| !given(voter)).collect(),
         rows: kept,
         rows_hash: rows_hash.digest(),
         value_bytes,
@@ -277,11 +273,11 @@ fn apply_row(
         row.value = Value::NoOp.encode();
     }
     let undecodable = |_| RecoveryError::Undecodable { slot: row.slot, digest: digest(&row.value) };
-    let (task, before) = (state.history.task.clone(), state.history.manifest.clone());
+    let (task, before) = (state.history().task.clone(), state.history().manifest.clone());
     let effect = state.apply(row.slot, &row.value).map_err(undecodable)?;
-    if let Some(task) = task.filter(|_| state.history.manifest.version > before.version) {
+    if let Some(task) = task.filter(|_| state.history().manifest.version > before.version) {
         tasks.drain(..tasks.len().saturating_sub(MAX_TASKS - 1));
-        tasks.push(CommittedTask { task, before, after: state.history.manifest.clone() });
+        tasks.push(CommittedTask { task, before, after: state.history().manifest.clone() });
     }
     Ok(effect)
 }
@@ -392,7 +388,7 @@ fn starting_state(
     }
     let held = survivors.iter().filter_map(|disk| disk.snapshots.get(&trim_through));
     held.filter_map(|bytes| Some((bytes.clone(), SystemState::decode(bytes.clone()).ok()?)))
-        .find(|(_, state)| state.applied == trim_through)
+        .find(|(_, state)| state.applied() == trim_through)
         .ok_or(RecoveryError::NoSnapshot(trim_through))
 }
 

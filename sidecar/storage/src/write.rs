@@ -222,7 +222,7 @@ impl RedbStorage {
     /// Removes the rows, extents and snapshots after `state`, and closes the database. Only for a draft: a member must
     /// never forget a vote.
     pub(crate) fn truncate(mut self, state: &SystemState) -> Result<(), StorageError> {
-        let next = state.applied.next().0;
+        let next = state.applied().next().0;
         if self.manifest.older.iter().any(|older| older.slots.last >= next) {
             return Err(StorageError::damaged("the draft", "a closed segment has rows after its state"));
         }
@@ -230,7 +230,7 @@ impl RedbStorage {
         transaction.open_table(ROWS)?.retain_in(next.., |_, _| false)?;
         transaction.open_table(SKIPPED)?.retain_in(next.., |_, _| false)?;
         transaction.open_table(SNAPSHOTS)?.retain_in(next.., |_, _| false)?;
-        transaction.open_table(EXTENTS)?.retain_in(state.last_index.next().0.., |_, _| false)?;
+        transaction.open_table(EXTENTS)?.retain_in(state.last_index().next().0.., |_, _| false)?;
         self.manifest.snapshots.retain(|slot, _| *slot < next);
         let closed = self.worker.closed_through(self.current.number);
         self.manifest.list(&mut transaction.open_table(META)?, closed)?;

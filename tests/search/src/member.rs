@@ -310,7 +310,7 @@ impl Member {
 
     fn change(&mut self, change: Change) {
         let request = self.next_request();
-        let version = self.node.system().map_or(0, |s| s.configurations.latest().version);
+        let version = self.node.system().map_or(0, |s| s.configurations().latest().version);
         let operation = [u8::try_from(version).unwrap_or(0); 16];
         let command = AdminCommand::Change { cluster: CLUSTER, expected_version: version, operation, change };
         self.input(Input::Admin { request, command });
@@ -393,7 +393,7 @@ impl Member {
             }
         }
         if let Some(system) = self.node.system() {
-            self.disk.facts.applied = Some((system.applied, system.chain.head));
+            self.disk.facts.applied = Some((system.applied(), system.chain().head));
         }
         answers.into_iter().for_each(|answer| self.input(answer));
     }

@@ -320,7 +320,7 @@ impl SimDisk {
     pub fn diverge(&mut self) -> bool {
         let state = &mut self.image.state;
         let Ok(mut system) = SystemState::decode(state.system.clone()) else { return false };
-        system.chain.head = !system.chain.head;
+        system.tamper().chain.head = !system.chain().head;
         state.system = system.encode();
         true
     }

@@ -70,12 +70,16 @@ impl Source for Scan<'_> {
         self.through
     }
 
-    fn removals(&self) -> u64 {
-        self.manifest.removals
+    fn change_count(&self) -> u64 {
+        self.manifest.change_count
     }
 
     fn entry(&self, index: Index) -> Result<Option<Entry>, Infallible> {
-        Ok(self.log.get(&index).filter(|_| index > self.manifest.sealed).map(|(entry, _)| entry.clone()))
+        Ok(self
+            .log
+            .get(&index)
+            .filter(|_| index > self.manifest.sealed_through)
+            .map(|(entry, _)| entry.clone()))
     }
 
     fn view(&self, _: Index, entry: Entry) -> Option<Entry> {
@@ -89,7 +93,7 @@ impl Source for Scan<'_> {
         budget: &mut usize,
     ) -> Result<FirstMatch, Infallible> {
         let key = query.items.first().and_then(|item| item.tags.first());
-        for (index, entry) in entries(self.log, self.manifest.sealed.max(after), self.through) {
+        for (index, entry) in entries(self.log, self.manifest.sealed_through.max(after), self.through) {
             let has_key =
                 entry.key_record().is_some_and(|record| key == Some(&self.hasher().key(record.key)));
             if has_key || matches(query, entry) {

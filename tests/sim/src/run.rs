@@ -205,19 +205,19 @@ impl FaultScheduler {
         if leading.is_none_or(|status| status.removed.iter().any(|removed| !removed.retired)) {
             return false;
         }
-        let configuration = system.configurations.latest();
-        let next = system.applied.next();
+        let configuration = system.configurations().latest();
+        let next = system.applied().next();
         // A member whose state differs must have been detected by now.
-        let newest = system.chain.points.last();
+        let newest = system.chain().points.last();
         let differs = |o: &SystemState| {
-            newest.is_some_and(|(slot, chain)| o.chain.at(*slot).is_some_and(|other| other != *chain))
+            newest.is_some_and(|(slot, chain)| o.chain().at(*slot).is_some_and(|other| other != *chain))
         };
         configuration.effective_from <= next
             && configuration.members.keys().all(|id| {
                 let other = self.world.node(*id).and_then(|n| n.system());
                 let is_decided = self.world.members.get(id).is_some_and(|m| !m.disk.state().undecided);
                 self.needs_replacement(*id)
-                    || is_decided && other.is_some_and(|o| o.applied == system.applied && !differs(o))
+                    || is_decided && other.is_some_and(|o| o.applied() == system.applied() && !differs(o))
             })
     }
 

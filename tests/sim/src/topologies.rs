@@ -155,7 +155,7 @@ pub fn recover(topology: Topology, seed: u64) -> Result<Recovery, Violation> {
     }
     let after = Duration::from_nanos(director.world.now - cut);
     let epochs = |director: &FaultScheduler| {
-        director.world.node(hub).and_then(|n| n.system()).map_or(0, |s| s.leaders.as_slice().len())
+        director.world.node(hub).and_then(|n| n.system()).map_or(0, |s| s.leaders().as_slice().len())
     };
     let before = epochs(&director);
     director.settling = true;

@@ -478,8 +478,8 @@ impl World {
     /// Voters of the configurations that the most advanced member knows to be in force or pending.
     pub fn configurations(&self) -> Vec<Vec<MemberId>> {
         let nodes = self.members.values().filter_map(|m| m.node.as_ref()?.system());
-        let Some(system) = nodes.max_by_key(|s| s.applied) else { return Vec::new() };
-        system.configurations.from(system.applied.next()).map(|c| c.voters().collect()).collect()
+        let Some(system) = nodes.max_by_key(|s| s.applied()) else { return Vec::new() };
+        system.configurations().from(system.applied().next()).map(|c| c.voters().collect()).collect()
     }
 
     /// Checks and counts a response to an operator.

@@ -16,7 +16,7 @@ pub(super) struct OwnHistory {
 
 impl OwnHistory {
     pub(super) fn insert(&mut self, prefix: Prefix) {
-        self.digests.insert(prefix.slot, prefix.history);
+        self.digests.insert(prefix.slot, prefix.digest);
     }
 
     /// Whether the log begins with `prefix`; `None` if its slot is trimmed or not applied yet. Reads the values between it and
@@ -29,7 +29,7 @@ impl OwnHistory {
     ) -> Result<Option<bool>> {
         let slot = prefix.slot;
         if let Some(history) = self.digests.get(&slot) {
-            return Ok(Some(*history == prefix.history));
+            return Ok(Some(*history == prefix.digest));
         }
         if !(view.trimmed..=view.end.slot).contains(&slot) {
             return Ok(None);
@@ -37,22 +37,22 @@ impl OwnHistory {
         let neighbours =
             [self.digests.range(view.trimmed..=slot).next_back(), self.digests.range(slot..).next()];
         let known =
-            neighbours.into_iter().flatten().map(|(slot, history)| Prefix { slot: *slot, history: *history });
+            neighbours.into_iter().flatten().map(|(slot, history)| Prefix { slot: *slot, digest: *history });
         let sampled = source.known_position(view.trimmed..=slot).map(|position| position.prefix());
         let nearest = known.chain(sampled).fold(view.end.prefix(), |best, other| {
             std::cmp::min_by_key(best, other, |known| known.slot.0.abs_diff(slot.0))
         });
         let (mut between, last) =
-            (Prefix { slot: slot.min(nearest.slot), history: 0 }, slot.max(nearest.slot));
+            (Prefix { slot: slot.min(nearest.slot), digest: 0 }, slot.max(nearest.slot));
         while between.slot < last {
             between = between.extend(&read_values(between.slot.next()..=last, 1, source).await?);
         }
         let history = match nearest.slot < slot {
-            true => nearest.history.wrapping_add(between.history),
-            false => nearest.history.wrapping_sub(between.history),
+            true => nearest.digest.wrapping_add(between.digest),
+            false => nearest.digest.wrapping_sub(between.digest),
         };
         self.digests.insert(slot, history);
-        Ok(Some(history == prefix.history))
+        Ok(Some(history == prefix.digest))
     }
 
     /// Returns `listing` without the slots and snapshots after the trim point that are not shown to be this log's.

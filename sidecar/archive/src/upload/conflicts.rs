@@ -3,7 +3,7 @@
 use super::{Source, Uploader};
 use crate::error::{Error, Result};
 use crate::lineage::Directory;
-use crate::marker::{Choice, Marker, MarkerKind};
+use crate::marker::{Choice, MarkerKind, TakeoverMarker};
 use crate::names::Name;
 use crate::records::LogView;
 use synod_log::state_machine::{ArchiveHold, DemotionPhase};
@@ -24,7 +24,7 @@ impl Uploader {
     fn open_markers<'a>(
         &'a self,
         view: &'a LogView,
-    ) -> impl Iterator<Item = (&'a ClusterId, &'a Result<Marker>)> {
+    ) -> impl Iterator<Item = (&'a ClusterId, &'a Result<TakeoverMarker>)> {
         let is_demoted =
             view.demotions.current.is_some_and(|demotion| demotion.phase != DemotionPhase::Prepared);
         self.listing
@@ -120,7 +120,7 @@ impl Uploader {
                 };
             for (successor, marker) in listing.undismissed_markers().filter(|_| is_related) {
                 let Ok(marker) = marker.clone() else { continue };
-                let inherited = Marker { kind: MarkerKind::Unconfirmed, ends: Vec::new(), ..marker };
+                let inherited = TakeoverMarker { kind: MarkerKind::Unconfirmed, ends: Vec::new(), ..marker };
                 self.archive.put(Name::Successor(*successor), inherited.encode()).await?;
             }
         }
@@ -141,7 +141,7 @@ impl Uploader {
             if let Some(last) = listing.catalog.last().filter(|_| is_unmarked)
                 && self.history.contains(last.end(), view, source).await? == Some(true)
             {
-                let marker = Marker {
+                let marker = TakeoverMarker {
                     kind: MarkerKind::Unconfirmed,
                     index: last.index,
                     location: repository.label.clone(),
@@ -160,7 +160,7 @@ impl Uploader {
                 for (id, ends) in inherited.chain([(*former, listing.ends())]) {
                     repository
                         .archive(id)
-                        .put(Name::Successor(cluster), Marker { ends, ..marker.clone() }.encode())
+                        .put(Name::Successor(cluster), TakeoverMarker { ends, ..marker.clone() }.encode())
                         .await?;
                 }
             }

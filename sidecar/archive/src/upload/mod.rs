@@ -160,7 +160,7 @@ impl Uploader {
         let limit =
             archived.min().filter(|_| !mutant!(ArchivedWithoutCheckpoint)).unwrap_or(Some(Index(u64::MAX)));
         // A trim of sealed entries removes none, so it needs no checkpoint.
-        let limit = limit.max(Some(view.manifest.sealed).filter(|_| !view.manifest.files.is_empty()));
+        let limit = limit.max(Some(view.manifest.sealed_through).filter(|_| !view.manifest.files.is_empty()));
         let points =
             view.points.iter().filter(move |(slot, index)| *slot <= through && Some(*index) <= limit);
         points.map(|(slot, _)| *slot)
@@ -197,7 +197,7 @@ impl Uploader {
     /// The next object that must precede the slots of `view`, so that the archive's end can always be restored: a part of a
     /// history file, or of a checkpoint on which a removal from history has relied.
     fn next_prerequisite(&self, view: &LogView) -> Option<Name> {
-        let removed = view.manifest.removed;
+        let removed = view.manifest.last_changed;
         let checkpoint = view.checkpoints.required(removed).filter(|_| view.manifest.version > 0).find_map(
             |(_, listed)| {
                 let usable = listed.iter().filter(|checkpoint| checkpoint.index >= removed);
@@ -256,7 +256,8 @@ impl Uploader {
     /// The newest covered point, unless its snapshot is archived. Any earlier snapshot serves a restore, so the points in
     /// between need none, except for the trim point after a purge: with it, all earlier objects can expire.
     fn missing_snapshot(&self, view: &LogView) -> Option<Slot> {
-        let base = (view.manifest.stripped > Index(0) && view.trimmed > Slot(0)).then_some(view.trimmed);
+        let base =
+            (view.manifest.purged_through > Index(0) && view.trimmed > Slot(0)).then_some(view.trimmed);
         self.covered_points(view).next_back().into_iter().chain(base).find(|slot| !self.has_snapshot(*slot))
     }
 
@@ -264,7 +265,7 @@ impl Uploader {
     /// of a name, beginning with the name that holds back trims most.
     fn next_checkpoint_part(&self, view: &LogView) -> Option<CheckpointPart> {
         let useful = |checkpoint: &&Checkpoint| {
-            checkpoint.index >= view.manifest.removed && !self.unavailable.contains(checkpoint)
+            checkpoint.index >= view.manifest.last_changed && !self.unavailable.contains(checkpoint)
         };
         let listed = view.checkpoints.states();
         let parts =
@@ -373,14 +374,14 @@ impl Uploader {
     async fn replay_to(&mut self, slot: Slot, view: &LogView, source: &impl Source) -> Result<Position> {
         let points = view.points.iter().map(|(point, _)| *point);
         let nearest = points.filter(|point| *point <= slot).max().unwrap_or(view.trimmed);
-        let mut state = match self.replay.take().filter(|state| (nearest..=slot).contains(&state.applied)) {
+        let mut state = match self.replay.take().filter(|state| (nearest..=slot).contains(&state.applied())) {
             Some(state) => state,
             None if nearest == Slot(0) => SystemState::new(&view.genesis),
             None => SystemState::decode(source.snapshot(nearest).await?).map_err(Error::local)?,
         };
-        while state.applied < slot {
-            for value in read_values(state.applied.next()..=slot, 1, source).await? {
-                state.apply(state.applied.next(), &value).map_err(Error::local)?;
+        while state.applied() < slot {
+            for value in read_values(state.applied().next()..=slot, 1, source).await? {
+                state.apply(state.applied().next(), &value).map_err(Error::local)?;
             }
         }
         Ok(Position::of(self.replay.insert(state)))

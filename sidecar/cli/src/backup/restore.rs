@@ -153,9 +153,9 @@ async fn restore_archive(repository: Repository, options: &RestoreOptions) -> an
         |Deletion { index, stream, is_erasure }| UndoneDeletion { index: index.0, stream, erase: is_erasure };
     Ok(RestoreReport {
         source_cluster_id: status.source.map(|source| source.cluster.to_string()).unwrap_or_default(),
-        first_index: completion.source.history.manifest.floor().next().0,
-        last_index: completion.source.last_index.0,
-        last_time: known_time(completion.source.entry_time),
+        first_index: completion.source.history().manifest.empty_through().next().0,
+        last_index: completion.source.last_index().0,
+        last_time: known_time(completion.source.entry_time()),
         lost_checkpoints: completion.lost_checkpoints.iter().map(|index| index.0).collect(),
         lost_history: completion.lost_history.iter().map(ToString::to_string).collect(),
         new_cluster_id: cluster.to_string(),

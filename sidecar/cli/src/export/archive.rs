@@ -8,13 +8,13 @@ use synod_client::{Entry, Tombstone};
 use synod_history::{Cache, Direction, FileReader, Import};
 use synod_log::Index;
 use synod_log::history::{HistoryFile, LocalCopy, Range, Tombstones};
-use synod_log::value::{LogEntry, Marker};
+use synod_log::value::{LogEntry, SystemEntryKind};
 use tempfile::TempDir;
 
 pub(super) async fn export(archive: &Archive, to: Repository, file_bytes: u64) -> anyhow::Result<Report> {
     let tail = synod_archive::read_tail(archive).await?;
-    let (manifest, through) = (&tail.state.history.manifest, tail.state.last_index);
-    let extent = Extent { log: archive.cluster(), first: manifest.floor().next().0, last: through.0 };
+    let (manifest, through) = (&tail.state.history().manifest, tail.state.last_index());
+    let extent = Extent { log: archive.cluster(), first: manifest.empty_through().next().0, last: through.0 };
     let mut dataset = Dataset::open(to, extent, file_bytes).await?;
     let after = Index(dataset.exported()).min(through);
     let tombstones = find_tombstones(archive, &tail, after).await?;
@@ -39,9 +39,9 @@ pub(super) async fn export(archive: &Archive, to: Repository, file_bytes: u64) -
 
 /// The deletions that hide entries after `after`, and that the files do not reflect yet.
 async fn find_tombstones(archive: &Archive, tail: &Tail, after: Index) -> anyhow::Result<Tombstones> {
-    let (history, mut tombstones) = (&tail.state.history, Tombstones::default());
+    let (history, mut tombstones) = (tail.state.history(), Tombstones::default());
     tail.unsealed.iter().for_each(|(index, logged)| tombstones.add(*index, &logged.entry));
-    let range = Range { after: after.max(history.manifest.stripped), through: history.deletions.last };
+    let range = Range { after: after.max(history.manifest.purged_through), through: history.deletions.last };
     if range.after >= range.through {
         return Ok(tombstones);
     }
@@ -85,12 +85,14 @@ fn client_entry(index: Index, LogEntry { time, entry }: LogEntry) -> Entry {
     converted.tags = entry.tags().map(str::to_owned).collect();
     converted.headers = entry.headers();
     converted.grant = entry.grant.as_deref().cloned();
-    converted.redacted = entry.marker() == Some(Marker::Redacted);
-    converted.tombstone = match entry.marker() {
-        Some(Marker::Delete) => Some(Tombstone::Delete),
-        Some(Marker::Erase) => Some(Tombstone::Erase),
-        Some(Marker::Idle) => Some(Tombstone::Idle),
-        Some(Marker::Redacted | Marker::KeyOnly | Marker::Withdrawal) | None => None,
+    converted.redacted = entry.system_kind() == Some(SystemEntryKind::Redacted);
+    converted.tombstone = match entry.system_kind() {
+        Some(SystemEntryKind::Delete) => Some(Tombstone::Delete),
+        Some(SystemEntryKind::Erase) => Some(Tombstone::Erase),
+        Some(SystemEntryKind::Idle) => Some(Tombstone::Idle),
+        Some(SystemEntryKind::Redacted | SystemEntryKind::KeyOnly | SystemEntryKind::Withdrawal) | None => {
+            None
+        }
     };
     converted
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 /// The place of a job in the order of its queue's scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position {
+pub struct JobPosition {
     /// The tick at which it is due; 0 if it is no timer.
     pub tick: u64,
     /// The index of its entry.
@@ -47,9 +47,9 @@ impl DueField {
     }
 }
 
-fn read_withdrawn(bytes: Bytes) -> Result<(u64, Vec<Position>), DecodeError> {
+fn read_withdrawn(bytes: Bytes) -> Result<(u64, Vec<JobPosition>), DecodeError> {
     let mut r = Reader::new(bytes);
-    let position = |r: &mut Reader| Ok(Position { tick: r.varint()?, index: Index(r.varint()?) });
+    let position = |r: &mut Reader| Ok(JobPosition { tick: r.varint()?, index: Index(r.varint()?) });
     let withdrawn = (r.varint()?, r.list("jobs", limits::JOBS_PER_REQUEST, 2, position)?);
     r.end().map(|()| withdrawn)
 }
@@ -96,13 +96,13 @@ impl Entry {
         self.due_field().filter(|field| field.is_resolved).map(|field| Time(field.time))
     }
 
-    /// See [`Position::tick`].
+    /// See [`JobPosition::tick`].
     pub fn due_tick(&self) -> u64 {
         self.due_field().filter(|field| field.is_timer).map_or(0, |field| due::tick_at(Time(field.time)))
     }
 
     /// Makes the entry the marker by which the scans of a queue skip these jobs.
-    pub(crate) fn set_withdrawn(&mut self, queue: u64, jobs: &[Position]) {
+    pub(crate) fn set_withdrawn(&mut self, queue: u64, jobs: &[JobPosition]) {
         let mut w = Writer::default();
         w.varint(queue);
         w.list(jobs, |w, job| [job.tick, job.index.0].into_iter().for_each(|number| w.varint(number)));
@@ -110,7 +110,7 @@ impl Entry {
     }
 
     /// The arguments of [`Entry::set_withdrawn`].
-    pub(crate) fn withdrawn(&self) -> Option<(u64, Vec<Position>)> {
+    pub(crate) fn withdrawn(&self) -> Option<(u64, Vec<JobPosition>)> {
         read_withdrawn(self.fields.get(WITHDRAWN)?).ok()
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 /// What an entry is, if it is not an application's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Marker {
+pub enum SystemEntryKind {
     /// A tombstone: earlier entries are no longer in its stream.
     Delete = 1,
     /// As `Delete`, and those that remain in other streams are redacted.
@@ -24,27 +24,27 @@ pub enum Marker {
     Withdrawal = 6,
 }
 
-impl Marker {
-    fn parse(bytes: &[u8]) -> Option<Marker> {
+impl SystemEntryKind {
+    fn parse(bytes: &[u8]) -> Option<SystemEntryKind> {
         let all = [
-            Marker::Delete,
-            Marker::Erase,
-            Marker::Idle,
-            Marker::Redacted,
-            Marker::KeyOnly,
-            Marker::Withdrawal,
+            SystemEntryKind::Delete,
+            SystemEntryKind::Erase,
+            SystemEntryKind::Idle,
+            SystemEntryKind::Redacted,
+            SystemEntryKind::KeyOnly,
+            SystemEntryKind::Withdrawal,
         ];
         all.into_iter().find(|marker| bytes == [*marker as u8])
     }
 
     /// Whether it ends its stream.
     pub fn is_tombstone(self) -> bool {
-        self.is_deletion() || self == Marker::Idle
+        self.is_deletion() || self == SystemEntryKind::Idle
     }
 
     /// Whether it hides earlier entries.
     pub fn is_deletion(self) -> bool {
-        matches!(self, Marker::Delete | Marker::Erase)
+        matches!(self, SystemEntryKind::Delete | SystemEntryKind::Erase)
     }
 }
 
@@ -61,42 +61,43 @@ impl Entry {
     ///
     /// # Errors
     /// If `tag` is not a valid tag.
-    pub fn tombstone(tag: &str, marker: Marker) -> Result<Entry, QueryError> {
-        Ok(Entry::default().with_tags("", &[tag.into()])?.with_marker(marker))
+    pub fn tombstone(tag: &str, marker: SystemEntryKind) -> Result<Entry, QueryError> {
+        Ok(Entry::default().with_tags("", &[tag.into()])?.with_system_kind(marker))
     }
 
     /// The entry's marker; `None` for an application's data.
-    pub fn marker(&self) -> Option<Marker> {
-        Marker::parse(self.fields.find(MARKER)?)
+    pub fn system_kind(&self) -> Option<SystemEntryKind> {
+        SystemEntryKind::parse(self.fields.find(MARKER)?)
     }
 
     /// Whether the entry ends its stream, which is its only tag.
     pub fn is_tombstone(&self) -> bool {
-        self.marker().is_some_and(Marker::is_tombstone)
+        self.system_kind().is_some_and(SystemEntryKind::is_tombstone)
     }
 
     /// Whether the log has appended it for itself. Applications get it only if they ask for it.
     #[inline]
     pub fn is_system(&self) -> bool {
-        self.has_fields() && self.marker() == Some(Marker::Withdrawal)
+        self.has_fields() && self.system_kind() == Some(SystemEntryKind::Withdrawal)
     }
 
     pub(super) fn check_marker(&self) -> Result<(), DecodeError> {
-        let is_valid = |marker: Marker| {
+        let is_valid = |marker: SystemEntryKind| {
             !marker.is_tombstone() || self.tag_bytes().count() == 1 && self.event_type().is_none()
         };
-        match self.fields.find(MARKER).is_none_or(|bytes| Marker::parse(bytes).is_some_and(is_valid)) {
+        match self.fields.find(MARKER).is_none_or(|bytes| SystemEntryKind::parse(bytes).is_some_and(is_valid))
+        {
             true => Ok(()),
             false => Err(DecodeError::OutOfBounds { what: "marker", found: self.fields.len() as u64 }),
         }
     }
 
-    pub(crate) fn with_marker(self, marker: Marker) -> Entry {
+    pub(crate) fn with_system_kind(self, marker: SystemEntryKind) -> Entry {
         Entry { fields: self.fields.with(MARKER, Some(&[marker as u8])), ..self }
     }
 
     fn is_key_hashed(&self) -> bool {
-        matches!(self.marker(), Some(Marker::Redacted | Marker::KeyOnly))
+        matches!(self.system_kind(), Some(SystemEntryKind::Redacted | SystemEntryKind::KeyOnly))
     }
 
     /// Whether this is the first entry of an append with this idempotency key.
@@ -115,7 +116,8 @@ impl Entry {
     /// The entry without its payload, its headers and its key record.
     pub(crate) fn redacted(&self) -> Entry {
         let fields = self.fields.with(HEADERS, None).with(FORMER_TAGS, None).with(KEY, None);
-        Entry { payload: Bytes::new(), grant: self.grant.clone(), fields }.with_marker(Marker::Redacted)
+        Entry { payload: Bytes::new(), grant: self.grant.clone(), fields }
+            .with_system_kind(SystemEntryKind::Redacted)
     }
 
     /// Gives what remains of `original` its key record, with the key hashed, so that a retry is still recognized.
@@ -130,7 +132,7 @@ impl Entry {
     /// The entry's key record alone, if it has one.
     pub(crate) fn key_only(&self, hasher: TermHasher) -> Option<Entry> {
         self.key_record()?;
-        let mut remains = Entry::default().with_marker(Marker::KeyOnly);
+        let mut remains = Entry::default().with_system_kind(SystemEntryKind::KeyOnly);
         remains.keep_hashed_key(self, hasher);
         Some(remains)
     }

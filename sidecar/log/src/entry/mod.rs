@@ -6,8 +6,8 @@ mod markers;
 mod tags;
 
 pub use fields::Fields;
-pub use jobs::Position;
-pub use markers::Marker;
+pub use jobs::JobPosition;
+pub use markers::SystemEntryKind;
 pub use tags::KeyRecord;
 
 use crate::codec::{DecodeError, Reader, Writer};

@@ -223,17 +223,17 @@ pub struct Manifest {
     /// At most [`HISTORY_FILES`](crate::limits::HISTORY_FILES), ascending and disjoint. No entry remains between them.
     pub files: Vec<HistoryFile>,
     /// The entries up to this index are in the files, or removed.
-    pub sealed: Index,
+    pub sealed_through: Index,
     /// The highest index that the default retention has removed, or that was lost.
-    pub compacted: Index,
+    pub last_expired_by_default: Index,
     /// The highest index that was removed or changed for any reason.
-    pub removed: Index,
+    pub last_changed: Index,
     /// Raised whenever entries are removed or changed.
-    pub removals: u64,
+    pub change_count: u64,
     /// The deletions up to this index are applied to the files, and their tombstones are dropped.
-    pub stripped: Index,
+    pub purged_through: Index,
 }
-stored!(Manifest: version, files, sealed, compacted, removed, removals, stripped);
+stored!(Manifest: version, files, sealed_through, last_expired_by_default, last_changed, change_count, purged_through);
 
 impl Manifest {
     /// Encodes the manifest.
@@ -250,13 +250,13 @@ impl Manifest {
     }
 
     /// No entry up to this index remains.
-    pub fn floor(&self) -> Index {
-        self.files.first().map_or(self.sealed, |file| file.after)
+    pub fn empty_through(&self) -> Index {
+        self.files.first().map_or(self.sealed_through, |file| file.after)
     }
 
     /// The lowest position of a new consumer or queue.
-    pub fn start(&self) -> Index {
-        self.floor().min(self.compacted)
+    pub fn min_reader_position(&self) -> Index {
+        self.empty_through().min(self.last_expired_by_default)
     }
 
     /// The positions of the files that overlap `range`.

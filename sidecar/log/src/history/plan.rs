@@ -5,7 +5,7 @@
 use super::liveness::{Decision, Liveness, StreamTail, stream_rule};
 use super::rules::Rules;
 use super::timeline::{SnapshotPoint, Timeline};
-use crate::entry::{LogEntry, Marker};
+use crate::entry::{LogEntry, SystemEntryKind};
 use crate::terms::{NameDigest, name_digest};
 use crate::types::retention::{Lifetime, Policy};
 use crate::types::{Index, Time};
@@ -104,7 +104,7 @@ pub fn plan<E>(
         })?;
     }
     scan(&mut |index, LogEntry { time, entry }| {
-        if entry.marker().is_some_and(|marker| marker != Marker::Redacted) {
+        if entry.system_kind().is_some_and(|marker| marker != SystemEntryKind::Redacted) {
             return;
         }
         for digest in entry.tags().filter_map(followed) {

@@ -1,7 +1,7 @@
 //! The encoding of history's replicated types: their fields in order, with numbers of variable length.
 
 use crate::codec::{DecodeError, Reader, Writer};
-use crate::entry::Position;
+use crate::entry::JobPosition;
 use crate::jobs::{Backlog, Cursor, JobFilter, Match, QueryVersion};
 use crate::limits;
 use crate::query::{Query, TermHash, TermHasher, TermKey};
@@ -144,7 +144,7 @@ impl Stored for Lifetime {
     }
 }
 
-stored!(Position: tick, index);
+stored!(JobPosition: tick, index);
 stored!(Match: index, tick, group, bytes);
 stored!(Cursor: index, timer);
 stored!(Backlog: after, through, jobs);

@@ -8,7 +8,7 @@ use super::streams::Streams;
 use super::timeline::SnapshotPoint;
 use super::tombstones::Tombstones;
 use crate::due;
-use crate::entry::{Entry, LogEntry, Marker};
+use crate::entry::{Entry, LogEntry, SystemEntryKind};
 use crate::jobs::{Backlog, Cursor, JobFilter, Match};
 use crate::terms::{TermHash, TermHasher, name_digest};
 use crate::types::retention::Lifetime;
@@ -57,7 +57,7 @@ impl QueueHold {
                 false => !mutant!(UnscannedJobExpires),
             }
         };
-        entry.marker().is_none() && self.has_row(index) && !mutant!(JobExpires)
+        entry.system_kind().is_none() && self.has_row(index) && !mutant!(JobExpires)
             || self.filter.job(index, entry, hasher).is_some_and(is_pending)
     }
 }
@@ -154,7 +154,7 @@ impl Task {
         storage: &S,
     ) -> Result<Option<Outcome>, S::Error> {
         // Only the first file's tombstones are certain to hide nothing in other files.
-        if file.after == manifest.floor() && self.has_expired_whole(file) {
+        if file.after == manifest.empty_through() && self.has_expired_whole(file) {
             let (removed, dropped_key) = (file.through, file.expiry.last_key);
             return Ok(Some(Outcome { removed, compacted: removed, dropped_key, ..Outcome::default() }));
         }
@@ -168,7 +168,7 @@ impl Task {
             // The mark may change during the task, and members must report the same outcome.
             let mut file = HistoryFile { remote: RemoteCopy::None, ..file.clone() };
             if let Some(through) = &mut file.expiry.streams_through {
-                (*through, file.expiry.examined_at) = (manifest.sealed, self.liveness.now);
+                (*through, file.expiry.examined_at) = (manifest.sealed_through, self.liveness.now);
             }
             return Ok(Some(Outcome { file: Some(file), ..Outcome::default() }));
         }
@@ -237,7 +237,7 @@ impl<'a> Filter<'a> {
             tombstones,
             hasher,
             streams: Streams::load(storage, manifest, &rules.policy.rules, task.range)?,
-            sealed: manifest.sealed,
+            sealed: manifest.sealed_through,
             outcome: Outcome::default(),
             expiry: Expiry { rules: Some(rules.version), examined_at: *now, ..Expiry::default() },
             last_expiry: Duration::ZERO,
@@ -249,7 +249,7 @@ impl<'a> Filter<'a> {
     /// Returns what remains of the next entry.
     fn apply(&mut self, index: Index, LogEntry { time, mut entry }: LogEntry) -> Option<(Index, LogEntry)> {
         self.streams.advance(&entry);
-        let was_key_only = entry.marker() == Some(Marker::KeyOnly);
+        let was_key_only = entry.system_kind() == Some(SystemEntryKind::KeyOnly);
         if was_key_only || !self.purge(index, &mut entry) || !self.retain(index, &entry) {
             if !was_key_only {
                 self.note_removed(index);
@@ -281,13 +281,15 @@ impl<'a> Filter<'a> {
             return true;
         }
         let view = self.tombstones.view_at(index, entry.clone(), self.task.purge);
-        let Some(mut view) = view.filter(|view| !view.marker().is_some_and(Marker::is_deletion)) else {
+        let Some(mut view) =
+            view.filter(|view| !view.system_kind().is_some_and(SystemEntryKind::is_deletion))
+        else {
             return false;
         };
-        if view.marker() == Some(Marker::Redacted) {
+        if view.system_kind() == Some(SystemEntryKind::Redacted) {
             view.keep_hashed_key(entry, self.hasher);
         }
-        if view.marker() != entry.marker() {
+        if view.system_kind() != entry.system_kind() {
             self.note_removed(index);
         } else if view.fields() != entry.fields() {
             self.outcome.removed = index;
@@ -298,9 +300,13 @@ impl<'a> Filter<'a> {
 
     fn decide(&self, index: Index, entry: &Entry) -> Decision {
         let liveness = &self.task.liveness;
-        match entry.marker() {
-            Some(Marker::Delete | Marker::Erase) if !mutant!(TombstoneExpires) => Decision::Kept,
-            Some(Marker::Idle) => self.decide_idle_marker(index, entry.tags().next().unwrap_or_default()),
+        match entry.system_kind() {
+            Some(SystemEntryKind::Delete | SystemEntryKind::Erase) if !mutant!(TombstoneExpires) => {
+                Decision::Kept
+            }
+            Some(SystemEntryKind::Idle) => {
+                self.decide_idle_marker(index, entry.tags().next().unwrap_or_default())
+            }
             _ => liveness.decide(index, entry, &|tag| self.streams.tail(tag, index)),
         }
     }
@@ -332,7 +338,7 @@ impl<'a> Filter<'a> {
         let hasher = self.hasher;
         let queues = self.task.queues.iter().filter(|queue| queue.needs(index, entry, hasher));
         let tick = entry.due_tick();
-        if tick > 0 && entry.marker().is_none() {
+        if tick > 0 && entry.system_kind().is_none() {
             // Its queue may not exist yet.
             let is_waiting = self.task.due_clock.is_some_and(|clock| tick >= due::tick_after(clock));
             let released =
@@ -378,7 +384,7 @@ impl<'a> Filter<'a> {
         let pending = jobs.iter().filter(|job| queue.is_some_and(|queue| !queue.floor.has_passed(**job)));
         let Some(last) = pending.max() else { return remains };
         self.keep_for_tick(index, last.tick);
-        let mut remains = remains.unwrap_or_default().with_marker(Marker::KeyOnly);
+        let mut remains = remains.unwrap_or_default().with_system_kind(SystemEntryKind::KeyOnly);
         remains.set_withdrawn(id, &jobs);
         Some(remains)
     }

@@ -1,6 +1,6 @@
 //! The deletions that are not purged yet. Each member derives this table from its log.
 
-use crate::entry::{Entry, Marker};
+use crate::entry::{Entry, SystemEntryKind};
 use crate::terms::{NameDigest, name_digest};
 use crate::types::Index;
 use alloc::collections::BTreeSet;
@@ -22,15 +22,15 @@ fn has(table: &Table, stream: &NameDigest, after: Index, through: Index) -> bool
 impl Tombstones {
     /// Records an applied entry if it is a deletion. Order and repetition do not matter.
     pub fn add(&mut self, index: Index, entry: &Entry) {
-        let table = match entry.marker() {
-            Some(Marker::Delete) => &mut self.deleted,
-            Some(Marker::Erase) => &mut self.erased,
+        let table = match entry.system_kind() {
+            Some(SystemEntryKind::Delete) => &mut self.deleted,
+            Some(SystemEntryKind::Erase) => &mut self.erased,
             _ => return,
         };
         table.extend(entry.tag_bytes().map(|tag| (name_digest(tag), index)));
     }
 
-    /// Forgets the tombstones up to [`Manifest::stripped`](super::Manifest::stripped).
+    /// Forgets the tombstones up to [`Manifest::purged_through`](super::Manifest::purged_through).
     pub fn prune(&mut self, stripped: Index) {
         for table in [&mut self.deleted, &mut self.erased] {
             table.retain(|(_, index)| *index > stripped);
@@ -60,9 +60,13 @@ impl Tombstones {
 
     /// As [`Tombstones::view`], with only the deletions up to `through`.
     pub fn view_at(&self, index: Index, mut entry: Entry, through: Index) -> Option<Entry> {
-        match entry.marker() {
-            Some(Marker::KeyOnly) => return None,
-            marker if marker.is_some_and(Marker::is_deletion) || self.is_empty() || index >= through => {
+        match entry.system_kind() {
+            Some(SystemEntryKind::KeyOnly) => return None,
+            marker
+                if marker.is_some_and(SystemEntryKind::is_deletion)
+                    || self.is_empty()
+                    || index >= through =>
+            {
                 return Some(entry);
             }
             _ => {}

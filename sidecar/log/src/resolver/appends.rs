@@ -119,7 +119,7 @@ fn certain_conflict(append: &Append) -> Option<Index> {
 /// has no effect.
 #[cold]
 fn demoted_outcome(operation: &Operation, state: &SystemState) -> Option<Result<Reply, ApplyError>> {
-    let demotion = state.demotions.current.filter(|_| operation.is_client_write())?;
+    let demotion = state.demotions().current.filter(|_| operation.is_client_write())?;
     let earlier = operation.as_append().and_then(|append| match state.is_key_expired(append) {
         true => Some(Err(IdentityRejected::KeyExpired.into())),
         false => state.cached_outcome(append),
@@ -162,7 +162,7 @@ impl Attempt {
                 Some(Ok(Reply::Appended { first, last, .. }))
                     if append
                         .ack()
-                        .is_some_and(|ack| state.is_none_or(|state| !state.queues.is_obsolete(ack))) =>
+                        .is_some_and(|ack| state.is_none_or(|state| !state.queues().is_obsolete(ack))) =>
                 {
                     let (ack, stub) = (append.ack().cloned(), Some(Stub::Duplicate { first, last }));
                     let preconditions =

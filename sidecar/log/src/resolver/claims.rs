@@ -9,7 +9,7 @@ use crate::entry::Entry;
 use crate::history::Range;
 use crate::limits;
 use crate::query::{TermHash, TermHasher, TermQuery};
-use crate::state_machine::queues::{Backlog, Cursor, JobFilter, Match, Position, Queue, Scan, Segment};
+use crate::state_machine::queues::{Backlog, Cursor, JobFilter, JobPosition, Match, Queue, Scan, Segment};
 use crate::state_machine::{SystemState, Timers};
 use crate::types::{Index, Time};
 use alloc::collections::{BTreeMap, VecDeque};
@@ -60,14 +60,14 @@ impl QueueProgress {
             free_rows: queue.free_rows(),
             available: queue.jobs.available().len(),
             end: state.due_end(),
-            timers: state.timers,
-            hasher: state.hasher,
+            timers: state.timers(),
+            hasher: state.hasher(),
             markers: Markers { queue: queue.id, last: queue.last_marker },
             free_leases: queue.free_leases(),
             expedited: queue.expedited_offers(),
             idle_groups: queue.jobs.idle_groups().take(groups).collect(),
             backlogs: queue.jobs.backlogs().len(),
-            window_start: state.conflicts.start(),
+            window_start: state.conflicts().start(),
         }
     }
 
@@ -87,7 +87,7 @@ impl QueueProgress {
     }
 
     /// Whether the queue may have a timer after this position.
-    pub fn may_have_timers(&self, after: Position) -> bool {
+    pub fn may_have_timers(&self, after: JobPosition) -> bool {
         self.timers.may_follow(self.filter.start(), after)
     }
 }
@@ -116,8 +116,8 @@ pub enum ClaimStep {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JobSearch {
     group: Option<TermHash>,
-    after: Position,
-    through: Position,
+    after: JobPosition,
+    through: JobPosition,
 }
 
 impl JobSearch {
@@ -150,7 +150,7 @@ pub struct JobPage {
     /// The candidates that are jobs and are not withdrawn, with the times of their entries.
     pub jobs: Vec<(Match, Time)>,
     /// The end of the candidates.
-    pub through: Position,
+    pub through: JobPosition,
 }
 
 /// All jobs between two cursors.
@@ -196,11 +196,12 @@ impl Buffer {
             self.through.timer = self.through.timer.max(end.timer);
         }
         if self.ordinary.len() < wanted && self.through.index < end.index {
-            let [after, through] = [self.through.index, end.index].map(|index| Position { tick: 0, index });
+            let [after, through] =
+                [self.through.index, end.index].map(|index| JobPosition { tick: 0, index });
             return Some(JobSearch { group, after, through });
         }
         // No timer has the tick 0.
-        let after = self.through.timer.max(Position { tick: 1, index: Index(0) });
+        let after = self.through.timer.max(JobPosition { tick: 1, index: Index(0) });
         (self.timers.len() < wanted && self.through.timer < end.timer).then_some(JobSearch {
             group,
             after,

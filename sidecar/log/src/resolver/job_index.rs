@@ -4,7 +4,7 @@
 //! level, so a depth-first search yields timers by tick, and skips empty years as quickly as empty seconds.
 
 use crate::due::{LAST_TICK, WHEEL_BITS, WHEEL_ROOT};
-use crate::entry::Position;
+use crate::entry::JobPosition;
 use crate::history::Range;
 use crate::query::{TermHash, TermQuery};
 use crate::types::Index;
@@ -61,7 +61,7 @@ impl Markers {
     ///
     /// # Errors
     /// The first error of the postings.
-    pub fn withdraw<P: Postings>(self, postings: &P, job: Index) -> Result<bool, P::Error> {
+    pub fn is_withdrawn<P: Postings>(self, postings: &P, job: Index) -> Result<bool, P::Error> {
         let (query, mut after) = (TermQuery::of(TermHash::withdrawn(self.queue, job)), job);
         while after < self.last && !mutant!(ScanIgnoresMarkers) {
             let (found, through) = postings.find(&query, Range { after, through: self.last }, 1)?;
@@ -82,28 +82,28 @@ pub struct TimerSearch {
     /// Their entries are in this range.
     pub range: Range,
     /// The start, exclusive.
-    pub after: Position,
+    pub after: JobPosition,
     /// The end, inclusive.
-    pub through: Position,
+    pub through: JobPosition,
 }
 
 /// The first candidates of a [`TimerSearch`].
 #[derive(Debug)]
 pub struct TimerPage {
     /// Ascending.
-    pub timers: Vec<Position>,
+    pub timers: Vec<JobPosition>,
     /// These are all up to this position.
-    pub through: Position,
+    pub through: JobPosition,
 }
 
 impl TimerSearch {
     /// The search for every timer up to `last_index` from a position on.
-    pub fn all(after: Position, last_index: Index) -> TimerSearch {
+    pub fn all(after: JobPosition, last_index: Index) -> TimerSearch {
         TimerSearch {
             query: TermQuery { items: Vec::new() },
             range: Range { after: Index(0), through: last_index },
             after,
-            through: Position { tick: LAST_TICK + 1, index: Index(0) },
+            through: JobPosition { tick: LAST_TICK + 1, index: Index(0) },
         }
     }
 
@@ -122,7 +122,7 @@ impl TimerSearch {
                 let range = self.range_of(bucket, at);
                 let (found, through) =
                     postings.find(&self.in_bucket(0, bucket), range, limit - timers.len())?;
-                timers.extend(found.into_iter().map(|index| Position { tick: bucket, index }));
+                timers.extend(found.into_iter().map(|index| JobPosition { tick: bucket, index }));
                 if through < range.through {
                     at.index = through;
                     continue;
@@ -131,7 +131,7 @@ impl TimerSearch {
                 level -= 1;
                 continue;
             }
-            at = Position { tick: (bucket + 1) << (level * WHEEL_BITS), index: Index(0) };
+            at = JobPosition { tick: (bucket + 1) << (level * WHEEL_BITS), index: Index(0) };
             level = (at.tick.trailing_zeros() / WHEEL_BITS).min(WHEEL_ROOT);
         }
         Ok(TimerPage { timers, through: at.min(self.through) })
@@ -154,7 +154,7 @@ impl TimerSearch {
         let (mut found, mut stack) = (Vec::new(), Vec::from([(WHEEL_ROOT, 0_u64)]));
         while let Some((level, bucket)) = stack.pop() {
             let [start, end] = [bucket, bucket + 1]
-                .map(|bucket| Position { tick: bucket << (level * WHEEL_BITS), index: Index(0) });
+                .map(|bucket| JobPosition { tick: bucket << (level * WHEEL_BITS), index: Index(0) });
             if end <= self.after || start >= self.through || !self.may_have_timers(postings, level, bucket)? {
                 continue;
             }
@@ -181,7 +181,7 @@ impl TimerSearch {
     }
 
     /// The indexes of one tick from a position to the end of the search.
-    fn range_of(&self, tick: u64, from: Position) -> Range {
+    fn range_of(&self, tick: u64, from: JobPosition) -> Range {
         let Range { after, through } = self.range;
         Range {
             after: if tick == from.tick { after.max(from.index) } else { after },

@@ -3,7 +3,7 @@
 use crate::limits;
 use crate::query::{Query, QueryItem, TermHash, TermHasher, TermQuery};
 use crate::types::{Index, RequestId};
-use crate::value::{Append, Condition, Entry, IndexCheck, JobCheck, Marker};
+use crate::value::{Append, Condition, Entry, IndexCheck, JobCheck, SystemEntryKind};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -41,8 +41,8 @@ pub struct Search {
     names: Option<Arc<Query>>,
     /// An earlier search has checked the condition up to this entry.
     pub(super) condition_clear_through: Index,
-    /// [`IndexCheck::removals`] of that search.
-    removals: u64,
+    /// [`IndexCheck::change_count`] of that search.
+    change_count: u64,
     /// The jobs that the append acknowledges.
     jobs: Vec<Index>,
 }
@@ -58,8 +58,8 @@ pub trait Source {
     /// The last index that it covers.
     fn through(&self) -> Index;
 
-    /// [`Manifest::removals`](crate::history::Manifest::removals) of its manifest.
-    fn removals(&self) -> u64;
+    /// [`Manifest::change_count`](crate::history::Manifest::change_count) of its manifest.
+    fn change_count(&self) -> u64;
 
     /// The first stored entry after `after` that has the query's terms. The candidates are taken from the budget.
     ///
@@ -145,7 +145,7 @@ impl Search {
     /// The search that continues the append's check. `collision` is the last entry with the hash of its key, but with
     /// another key.
     pub(super) fn new(request: RequestId, append: &Append, collision: Index) -> Search {
-        let IndexCheck { through, conflict, removals } = append.check();
+        let IndexCheck { through, conflict, change_count } = append.check();
         Search {
             request,
             is_expensive: false,
@@ -156,7 +156,7 @@ impl Search {
             names: append.preconditions.as_ref().and_then(|preconditions| preconditions.names.clone()),
             // An earlier search stopped at its conflict, which may have been trimmed since.
             condition_clear_through: if conflict.is_some() { Index(0) } else { through },
-            removals,
+            change_count,
             jobs: append.ack().iter().flat_map(|ack| &ack.receipts).map(|receipt| receipt.index).collect(),
         }
     }
@@ -184,7 +184,7 @@ impl Search {
             FirstMatch::Clear => None,
             FirstMatch::Exhausted => return Ok(SearchResult::Exhausted),
         };
-        let check = IndexCheck { removals: source.removals(), through: source.through(), conflict };
+        let check = IndexCheck { change_count: source.change_count(), through: source.through(), conflict };
         Ok(SearchResult::Checked(check, self.check_jobs(source)?))
     }
 
@@ -194,7 +194,7 @@ impl Search {
         };
         // A purge may have removed the version together with the tombstone that followed it.
         let checked =
-            if source.removals() == self.removals { self.condition_clear_through } else { Index(0) };
+            if source.change_count() == self.change_count { self.condition_clear_through } else { Index(0) };
         if *after == Index(0) {
             for (position, item) in fail_if.items.iter().enumerate() {
                 let names = self.names.as_ref().and_then(|names| names.items.get(position));
@@ -257,7 +257,7 @@ impl Search {
                 tombstones.insert(TermHash::TOMBSTONE);
                 continue;
             }
-            match visible(source, index)?.filter(|entry| entry.marker().is_none()) {
+            match visible(source, index)?.filter(|entry| entry.system_kind().is_none()) {
                 Some(entry) if !entry.former_tags().is_empty() => tombstones.extend([TermHash::TOMBSTONE]),
                 Some(entry) => {
                     tombstones.extend(entry.tags().map(|tag| source.hasher().tag(tag).tombstone()))
@@ -287,7 +287,7 @@ fn first_visible<S: Source>(
     budget: &mut usize,
 ) -> Result<FirstMatch, S::Error> {
     let query = Query { items: Vec::from([item.clone()]) };
-    let ends = |marker: Marker| marker.is_deletion() || is_stream && marker == Marker::Idle;
+    let ends = |marker: SystemEntryKind| marker.is_deletion() || is_stream && marker == SystemEntryKind::Idle;
     let is_named = |tag: &&str| match names {
         Some(names) => names.tags.iter().any(|name| name == tag),
         None => item.tags.contains(&source.hasher().tag(tag)),
@@ -326,7 +326,10 @@ fn first_visible<S: Source>(
                 FirstMatch::Clear => continue,
                 FirstMatch::Exhausted => return Ok(FirstMatch::Exhausted),
             };
-            if source.tombstone(end)?.is_some_and(|end| end.has_tag(tag) && end.marker().is_some_and(ends)) {
+            if source
+                .tombstone(end)?
+                .is_some_and(|end| end.has_tag(tag) && end.system_kind().is_some_and(ends))
+            {
                 after = end;
                 continue 'candidates;
             }
@@ -352,7 +355,7 @@ fn examine_unread<S: Source>(
     source: &S,
     item: &QueryItem<TermHash>,
     index: Index,
-    ends: impl Fn(Marker) -> bool,
+    ends: impl Fn(SystemEntryKind) -> bool,
     budget: &mut usize,
 ) -> Result<Candidate, S::Error> {
     if source.tombstone(index)?.is_some() {
@@ -367,7 +370,7 @@ fn examine_unread<S: Source>(
             FirstMatch::Clear => continue,
             FirstMatch::Exhausted => return Ok(Candidate::Exhausted),
         };
-        if let Some(tombstone) = source.tombstone(end)?.filter(|entry| entry.marker().is_some_and(&ends))
+        if let Some(tombstone) = source.tombstone(end)?.filter(|entry| entry.system_kind().is_some_and(&ends))
             && let Some(tag) = tombstone.tags().find(|tag| item.tags.contains(&source.hasher().tag(tag)))
             && source.has_tag(index, tag)?
         {

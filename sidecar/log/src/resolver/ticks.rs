@@ -23,7 +23,7 @@ pub trait Calendar {
 
 /// The time up to which ticks are due.
 pub fn tick_clock(state: &SystemState) -> Time {
-    if mutant!(TickByLeadersClock) { state.entry_time } else { state.due_clock }
+    if mutant!(TickByLeadersClock) { state.entry_time() } else { state.due_clock() }
 }
 
 /// The next operation for a schedule at the [`tick_clock`] `now`; `None` if it waits. Both may be out of date: apply rejects

@@ -7,7 +7,7 @@ use super::preconditions::{Condition, Preconditions, Stub};
 use super::queues::Acknowledgement;
 use super::sessions::{CachedOutcome, Identity, IdentityRejected, Outcome};
 use crate::codec::{DecodeError, Reader, Writer};
-use crate::entry::{Entry, Fields, Marker};
+use crate::entry::{Entry, Fields, SystemEntryKind};
 use crate::limits;
 use crate::owner::{GrantName, read_grant_name};
 use crate::query::{Query, QueryError, QueryItem, TermHasher};
@@ -54,8 +54,10 @@ impl Append {
     pub fn idle_marker(tag: &str, version: Index, hasher: TermHasher) -> Result<Append, QueryError> {
         let query = Query::new([QueryItem { types: Vec::new(), tags: [tag.into()].into() }].into())?;
         let condition = Condition { exact: true, ..Condition::new(&query, version, hasher) };
-        let append =
-            Append { entries: [Entry::tombstone(tag, Marker::Idle)?].into(), ..Append::plain(Vec::new()) };
+        let append = Append {
+            entries: [Entry::tombstone(tag, SystemEntryKind::Idle)?].into(),
+            ..Append::plain(Vec::new())
+        };
         let condition = Some(condition).filter(|_| !mutant!(IdleMarkerUnconditional));
         Ok(append.with_condition(condition).with_names(query, hasher))
     }
@@ -115,6 +117,11 @@ impl Append {
             && self.condition().is_some()
             && matches!(&self.entries[..], [entry] if entry.size() == 0);
         self.ack().is_some() || is_filler
+    }
+
+    /// Whether this append lets the log shrink, as the result of a job, a tombstone or a cancellation does.
+    pub fn frees_space(&self) -> bool {
+        self.is_needed_by_worker() || self.entries.iter().all(|entry| entry.system_kind().is_some())
     }
 
     /// Why the entries were left out, if they were.
@@ -429,7 +436,7 @@ impl SystemState {
         let timers = if has_fields { Some(self.timers_with(&append.entries)?) } else { None };
         let withdrawn =
             append.withdrawal().map(|withdrawal| self.check_withdrawal(withdrawal)).transpose()?;
-        if has_fields && append.entries.iter().any(|entry| entry.marker().is_some()) {
+        if has_fields && append.entries.iter().any(|entry| entry.system_kind().is_some()) {
             let version = append.condition().map(|condition| condition.after);
             self.admit_tombstones(&append.entries, version, append.deletion_share())?;
         }

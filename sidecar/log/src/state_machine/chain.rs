@@ -17,11 +17,11 @@ pub struct Chain {
     pub points: Vec<(Slot, u128)>,
     /// The history digest: the wrapping sum of [`Chain::summand`] over the applied slots (incremental hashing, after Bellare
     /// and Micciancio). Unlike `head`, its value at another slot follows from the values in between, without a replay.
-    pub history: u64,
+    pub digest: u64,
 }
 
 impl Chain {
-    /// What the value of a slot adds to [`Chain::history`].
+    /// What the value of a slot adds to [`Chain::digest`].
     pub fn summand(slot: Slot, value: &[u8]) -> u64 {
         Chain::summand_of_digest(slot, xxh3_128(value))
     }
@@ -45,7 +45,7 @@ impl Chain {
         hash.update(&last.0.to_le_bytes());
         hash.update(outcomes);
         self.head = hash.digest128();
-        self.history = self.history.wrapping_add(Chain::summand_of_digest(slot, digest));
+        self.digest = self.digest.wrapping_add(Chain::summand_of_digest(slot, digest));
     }
 
     /// Retains the head as the point of `slot`.
@@ -62,12 +62,12 @@ impl Chain {
             w.u64(slot.0);
             w.array(&chain.to_le_bytes());
         });
-        w.u64(self.history);
+        w.u64(self.digest);
     }
 
     pub(super) fn read(r: &mut Reader) -> Result<Chain, DecodeError> {
         let head = u128::from_le_bytes(r.array()?);
         let point = |r: &mut Reader| Ok((Slot(r.u64()?), u128::from_le_bytes(r.array()?)));
-        Ok(Chain { head, points: r.list("chain points", MAX_CHAIN_POINTS, 24, point)?, history: r.u64()? })
+        Ok(Chain { head, points: r.list("chain points", MAX_CHAIN_POINTS, 24, point)?, digest: r.u64()? })
     }
 }

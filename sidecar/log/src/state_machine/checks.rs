@@ -98,8 +98,9 @@ impl SystemState {
     /// The index up to which a check covers the retained entries.
     fn searched_through(&self, check: IndexCheck) -> Result<Index, Undecided> {
         let manifest = &self.history.manifest;
-        let is_plausible = check.removals <= manifest.removals && check.through <= self.last_index;
-        let floor = if mutant!(CheckStartsAtTrimPoint) { self.trimming.base.index } else { manifest.floor() };
+        let is_plausible = check.change_count <= manifest.change_count && check.through <= self.last_index;
+        let floor =
+            if mutant!(CheckStartsAtTrimPoint) { self.trimming.base.index } else { manifest.empty_through() };
         if is_plausible { Ok(check.through.max(floor)) } else { Err(Undecided) }
     }
 
@@ -111,20 +112,23 @@ impl SystemState {
             return Ok(Some(Outcome::BeyondTail { tail }));
         }
         if condition.fail_if.matches_all() {
-            let after =
-                if condition.retained_only { condition.after.max(manifest.floor()) } else { condition.after };
+            let after = if condition.retained_only {
+                condition.after.max(manifest.empty_through())
+            } else {
+                condition.after
+            };
             return Ok((after < tail).then_some(Outcome::ConditionFailed { conflict: tail }));
         }
         // A load gives the last compacted index as the version of a stream without entries, whatever the rules.
-        let is_compacted = condition.after == manifest.compacted
-            || condition.after < manifest.compacted
+        let is_compacted = condition.after == manifest.last_expired_by_default
+            || condition.after < manifest.last_expired_by_default
                 && !self.history.rules.covers_terms(&condition.fail_if, &condition.categories, self.hasher);
         if is_compacted
-            && condition.after < manifest.compacted
+            && condition.after < manifest.last_expired_by_default
             && !condition.retained_only
             && !mutant!(TrimmedRangePasses)
         {
-            return Ok(Some(Outcome::Compacted { first: manifest.compacted.next() }));
+            return Ok(Some(Outcome::Compacted { first: manifest.last_expired_by_default.next() }));
         }
         // Once a version is compacted, nobody can tell whether the stream had it.
         let has_version = condition.exact && condition.after > Index(0) && !is_compacted;
@@ -144,7 +148,9 @@ impl SystemState {
             Some(conflict) if conflict <= condition.after || conflict == Condition::UNSEARCHED => {
                 return Err(Undecided);
             }
-            Some(conflict) if conflict <= manifest.removed && check.removals != manifest.removals => {
+            Some(conflict)
+                if conflict <= manifest.last_changed && check.change_count != manifest.change_count =>
+            {
                 return Err(Undecided);
             }
             Some(conflict) => Some(self.check_not_deleted(condition, searched).map(|()| conflict)?),
@@ -168,7 +174,7 @@ impl SystemState {
         }
         let is_version = !has_version
             || mutant!(VersionUnchecked)
-            || after > self.history.manifest.floor()
+            || after > self.history.manifest.empty_through()
                 && (after <= searched
                     || self.conflicts.search(after.previous())?.matches_at(fail_if, after)?);
         Ok((!is_version).then_some(Condition::UNKNOWN_VERSION))
@@ -237,7 +243,7 @@ impl SystemState {
             (_, Ok(_)) => None,
         };
         append.set_check(IndexCheck {
-            removals: self.history.manifest.removals,
+            change_count: self.history.manifest.change_count,
             through: self.last_index,
             conflict,
         });

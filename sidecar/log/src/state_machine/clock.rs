@@ -5,7 +5,7 @@ use super::outcome::ApplyError;
 use super::queues::Queue;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::due;
-use crate::entry::{Entry, Position};
+use crate::entry::{Entry, JobPosition};
 use crate::history::stored::{Stored, stored};
 use crate::jobs::Cursor;
 use crate::limits;
@@ -34,7 +34,7 @@ stored!(Timers: last_index, last_tick, next_tick);
 
 impl Timers {
     /// Whether a queue whose jobs come after `start` may have a timer after this position.
-    pub fn may_follow(&self, start: Index, position: Position) -> bool {
+    pub fn may_follow(&self, start: Index, position: JobPosition) -> bool {
         self.last_index > start && self.last_tick >= position.tick
     }
 }
@@ -111,10 +111,10 @@ impl SystemState {
         }
         let backlogs =
             queue.jobs.backlogs().values().filter(|backlog| backlog.after.timer < backlog.through.timer);
-        let cursor = backlogs.map(|backlog| backlog.after.timer).fold(queue.scanned.timer, Position::min);
+        let cursor = backlogs.map(|backlog| backlog.after.timer).fold(queue.scanned.timer, JobPosition::min);
         let is_behind = cursor < self.due_end().timer
             && self.timers.may_follow(queue.filter.start(), cursor)
-            && queue.check_retained(self.history.manifest.start()).is_ok();
+            && queue.check_retained(self.history.manifest.min_reader_position()).is_ok();
         is_behind
             .then(|| Duration::from_micros(self.due_clock.0.saturating_sub(due::tick_time(cursor.tick).0)))
     }
@@ -122,7 +122,7 @@ impl SystemState {
     /// The cursor that has passed all jobs that are due. No later entry is before it.
     pub fn due_end(&self) -> Cursor {
         let tick = due::tick_after(self.due_clock) + u64::from(mutant!(TimerOneTickEarly));
-        Cursor { index: self.last_index, timer: Position { tick, index: Index(0) } }
+        Cursor { index: self.last_index, timer: JobPosition { tick, index: Index(0) } }
     }
 
     /// The summary of the timers after these entries are appended. Fails unless the leader has resolved their due times.
@@ -160,18 +160,18 @@ impl SystemState {
 
     /// The queue has a row for each unfinished job up to this index.
     pub fn oldest_pending(&self, queue: &Queue) -> Index {
-        let (start, floor) = (queue.filter.start(), queue.floor());
+        let (start, floor) = (queue.filter.start(), queue.min_cursor());
         if self.timers.may_follow(start, floor.timer) { start.min(floor.index) } else { floor.index }
     }
 
     /// Whether any part of the log may have a timer that must be kept, so that none is dropped unread.
     pub(super) fn has_unfinished_timers(&self) -> bool {
         let is_behind = |queue: &Queue| {
-            self.timers.may_follow(queue.filter.start(), queue.floor().timer)
+            self.timers.may_follow(queue.filter.start(), queue.min_cursor().timer)
                 || queue.trim_limit() < self.timers.last_index
         };
         self.timers.next_tick.is_some()
-            || self.timers.last_index > self.history.manifest.floor()
+            || self.timers.last_index > self.history.manifest.empty_through()
                 && self.queues.all().values().any(is_behind)
     }
 }

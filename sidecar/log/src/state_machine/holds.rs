@@ -66,8 +66,9 @@ impl SystemState {
         let queues = self.queues.all().values().map(|queue| (&queue.owner, queue.trim_limit()));
         let checkpoints = self.checkpoints.holds().map(|(_, owner, index)| (owner, index));
         // One that has exceeded its limit cannot continue, so the later entries are of no use to it.
-        let is_intact =
-            |(owner, index): &(&Owner, Index)| owner.is_none() || *index >= self.history.manifest.start();
+        let is_intact = |(owner, index): &(&Owner, Index)| {
+            owner.is_none() || *index >= self.history.manifest.min_reader_position()
+        };
         consumers.chain(queues).chain(checkpoints).filter(is_intact)
     }
 
@@ -94,7 +95,8 @@ impl SystemState {
 
     /// The index after which a consumer or checkpoint at `index` holds every entry.
     pub(super) fn reader_limit(&self, owner: &Owner, index: Index) -> Index {
-        if owner.is_some() && index < self.history.manifest.start() || mutant!(HeldEntryExpires) {
+        if owner.is_some() && index < self.history.manifest.min_reader_position() || mutant!(HeldEntryExpires)
+        {
             return Index(u64::MAX);
         }
         let purge = self.history.deletions.purge.zip(self.hold_limits.of(owner));
@@ -122,7 +124,7 @@ impl SystemState {
             rows.extend(queue.expedited.keys().filter(|index| range.contains(**index)));
             rows.sort_unstable();
             if !rows.is_empty() || self.oldest_pending(queue) < range.through {
-                let is_intact = queue.check_retained(self.history.manifest.start()).is_ok();
+                let is_intact = queue.check_retained(self.history.manifest.min_reader_position()).is_ok();
                 let overdue = if is_intact { self.overdue_through(&queue.owner) } else { self.last_index };
                 // The hold on a timer begins when it is due.
                 let limit =
@@ -131,7 +133,7 @@ impl SystemState {
                     id: queue.id,
                     scanned: queue.scanned,
                     backlogs: queue.jobs.backlogs().clone(),
-                    floor: queue.floor(),
+                    floor: queue.min_cursor(),
                     filter: queue.filter.clone(),
                     rows,
                     overdue,
@@ -145,19 +147,19 @@ impl SystemState {
     /// Called before a grant creates a consumer, queue or checkpoint. If only others have kept the oldest due entries so far,
     /// that time is not the grant's. If nobody does, its hold continues, so that it cannot be renewed by creating a consumer again.
     pub(super) fn restart_hold_behind_others(&mut self, grant: &GrantName) {
-        let removed = self.history.manifest.removed;
+        let removed = self.history.manifest.last_changed;
         let Some((oldest, _)) = self.timeline.due_points().find(|(point, _)| point.index > removed) else {
             return;
         };
         let holds_it =
             self.holds().any(|(owner, index)| owner.as_ref() == Some(grant) && index < oldest.index);
-        if !holds_it && (self.trim_limit() < oldest.index || self.is_held(oldest.slot)) {
+        if !holds_it && (self.trim_limit() < oldest.index || self.awaits_archive(oldest.slot)) {
             self.hold_limits.restart(grant, self.log_time);
         }
     }
 
     /// The shortest limit of a grant that holds back retention now. Log time must advance for it to end.
-    pub fn hold_timer(&self) -> Option<Duration> {
+    pub fn hold_wait(&self) -> Option<Duration> {
         let (newest, _) = self.timeline.due_points().last()?;
         let holds = self.holds().filter(|(_, index)| *index < newest.index);
         holds.filter_map(|(owner, _)| Some(self.hold_limits.of(owner)?.limit)).min()
@@ -167,8 +169,11 @@ impl SystemState {
     pub fn backlog_bytes(&self) -> u64 {
         let Some((newest, _)) = self.timeline.due_points().last() else { return 0 };
         let (base, manifest) = (&self.trimming.base, &self.history.manifest);
-        let queues =
-            self.queues.all().values().filter(|queue| queue.check_retained(manifest.start()).is_ok());
+        let queues = self
+            .queues
+            .all()
+            .values()
+            .filter(|queue| queue.check_retained(manifest.min_reader_position()).is_ok());
         let finished = queues.map(|queue| queue.finished_through()).min().unwrap_or(newest.index);
         let start = self.trimming.points.iter().rfind(|point| point.index <= finished).unwrap_or(base);
         let files =
@@ -179,9 +184,9 @@ impl SystemState {
     /// For how long the queue has held jobs in history files, where the entries around them are removed.
     fn sealed_job_hold(&self, queue: &Queue) -> Option<Duration> {
         let manifest = &self.history.manifest;
-        queue.check_retained(manifest.start()).ok()?;
+        queue.check_retained(manifest.min_reader_position()).ok()?;
         let held_after = |index| self.held_points(&queue.owner, index).next().map(|(_, held)| held);
-        let (trim_limit, floor) = (queue.trim_limit(), queue.floor().index);
+        let (trim_limit, floor) = (queue.trim_limit(), queue.min_cursor().index);
         let oldest = manifest.files.iter().find_map(|file| {
             // A row with an old index may be a timer that has just become due.
             let finished = if file.expiry.queues >> (queue.id % 64) & 1 == 1 { trim_limit } else { floor };
@@ -189,7 +194,9 @@ impl SystemState {
         });
         // An idle queue lags too.
         let lag = self.timer_lag(queue).filter(|lag| due::micros(*lag) > due::tick_time(2 * TIMER_STEP).0);
-        oldest.and_then(held_after).max(lag.min(held_after(queue.filter.start().max(manifest.floor()))))
+        oldest
+            .and_then(held_after)
+            .max(lag.min(held_after(queue.filter.start().max(manifest.empty_through()))))
     }
 
     /// What each grant holds, for those that hold anything.
@@ -222,7 +229,7 @@ impl SystemState {
         for (owner, index) in self.holds() {
             let longest = &mut all.entry(owner.clone()).or_default().retention_hold;
             *longest = (*longest).max(
-                self.held_points(owner, index.max(self.history.manifest.removed))
+                self.held_points(owner, index.max(self.history.manifest.last_changed))
                     .next()
                     .map(|(_, held)| held),
             );

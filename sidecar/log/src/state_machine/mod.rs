@@ -29,12 +29,12 @@
 
 mod appends;
 mod archive;
+mod batch_encoding;
 mod chain;
 mod checkpoints;
 mod checks;
 mod clock;
 mod command;
-mod compact;
 mod conflicts;
 mod consumers;
 mod demotion;
@@ -42,11 +42,14 @@ mod dry_run;
 pub mod grants;
 pub mod history;
 mod holds;
+mod housekeeping;
+mod invariants;
 mod keys;
 mod leaders;
 pub mod locks;
 mod outcome;
 mod overhead;
+mod parts;
 mod preconditions;
 pub mod queues;
 pub mod schedules;
@@ -68,6 +71,7 @@ pub use keys::IndexedKeys;
 pub use leaders::Leaders;
 pub use outcome::{ApplyError, CommandOutcome, Reply};
 pub use overhead::Overhead;
+pub use parts::MutableParts;
 pub use trimming::Trimming;
 
 use crate::codec::{DecodeError, Reader, Writer};
@@ -97,74 +101,40 @@ const VERSION: u8 = 7;
 /// Approximate disk space of a slot beside its value, in bytes.
 pub const SLOT_OVERHEAD_BYTES: u64 = 64;
 
-/// The state after every slot up to `applied`. Invariant: `last_index` is the number of entries in all
-/// applied batches that were not rejected.
+/// The state after every slot up to `applied`. Each field is described at its getter, and
+/// [`SystemState::check_invariants`] says how the fields relate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SystemState {
-    /// The last slot that the state includes.
-    pub applied: Slot,
-    /// Index of the last application entry; 0 if there is none.
-    pub last_index: Index,
-    /// The size of all slots since the first, in bytes: entries, and also the requests that added none.
-    pub stored_bytes: u64,
-    /// Log time: each batch advances it, by no more than the clock of the leader that proposed the batch. It stands
-    /// still while the log is demoted, because no client can renew a lease or a session then.
-    pub log_time: Duration,
-    /// The time of the newest entry. Later entries have no earlier time.
-    pub entry_time: Time,
-    /// A wall-clock time that a majority of the voters has reached. It never decreases, and advances only while a timer or a
-    /// schedule needs it.
-    pub due_clock: Time,
-    /// Where and when the log has timers.
-    pub timers: Timers,
-    /// By released grant, the index up to which its timers are kept only if a queue has them as jobs.
-    pub released_timers: BTreeMap<String, Index>,
-    /// The settings in force.
-    pub settings: Settings,
-    /// The configurations, which say who votes in which slot.
-    pub configurations: ConfigurationHistory,
-    /// The history of leaderships.
-    pub leaders: Leaders,
-    /// How often the cluster was recovered from a lost quorum. Fencing epochs are ordered by (recoveries,
-    /// slot).
-    pub recoveries: u32,
-    /// The table of sessions, which makes appends exactly once.
-    pub sessions: Sessions,
-    /// The function from names to terms: see [`SystemState::final_hasher`].
-    pub hasher: TermHasher,
-    /// The terms of the newest entries.
-    pub conflicts: ConflictWindow,
-    /// Where the entries with idempotency keys are.
-    pub keys: IndexedKeys,
-    /// The work queues. Their unfinished jobs do not expire.
-    pub queues: Queues,
-    /// The locks that are held.
-    pub locks: Locks,
-    /// The schedules.
-    pub schedules: Schedules,
-    /// Named positions after which no entry expires or is purged.
-    pub consumers: Consumers,
-    /// The application's newest checkpoints.
-    pub checkpoints: Checkpoints,
-    /// Where the log begins, and its snapshot points.
-    pub trimming: Trimming,
-    /// The age of the entries.
-    pub timeline: Timeline,
-    /// The files with the sealed entries, and the rules for their retention.
-    pub history: History,
-    /// Whose the pending deletions are.
-    pub deletion_shares: DeletionShares,
-    /// What retention does not count; `None` up to the [`Value::KeyedLeaderStart`], so that the slots of version 0.2 are
-    /// replayed as that version applied them.
-    pub overhead: Option<Overhead>,
-    /// The trim hold of the log's archive; `None` if trims do not wait for one.
-    pub archive: Option<ArchiveHold>,
-    /// Whether the log accepts writes, and which log takes over if not.
-    pub demotions: Demotions,
-    /// How long grants may hold back retention.
-    pub hold_limits: HoldLimits,
-    /// The hash chain over the applied slots.
-    pub chain: Chain,
+    applied: Slot,
+    last_index: Index,
+    stored_bytes: u64,
+    log_time: Duration,
+    entry_time: Time,
+    due_clock: Time,
+    timers: Timers,
+    released_timers: BTreeMap<String, Index>,
+    settings: Settings,
+    configurations: ConfigurationHistory,
+    leaders: Leaders,
+    recoveries: u32,
+    sessions: Sessions,
+    hasher: TermHasher,
+    conflicts: ConflictWindow,
+    keys: IndexedKeys,
+    queues: Queues,
+    locks: Locks,
+    schedules: Schedules,
+    consumers: Consumers,
+    checkpoints: Checkpoints,
+    trimming: Trimming,
+    timeline: Timeline,
+    history: History,
+    deletion_shares: DeletionShares,
+    overhead: Option<Overhead>,
+    archive: Option<ArchiveHold>,
+    demotions: Demotions,
+    hold_limits: HoldLimits,
+    chain: Chain,
 }
 
 /// What a machine may read of the rest of the state while it applies an operation.
@@ -175,9 +145,9 @@ struct Context {
     /// Log time.
     now: Duration,
     limits: Limits,
-    /// See [`Manifest::start`](crate::history::Manifest::start).
+    /// See [`Manifest::min_reader_position`](crate::history::Manifest::min_reader_position).
     start: Index,
-    /// See [`Manifest::removed`](crate::history::Manifest::removed).
+    /// See [`Manifest::last_changed`](crate::history::Manifest::last_changed).
     removed: Index,
     /// The archive may have allowed a removal up to this index already, without knowing of the operation.
     archived: Index,
@@ -319,7 +289,9 @@ impl SystemState {
                 result: self.configurations.apply(slot, &entry).cloned(),
             },
             Value::SnapshotPoint => self.add_snapshot_point(slot),
-            Value::Trim { through } if self.is_held(through) && !mutant!(HoldOnlyAtProposer) => Effect::None,
+            Value::Trim { through } if self.awaits_archive(through) && !mutant!(HoldOnlyAtProposer) => {
+                Effect::None
+            }
             Value::Trim { through } => self.trim(through).map_or(Effect::None, Effect::Trim),
             Value::Recovered { members } => {
                 self.recoveries += 1;
@@ -375,7 +347,7 @@ impl SystemState {
         let point = self.trimming.point_at(through).filter(|point| self.may_trim(point))?;
         self.trimming.trim(point);
         self.note_trim(point, true);
-        self.queues.discard_trimmed_dead_letters(self.history.manifest.start());
+        self.queues.discard_trimmed_dead_letters(self.history.manifest.min_reader_position());
         Some(point)
     }
 
@@ -383,7 +355,7 @@ impl SystemState {
         if let Some(point) = self.trimming.point_at(through) {
             self.trimming.trim(point);
             self.note_trim(point, false);
-            self.queues.skip_through(self.history.manifest.start());
+            self.queues.skip_through(self.history.manifest.min_reader_position());
         }
     }
 
@@ -471,12 +443,12 @@ impl SystemState {
             share,
             now: self.log_time,
             limits: self.settings.limits,
-            start: manifest.start(),
-            removed: manifest.removed,
+            start: manifest.min_reader_position(),
+            removed: manifest.last_changed,
             archived: self
                 .archive
                 .and(self.trimming.points.last())
-                .map_or(manifest.removed, |point| point.index),
+                .map_or(manifest.last_changed, |point| point.index),
             last_index: self.last_index,
         }
     }
@@ -487,7 +459,7 @@ impl SystemState {
     }
 
     /// Whether a trim through `slot` must wait for the archive.
-    pub fn is_held(&self, slot: Slot) -> bool {
+    pub fn awaits_archive(&self, slot: Slot) -> bool {
         self.archive.is_some_and(|hold| hold.archived < slot)
     }
 

@@ -75,8 +75,8 @@ pub struct JobCheck {
 /// in that range, it was checked too. Clients cannot set it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IndexCheck {
-    /// [`Manifest::removals`](crate::history::Manifest::removals) of the entries that were searched.
-    pub removals: u64,
+    /// [`Manifest::change_count`](crate::history::Manifest::change_count) of the entries that were searched.
+    pub change_count: u64,
     /// The end of the search.
     pub through: Index,
     /// An entry that matches the condition, or [`Condition::UNKNOWN_VERSION`].
@@ -187,7 +187,7 @@ impl Preconditions {
     pub(super) fn write(&self, w: &mut Writer) {
         self.write_request(w);
         w.option(self.tick.as_ref(), |w, tick| tick.write(w));
-        w.varint(self.check.removals);
+        w.varint(self.check.change_count);
         w.varint(self.check.through.0);
         w.option(self.check.conflict, |w, index| w.varint(index.0));
         w.option(self.jobs.as_ref(), |w, jobs| {
@@ -218,7 +218,7 @@ impl Preconditions {
             ack: r.option(Acknowledgement::read)?,
             lock: r.option(LockToken::read)?,
             tick: r.option(Tick::read)?,
-            check: IndexCheck { removals: r.varint()?, through: index(r)?, conflict: r.option(index)? },
+            check: IndexCheck { change_count: r.varint()?, through: index(r)?, conflict: r.option(index)? },
             jobs: r.option(|r| Ok(JobCheck { deleted: r.option(index)?, tombstones: read_terms(r)? }))?,
             first_checked: r.option(index)?,
             withdrawal: Stored::read(r)?,

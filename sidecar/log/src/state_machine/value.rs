@@ -12,9 +12,9 @@ pub use super::history::HistoryOperation;
 pub use super::outcome::{CommandError, Origin};
 pub use super::preconditions::{Condition, IndexCheck, JobCheck, Preconditions, Stub};
 pub use super::sessions::{Identity, SessionOperation};
-pub use crate::entry::{Entry, Fields, HeaderError, KeyRecord, LogEntry, Marker, TRACE};
+pub use crate::entry::{Entry, Fields, HeaderError, KeyRecord, LogEntry, SystemEntryKind, TRACE};
 
-use super::compact;
+use super::batch_encoding;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::configuration::{Change, ConfigurationEntry};
 use crate::terms::TermKey;
@@ -128,7 +128,7 @@ impl Value {
                 fields.write(&mut w);
                 w.varint(commands.len() as u64);
                 match fields.is_compact() {
-                    true => compact::write(commands, &mut w),
+                    true => batch_encoding::write(commands, &mut w),
                     false => commands.iter().for_each(|command| command.write(&mut w)),
                 }
             }
@@ -262,9 +262,10 @@ impl Value {
                 if fields.is_compact() != is_compact {
                     return Err(DecodeError::OutOfBounds { what: "fields of a batch", found: 0 });
                 }
-                let smallest = if is_compact { compact::MIN_COMMAND_BYTES } else { 25 };
+                let smallest = if is_compact { batch_encoding::MIN_COMMAND_BYTES } else { 25 };
                 let count = r.short_length("calls", limits::BATCH_ENTRIES, smallest)?;
-                let commands = if is_compact { compact::read(r, count)? } else { read_commands(r, count)? };
+                let commands =
+                    if is_compact { batch_encoding::read(r, count)? } else { read_commands(r, count)? };
                 Ok(Value::Batch { ballot, advance, fields, commands })
             }
             found => Err(DecodeError::Unknown { what: "entry kind", found: u64::from(found) }),

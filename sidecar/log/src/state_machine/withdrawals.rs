@@ -6,7 +6,7 @@ use super::appends::Append;
 use super::command::Operation;
 use super::outcome::{ApplyError, CommandError};
 use super::queues::{JobAction, Match, QueueAction, QueueOperation, Withdrawal};
-use crate::entry::{Entry, Marker};
+use crate::entry::{Entry, SystemEntryKind};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
@@ -30,7 +30,7 @@ impl Append {
     /// Whether it exists only for its withdrawal. Its reply is then the number of jobs.
     pub fn is_withdrawal_record(&self) -> bool {
         self.withdrawal().is_some()
-            && self.entries.iter().all(|entry| entry.marker() == Some(Marker::Withdrawal))
+            && self.entries.iter().all(|entry| entry.system_kind() == Some(SystemEntryKind::Withdrawal))
     }
 }
 
@@ -47,8 +47,10 @@ impl From<Withdrawal> for Operation {
         };
         // Both types are valid.
         let entry = Entry::default().with_tags(event_type, &[]).unwrap_or_default();
-        let mut append =
-            Append { entries: [entry.with_marker(Marker::Withdrawal)].into(), ..Append::plain(Vec::new()) };
+        let mut append = Append {
+            entries: [entry.with_system_kind(SystemEntryKind::Withdrawal)].into(),
+            ..Append::plain(Vec::new())
+        };
         append.set_withdrawal(withdrawal);
         Operation::Append(append)
     }

@@ -14,12 +14,12 @@ fn advance(state: &mut SystemState, destination: u64, archived: Slot) {
 }
 
 fn add_point(state: &mut SystemState) -> Slot {
-    state.apply(state.applied.next(), &Value::SnapshotPoint.encode()).unwrap();
-    state.applied
+    state.apply(state.applied().next(), &Value::SnapshotPoint.encode()).unwrap();
+    state.applied()
 }
 
 fn trims(state: &mut SystemState, through: Slot) -> bool {
-    state.apply(state.applied.next(), &Value::Trim { through }.encode()).unwrap() != Effect::None
+    state.apply(state.applied().next(), &Value::Trim { through }.encode()).unwrap() != Effect::None
 }
 
 #[test]

@@ -52,7 +52,7 @@ pub(super) fn run(state: &mut SystemState, append: Append) -> Result<Reply, Appl
 
 /// Adds a snapshot point and trims to it. Returns whether the trim took effect.
 pub(super) fn trim_all(state: &mut SystemState) -> bool {
-    let through = state.applied.next();
+    let through = state.applied().next();
     state.apply(through, &Value::SnapshotPoint.encode()).unwrap();
     matches!(state.apply(through.next(), &Value::Trim { through }.encode()), Ok(Effect::Trim(_)))
 }
@@ -64,7 +64,7 @@ fn the_state_does_not_grow_with_the_number_of_streams_or_keys() {
     for number in 0..60_000 {
         let name = number.to_string();
         let mut append = keyed(&name, None, conditional(&[&name], 0, false));
-        append.set_check(IndexCheck { through: state.last_index, ..IndexCheck::default() });
+        append.set_check(IndexCheck { through: state.last_index(), ..IndexCheck::default() });
         assert_eq!(run(&mut state, append), appended_at(number + 1, false));
         sizes.extend((number % 20_000 == 19_999).then(|| state.encode().len()));
     }
@@ -136,7 +136,7 @@ fn a_key_holds_back_the_trim_for_its_window_and_then_expires() {
     assert_eq!(run(&mut state, append.clone()), appended_at(1, false));
     assert_eq!(run(&mut state, append.clone()), Err(ApplyError::Recheck));
     assert!(!trim_all(&mut state));
-    let window = state.settings.deduplication_window;
+    let window = state.settings().deduplication_window;
     apply(&mut state, window, Operation::Append(tagged(&[]))).0.unwrap();
     assert!(trim_all(&mut state));
     assert_eq!(run(&mut state, append), rejected(IdentityRejected::KeyExpired));

@@ -25,7 +25,7 @@ fn inactive_consumer_expires() {
     };
     let pass = |state: &mut SystemState, seconds| {
         apply(state, Duration::from_secs(seconds), append(Identity::None, None, "later")).0.unwrap();
-        state.consumers.positions.contains_key("reader")
+        state.consumers().positions.contains_key("reader")
     };
     assert_eq!(command(&mut state, lease(60)).0, Ok(Reply::ConsumerCreated(Index(1))));
     assert!(pass(&mut state, 59));
@@ -45,7 +45,7 @@ fn inactive_consumer_expires() {
     }
     assert_eq!(state.trim_limit(), Index(1));
     assert!(!pass(&mut state, 1));
-    assert!(state.consumers.expiries().next().is_none());
+    assert!(state.consumers().expiries().next().is_none());
     assert_eq!(state.trim_limit(), Index(u64::MAX));
     // A consumer without an expiry stays, and so does one whose expiry was removed.
     assert_eq!(command(&mut state, lease(60)).0, Ok(Reply::ConsumerCreated(Index(1))));
@@ -81,10 +81,10 @@ fn seek_moves_a_consumer_within_the_log() {
     .unwrap();
     for index in [0, 3, 1] {
         assert_eq!(command(&mut state, seek(index)).0, Ok(Reply::ConsumerSet(Index(index))));
-        assert_eq!(state.consumers.positions["reader"], Index(index));
+        assert_eq!(state.consumers().positions["reader"], Index(index));
     }
     assert_eq!(command(&mut state, seek(4)).0, Err(ApplyError::BeyondTail { tail: Index(3) }));
-    let slot = state.applied.next();
+    let slot = state.applied().next();
     command(
         &mut state,
         Operation::Consumer(ConsumerOperation::Set { name: "reader".into(), index: Index(3) }),
@@ -94,5 +94,5 @@ fn seek_moves_a_consumer_within_the_log() {
     state.apply(Slot(slot.0 + 1), &Value::SnapshotPoint.encode()).unwrap();
     state.apply(Slot(slot.0 + 2), &Value::Trim { through: Slot(slot.0 + 1) }.encode()).unwrap();
     assert_eq!(command(&mut state, seek(2)).0, Err(ApplyError::Compacted { first: Index(4) }));
-    assert_eq!(state.consumers.positions["reader"], Index(3));
+    assert_eq!(state.consumers().positions["reader"], Index(3));
 }

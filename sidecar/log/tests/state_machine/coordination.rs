@@ -54,7 +54,7 @@ fn grant_gets_its_share_until_it_is_released() {
     command(&mut state, Operation::Grants(GrantOperation::Release(share.grant))).0.unwrap();
     assert!(state.holdings().is_empty());
     assert_eq!(
-        (state.locks.held(), &*state.locks.status("0").holder, state.schedules.all().len()),
+        (state.locks().held(), &*state.locks().status("0").holder, state.schedules().all().len()),
         (1, "0", half.0)
     );
 }

@@ -23,12 +23,12 @@ fn change(
     state: &mut SystemState,
     operation: DemotionOperation,
 ) -> Result<Option<Demotion>, DemotionRejected> {
-    let before = state.demotions.clone();
+    let before = state.demotions().clone();
     let outcome = command(state, Operation::Demotion(operation)).0;
     assert_eq!(SystemState::decode(state.encode()).unwrap(), *state);
     match outcome {
-        Ok(Reply::Demotion { current, last_index }) if last_index == state.last_index => Ok(current),
-        Err(ApplyError::DemotionChange(why)) if state.demotions == before => Err(why),
+        Ok(Reply::Demotion { current, last_index }) if last_index == state.last_index() => Ok(current),
+        Err(ApplyError::DemotionChange(why)) if *state.demotions() == before => Err(why),
         other => panic!("{other:?}"),
     }
 }
@@ -58,8 +58,8 @@ fn each_operation_in_each_phase_is_idempotent() {
             let mut state = with_jobs(3, 1);
             assert!(history.iter().all(|earlier| change(&mut state, *earlier).is_ok()));
             assert_eq!(change(&mut state, operation), expected, "{operation:?} after {history:?}");
-            let once = state.demotions.clone();
-            assert_eq!((change(&mut state, operation), &state.demotions), (expected, &once));
+            let once = state.demotions().clone();
+            assert_eq!((change(&mut state, operation), state.demotions()), (expected, &once));
             let appended = command(&mut state, append(Identity::None, None, "x")).0;
             assert_eq!(appended.err(), once.current.map(ApplyError::Demoted));
         }
@@ -76,11 +76,11 @@ fn the_newest_dismissed_successors_cannot_force_a_demotion() {
     change(&mut state, Prepare(id(1))).unwrap();
     assert_eq!(change(&mut state, force(id(1))).unwrap().unwrap().phase, Forced);
 
-    let before = state.demotions.clone();
+    let before = state.demotions().clone();
     recover(&mut state);
-    assert_eq!(state.demotions, before);
+    assert_eq!(*state.demotions(), before);
     change(&mut state, Reset).unwrap();
-    assert_eq!(state.demotions, Demotions::default());
+    assert_eq!(*state.demotions(), Demotions::default());
 }
 
 #[test]
@@ -113,15 +113,11 @@ fn the_resolver_and_apply_reject_writes_and_answer_duplicates_alike() {
         assert!(matches!(&step, Some(Step::Reply { outcome, .. }) if *outcome == expected), "{step:?}");
         assert_eq!(command(&mut state, operation), (expected, 0));
     }
-    assert_eq!(
-        state,
-        SystemState {
-            applied: state.applied,
-            stored_bytes: state.stored_bytes,
-            chain: state.chain.clone(),
-            ..before
-        }
-    );
+    let mut expected = before;
+    *expected.tamper().applied = state.applied();
+    *expected.tamper().stored_bytes = state.stored_bytes();
+    *expected.tamper().chain = state.chain().clone();
+    assert_eq!(state, expected);
     change(&mut state, Abort(A)).unwrap();
     assert_eq!(command(&mut state, numbered(3, None)).0, appended_at(3, false));
 }
@@ -129,7 +125,7 @@ fn the_resolver_and_apply_reject_writes_and_answer_duplicates_alike() {
 #[test]
 fn a_used_key_is_searched_for_and_maintenance_continues() {
     let (mut state, mut resolver) = (state(Limits::default()), Resolver::default());
-    state.settings.deduplication_window = Duration::ZERO;
+    state.tamper().settings.deduplication_window = Duration::ZERO;
     let keyed = || append(key_identity("key", Some(0)), None, "x");
     let entry = apply(&mut state, Duration::ZERO, keyed()).1.remove(0);
     change(&mut state, Prepare(A)).unwrap();
@@ -151,14 +147,14 @@ fn a_used_key_is_searched_for_and_maintenance_continues() {
 fn sessions_consumers_and_leases_outlast_a_demotion() {
     let mut state = with_jobs(1, 1);
     let (session, receipts) = (open(&mut state), claim(&mut state, 1, 1));
-    let lease = state.queues.all()["jobs"].config.lease;
+    let lease = state.queues().all()["jobs"].config.lease;
     let consumer = ConsumerOperation::Lease { name: "reader".into(), index: Index(0), expiry: lease };
     apply(&mut state, lease / 2, Operation::Consumer(consumer)).0.unwrap();
     change(&mut state, Prepare(A)).unwrap();
     apply(&mut state, Duration::from_hours(1_000), Operation::Demotion(Abort(A))).0.unwrap();
 
-    assert_eq!((attempts(&state), state.queues.next_due()), (vec![0], Some(state.log_time + lease)));
-    assert!(state.consumers.positions.contains_key("reader"));
+    assert_eq!((attempts(&state), state.queues().next_due()), (vec![0], Some(state.log_time() + lease)));
+    assert!(state.consumers().positions.contains_key("reader"));
     assert_eq!(command(&mut state, append(session_identity(session, 1), None, "x")).0, appended_at(2, false));
     assert_eq!(
         act(&mut state, "jobs", QueueAction::Settle(receipts, Settlement::Ack)),

@@ -44,8 +44,8 @@ fn no_op_has_the_response_that_apply_gives() {
         drop(command(&mut before, first.clone()));
         let mut after = before.clone();
         let (response, _) = apply(&mut after, Duration::from_secs(1), second.clone());
-        let is_same = (&after.consumers, &after.queues, &after.sessions)
-            == (&before.consumers, &before.queues, &before.sessions);
+        let is_same = (after.consumers(), after.queues(), after.sessions())
+            == (before.consumers(), before.queues(), before.sessions());
         assert_eq!(before.no_op_outcome(&second), is_same.then_some(response), "{first:?}, then {second:?}");
     }
 }

@@ -52,7 +52,7 @@ fn outcomes_that_are_never_acknowledged_lock_nobody_out() {
         for sequence in 1..100 {
             command(&mut state, append(session_identity(session, sequence), None, "x")).0.unwrap();
         }
-        assert_eq!(state.sessions.rows(), rows);
+        assert_eq!(state.sessions().rows(), rows);
         command(&mut state, opening).0.unwrap();
         assert_eq!(SystemState::decode(state.encode()).unwrap(), state);
     }
@@ -61,7 +61,7 @@ fn outcomes_that_are_never_acknowledged_lock_nobody_out() {
 #[test]
 fn hold_ends_after_its_limit_and_is_not_renewed_by_a_new_consumer() {
     let (mut state, hour) = (state(Limits::default()), Duration::from_secs(3_600));
-    state.settings.retention.entries = Some(1);
+    state.tamper().settings.retention.entries = Some(1);
     command(&mut state, of("a", consumer("a/1".into()))).0.unwrap();
     run(&mut state, tagged(&[])).unwrap();
     assert!(!trim_all(&mut state));
@@ -89,7 +89,7 @@ fn hold_ends_after_its_limit_and_is_not_renewed_by_a_new_consumer() {
 #[test]
 fn restore_does_not_require_the_first_checkpoint_after_an_exceeded_hold() {
     let mut state = state(Limits::default());
-    state.settings.retention.bytes = Some(0);
+    state.tamper().settings.retention.bytes = Some(0);
     let save = |index| {
         let checkpoint = Checkpoint { index: Index(index), length: 1, digest: synod_log::Digest([0; 32]) };
         of("a", Operation::Checkpoint(CheckpointOperation::Save { name: "a/state".into(), checkpoint }))
@@ -100,7 +100,7 @@ fn restore_does_not_require_the_first_checkpoint_after_an_exceeded_hold() {
     }
     assert!(trim_all(&mut state));
     command(&mut state, save(1)).0.unwrap();
-    assert_eq!(state.checkpoints.required(Index(1)).count(), 0);
+    assert_eq!(state.checkpoints().required(Index(1)).count(), 0);
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn entries_of_a_compact_batch_keep_their_grants() {
 #[test]
 fn dead_letter_beyond_the_hold_does_not_stop_its_queue() {
     let mut state = state(Limits::default());
-    state.settings.retention.bytes = Some(0);
+    state.tamper().settings.retention.bytes = Some(0);
     let limit = Operation::Grants(GrantOperation::SetHoldLimits([(name("a"), Duration::ZERO)].into()));
     for operation in [of("a", queue("jobs".into())), limit, Operation::Append(tagged(&["job"]))] {
         command(&mut state, operation).0.unwrap();
@@ -135,7 +135,7 @@ fn dead_letter_beyond_the_hold_does_not_stop_its_queue() {
 #[test]
 fn hold_on_a_due_timer_runs_and_is_reported() {
     let (mut state, hour) = (state(Limits::default()), Duration::from_secs(3_600));
-    state.settings.retention.entries = Some(1);
+    state.tamper().settings.retention.entries = Some(1);
     command(&mut state, of("a", queue("a/jobs".into()))).0.unwrap();
     let entries = vec![tagged(&["job"]).entries.remove(0).with_due(Due::At(Time(1)))];
     let mut timer = Operation::Append(Append { entries, ..tagged(&[]) });
@@ -143,7 +143,7 @@ fn hold_on_a_due_timer_runs_and_is_reported() {
     command(&mut state, timer).0.unwrap();
     assert!(!trim_all(&mut state));
     run(&mut state, tagged(&[])).unwrap();
-    let mut scan = Scan::new(state.queues.all()["a/jobs"].id, Index(0), Index(2), Vec::new());
+    let mut scan = Scan::new(state.queues().all()["a/jobs"].id, Index(0), Index(2), Vec::new());
     let advance = |state: &mut SystemState, scan| {
         super::queues::act(state, "a/jobs", QueueAction::Claim { max: 0, scan, worker: String::new() })
             .unwrap();

@@ -4,7 +4,7 @@ use std::time::Duration;
 use synod_log::history::{Policy, SnapshotPoint, Timeline, plan};
 use synod_log::settings::Retention;
 use synod_log::state_machine::Effect;
-use synod_log::value::{Append, CommandError, Entry, LogEntry, Marker, Operation, Value};
+use synod_log::value::{Append, CommandError, Entry, LogEntry, Operation, SystemEntryKind, Value};
 use synod_log::{ApplyError, Ballot, ClusterId, Genesis, Index, MemberId, Slot, SystemState, Time, limits};
 
 #[test]
@@ -31,7 +31,7 @@ fn timeline_underestimates_an_age_by_at_most_a_quarter() {
 #[test]
 fn pending_deletions_start_a_purge_and_are_bounded_without_growing_the_state() {
     let mut state = SystemState::new(&Genesis::new(ClusterId([1; 16]), [(MemberId(1), "a".into())].into()));
-    let entries = vec![Entry::tombstone("user:1", Marker::Erase).unwrap(); limits::BATCH_ENTRIES];
+    let entries = vec![Entry::tombstone("user:1", SystemEntryKind::Erase).unwrap(); limits::BATCH_ENTRIES];
     let value = Value::internal_batch(
         Ballot::ZERO,
         [Operation::Append(Append { entries, ..Append::plain(Vec::new()) })],
@@ -39,7 +39,7 @@ fn pending_deletions_start_a_purge_and_are_bounded_without_growing_the_state() {
     .encode();
     let mut sizes = Vec::new();
     let error = loop {
-        let Ok(Effect::Batch { mut commands, .. }) = state.apply(state.applied.next(), &value) else {
+        let Ok(Effect::Batch { mut commands, .. }) = state.apply(state.applied().next(), &value) else {
             unreachable!()
         };
         match commands.remove(0).result {
@@ -48,17 +48,18 @@ fn pending_deletions_start_a_purge_and_are_bounded_without_growing_the_state() {
         }
     };
     assert_eq!(
-        (error, state.last_index),
+        (error, state.last_index()),
         (ApplyError::Invalid(CommandError::TooManyDeletions), Index(limits::TOMBSTONES))
     );
-    assert!(state.history.deletions.purge.is_some());
+    assert!(state.history().deletions.purge.is_some());
     assert!(sizes.iter().all(|size| *size < sizes[4] + 64), "{sizes:?}");
 }
 
 #[test]
 fn plan_counts_entries_that_have_no_snapshot_point_yet() {
     let mut state = SystemState::new(&Genesis::new(ClusterId([1; 16]), [(MemberId(1), "a".into())].into()));
-    (state.last_index, state.stored_bytes) = (Index(100), 10_000);
+    *state.tamper().last_index = Index(100);
+    *state.tamper().stored_bytes = 10_000;
     let removed = |entries, bytes, age| {
         let preview = state.preview(Policy::default(), &Retention { entries, bytes, age }, Time(100));
         let plan = plan::<()>(&preview, |visit| {

@@ -9,7 +9,7 @@ fn void_batch_is_not_cached() {
     let mut state = state(Limits::default());
     let session = open(&mut state);
     let leader = Ballot { round: 2, member: MemberId(1) };
-    let slot = state.applied.next();
+    let slot = state.applied().next();
     state.apply(slot, &Value::LeaderStart { ballot: leader }.encode()).unwrap();
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
     let command = Command { origin, operation: append(session_identity(session, 1), None, "a") };
@@ -31,14 +31,14 @@ fn void_batch_is_not_cached() {
 fn a_lower_leader_start_revives_no_batch() {
     let mut state = state(Limits::default());
     for ballot in [Ballot { round: 2, member: MemberId(1) }, BALLOT] {
-        state.apply(state.applied.next(), &Value::LeaderStart { ballot }.encode()).unwrap();
+        state.apply(state.applied().next(), &Value::LeaderStart { ballot }.encode()).unwrap();
     }
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
     let commands = vec![Command { origin, operation: append(Identity::None, None, "a") }];
     let batch = Value::Batch { ballot: BALLOT, advance: Duration::ZERO, fields: Fields::NONE, commands };
     let from_snapshot = SystemState::decode(state.encode()).unwrap();
     for mut state in [state, from_snapshot] {
-        let effect = state.apply(state.applied.next(), &batch.encode()).unwrap();
+        let effect = state.apply(state.applied().next(), &batch.encode()).unwrap();
         assert_eq!(effect, Effect::None);
     }
 }
@@ -50,7 +50,7 @@ fn fence_rejects_a_deposed_leader() {
     let mut state = state(Limits::default());
     let start = |state: &mut SystemState, round: u64| {
         let ballot = Ballot { round, member: MemberId(1) };
-        let slot = state.applied.next();
+        let slot = state.applied().next();
         state.apply(slot, &Value::LeaderStart { ballot }.encode()).unwrap();
         slot
     };

@@ -53,7 +53,7 @@ fn apply(
         fields: Fields::NONE,
         commands: vec![Command { origin, operation }],
     };
-    let slot = state.applied.next();
+    let slot = state.applied().next();
     match state.apply(slot, &value.encode()) {
         Ok(Effect::Batch { entries, mut commands, .. }) => (commands.remove(0).result, entries),
         other => panic!("a batch is applied as one: {other:?}"),
@@ -66,8 +66,8 @@ fn command(state: &mut SystemState, operation: Operation) -> (Result<Reply, Appl
 }
 
 fn recover(state: &mut SystemState) {
-    let members = [(MemberId(100 + state.applied.0), "new".to_owned())].into();
-    state.apply(state.applied.next(), &Value::Recovered { members }.encode()).unwrap();
+    let members = [(MemberId(100 + state.applied().0), "new".to_owned())].into();
+    state.apply(state.applied().next(), &Value::Recovered { members }.encode()).unwrap();
 }
 
 fn open(state: &mut SystemState) -> SessionId {

@@ -77,12 +77,12 @@ proptest! {
                     prop_assert_eq!(entries.is_empty(), duplicate);
                     let held = first.entry(text).or_insert(index);
                     prop_assert_eq!(*held, index, "appended twice");
-                    prop_assert!(duplicate || index == state.last_index);
+                    prop_assert!(duplicate || index == state.last_index());
                 }
                 Ok(other) => prop_assert!(false, "{:?}", other),
                 Err(_) => prop_assert!(entries.is_empty()),
             }
-            prop_assert!(state.sessions.rows() <= 2 * 16);
+            prop_assert!(state.sessions().rows() <= 2 * 16);
         }
         prop_assert_eq!(SystemState::decode(state.encode()), Ok(state));
     }

@@ -29,10 +29,10 @@ fn create(state: &mut SystemState, name: &str, tag: &str, quota: u32) -> Result<
 
 /// Claims from a queue of which every entry is a job of `bytes`.
 pub(super) fn claim(state: &mut SystemState, max: u32, bytes: u32) -> Vec<Receipt> {
-    let matches = (1..=state.last_index.0)
+    let matches = (1..=state.last_index().0)
         .map(|index| Match { index: Index(index), tick: 0, group: None, bytes })
         .collect();
-    let scan = Scan::new(state.queues.all()["jobs"].id, Index(0), state.last_index, matches);
+    let scan = Scan::new(state.queues().all()["jobs"].id, Index(0), state.last_index(), matches);
     match act(state, "jobs", QueueAction::Claim { max, scan, worker: String::new() }) {
         Ok(QueueReply::Claimed(leases, _)) => leases.iter().map(|lease| lease.receipt).collect(),
         other => panic!("{other:?}"),
@@ -58,7 +58,7 @@ fn queues_and_their_quotas_are_bounded_together() {
     assert_eq!(create(&mut state, "0", "job", 2 * share - 1), Ok(QueueReply::Created(false)));
     assert_eq!(create(&mut state, "1", "other", 1), Err(ApplyError::QueueExists { name: "1".into() }));
     assert_eq!(create(&mut state, "1", "job", 1), Ok(QueueReply::Created(false)));
-    assert_eq!(state.queues.all()["1"].config.max_in_flight, share - 1, "a quota never falls");
+    assert_eq!(state.queues().all()["1"].config.max_in_flight, share - 1, "a quota never falls");
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn a_receipt_of_a_deleted_queue_is_not_valid_in_its_successor() {
 }
 
 pub(super) fn attempts(state: &SystemState) -> Vec<u32> {
-    state.queues.all()["jobs"].jobs.rows().values().map(|job| job.attempts).collect()
+    state.queues().all()["jobs"].jobs.rows().values().map(|job| job.attempts).collect()
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn job_that_kills_its_worker_is_the_only_dead_letter() {
             apply(&mut state, Duration::from_secs(pause), Operation::TestOnly).0.unwrap();
             assert_eq!(SystemState::decode(state.encode()).unwrap(), state);
         }
-        let queue = &state.queues.all()["jobs"];
+        let queue = &state.queues().all()["jobs"];
         assert_eq!(
             (queue.acknowledged, Vec::from_iter(queue.dead_letters.keys())),
             (7, vec![&Index(poison)])
@@ -152,7 +152,7 @@ fn job_that_kills_its_worker_is_the_only_dead_letter() {
 }
 
 fn update(state: &mut SystemState, change: impl FnOnce(&mut QueueUpdate)) -> Result<QueueReply, ApplyError> {
-    let queue = &state.queues.all()["jobs"];
+    let queue = &state.queues().all()["jobs"];
     let mut update = QueueUpdate {
         revision: queue.revision,
         config: queue.config.clone(),
@@ -183,7 +183,7 @@ fn pause_concurrency_and_rate_limit_claims() {
         assert_eq!(claim(&mut state, 30, 1).len(), leased, "after {millis} ms");
     }
     assert_eq!(
-        state.queues.next_due(),
+        state.queues().next_due(),
         Some(Duration::from_secs(10)),
         "an idle log wakes up for the next lease"
     );
@@ -204,7 +204,7 @@ fn extensions_end_at_the_timeout() {
             Ok(QueueReply::Settled(lost))
         );
     }
-    let job = state.queues.all()["jobs"].row(Index(1)).unwrap();
+    let job = state.queues().all()["jobs"].row(Index(1)).unwrap();
     assert!(job.attempts == 1 && job.error.contains("`timeout`"), "{job:?}");
 }
 
@@ -217,7 +217,7 @@ fn ninth_query_needs_the_jobs_of_the_first_finished() {
     }
     update(&mut state, |update| (update.config.query, update.may_drop_query) = (query(&["9"]), true))
         .unwrap();
-    let filter = &state.queues.all()["jobs"].filter;
+    let filter = &state.queues().all()["jobs"].filter;
     assert_eq!((filter.versions.len(), filter.start()), (8, Index(1)));
     assert!(update(&mut state, |update| update.config.order_by = "a".into()).is_err());
 }
@@ -228,7 +228,7 @@ fn blocked_group_takes_one_row() {
     let job = |index| Match { index: Index(index), tick: 0, group: Some(TermHash(index / 100)), bytes: 1 };
     let scan = Scan::new(1, Index(0), Index(100), (1..=100).map(job).collect());
     act(&mut state, "jobs", QueueAction::Claim { max: 9, scan, worker: String::new() }).unwrap();
-    let jobs = &state.queues.all()["jobs"].jobs;
+    let jobs = &state.queues().all()["jobs"].jobs;
     assert_eq!((jobs.used_rows(), jobs.leased(), jobs.blocked()), (2, 2, 98));
 }
 

@@ -9,7 +9,7 @@ use synod_log::value::IndexCheck;
 /// A log of 20 entries, of which the conflict window has only the last 8.
 fn overrun_state() -> SystemState {
     let mut state = state(Limits::default());
-    state.settings.conflict_window = 8;
+    state.tamper().settings.conflict_window = 8;
     (0..20).for_each(|_| drop(run(&mut state, tagged(&["other"]))));
     state
 }
@@ -23,7 +23,7 @@ fn finish(resolver: &mut Resolver, state: &SystemState, request: u64, result: Se
 }
 
 fn checked(state: &SystemState, conflict: Option<Index>) -> SearchResult {
-    SearchResult::Checked(IndexCheck { removals: 0, through: state.last_index, conflict }, None)
+    SearchResult::Checked(IndexCheck { change_count: 0, through: state.last_index(), conflict }, None)
 }
 
 fn proposed(steps: &[Step]) -> Vec<u64> {

@@ -90,7 +90,7 @@ fn idle_sessions_expire_by_log_time() {
     let mut state = state(limits);
     let (idle, used) = (open(&mut state), open(&mut state));
     let _ = apply(&mut state, Duration::from_secs(6), append(session_identity(used, 1), None, "a"));
-    assert_eq!(state.log_time, Duration::from_secs(6));
+    assert_eq!(state.log_time(), Duration::from_secs(6));
     let _ = apply(&mut state, Duration::from_secs(6), append(Identity::None, None, "b"));
     let expired = rejected(IdentityRejected::SessionExpired);
     assert_eq!(command(&mut state, append(session_identity(idle, 1), None, "c")), (expired, 0));

@@ -9,7 +9,7 @@ fn limits_and_settings_are_replicated() {
     let settings = Settings {
         limits: Limits { entry_bytes: 2, request_bytes: 4, ..Limits::default() },
         leases: false,
-        ..state.settings
+        ..*state.settings()
     };
     let change = |expected_version| Operation::ChangeSettings { expected_version, settings };
     let changed = command(&mut state, change(1)).0;
@@ -29,6 +29,6 @@ fn limits_and_settings_are_replicated() {
         fields: Fields::NONE,
         commands: vec![Command { origin, operation: change }],
     };
-    let slot = state.applied.next();
+    let slot = state.applied().next();
     assert!(state.apply(slot, &value.encode()).is_err(), "unknown to this program: the member halts");
 }

@@ -4,14 +4,14 @@ use super::*;
 use synod_log::limits;
 use synod_log::query::{Query, QueryItem, TermHasher, TermKey};
 use synod_log::state_machine::grants::Share;
-use synod_log::value::{ConsumerOperation, HistoryOperation, Marker};
+use synod_log::value::{ConsumerOperation, HistoryOperation, SystemEntryKind};
 
 const KEY: TermKey = TermKey([1; 16]);
 const OTHER_KEY: TermKey = TermKey([2; 16]);
 
 /// Applies the value, and continues from a snapshot.
 fn choose(state: &mut SystemState, value: &Value) {
-    state.apply(state.applied.next(), &value.encode_checked().unwrap()).unwrap();
+    state.apply(state.applied().next(), &value.encode_checked().unwrap()).unwrap();
     let decoded = SystemState::decode(state.encode()).unwrap();
     assert_eq!(decoded, *state);
     *state = decoded;
@@ -41,7 +41,7 @@ fn first_leader_fixes_the_hash_function_of_a_lineage() {
 fn every_term_of_a_name_depends_on_the_key() {
     let entries = vec![
         Entry::default().with_tags("a", &["a".into(), "a:1".into()]).unwrap(),
-        Entry::tombstone("b:1", Marker::Erase).unwrap(),
+        Entry::tombstone("b:1", SystemEntryKind::Erase).unwrap(),
     ];
     let mut append = Append { identity: key_identity("a", None), entries, preconditions: None };
     append.index_key();
@@ -62,8 +62,8 @@ fn unkeyed_terms_alone_reject_no_append() {
         let entries = vec![Entry::default().with_tags("", &tags).unwrap()];
         let query = Query::new(vec![QueryItem { types: Vec::new(), tags }]).unwrap();
         let append = Append { entries, ..Append::plain(Vec::new()) }
-            .with_condition(Some(Condition::new(&query, Index(0), state.hasher)))
-            .with_names(query, state.hasher);
+            .with_condition(Some(Condition::new(&query, Index(0), state.hasher())))
+            .with_names(query, state.hasher());
         assert_eq!(command(&mut state, Operation::Append(append.clone())).0, appended_at(1, false));
         assert_eq!(command(&mut state, Operation::Append(append)).0, Err(expected));
     }
@@ -73,7 +73,7 @@ fn unkeyed_terms_alone_reject_no_append() {
 fn grant_at_its_share_of_deletions_starts_a_purge_that_frees_it() {
     let mut state = started(Some(KEY));
     let delete = |state: &mut SystemState, grant: &str, count| {
-        let entries = vec![Entry::tombstone("t:1", Marker::Delete).unwrap(); count];
+        let entries = vec![Entry::tombstone("t:1", SystemEntryKind::Delete).unwrap(); count];
         let share = Share { grant: grant.to_owned().into(), percent: 1 };
         command(
             state,
@@ -84,28 +84,28 @@ fn grant_at_its_share_of_deletions_starts_a_purge_that_frees_it() {
     };
     let outcomes = [(); 3].map(|()| delete(&mut state, "greedy", limits::BATCH_ENTRIES));
     assert_eq!(outcomes, [Ok(()), Ok(()), Err(CommandError::DeletionShareUsed.into())]);
-    assert!(state.history.deletions.purge.is_some());
+    assert!(state.history().deletions.purge.is_some());
     assert_eq!(delete(&mut state, "other", 1), Ok(()));
 
     // With the entries trimmed, the purge has nothing left to do. It began before the last deletion.
     choose(&mut state, &Value::SnapshotPoint);
-    let through = state.applied;
+    let through = state.applied();
     choose(&mut state, &Value::Trim { through });
     assert_eq!(
-        Vec::from_iter(state.deletion_shares.pending().map(|(grant, count)| (grant.as_str(), count))),
+        Vec::from_iter(state.deletion_shares().pending().map(|(grant, count)| (grant.as_str(), count))),
         [("other", 1)]
     );
     command(&mut state, HistoryOperation::Purge.into()).0.unwrap();
-    assert_eq!(state.deletion_shares.pending().count(), 0);
+    assert_eq!(state.deletion_shares().pending().count(), 0);
     assert_eq!(delete(&mut state, "greedy", limits::BATCH_ENTRIES), Ok(()));
 }
 
 #[test]
 fn requests_count_for_retention_neither_alone_nor_beside_an_append() {
     let mut state = started(Some(KEY));
-    state.settings.retention.bytes = Some(200);
+    state.tamper().settings.retention.bytes = Some(200);
     choose(&mut state, &Value::SnapshotPoint);
-    let point = state.trimming.points[0];
+    let point = state.trimming().points[0];
     let request = Operation::Consumer(ConsumerOperation::Set { name: "x".repeat(250), index: Index(0) });
     let rejected = append(Identity::None, Some(99), &"x".repeat(250));
     for operation in [request, rejected] {

@@ -2,7 +2,7 @@
 
 use super::failure::{self, Result};
 use super::receipts;
-use crate::replica::driver::{History, Identity, StatusReport};
+use crate::replica::driver::{ClusterHistory, Identity, StatusReport};
 use crate::replica::shared::Shared;
 use crate::runtime::space::{Space, SpaceLevel};
 use crate::transport::wire::ballot_to_wire;
@@ -16,7 +16,7 @@ use synod_log::query::{Query, QueryItem, TermHasher};
 use synod_log::settings::{ElectionSettings, Limits, Retention, Settings};
 use synod_log::state_machine::Reply;
 use synod_log::state_machine::locks::LockToken;
-use synod_log::value::{self, Append, Condition, Entry, LogEntry, Marker, Operation, Preconditions};
+use synod_log::value::{self, Append, Condition, Entry, LogEntry, Operation, Preconditions, SystemEntryKind};
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::{ClusterId, Index, MemberId, SessionId, Slot, Status};
 use synod_proto::v1::{self, Reason, append_request};
@@ -341,8 +341,8 @@ fn new_due(due: v1::new_entry::Due) -> Result<Due> {
 
 fn new_tombstone(kind: i32, tags: &[String], has_only_tags: bool) -> Result<Entry> {
     let marker = match v1::Tombstone::try_from(kind) {
-        Ok(v1::Tombstone::Delete) => Marker::Delete,
-        Ok(v1::Tombstone::Erase) => Marker::Erase,
+        Ok(v1::Tombstone::Delete) => SystemEntryKind::Delete,
+        Ok(v1::Tombstone::Erase) => SystemEntryKind::Erase,
         _ => return Err(failure::invalid("`tombstone` must be DELETE or ERASE")),
     };
     match tags {
@@ -387,13 +387,15 @@ pub(super) fn entry(index: u64, logged: LogEntry) -> v1::Entry {
     }
     let r#type = entry.event_type().unwrap_or_default().to_owned();
     let (headers, tags) = (entry.headers(), entry.tags().map(str::to_owned).collect());
-    let tombstone = i32::from(match entry.marker() {
-        Some(Marker::Delete) => v1::Tombstone::Delete,
-        Some(Marker::Erase) => v1::Tombstone::Erase,
-        Some(Marker::Idle) => v1::Tombstone::Idle,
-        Some(Marker::Redacted | Marker::KeyOnly | Marker::Withdrawal) | None => v1::Tombstone::Unspecified,
+    let tombstone = i32::from(match entry.system_kind() {
+        Some(SystemEntryKind::Delete) => v1::Tombstone::Delete,
+        Some(SystemEntryKind::Erase) => v1::Tombstone::Erase,
+        Some(SystemEntryKind::Idle) => v1::Tombstone::Idle,
+        Some(SystemEntryKind::Redacted | SystemEntryKind::KeyOnly | SystemEntryKind::Withdrawal) | None => {
+            v1::Tombstone::Unspecified
+        }
     });
-    let redacted = entry.marker() == Some(Marker::Redacted);
+    let redacted = entry.system_kind() == Some(SystemEntryKind::Redacted);
     let system = entry.is_system();
     let due_time = entry.due_time().map(|time| synod_proto::timestamp(time.0));
     v1::Entry {
@@ -451,7 +453,7 @@ pub(super) fn append_response(reply: Reply) -> v1::AppendResponse {
     v1::AppendResponse { first_index: first.0, last_index: last.0, duplicate }
 }
 
-pub(super) fn history_to_proto(history: &History) -> v1::HistoryResponse {
+pub(super) fn history_to_proto(history: &ClusterHistory) -> v1::HistoryResponse {
     let leaders = history.leaders.iter().map(|(slot, ballot)| v1::LeadershipRecord {
         fencing_epoch: slot.0,
         ballot: Some(ballot_to_wire(*ballot)),

@@ -94,15 +94,15 @@ async fn skip_log_time(
     Segment(milliseconds): Segment<u64>,
 ) -> Result<(), Failure> {
     let (handle, span) = (shared.handle(), Duration::from_millis(milliseconds));
-    let target = handle.inspect(|state| state.log_time).await.map_err(failure)?.unwrap_or_default() + span;
+    let target = handle.inspect(|state| state.log_time()).await.map_err(failure)?.unwrap_or_default() + span;
     handle.send_command(Command::SkipLogTime(span));
-    advance_until(&handle, move |state| state.log_time >= target).await
+    advance_until(&handle, move |state| state.log_time() >= target).await
 }
 
 async fn advance_due_clock(State(shared): State<Arc<Shared>>) -> Result<(), Failure> {
     // Due times are rounded up to a tick.
     let target = Time(clock::wall_time().0.next_multiple_of(due::tick_time(1).0));
-    advance_until(&shared.handle(), move |state| state.due_clock >= target).await
+    advance_until(&shared.handle(), move |state| state.due_clock() >= target).await
 }
 
 /// Proposes batches, each of which reads the clocks, until the applied state has reached a time.

@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The grants of the access file and those that hold anything, as far as this member has applied the log.
 pub(super) async fn usage(shared: &Shared) -> Result<Vec<GrantUsage>> {
-    let state = shared.handle().inspect(|system| (system.holdings(), system.hold_limits.all())).await?;
+    let state = shared.handle().inspect(|system| (system.holdings(), system.hold_limits().all())).await?;
     let ((mut holdings, limits), current) = (state.unwrap_or_default(), shared.access().grants());
     for name in current.keys() {
         holdings.entry(Arc::new(name.clone())).or_default();
@@ -60,7 +60,7 @@ pub(super) async fn release(
     let held = list(shared, deadline).await?.into_iter().find(|grant| grant.name == name && holds_any(grant));
     // The state does not say whose timers wait, so they may be those of any grant.
     let may_have_timers = (1..=synod_log::limits::GRANT_NAME_BYTES).contains(&name.len())
-        && shared.handle().inspect(|system| system.timers.next_tick.is_some()).await? == Some(true);
+        && shared.handle().inspect(|system| system.timers().next_tick.is_some()).await? == Some(true);
     let revoked = !shared.access().grants().contains_key(name.as_str());
     let timers = may_have_timers.then(|| GrantUsage { name: name.clone(), revoked, ..GrantUsage::default() });
     let Some(held) = held.or(timers) else { return Ok(None) };
@@ -86,7 +86,7 @@ pub(crate) async fn monitor(shared: Arc<Shared>) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         let handle = shared.handle();
-        let state = handle.inspect(|system| (system.backlog_bytes(), system.hold_limits.all())).await;
+        let state = handle.inspect(|system| (system.backlog_bytes(), system.hold_limits().all())).await;
         let (backlog, in_force) = state.ok().flatten().unwrap_or_default();
         shared.space().note_backlog(backlog);
         if !handle.summary().leads {

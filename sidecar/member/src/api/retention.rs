@@ -91,7 +91,7 @@ pub(super) async fn set(
     deadline: Instant,
 ) -> Result<()> {
     let policy = valid_policy(request.policy)?;
-    let mut current = read_state(shared, deadline, |state| state.settings).await?;
+    let mut current = read_state(shared, deadline, |state| *state.settings()).await?;
     ensure_cluster(shared, cluster).await?;
     let wanted = with_retention(current, request.retention)?;
     let between = Settings { retention: union(current.retention, wanted.retention), ..current };
@@ -124,7 +124,7 @@ pub(super) async fn plan(
     let (policy, retention) = (valid_policy(request.policy)?, request.retention);
     let _permit = PLAN_PERMIT.acquire().await;
     let preview = move |state: &SystemState| {
-        with_retention(state.settings, retention)
+        with_retention(*state.settings(), retention)
             .map(|settings| state.preview(policy, &settings.retention, clock::wall_time()))
     };
     let preview = read_state(shared, deadline, preview).await??;
@@ -168,7 +168,7 @@ async fn read_page(handle: &Handle, range: Range) -> Result<Page> {
 
 /// Starts a purge, and returns the newest deletion that it is sure to cover.
 pub(super) async fn purge(shared: &Shared, deadline: Instant) -> Result<Index> {
-    let through = read_state(shared, deadline, |state| state.history.deletions.last).await?;
+    let through = read_state(shared, deadline, |state| state.history().deletions.last).await?;
     propose(shared, HistoryOperation::Purge, deadline).await?;
     Ok(through)
 }
@@ -183,7 +183,7 @@ pub(super) async fn set_tiering(
     if local_bytes.is_some() && !is_enabled {
         return Err(failure::invalid("local_bytes needs enabled: without tiering, all files are local"));
     }
-    let has_backup = read_state(shared, deadline, |state| state.archive.is_some()).await?;
+    let has_backup = read_state(shared, deadline, |state| state.archive().is_some()).await?;
     ensure_cluster(shared, cluster).await?;
     if is_enabled && !has_backup {
         return Err(failure::invalid(
@@ -196,7 +196,8 @@ pub(super) async fn set_tiering(
 /// Returns the number of entries that are lost.
 pub(super) async fn abandon_file(peers: &Context, name: &str, deadline: Instant) -> Result<u64> {
     let (shared, me) = (&peers.shared, peers.shared.identity().borrow().member);
-    let read = |state: &SystemState| (state.history.clone(), state.configurations.latest().members.clone());
+    let read =
+        |state: &SystemState| (state.history().clone(), state.configurations().latest().members.clone());
     let (history, members) = read_state(shared, deadline, read).await?;
     let file = history.manifest.files.iter().find(|file| hex::encode(file.digest.0) == name);
     let Some(file) = file.filter(|file| !shared.handle().history_store().has(file)) else {

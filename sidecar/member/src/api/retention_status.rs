@@ -39,7 +39,8 @@ pub(super) fn policy_to_proto(policy: &Policy) -> v1::RetentionPolicy {
 /// Returns `None` if this member has no log yet.
 pub(super) async fn status(shared: &Shared) -> failure::Result<Option<v1::HistoryStatus>> {
     let handle = shared.handle();
-    let state = handle.inspect(|state| (state.history.clone(), state.log_time, purge_status(state))).await?;
+    let state =
+        handle.inspect(|state| (state.history().clone(), state.log_time(), purge_status(state))).await?;
     let Some((history, now, purge)) = state else { return Ok(None) };
     let manifest = &history.manifest;
     let copy_of = |file: &HistoryFile| handle.history_store().local_copy(file);
@@ -48,9 +49,9 @@ pub(super) async fn status(shared: &Shared) -> failure::Result<Option<v1::Histor
     Ok(Some(v1::HistoryStatus {
         files: manifest.files.len() as u64,
         bytes: manifest.bytes(),
-        sealed_through: manifest.sealed.0,
-        compacted_through: manifest.compacted.0,
-        removed_through: manifest.removed.0,
+        sealed_through: manifest.sealed_through.0,
+        compacted_through: manifest.last_expired_by_default.0,
+        removed_through: manifest.last_changed.0,
         policy: Some(policy_to_proto(&history.rules.policy)),
         grace_left_ms: grace_left.and_then(|left| left.as_millis().try_into().ok()),
         purge: Some(purge),
@@ -114,7 +115,7 @@ fn purge_status(state: &SystemState) -> v1::PurgeStatus {
         PurgeDelay::Files(count) => format!("the rewrite of history files ({count} left)"),
         PurgeDelay::Trim => "the log to be sealed and trimmed".to_owned(),
         PurgeDelay::Member(id) => {
-            let name = state.configurations.latest().members.get(id).map_or("", |member| &member.name);
+            let name = state.configurations().latest().members.get(id).map_or("", |member| &member.name);
             format!("member {id} ({name}) to clear its volume")
         }
     };
@@ -123,7 +124,7 @@ fn purge_status(state: &SystemState) -> v1::PurgeStatus {
         purged_through: status.through.0,
         archive_purged_through: status.archive_through.map(|index| index.0),
         waits_for: status.delays.iter().take(MAX_DELAYS).map(describe).collect(),
-        overdue: status.age > Some(state.history.rules.policy.purge_within),
+        overdue: status.age > Some(state.history().rules.policy.purge_within),
     }
 }
 

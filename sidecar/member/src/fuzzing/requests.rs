@@ -193,8 +193,8 @@ impl RequestGenerator {
                 incarnation: Incarnation(self.number()),
                 request: RequestId(self.number()),
             };
-            let calls =
-                (0..self.byte() % 4).map(|_| Command { origin, operation: self.operation(state.settings) });
+            let calls = (0..self.byte() % 4)
+                .map(|_| Command { origin, operation: self.operation(*state.settings()) });
             let calls = calls.filter(|call| call.validate().is_ok()).collect();
             let ballot = Ballot { round: u64::MAX, member: MemberId(u64::MAX) };
             let fields = Fields::with_time(self.optional_number().map(Time));

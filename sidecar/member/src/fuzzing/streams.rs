@@ -68,8 +68,12 @@ impl RequestGenerator {
             append.index_key();
         }
         if options & 16 != 0 {
-            let (removals, through) = (self.likely_number(), Index(self.likely_number()));
-            append.set_check(IndexCheck { removals, through, conflict: self.optional_number().map(Index) });
+            let (change_count, through) = (self.likely_number(), Index(self.likely_number()));
+            append.set_check(IndexCheck {
+                change_count,
+                through,
+                conflict: self.optional_number().map(Index),
+            });
         }
         append
     }

@@ -38,7 +38,7 @@ pub struct Position {
 impl Position {
     /// The position at `slot` and `index`, where `system` is the state there or later.
     pub(crate) fn new(slot: Slot, index: Index, system: Option<&SystemState>) -> Position {
-        let (first, last) = system.map(|system| system.conflicts.indexed_range()).unwrap_or_default();
+        let (first, last) = system.map(|system| system.conflicts().indexed_range()).unwrap_or_default();
         match first <= index {
             true => Position { slot, index, first_tagged: first, last_tagged: last.min(index) },
             false => Position { slot, index, ..Position::default() },
@@ -111,7 +111,7 @@ impl EntryCache {
     pub(crate) fn reset_history(&self, system: Option<&SystemState>) {
         if let Some(system) = system {
             self.publish_hasher(system);
-            self.history.reset(&system.history);
+            self.history.reset(system.history());
         }
     }
 
@@ -129,12 +129,12 @@ impl EntryCache {
 
     /// The index after the last one that the default retention has removed.
     pub(crate) fn first_index(&self) -> Index {
-        self.history.read().history.manifest.compacted.next()
+        self.history.read().history.manifest.last_expired_by_default.next()
     }
 
     /// The first index that is read from the slots, and that the tag index covers.
     pub(crate) fn first_unsealed(&self) -> Index {
-        self.history.read().history.manifest.sealed.next().max(self.first_slot_index())
+        self.history.read().history.manifest.sealed_through.next().max(self.first_slot_index())
     }
 
     /// The first index that the slots have.
@@ -148,7 +148,7 @@ impl EntryCache {
         let slot = last.slot;
         if let Some(system) = system {
             self.publish_hasher(system);
-            self.history.advance(&system.history, applied);
+            self.history.advance(system.history(), applied);
         }
         let mut index = self.position().index;
         {

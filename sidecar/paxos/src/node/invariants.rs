@@ -8,7 +8,7 @@ impl Node {
     /// # Panics
     /// Panics with both sides of the relation that is violated.
     pub fn check_invariants(&self) {
-        let applied = self.shared.system.as_ref().map_or(self.shared.chosen_through, |s| s.applied);
+        let applied = self.shared.system.as_ref().map_or(self.shared.chosen_through, |s| s.applied());
         assert!(
             self.shared.trim_through <= applied && applied == self.shared.chosen_through,
             "trim {:?} <= applied {applied:?} == chosen_through {:?}",
@@ -43,7 +43,7 @@ impl Node {
             self.promised
         );
         let Some(system) = &self.shared.system else { return };
-        let window = self.shared.chosen_through.0 + system.configurations.alpha();
+        let window = self.shared.chosen_through.0 + system.configurations().alpha();
         for slot in proposer.in_flight.keys() {
             assert!(slot.0 <= window, "{slot:?} is proposed beyond the window that ends at {window}");
             assert!(*slot < proposer.next_slot, "{slot:?} in flight at or above {:?}", proposer.next_slot);
@@ -51,7 +51,7 @@ impl Node {
         let leads = proposer.is_leading();
         let promisers = proposer.promised_members(self.shared.chosen_through);
         let next = self.shared.chosen_through.next();
-        let phase_one = system.configurations.at(next).has_quorum(&promisers);
+        let phase_one = system.configurations().at(next).has_quorum(&promisers);
         assert!(
             !leads || proposer.in_flight.is_empty() || phase_one || proposer.next_slot <= next,
             "in flight without phase 1 for {next:?}"

@@ -140,7 +140,7 @@ impl Node {
         if let Some(actual) = self.shared.cluster.filter(|actual| *actual != cluster) {
             return Err(Some(Rejection::OtherCluster { actual }));
         }
-        if let Some(created) = system.configurations.find_by_operation(&entry.operation) {
+        if let Some(created) = system.configurations().find_by_operation(&entry.operation) {
             let outcome = Ok(self.changed_outcome(created.clone()));
             self.shared.output(Output::AdminReply { request, outcome });
             return Err(None);
@@ -150,28 +150,28 @@ impl Node {
             return Err(Some(self.not_leader_rejection()));
         };
         if proposer.pending_change.is_some() {
-            let version = system.configurations.latest().version + 1;
+            let version = system.configurations().latest().version + 1;
             return Err(Some(Rejection::Change(ChangeRejected::Pending { version })));
         }
         entry.validate().map_err(|why| Some(Rejection::Change(why)))?;
-        let (needed, actual) = (entry.change.level(), system.settings.format_level);
+        let (needed, actual) = (entry.change.level(), system.settings().format_level);
         if needed > actual {
             return Err(Some(Rejection::FormatLevel { needed, actual }));
         }
         system
-            .configurations
+            .configurations()
             .check_change(next.max(proposer.next_slot), &entry)
             .map_err(|e| Some(Rejection::Change(e)))?;
         if let Change::Promote { member } = &entry.change {
             let progress = proposer.progress.get(member);
             let ready = progress.is_some_and(|p| p.caught_up) && proposer.has_promise_of(*member);
-            if !ready || !system.history.is_fetched_by(*member) {
+            if !ready || !system.history().is_fetched_by(*member) {
                 let durable = progress.map_or(0, |p| p.durable_through.0);
                 let behind = self.shared.chosen_through.0.saturating_sub(durable);
                 return Err(Some(Rejection::NotCaughtUp { member: *member, behind }));
             }
             // A member that would halt at an unreadable entry must not be needed for a quorum.
-            let level = system.settings.format_level;
+            let level = system.settings().format_level;
             if !self.member_supports_level(now, *member, level) && !mutant!(LevelIgnored) {
                 return Err(Some(Rejection::NotEveryMember { member: *member, level }));
             }
@@ -242,17 +242,17 @@ impl Node {
         let holding: BTreeSet<MemberId> =
             proposer.progress.iter().filter(|(_, p)| p.durable_through >= needed).map(|(m, _)| *m).collect();
         // The newest ones first: the members of old ones are gone, and the status asks this for every removal.
-        let since = self.shared.state().configurations.since(configuration.version);
+        let since = self.shared.state().configurations().since(configuration.version);
         let held = since.iter().rev().any(|c| c.effective_from <= next && c.has_quorum(&holding));
         let system = self.shared.state();
         let has_history =
-            system.history.is_intact(system.configurations.latest()) || mutant!(RetiredWithoutHistory);
+            system.history().is_intact(system.configurations().latest()) || mutant!(RetiredWithoutHistory);
         self.shared.chosen_through >= needed && has_history && (held || mutant!(RetiredEarly))
     }
 
     /// Tells connected removed members that may retire that their vote is no longer needed.
     pub(crate) fn send_retirements(&mut self) {
-        let configurations = self.shared.state().configurations.all();
+        let configurations = self.shared.state().configurations().all();
         let mut retired = Vec::new();
         for configuration in configurations {
             if let Some((member, _)) = &configuration.removed
@@ -351,14 +351,15 @@ impl Node {
 
     fn can_take_over(&self, member: MemberId) -> bool {
         let next = self.shared.chosen_through.next();
-        member != self.shared.me && self.shared.state().configurations.from(next).all(|c| c.is_voter(member))
+        member != self.shared.me
+            && self.shared.state().configurations().from(next).all(|c| c.is_voter(member))
     }
 
     /// Of the connected voters that `is_eligible` selects, one that keeps up, if possible with space on its disk, and
     /// then the one that knows the most.
     pub(crate) fn best_successor(&self, is_eligible: impl Fn(MemberId) -> bool) -> Option<MemberId> {
         let proposer = self.proposer.as_ref()?;
-        let voters = self.shared.state().configurations.latest().voters();
+        let voters = self.shared.state().configurations().latest().voters();
         let able =
             voters.filter(|m| is_eligible(*m) && self.can_take_over(*m) && self.shared.connected.contains(m));
         able.max_by_key(|m| {
@@ -404,7 +405,7 @@ impl Node {
         let timed_out = self.membership.expire_requests(&mut self.shared, now);
         let (me, next) = (self.shared.me, self.shared.chosen_through.next());
         let is_removed =
-            || self.shared.system.as_ref().is_some_and(|s| !s.configurations.at(next).is_voter(me));
+            || self.shared.system.as_ref().is_some_and(|s| !s.configurations().at(next).is_voter(me));
         if timed_out && is_removed() && !mutant!(RemovedLeaderStays) {
             self.step_down("it is removed, and its successor did not take over");
         }

@@ -24,20 +24,20 @@ impl Node {
             promised: self.promised,
             leader: self.election.leader,
             fencing_epoch: system.map_or(Slot(0), |s| s.fencing_epoch()),
-            recoveries: system.map_or(0, |s| s.recoveries),
+            recoveries: system.map_or(0, |s| s.recoveries()),
             trim_through: self.shared.trim_through,
             chosen_through: self.shared.chosen_through,
             durable_through: self.shared.disk.durable_chosen_through(),
-            applied: system.map_or(Slot(0), |s| s.applied),
-            last_index: system.map_or(Index(0), |s| s.last_index),
+            applied: system.map_or(Slot(0), |s| s.applied()),
+            last_index: system.map_or(Index(0), |s| s.last_index()),
             first_index: self.first_index(),
-            settings: system.map(|s| s.settings),
+            settings: system.map(|s| *s.settings()),
             lease: self.proposer.is_some() && self.has_lease(now),
             reads_under_lease: self.reads.under_lease,
             snapshot_through: self.snapshots.durable_through(),
-            session_rows: system.map_or(0, |s| s.sessions.rows()),
-            snapshot_points: system.map_or(0, |s| s.trimming.points.len()),
-            chain: system.map_or(0, |s| s.chain.head),
+            session_rows: system.map_or(0, |s| s.sessions().rows()),
+            snapshot_points: system.map_or(0, |s| s.trimming().points.len()),
+            chain: system.map_or(0, |s| s.chain().head),
             caught_up_once: self.catch_up.has_ever_caught_up()
                 || self.proposer.as_ref().is_some_and(|p| p.is_serving()),
             damaged: self.row_repair.slots().union(self.rows.damaged_slots()).copied().collect(),
@@ -53,18 +53,18 @@ impl Node {
     /// The index after the last one that the default retention has removed, or that this member cannot read yet.
     pub fn first_index(&self) -> Index {
         let first = self.first_slot_index();
-        let manifest = self.shared.system.as_ref().map(|system| &system.history.manifest);
+        let manifest = self.shared.system.as_ref().map(|system| &system.history().manifest);
         manifest
-            .filter(|manifest| first <= manifest.sealed.next())
-            .map_or(first, |manifest| manifest.compacted.next())
+            .filter(|manifest| first <= manifest.sealed_through.next())
+            .map_or(first, |manifest| manifest.last_expired_by_default.next())
     }
 
     /// The first index whose row this member has not deleted.
     pub fn first_slot_index(&self) -> Index {
         let Some(system) = &self.shared.system else { return Index(1) };
         // An installed snapshot is at a snapshot point; the trim to it is applied a few slots later.
-        let point = system.trimming.point_at(self.shared.trim_through);
-        point.map_or(system.trimming.base.index, |point| point.index).next()
+        let point = system.trimming().point_at(self.shared.trim_through);
+        point.map_or(system.trimming().base.index, |point| point.index).next()
     }
 
     /// The genesis of this member's cluster, once it is known.
@@ -118,8 +118,8 @@ impl Node {
             Some(_) => return Role::Candidate,
             None => {}
         }
-        match system.configurations.at(self.shared.chosen_through.next()).members.get(&self.shared.me) {
-            None => match system.configurations.latest().members.contains_key(&self.shared.me) {
+        match system.configurations().at(self.shared.chosen_through.next()).members.get(&self.shared.me) {
+            None => match system.configurations().latest().members.contains_key(&self.shared.me) {
                 true => Role::Learner,
                 false => Role::None,
             },
@@ -131,7 +131,7 @@ impl Node {
     fn peer_statuses(&self, now: Instant) -> Vec<PeerStatus> {
         let mut members: BTreeSet<MemberId> = self.peers.members().collect();
         if let Some(system) = &self.shared.system {
-            members.extend(system.configurations.latest().members.keys());
+            members.extend(system.configurations().latest().members.keys());
         }
         members.remove(&self.shared.me);
         let leader = self.proposer.as_ref().filter(|p| p.is_leading());
@@ -144,7 +144,7 @@ impl Node {
                 durable_through: progress.map_or(Slot(0), |p| p.durable_through),
                 silent: progress.and_then(|p| p.time_since_response(now)),
                 caught_up: progress.is_some_and(|p| p.caught_up)
-                    && self.shared.state().history.is_fetched_by(member),
+                    && self.shared.state().history().is_fetched_by(member),
             }
         };
         members.into_iter().map(status).collect()
@@ -152,7 +152,8 @@ impl Node {
 
     fn removed_members(&self) -> Vec<RemovedMember> {
         let Some(system) = &self.shared.system else { return Vec::new() };
-        let removals = system.configurations.all().iter().filter_map(|c| c.removed.as_ref().map(|r| (c, r)));
+        let removals =
+            system.configurations().all().iter().filter_map(|c| c.removed.as_ref().map(|r| (c, r)));
         removals
             .map(|(configuration, (member, name))| RemovedMember {
                 member: *member,

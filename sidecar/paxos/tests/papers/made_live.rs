@@ -152,6 +152,6 @@ fn replica_behind_the_log_installs_a_snapshot_and_catches_up() {
     assert_eq!(follower.promised, promised);
     assert!(lab.log.iter().any(|line| line.contains("SnapshotChunk")), "by a snapshot");
     let chains: Vec<u128> =
-        [1, 3].map(|n| lab.member(n).node.system().expect("a founder").chain.head).into_iter().collect();
+        [1, 3].map(|n| lab.member(n).node.system().expect("a founder").chain().head).into_iter().collect();
     assert_eq!(chains[0], chains[1], "and its state is the same");
 }

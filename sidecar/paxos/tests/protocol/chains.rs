@@ -20,7 +20,7 @@ fn lab(members: u64, differing: &[u64]) -> Lab {
         // A bug or a faulty disk could leave such a state, which was not produced from this log.
         let mut disk = lab.member(*n).disk.clone();
         let mut state = SystemState::decode(disk.system.clone()).expect("it was written by a member");
-        state.chain.head ^= 1;
+        state.tamper().chain.head ^= 1;
         disk.system = state.encode();
         lab.crash(*n);
         lab.member(*n).disk = disk;
@@ -78,7 +78,7 @@ fn only_the_leaders_report_of_a_divergence_stops_a_member() {
     for agreed in [Vec::new(), vec![MemberId(1), MemberId(3)], vec![MemberId(1), MemberId(7)]] {
         let mut lab = lab(3, &[]);
         let state = lab.member(2).node.system().unwrap();
-        let at = ChainPoint { slot: state.applied, chain: state.chain.head ^ 1 };
+        let at = ChainPoint { slot: state.applied(), chain: state.chain().head ^ 1 };
         for (from, stays_active) in [(3, true), (9, true), (1, false)] {
             inject(&mut lab, from, 2, Diverged { at, agreed: agreed.clone(), history: Vec::new() });
             assert_eq!(lab.status(2).state == MemberState::Active, stays_active, "from {from}, {agreed:?}");
@@ -93,7 +93,7 @@ fn agreeing_members_stay_active() {
     for n in 1..=3 {
         assert_eq!(lab.status(n).state, MemberState::Active);
     }
-    assert!(lab.member(1).node.system().unwrap().chain.points.len() > 1);
+    assert!(lab.member(1).node.system().unwrap().chain().points.len() > 1);
 }
 
 /// Member 1 alone has chosen the entries 2 and 3, which a quorum has forgotten and replaced. It has restarted and

@@ -91,7 +91,7 @@ fn with_copy_of_a_sole_voter() -> Lab {
         for change in
             [Change::AddLearner { member: m(n), name: format!("log-{n}") }, Change::Promote { member: m(n) }]
         {
-            let expected_version = lab.member(1).node.system().unwrap().configurations.latest().version;
+            let expected_version = lab.member(1).node.system().unwrap().configurations().latest().version;
             let operation = [u8::try_from(expected_version).unwrap(); 16];
             lab.admin(1, AdminCommand::Change { cluster: CLUSTER, expected_version, operation, change });
             lab.run_heartbeat_intervals(30);

@@ -84,7 +84,7 @@ fn repair_is_possible_with_one_member_spent_and_one_down() {
         lab.run_for(10 * SECOND);
         assert!([1, 3].iter().any(|n| lab.status(*n).role == Role::Leader), "{behind} behind");
         let system = lab.member(1).node.system().unwrap();
-        assert_eq!(system.configurations.at(system.applied).version, 2);
+        assert_eq!(system.configurations().at(system.applied()).version, 2);
         set_space(&mut lab, &[], SpaceLevel::Plenty, 0);
         lab.run_for(5 * SECOND);
         assert_eq!(lab.member(1).node.disk_full(), None);

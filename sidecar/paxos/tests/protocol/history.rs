@@ -20,7 +20,7 @@ fn report_files(lab: &mut Lab, member: u64, has_damage: bool) {
         lab,
         HistoryOperation::Progress(
             m(member),
-            Progress { version: 1, has_damage, purged: Index(0), epoch: 0 },
+            Progress { version: 1, has_damage, cleared_through: Index(0), epoch: 0 },
         ),
     );
 }
@@ -32,7 +32,7 @@ fn sealed_by_two() -> Lab {
     let work = lab.member(1).node.system().unwrap().due_tasks(0)[0];
     apply(&mut lab, HistoryOperation::Begin(work));
     let (task, mut outcome) =
-        (lab.member(1).node.system().unwrap().history.task.clone().unwrap(), Outcome::default());
+        (lab.member(1).node.system().unwrap().history().task.clone().unwrap(), Outcome::default());
     outcome.file = Some(HistoryFile::new(
         task.range,
         Content { length: 100, digest: Digest([1; 32]) },

@@ -111,7 +111,7 @@ fn silent_member_blocks_a_level_increase() {
 }
 
 pub(super) fn change(lab: &mut Lab, operation: u8, change: Change) -> Result<(), Rejection> {
-    let version = lab.member(1).node.system().map(|s: &SystemState| s.configurations.latest().version);
+    let version = lab.member(1).node.system().map(|s: &SystemState| s.configurations().latest().version);
     let expected_version = version.expect("it belongs to a cluster");
     lab.member(1).outputs.clear();
     let operation = [operation; 16];

@@ -106,12 +106,12 @@ fn a_delay_ends_within_its_bound() {
             QueueAction::Settle(receipts, Settlement::Retry { delay: Some(SPAN), error: String::new() }),
         )
     };
-    check(|_| {}, delay, |state| state.queues.all()["jobs"].jobs.delayed() > 0, Duration::ZERO);
+    check(|_| {}, delay, |state| state.queues().all()["jobs"].jobs.delayed() > 0, Duration::ZERO);
 }
 
 #[test]
 fn a_lease_ends_within_its_bound() {
-    check(|_| {}, claim, |state| state.queues.all()["jobs"].jobs.leased() > 0, Duration::ZERO);
+    check(|_| {}, claim, |state| state.queues().all()["jobs"].jobs.leased() > 0, Duration::ZERO);
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn a_lock_expires_within_its_bound() {
         let action = LockAction::Acquire { request, waits: false };
         run(lab, Operation::Lock(Box::new(LockOperation { name: "lock".into(), action })))
     };
-    check(|_| {}, acquire, |state| state.locks.held() > 0, Duration::ZERO);
+    check(|_| {}, acquire, |state| state.locks().held() > 0, Duration::ZERO);
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn a_consumer_expires_within_its_bound() {
             }),
         )
     };
-    check(|_| {}, register, |state| !state.consumers.positions.is_empty(), TICK);
+    check(|_| {}, register, |state| !state.consumers().positions.is_empty(), TICK);
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn a_session_expires_within_its_bound() {
     check(
         |settings| settings.limits.session_idle = SPAN,
         open,
-        |state| state.sessions.open_session_count() > 0,
+        |state| state.sessions().open_session_count() > 0,
         TICK,
     );
 }
@@ -161,7 +161,7 @@ fn a_deduplication_window_ends_within_its_bound() {
     check(
         |settings| settings.deduplication_window = SPAN,
         keyed,
-        |state| state.keys.has_recent(state.log_time, SPAN),
+        |state| state.keys().has_recent(state.log_time(), SPAN),
         TICK,
     );
 }
@@ -171,7 +171,7 @@ fn retention_by_age_trims_within_its_bound() {
     check(
         |settings| settings.retention.age = Some(SPAN),
         append,
-        |state| state.trimming.base.index == Index(0),
+        |state| state.trimming().base.index == Index(0),
         SPAN / 8 + 2 * TICK,
     );
 }
@@ -190,7 +190,7 @@ fn a_retention_hold_ends_within_its_bound() {
     check(
         |settings| settings.retention.entries = Some(1),
         hold,
-        |state| state.trimming.base.index == Index(0),
+        |state| state.trimming().base.index == Index(0),
         TICK,
     );
 }
@@ -200,5 +200,5 @@ fn a_long_span_has_a_batch_each_minute() {
     let mut lab = Lab::with_settings(1, |settings| settings.retention.age = Some(Duration::from_hours(24)));
     append(&mut lab);
     lab.run_for(Duration::from_secs(61));
-    assert!(lab.member(1).node.system().unwrap().log_time >= Duration::from_secs(60));
+    assert!(lab.member(1).node.system().unwrap().log_time() >= Duration::from_secs(60));
 }

@@ -43,7 +43,7 @@ fn second_change_from_the_same_base_is_void() {
     assert_eq!(lab.status(3).role, Role::Leader);
     for n in [2, 3] {
         assert!(lab.status(n).applied > Slot(4), "both changes are chosen and applied at {n}");
-        let configurations = &lab.member(n).node.system().unwrap().configurations;
+        let configurations = lab.member(n).node.system().unwrap().configurations();
         assert!(
             configurations.find_by_operation(&[8; 16]).is_some_and(|c| c.slot == Slot(3)),
             "the first took effect"

@@ -28,7 +28,7 @@ fn a_lease_outlasts_an_election_and_then_expires_in_an_idle_log() {
     lab.crash(1);
     lab.now = lab.now.after(Duration::from_secs(5));
     lab.elect(2);
-    let leased = |lab: &mut Lab| lab.member(2).node.system().unwrap().queues.all()["jobs"].jobs.leased();
+    let leased = |lab: &mut Lab| lab.member(2).node.system().unwrap().queues().all()["jobs"].jobs.leased();
     lab.run_heartbeat_intervals(5);
     assert_eq!(leased(&mut lab), 1);
     lab.run_heartbeat_intervals(10);
@@ -46,7 +46,7 @@ fn one_wrong_clock_neither_fires_nor_postpones_a_timer() {
             }
             lab.run_heartbeat_intervals(4);
             let state = lab.member(3).node.system().unwrap();
-            (state.due_clock.0 / SECOND, state.applied)
+            (state.due_clock().0 / SECOND, state.applied())
         };
         run_at(&mut lab, 1_000);
         let entries = vec![Entry::default().with_due(Due::After(Duration::from_secs(60)))];

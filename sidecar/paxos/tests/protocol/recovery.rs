@@ -78,7 +78,7 @@ fn log_is_recovered_from_one_survivor() {
     lab.start(empty);
     lab.connect(12);
     let change = |member, name: &str| Change::AddLearner { member, name: name.into() };
-    let version = lab.member(11).node.system().unwrap().configurations.latest().version;
+    let version = lab.member(11).node.system().unwrap().configurations().latest().version;
     let command = AdminCommand::Change {
         cluster: NEW_CLUSTER,
         expected_version: version,
@@ -180,7 +180,10 @@ fn state_follows_a_log_that_begins_at_an_untrimmed_snapshot() {
     let mut lab = recovered_cluster(&found);
     lab.run_heartbeat_intervals(4);
     let system = lab.member(11).node.system().unwrap();
-    assert_eq!([system.trimming.base.index, system.queues.all()["jobs"].scanned.index], [found.trimmed; 2]);
+    assert_eq!(
+        [system.trimming().base.index, system.queues().all()["jobs"].scanned.index],
+        [found.trimmed; 2]
+    );
 }
 
 /// An entry that no version can read was chosen. It is reported, and left out only if an administrator names exactly

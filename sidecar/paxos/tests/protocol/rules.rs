@@ -126,7 +126,7 @@ fn a_member_behind_the_chosen_prefix_learns_before_it_campaigns() {
 #[test]
 fn log_time_follows_the_leaders_clock_across_elections() {
     let mut lab = Lab::new(3, |_, _| {});
-    let time = |lab: &mut Lab| lab.member(1).node.system().unwrap().log_time;
+    let time = |lab: &mut Lab| lab.member(1).node.system().unwrap().log_time();
     lab.elect(1);
     lab.input(1, append(1, None, "a"));
     lab.settle();

@@ -51,7 +51,7 @@ fn small_volume_has_snapshot_points() {
     let mut lab = with_volume_size(128 << 10);
     let large = Bytes::from(vec![7; 2 << 10]);
     (0..40).for_each(|n| submit(&mut lab, n, Operation::Append(Append::plain(vec![large.clone()]))));
-    let snapshot_points = &lab.member(1).node.system().unwrap().trimming.points;
+    let snapshot_points = &lab.member(1).node.system().unwrap().trimming().points;
     // One for each seal: a sixteenth of the volume.
     assert!(
         snapshot_points.iter().map(|point| point.index).eq((4..=40).step_by(4).map(Index)),

@@ -79,11 +79,11 @@ fn consumer_blocks_a_trim() {
     // A trim past the consumer has no effect, even if a leader proposes it.
     let system = lab.member(1).node.system().unwrap().clone();
     let mut state = system.clone();
-    state.consumers.positions.insert("slow".into(), Index(0));
-    let through = state.trimming.points.last().map(|point| point.slot).unwrap();
-    let slot = state.applied.next();
+    state.tamper().consumers.positions.insert("slow".into(), Index(0));
+    let through = state.trimming().points.last().map(|point| point.slot).unwrap();
+    let slot = state.applied().next();
     state.apply(slot, &Value::Trim { through }.encode()).unwrap();
-    assert_eq!(state.trimming.base, system.trimming.base);
+    assert_eq!(state.trimming().base, system.trimming().base);
 }
 
 /// docs: storage.md, "A full disk": a log without a retention also has snapshot points, so that a lower retention can
@@ -102,15 +102,15 @@ fn log_without_retention_has_snapshot_points() {
     };
     entries(&mut lab, 0..60);
     assert!(
-        lab.member(1).node.system().unwrap().trimming.points.is_empty(),
+        lab.member(1).node.system().unwrap().trimming().points.is_empty(),
         "a small log gets no snapshot point"
     );
     entries(&mut lab, 60..72);
     let snapshot_points: Vec<u64> =
-        lab.member(1).node.system().unwrap().trimming.points.iter().map(|point| point.index.0).collect();
+        lab.member(1).node.system().unwrap().trimming().points.iter().map(|point| point.index.0).collect();
     assert_eq!(snapshot_points.len(), 1, "{snapshot_points:?}");
     assert_eq!(lab.status(1).trim_through, Slot(0), "a snapshot point alone trims nothing");
-    let mut settings = lab.member(1).node.system().unwrap().settings;
+    let mut settings = *lab.member(1).node.system().unwrap().settings();
     settings.retention.bytes = Some(5 << 20);
     let operation = Operation::ChangeSettings { expected_version: settings.version, settings };
     lab.submit(1, 900, operation);
@@ -153,7 +153,7 @@ fn removed_consumer_cannot_be_advanced() {
     let late = command(93, Operation::Consumer(ConsumerOperation::Advance { name: name(), index: Index(3) }));
     let unknown = synod_log::state_machine::ApplyError::NoSuchConsumer { name: name() };
     assert_eq!(late, Some(Err(Rejection::State(unknown))));
-    assert!(lab.member(1).node.system().unwrap().consumers.positions.is_empty());
+    assert!(lab.member(1).node.system().unwrap().consumers().positions.is_empty());
 }
 
 /// "The application may save a checkpoint ... for an index it has applied; above that it is refused". The log
@@ -333,11 +333,11 @@ fn installed_state_is_complete() {
     let change = Change::AddLearner { member: m(9), name: "log-9".into() };
     let entry = ConfigurationEntry { expected_version: 1, operation: [9; 16], change };
     for value in [Value::Configuration(entry), Value::SnapshotPoint] {
-        let slot = state.applied.next();
+        let slot = state.applied().next();
         state.apply(slot, &value.encode()).unwrap();
     }
-    assert!(state.configurations.latest().effective_from > state.applied.next());
-    let (slot, bytes) = (state.applied, state.encode());
+    assert!(state.configurations().latest().effective_from > state.applied().next());
+    let (slot, bytes) = (state.applied(), state.encode());
     let (total, digest) = (bytes.len() as u64, xxhash_rust::xxh3::xxh3_128(&bytes));
     let mut late = lab_with_retention();
     let chunk = SnapshotChunk { slot, total, digest, offset: 0, bytes };

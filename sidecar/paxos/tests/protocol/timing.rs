@@ -48,7 +48,7 @@ fn election_timing_is_bounded() {
 #[test]
 fn election_bounds_are_checked_at_apply() {
     let mut state = SystemState::new(&genesis(ElectionSettings::default()));
-    let settings = Settings { election: timing(1, 5), ..state.settings };
+    let settings = Settings { election: timing(1, 5), ..*state.settings() };
     let origin = Origin { member: m(1), incarnation: Incarnation(1), request: RequestId(1) };
     let commands = vec![Command { origin, operation: change(1, settings) }];
     let value =
@@ -115,7 +115,7 @@ fn consumer_expires_in_an_idle_log() {
     lab.settle();
     let stands = |lab: &mut Lab, n: u64| {
         let system = lab.member(n).node.system().expect("it belongs to a cluster");
-        system.consumers.positions.contains_key("reader")
+        system.consumers().positions.contains_key("reader")
     };
     lab.run_for(expiry - Duration::from_millis(200));
     assert!(stands(&mut lab, 1));
@@ -150,6 +150,6 @@ fn a_consumer_outlives_an_outage() {
     assert!(lab.status(1).chosen_through > slot, "the log continues");
     for n in 1..=3 {
         let system = lab.member(n).node.system().expect("it belongs to a cluster");
-        assert!(system.consumers.positions.contains_key("reader"), "member {n}");
+        assert!(system.consumers().positions.contains_key("reader"), "member {n}");
     }
 }

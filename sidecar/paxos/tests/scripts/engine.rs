@@ -248,7 +248,7 @@ impl Engine {
                     _ => Change::Remove { member },
                 };
                 let system = self.lab.member(at).node.system().expect("a member of a cluster");
-                let expected_version = system.configurations.latest().version;
+                let expected_version = system.configurations().latest().version;
                 let operation = [self.operation; 16];
                 AdminCommand::Change { cluster: CLUSTER, expected_version, operation, change }
             }

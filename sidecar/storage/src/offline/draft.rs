@@ -83,7 +83,7 @@ impl Draft {
             _ => {}
         }
         let (_, storage) = open_draft(dir, cluster)?;
-        let trim_through = state.applied;
+        let trim_through = state.applied();
         let install =
             (trim_through > Slot(0)).then(|| Write::Install { slot: trim_through, state: state.encode() });
         let writes =
@@ -124,7 +124,7 @@ impl Draft {
         let draft = Draft::new(dir, open_draft(dir, cluster)?.1, cluster, disk.trim_through);
         set_draft_resumable(dir, true)?;
         draft.scrub()?;
-        Ok(Some((Draft { persisted: Some(state.applied), ..draft }, state)))
+        Ok(Some((Draft { persisted: Some(state.applied()), ..draft }, state)))
     }
 
     fn scrub(&self) -> Result<(), StorageError> {
@@ -151,20 +151,20 @@ impl Draft {
     /// Makes the draft durable and resumable at its last slot, which gave `state`. It stays so until the next call, unless
     /// hundreds of megabytes are added before that.
     pub fn persist(&mut self, state: &SystemState) -> Result<(), StorageError> {
-        if self.persisted.take() != Some(state.applied) {
+        if self.persisted.take() != Some(state.applied()) {
             self.writes.extend([
-                Write::System { applied: state.applied, state: state.encode() },
-                Write::ChosenThrough(state.applied),
+                Write::System { applied: state.applied(), state: state.encode() },
+                Write::ChosenThrough(state.applied()),
             ]);
             self.commit(state)?;
         }
-        self.persisted = Some(state.applied);
+        self.persisted = Some(state.applied());
         set_draft_resumable(&self.dir, true)
     }
 
     /// Adds the next slot, given its effect and the state after it. Takes snapshots and trims as a member does.
     pub fn push(&mut self, value: &Bytes, effect: &Effect, state: &SystemState) -> Result<(), StorageError> {
-        let slot = state.applied;
+        let slot = state.applied();
         self.push_row(slot, state.highest_ballot(), value.clone());
         match effect {
             Effect::Batch { first, entries, skipped, .. } => {
@@ -193,7 +193,7 @@ impl Draft {
             let operations = plan.lost_history.iter().map(|range| HistoryOperation::Abandon(*range).into());
             let value = Value::internal_batch(state.highest_ballot(), operations);
             let bytes = value.encode();
-            let effect = state.apply_decoded(state.applied.next(), &bytes, value);
+            let effect = state.apply_decoded(state.applied().next(), &bytes, value);
             self.push(&bytes, &effect, &state)?;
         }
         Ok(state)
@@ -215,7 +215,7 @@ impl Draft {
         if !may_be_undone && self.trim_through > self.storage.manifest.trim_through {
             self.writes.push(Write::Trim { through: self.trim_through });
         }
-        self.storage.add_extents(self.extents.drain(..), state.applied);
+        self.storage.add_extents(self.extents.drain(..), state.applied());
         self.storage.commit(WriteCounter(1), &mut self.writes.iter())?;
         self.writes.clear();
         self.bytes = 0;
@@ -233,11 +233,11 @@ impl Draft {
     ) -> Result<(), StorageError> {
         set_draft_resumable(&self.dir, false)?;
         self.persisted = None;
-        let (slot, promised) = (state.applied.next(), promised.max(state.highest_ballot()));
+        let (slot, promised) = (state.applied().next(), promised.max(state.highest_ballot()));
         let members = BTreeMap::from([(member, name.to_owned())]);
         self.push_row(slot, promised, Value::Recovered { members }.encode());
         self.writes.extend([
-            Write::System { applied: state.applied, state: state.encode() },
+            Write::System { applied: state.applied(), state: state.encode() },
             Write::Promised(promised),
             Write::ChosenThrough(slot),
             Write::GenesisConfirmed,

@@ -378,7 +378,7 @@ fn check_rows(
 
 fn check_snapshot(slot: Slot, state: &Bytes, report: &mut CheckReport) {
     match SystemState::decode(state.clone()) {
-        Ok(decoded) if decoded.applied == slot => {}
+        Ok(decoded) if decoded.applied() == slot => {}
         Ok(_) => report.damaged.push(format!("snapshot {slot}: of another slot")),
         Err(error) => report.damaged.push(format!("snapshot {slot}: {error}")),
     }

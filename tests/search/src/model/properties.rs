@@ -75,12 +75,12 @@ fn chosen_is_stable(chosen: &Chosen, state: &State) -> bool {
 /// Whether the chain of every applied log is that of the chosen values.
 fn applied_is_chosen(model: &Model, chosen: &Chosen, state: &State) -> bool {
     let mut log = SystemState::new(&model.genesis);
-    let mut chains = BTreeMap::from([(log.applied, log.chain.head)]);
-    while let Some(all) = chosen.get(&log.applied.next()) {
-        if log.apply(log.applied.next(), &all[0].1).is_err() {
+    let mut chains = BTreeMap::from([(log.applied(), log.chain().head)]);
+    while let Some(all) = chosen.get(&log.applied().next()) {
+        if log.apply(log.applied().next(), &all[0].1).is_err() {
             return false;
         }
-        chains.insert(log.applied, log.chain.head);
+        chains.insert(log.applied(), log.chain().head);
     }
     let mut applied = state.seats.iter().filter_map(|seat| seat.facts.applied);
     applied.all(|(slot, chain)| chains.get(&slot) == Some(&chain))

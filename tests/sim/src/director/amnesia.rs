@@ -57,10 +57,10 @@ impl FaultScheduler {
         }
         let running = || self.world.members.values().filter(|m| m.node.is_some());
         let systems = running().filter_map(|m| m.node.as_ref()?.system());
-        let Some(system) = systems.max_by_key(|system| system.applied) else { return false };
+        let Some(system) = systems.max_by_key(|system| system.applied()) else { return false };
         // A member returns with the configurations that its disk knows to be in force.
         let oldest = running().map(|m| m.disk.state().chosen_through).min().unwrap_or_default();
-        let mut members = system.configurations.from(oldest.next()).flat_map(|c| c.members.keys());
+        let mut members = system.configurations().from(oldest.next()).flat_map(|c| c.members.keys());
         members.all(|id| !self.may_never_promise(*id))
     }
 

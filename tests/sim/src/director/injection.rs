@@ -173,8 +173,8 @@ impl FaultScheduler {
         for member in self.world.members.values().filter(|m| !self.needs_replacement(m.id)) {
             let held = member.disk.rollback_state().unwrap_or(member.disk.state());
             let Ok(system) = SystemState::decode(held.system.clone()) else { continue };
-            if system.configurations.latest().members.contains_key(&member.id) {
-                let needed = system.configurations.from(held.chosen_through.next());
+            if system.configurations().latest().members.contains_key(&member.id) {
+                let needed = system.configurations().from(held.chosen_through.next());
                 configurations.extend(needed.map(|c| c.voters().collect::<Vec<_>>()));
             }
         }
@@ -193,7 +193,7 @@ impl FaultScheduler {
     /// Whether it is not a voter yet, but may become one.
     fn is_future_voter(&self, id: MemberId) -> bool {
         let learns = self.world.members.values().filter_map(|m| m.node.as_ref()?.system()).any(|system| {
-            system.configurations.latest().members.get(&id).is_some_and(|member| !member.voter)
+            system.configurations().latest().members.get(&id).is_some_and(|member| !member.voter)
         });
         learns || self.operator.is_adding(id)
     }

@@ -60,7 +60,7 @@ impl FaultScheduler {
             return self.admin(leader, last);
         }
         let Some(system) = self.world.node(leader).and_then(|n| n.system()) else { return Ok(()) };
-        let configuration = system.configurations.latest().clone();
+        let configuration = system.configurations().latest().clone();
         let learner = configuration.members.iter().find(|(_, m)| !m.voter).map(|(id, _)| *id);
         let voters: Vec<MemberId> = configuration.voters().collect();
         let joiner = self.operator.joiner.filter(|j| !configuration.members.contains_key(j));

@@ -96,7 +96,7 @@ impl FaultScheduler {
         }
         let is_missing = self
             .leader_state()
-            .is_some_and(|system| !system.consumers.positions.contains_key(STALLED_CONSUMER));
+            .is_some_and(|system| !system.consumers().positions.contains_key(STALLED_CONSUMER));
         if options.forgotten_consumer && is_missing && !self.settling {
             self.request(|request| SpaceAction::AddConsumer { request, name: STALLED_CONSUMER.into() })?;
         }
@@ -126,7 +126,7 @@ impl FaultScheduler {
         self.release_retained_space()?;
         self.run_for(self.swarm.timeout * 3)?;
         self.require_eventually("every member applies a trim", |director| {
-            let Some(trim) = director.leader_state().map(|system| system.trimming.base.slot) else {
+            let Some(trim) = director.leader_state().map(|system| system.trimming().base.slot) else {
                 return Ok(false);
             };
             Ok(director
@@ -149,7 +149,7 @@ impl FaultScheduler {
         let is_active =
             |id: &MemberId| self.world.node(*id).is_some_and(|n| *n.member_state() == MemberState::Active);
         self.leader_state().is_some_and(|system| {
-            system.configurations.latest().members.keys().copied().filter(is_active).all(holds)
+            system.configurations().latest().members.keys().copied().filter(is_active).all(holds)
         })
     }
 
@@ -165,7 +165,7 @@ impl FaultScheduler {
                 let world = &self.world;
                 let disk = |id| format!("{id:?} {:?} {} bytes", world.volumes.level(id), world.log_bytes(id));
                 let disks: Vec<String> = world.running().into_iter().map(disk).collect();
-                let snapshot_points = self.leader_state().map(|system| system.trimming.points.len());
+                let snapshot_points = self.leader_state().map(|system| system.trimming().points.len());
                 return violation(
                     property,
                     format!("{disks:?}, marks {snapshot_points:?}; {}", self.describe()),
@@ -195,7 +195,7 @@ impl FaultScheduler {
     /// Requires that a request which adds no entry is chosen: a new consumer `name`.
     fn require_progress(&mut self, name: &str) -> Result<(), Violation> {
         self.require_eventually("a quorum can repair its log, whichever disks are full", |director| {
-            if director.leader_state().is_some_and(|system| system.consumers.positions.contains_key(name)) {
+            if director.leader_state().is_some_and(|system| system.consumers().positions.contains_key(name)) {
                 return Ok(true);
             }
             director
@@ -244,8 +244,8 @@ impl FaultScheduler {
         self.run_for(self.swarm.client_timeouts.1)?;
         self.require_eventually("a quorum can repair its log, whichever disks are full", |director| {
             let Some(system) = director.leader_state() else { return Ok(false) };
-            let names: Vec<String> = system.consumers.positions.keys().cloned().collect();
-            let is_low = system.settings.retention.entries == Some(1);
+            let names: Vec<String> = system.consumers().positions.keys().cloned().collect();
+            let is_low = system.settings().retention.entries == Some(1);
             let is_done = names.is_empty() && is_low;
             for name in names {
                 director.request(|request| SpaceAction::RemoveConsumer { request, name })?;

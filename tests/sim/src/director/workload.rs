@@ -113,7 +113,7 @@ impl FaultScheduler {
 
     /// Returns a change of one setting, rarely with an outdated base.
     fn new_settings(&mut self, at: MemberId) -> Option<Operation> {
-        let held = self.world.node(at)?.system()?.settings;
+        let held = *self.world.node(at)?.system()?.settings();
         let mut wanted = RequestedSettings::of(&held);
         if self.swarm.upgrades && held.format_level < Settings::MAX_FORMAT_LEVEL && self.random.chance(500) {
             wanted.format_level += 1;

@@ -15,9 +15,9 @@ impl Agreement {
     /// Returns a violation if the chains differ.
     pub fn check(&mut self, member: MemberId, node: &Node) -> Result<(), Violation> {
         let Some(system) = node.system() else { return Ok(()) };
-        let (chain, first) = *self.0.entry(system.applied).or_insert((system.chain.head, member));
-        if chain != system.chain.head {
-            let evidence = format!("{first:?} and {member:?} differ at {:?}", system.applied);
+        let (chain, first) = *self.0.entry(system.applied()).or_insert((system.chain().head, member));
+        if chain != system.chain().head {
+            let evidence = format!("{first:?} and {member:?} differ at {:?}", system.applied());
             return violation("agreement", evidence);
         }
         Ok(())

@@ -61,7 +61,7 @@ impl Chosen {
     /// before this step.
     pub fn has_quorum_of_votes(&self, node: &Node, row: &Row) -> bool {
         let tally = self.votes.get(&row.slot).and_then(|v| v.get(&(row.ballot, xxh3_64(&row.value))));
-        let configuration = node.system().map(|system| system.configurations.at(row.slot));
+        let configuration = node.system().map(|system| system.configurations().at(row.slot));
         tally.zip(configuration).is_some_and(|(tally, configuration)| configuration.has_quorum(tally))
     }
 
@@ -89,7 +89,7 @@ impl Chosen {
         let Some(system) = node.system() else { return Ok(()) };
         let mut slot = self.chosen.last_key_value().map_or(Slot(1), |(last, _)| last.next());
         while slot <= applied {
-            let configuration = system.configurations.at(slot);
+            let configuration = system.configurations().at(slot);
             let votes = self.votes.remove(&slot).unwrap_or_default();
             let Some((&(ballot, value), _)) =
                 votes.iter().find(|(_, members)| configuration.has_quorum(members))

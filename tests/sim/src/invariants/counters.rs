@@ -49,7 +49,7 @@ impl Counters {
         let stages = self.members.entry(from).or_default();
         if stages.announced.as_ref().is_none_or(|(id, _)| *id != (*ballot, *sequence)) {
             let mut heard = stages.heard.clone();
-            heard.retain(|member, _| system.configurations.latest().members.contains_key(member));
+            heard.retain(|member, _| system.configurations().latest().members.contains_key(member));
             stages.announced = Some(((*ballot, *sequence), heard));
         }
     }

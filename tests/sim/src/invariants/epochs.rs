@@ -11,7 +11,7 @@ use synod_paxos::{Applied, Ballot, Node};
 /// Returns a violation if a later LeaderStart has a lower ballot.
 pub fn check(node: &Node) -> Result<(), Violation> {
     let Some(system) = node.system() else { return Ok(()) };
-    let leaders = system.leaders.as_slice();
+    let leaders = system.leaders().as_slice();
     let newest = leaders.len().saturating_sub(4);
     for pair in leaders[newest..].windows(2) {
         if pair[0].0 >= pair[1].0 || pair[0].1 >= pair[1].1 {
@@ -31,7 +31,7 @@ pub fn check_batch(
     taken: Ballot,
     under: Ballot,
 ) -> Result<(), Violation> {
-    let mut before = system.leaders.as_slice().iter().rev().filter(|(at, _)| *at < applied.slot);
+    let mut before = system.leaders().as_slice().iter().rev().filter(|(at, _)| *at < applied.slot);
     let Some((epoch, newest)) = before.next().copied().filter(|(_, newest)| taken < *newest) else {
         return Ok(());
     };

@@ -27,8 +27,8 @@ impl LostTails {
     /// Records the configurations of a member's state.
     pub fn on_state(&mut self, system: &SystemState) {
         let known = self.configurations.as_ref().map_or(0, |history| history.latest().version);
-        if system.configurations.latest().version > known {
-            self.configurations = Some(system.configurations.clone());
+        if system.configurations().latest().version > known {
+            self.configurations = Some(system.configurations().clone());
         }
     }
 

@@ -84,7 +84,7 @@ impl Proposals {
                 let proposed = self.proposed.get(&(*covered, ballot));
                 let votes = self.votes.remove(&(*covered, ballot)).unwrap_or_default();
                 let learned = self.learned.get(&(ballot.member, *covered));
-                let quorum = node.system().is_none_or(|s| s.configurations.at(*covered).has_quorum(&votes));
+                let quorum = node.system().is_none_or(|s| s.configurations().at(*covered).has_quorum(&votes));
                 if proposed.is_some() && !quorum && learned != proposed {
                     let evidence = format!("{ballot:?} covers {covered:?} on votes of {votes:?}");
                     return violation("a watermark rests on a quorum's votes", evidence);

@@ -60,7 +60,7 @@ impl Rollbacks {
     /// Records the state of a member; it may learn other settings while it waits.
     pub fn on_state(&mut self, member: MemberId, system: &SystemState) {
         if let Some(start) = self.0.get_mut(&member) {
-            let timeout = system.settings.election.timeout;
+            let timeout = system.settings().election.timeout;
             start.timeout = Some(start.timeout.map_or(timeout, |known| known.min(timeout)));
         }
     }
@@ -87,7 +87,7 @@ impl Rollbacks {
         }
         let mut responders = start.responders.clone();
         responders.insert(member);
-        if !system.configurations.from(system.applied.next()).all(|c| c.has_quorum(&responders)) {
+        if !system.configurations().from(system.applied().next()).all(|c| c.has_quorum(&responders)) {
             return fail("is active without the responses of a quorum");
         }
         Ok(())

@@ -32,7 +32,7 @@ impl Snapshots {
     /// # Errors
     /// Returns a violation if the state differs from the snapshot.
     pub fn check_installed(&self, member: MemberId, slot: Slot, node: &Node) -> Result<(), Violation> {
-        let Some(system) = node.system().filter(|system| system.applied == slot) else { return Ok(()) };
+        let Some(system) = node.system().filter(|system| system.applied() == slot) else { return Ok(()) };
         match self.0.get(&slot) {
             Some((held, from)) if *held != xxh3_128(&system.encode()) => violation(
                 "an installed snapshot is the state",

@@ -74,10 +74,10 @@ impl Trims {
             return Ok(());
         }
         *seen = *slot;
-        let Some(point) = system.trimming.point_at(through) else {
+        let Some(point) = system.trimming().point_at(through) else {
             return Ok(());
         };
-        let newest = system.configurations.latest();
+        let newest = system.configurations().latest();
         let has = |id: &MemberId| {
             let state = members.get(id).map(|m| m.disk.state());
             let reported = || forgetful.contains(id) && self.reported_snapshots.get(id) >= Some(&through);
@@ -89,8 +89,8 @@ impl Trims {
             let evidence = format!("{leader:?} trims to {through:?}, only {holding:?} have a snapshot there");
             return violation("trims rest on a quorum's snapshots", evidence);
         }
-        let retention = system.settings.retention.entries.unwrap_or(u64::MAX);
-        if system.last_index.0 - point.index.0 >= retention.saturating_mul(MAX_RETENTION_FACTOR) {
+        let retention = system.settings().retention.entries.unwrap_or(u64::MAX);
+        if system.last_index().0 - point.index.0 >= retention.saturating_mul(MAX_RETENTION_FACTOR) {
             return Ok(());
         }
         let lags = |id: &&MemberId| {

@@ -16,7 +16,7 @@ pub fn check_retained(
     node: &Node,
 ) -> Result<(), Violation> {
     let Some(system) = node.system() else { return Ok(()) };
-    let shown = disk.rows().range(system.applied.next()..);
+    let shown = disk.rows().range(system.applied().next()..);
     let sound = |(slot, row): &(&Slot, &Row)| row.slot == **slot && row.is_intact(cluster);
     match shown.filter(sound).find(|(slot, row)| node.vote(**slot).is_none_or(|held| held < row.ballot)) {
         Some((_, row)) => {

@@ -29,7 +29,7 @@ impl StreamsOracle {
 
     /// The slot that must be checked next.
     pub fn next_slot(&self) -> Slot {
-        self.replica.applied.next()
+        self.replica.applied().next()
     }
 
     fn entries_after(&self, after: Index) -> impl Iterator<Item = (Index, &Entry)> {
@@ -41,7 +41,7 @@ impl StreamsOracle {
     /// # Errors
     /// Returns a violation if the state machine decides otherwise than the model.
     pub fn check_slot(&mut self, value: &Bytes, coverage: &mut Coverage) -> Result<(), Violation> {
-        let (slot, trimmed) = (self.next_slot(), self.replica.trimming.base.index);
+        let (slot, trimmed) = (self.next_slot(), self.replica.trimming().base.index);
         let decoded = Value::decode(value.clone());
         if let Ok(Value::Batch { commands, .. }) = &decoded
             && commands.iter().any(|command| self.is_stale_claim(&command.operation))
@@ -50,7 +50,7 @@ impl StreamsOracle {
         }
         match (self.replica.apply(slot, value), decoded) {
             (Ok(Effect::Batch { commands: outcomes, .. }), Ok(Value::Batch { commands, .. })) => {
-                self.queues.values_mut().for_each(|queue| queue.expire(self.replica.log_time));
+                self.queues.values_mut().for_each(|queue| queue.expire(self.replica.log_time()));
                 for (command, outcome) in commands.into_iter().zip(outcomes) {
                     count_outcome(&command.operation, &outcome.result, coverage);
                     match (command.operation, outcome.result) {
@@ -67,14 +67,14 @@ impl StreamsOracle {
         }
         self.queues
             .iter_mut()
-            .try_for_each(|(name, model)| model.compare(self.replica.queues.all().get(name)))
+            .try_for_each(|(name, model)| model.compare(self.replica.queues().all().get(name)))
     }
 
     /// Whether this is a claim with a match that an earlier claim has brought to its queue.
     fn is_stale_claim(&self, operation: &Operation) -> bool {
         let Operation::Queue(operation) = operation else { return false };
         let QueueAction::Claim { scan, .. } = &operation.action else { return false };
-        let queue = self.replica.queues.all().get(&operation.name).filter(|queue| queue.id == scan.queue);
+        let queue = self.replica.queues().all().get(&operation.name).filter(|queue| queue.id == scan.queue);
         queue.zip(scan.main.matches.first()).is_some_and(|(queue, first)| first.index <= queue.scanned.index)
     }
 
@@ -82,7 +82,7 @@ impl StreamsOracle {
     fn has_valid_version(&self, condition: &Condition) -> bool {
         let entry = self.entries_after(condition.after.previous()).next();
         !condition.exact
-            || condition.after <= self.replica.trimming.base.index
+            || condition.after <= self.replica.trimming().base.index
             || entry.is_some_and(|(_, entry)| matches(&condition.fail_if, entry))
     }
 
@@ -113,7 +113,7 @@ impl StreamsOracle {
                 later.any(|(index, entry)| index == *conflict && matches(&condition.fail_if, entry))
             }),
             Err(ApplyError::Compacted { .. }) => append.condition().is_some_and(|condition| {
-                !condition.retained_only && condition.after < self.replica.trimming.base.index
+                !condition.retained_only && condition.after < self.replica.trimming().base.index
             }),
             Err(ApplyError::LeaseLost { .. }) => !is_ack_valid,
             _ => true,
@@ -137,13 +137,13 @@ impl StreamsOracle {
         for entry in append.entries {
             let index = Index(self.log.len() as u64 + 1);
             self.queues.values_mut().for_each(|queue| queue.offer(index, &entry));
-            self.log.push((entry, self.replica.log_time));
+            self.log.push((entry, self.replica.log_time()));
         }
         Ok(())
     }
 
     fn holds(&self, condition: &Condition) -> bool {
-        let trimmed = self.replica.trimming.base.index;
+        let trimmed = self.replica.trimming().base.index;
         (condition.retained_only || condition.after >= trimmed)
             && condition.after.0 <= self.log.len() as u64
             && self.has_valid_version(condition)
@@ -157,19 +157,19 @@ impl StreamsOracle {
         match (action, self.queues.get_mut(&name)) {
             (QueueAction::Create { config, after }, None) => {
                 let mut queue = QueueModel::new(config);
-                let jobs = self.entries_after(after.unwrap_or(self.replica.trimming.base.index));
+                let jobs = self.entries_after(after.unwrap_or(self.replica.trimming().base.index));
                 jobs.for_each(|(index, entry)| queue.offer(index, entry));
                 self.queues.insert(name, queue);
             }
             (QueueAction::Delete, _) => drop(self.queues.remove(&name)),
-            (action, Some(queue)) => queue.check(&action, reply, self.replica.log_time)?,
+            (action, Some(queue)) => queue.check(&action, reply, self.replica.log_time())?,
             (action, None) => return violation("queues exist", format!("{action:?} on {name}: {reply:?}")),
         }
         Ok(())
     }
 
     fn check_trim(&self, after: Index, through: Index) -> Result<(), Violation> {
-        let (now, window) = (self.replica.log_time, self.replica.settings.deduplication_window);
+        let (now, window) = (self.replica.log_time(), self.replica.settings().deduplication_window);
         let removed = &self.log[after.0 as usize..through.0 as usize];
         if removed.iter().any(|(entry, time)| entry.key_record().is_some() && now - *time < window) {
             return violation("keys block the trim", format!("trimmed to {through:?} at {now:?}"));

@@ -50,8 +50,8 @@ impl World {
             }
             epochs::check(node)?;
             if let Some(system) = node.system() {
-                self.chosen.check(node, system.applied)?;
-                self.oracle.check_dense(system.applied)?;
+                self.chosen.check(node, system.applied())?;
+                self.oracle.check_dense(system.applied())?;
             }
             while let Some(streams) = &mut self.streams
                 && let Some(value) = self.chosen.recorded_value(streams.next_slot())
@@ -175,7 +175,7 @@ impl World {
         self.trace.line(self.now, || format!("{id:?} trims to {slot:?}, {index:?}"));
         self.coverage.count_rule(Rule::Trimmed);
         let newest = self.node(id).and_then(|n| {
-            n.system()?.checkpoints.by_name().filter_map(|(_, listed)| listed.last()).min().copied()
+            n.system()?.checkpoints().by_name().filter_map(|(_, listed)| listed.last()).min().copied()
         });
         if self.check_trim_source(id, slot)? && newest.is_some_and(|saved| saved.index < index) {
             let evidence = format!("trimmed to {index:?}, saved is {newest:?}");
@@ -206,7 +206,7 @@ impl World {
             self.counters.on_sent(id, node, message);
         }
         if let Some(system) = member.node.as_ref().and_then(Node::system) {
-            let timeout = system.settings.election.timeout;
+            let timeout = system.settings().election.timeout;
             self.stickiness.on_sent(id, member.clock.local_time(self.now), timeout, message)?;
         }
         match message {
@@ -288,7 +288,7 @@ impl World {
             }
             Value::Configuration(entry) => {
                 let made = self.node(id).and_then(|n| n.system()).is_some_and(|s| {
-                    s.configurations
+                    s.configurations()
                         .find_by_operation(&entry.operation)
                         .is_some_and(|c| c.slot == applied.slot)
                 });
@@ -301,7 +301,8 @@ impl World {
 
     fn is_void(&self, id: MemberId, slot: Slot, taken: synod_paxos::Ballot) -> bool {
         let system = self.node(id).and_then(|n| n.system());
-        system.is_some_and(|s| s.leaders.as_slice().iter().any(|(at, ballot)| *at < slot && taken < *ballot))
+        system
+            .is_some_and(|s| s.leaders().as_slice().iter().any(|(at, ballot)| *at < slot && taken < *ballot))
     }
 
     fn check_notice(&mut self, id: MemberId, notice: &Notice) -> Result<(), Violation> {
@@ -323,8 +324,8 @@ impl World {
     /// Checks that member `id` may stop answering.
     fn check_retired(&self, id: MemberId) -> Result<(), Violation> {
         let systems = self.members.values().filter_map(|m| m.node.as_ref()?.system());
-        match systems.max_by_key(|system| system.applied) {
-            Some(system) => self.retirement.check(id, &system.configurations),
+        match systems.max_by_key(|system| system.applied()) {
+            Some(system) => self.retirement.check(id, system.configurations()),
             None => Ok(()),
         }
     }

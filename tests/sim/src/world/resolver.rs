@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use synod_log::resolver::{
     Cancellation, ClaimDemand, ClaimStep, Completion, JobPage, QueueProgress, SearchResult, Step,
 };
-use synod_log::state_machine::queues::{Position, QueueAction, QueueOperation, QueueReply, Scan};
+use synod_log::state_machine::queues::{JobPosition, QueueAction, QueueOperation, QueueReply, Scan};
 use synod_log::value::Operation;
 use synod_log::{ApplyError, Reply, Time};
 use synod_paxos::{Index, Input, MemberId, Node, Rejection, RequestId};
@@ -50,7 +50,7 @@ impl World {
         };
         let progress =
             member.node.as_ref().and_then(Node::system).and_then(|state| {
-                Some(QueueProgress::new(state.queues.all().get(&queue_name(queue))?, state))
+                Some(QueueProgress::new(state.queues().all().get(&queue_name(queue))?, state))
             });
         member.resolver.claims.push(PendingClaim { request, queue, max, gap, progress });
         self.start_searches(id);
@@ -90,7 +90,8 @@ impl World {
         let Some(searches) = member.resolver.appends.next_searches().or(has_claims.then(Vec::new)) else {
             return;
         };
-        let through = member.node.as_ref().and_then(Node::system).map_or(Index(0), |state| state.last_index);
+        let through =
+            member.node.as_ref().and_then(Node::system).map_or(Index(0), |state| state.last_index());
         member.resolver.batch = Some(Batch { searches, through });
         self.effects.push(Effect::Searching(id));
     }
@@ -104,7 +105,7 @@ impl World {
         let Some(Batch { searches, through }) = member.resolver.batch.take() else { return Ok(false) };
         self.trace.step(self.now, 14, id.0, searches.len() as u64);
         let state = member.node.as_ref().and_then(Node::system);
-        let manifest = &state.map(|state| state.history.manifest.clone()).unwrap_or_default();
+        let manifest = &state.map(|state| state.history().manifest.clone()).unwrap_or_default();
         let mut results = BTreeMap::new();
         for search in searches {
             let Ok(result) = search.run(&resolver::Scan {
@@ -152,7 +153,7 @@ impl World {
                     lookahead.record(
                         progress,
                         search,
-                        JobPage { jobs: jobs.collect(), through: Position { tick: 0, index } },
+                        JobPage { jobs: jobs.collect(), through: JobPosition { tick: 0, index } },
                     );
                     has_searched = true;
                 }

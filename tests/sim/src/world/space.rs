@@ -95,7 +95,7 @@ impl World {
     /// Returns the first violation.
     pub fn apply_space_action(&mut self, id: MemberId, action: &SpaceAction) -> Result<bool, Violation> {
         let system = self.node(id).and_then(|node| node.system());
-        let (index, settings) = (system.map_or(Index(0), |s| s.last_index), system.map(|s| s.settings));
+        let (index, settings) = (system.map_or(Index(0), |s| s.last_index()), system.map(|s| *s.settings()));
         let (request, operation) = match action.clone() {
             SpaceAction::Measure => return self.report_free_space(id),
             SpaceAction::Fill(bytes) => {
@@ -158,7 +158,7 @@ impl World {
         if self
             .node(id)
             .and_then(|node| node.system())
-            .is_some_and(|system| system.trimming.base.slot >= slot)
+            .is_some_and(|system| system.trimming().base.slot >= slot)
         {
             self.volumes.trimmed = self.volumes.trimmed.max(slot);
             return Ok(true);

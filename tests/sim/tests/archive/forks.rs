@@ -8,7 +8,7 @@ use synod_log::value::Value;
 /// The bucket with the branch of `log` chosen.
 fn branch_of(bucket: &Bucket, log: &Log) -> Bucket {
     let branches = bucket.uploader().summary().branches;
-    let own = branches.iter().find(|branch| branch.tip.history == log.last().chain.history).unwrap();
+    let own = branches.iter().find(|branch| branch.tip.digest == log.last().chain().digest).unwrap();
     Bucket { store: bucket.store.clone(), archive: bucket.archive.clone().with_branch(Some(own.id)) }
 }
 
@@ -99,5 +99,5 @@ fn the_checkpoint_of_another_branch_replaces_none() {
     bucket.store.faults.lock().rejected = Some("checkpoints/");
     while block_on(uploader.step(&member.view, &member)).is_ok() {}
     let restored = branch_of(&bucket, &ours).check(&ours, Target::End).unwrap().state;
-    assert_eq!(restored.checkpoints.get("app").last(), shared.last().checkpoints.get("app").last());
+    assert_eq!(restored.checkpoints().get("app").last(), shared.last().checkpoints().get("app").last());
 }

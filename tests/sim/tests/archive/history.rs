@@ -10,12 +10,14 @@ use synod_archive::{
 };
 use synod_log::history::{Outcome, Range};
 use synod_log::state_machine::history::{RemoteCheck, Report, Work};
-use synod_log::value::{Append, ArchiveOperation, Entry, HistoryOperation, Marker, Operation, Value};
+use synod_log::value::{
+    Append, ArchiveOperation, Entry, HistoryOperation, Operation, SystemEntryKind, Value,
+};
 use synod_log::{ClusterId, Index, MemberId, Slot};
 
 fn run_task(log: &mut Log, work: Work) {
     log.batch(vec![HistoryOperation::Begin(work).into()]);
-    let (task, mut outcome) = (log.last().history.task.clone().unwrap(), Outcome::default());
+    let (task, mut outcome) = (log.last().history().task.clone().unwrap(), Outcome::default());
     outcome.file = Some(history_file(task.range, 1_000 + log.end().0));
     for member in [MemberId(1), MemberId(2)] {
         let report = Report {
@@ -34,7 +36,7 @@ fn append_and_seal(log: &mut Log) {
     let through = log.push(&Value::SnapshotPoint);
     run_task(log, Work::Seal(through));
     log.push(&Value::Trim { through });
-    assert_eq!(log.last().trimming.base.slot, through);
+    assert_eq!(log.last().trimming().base.slot, through);
 }
 
 /// A log of eight sealed entries, whose second and third files were merged early.
@@ -97,7 +99,7 @@ fn missing_file_fails_restore_and_verification_until_it_is_uploaded_again() {
 fn erasure_is_listed_by_earlier_restores_until_it_expires_from_a_merged_object() {
     let mut log = Log::new(1);
     log.append(&[1], "a secret");
-    let entries = vec![Entry::tombstone("user:1", Marker::Erase).unwrap()];
+    let entries = vec![Entry::tombstone("user:1", SystemEntryKind::Erase).unwrap()];
     log.batch(vec![
         Operation::Append(Append { entries, ..Append::plain(Vec::new()) }),
         HistoryOperation::Purge.into(),
@@ -195,6 +197,6 @@ fn only_a_check_of_the_held_archive_counts() {
         log.batch(vec![
             HistoryOperation::Checked(RemoteCheck { destination, version: 1, is_intact: true }).into(),
         ]);
-        assert_eq!(log.last().history.has_remote_files(), destination == 2);
+        assert_eq!(log.last().history().has_remote_files(), destination == 2);
     }
 }

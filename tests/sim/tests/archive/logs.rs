@@ -94,7 +94,7 @@ impl Log {
 
     pub(super) fn push(&mut self, value: &Value) -> Slot {
         let mut state = self.last().clone();
-        state.apply(state.applied.next(), &value.encode()).unwrap();
+        state.apply(state.applied().next(), &value.encode()).unwrap();
         self.values.push(value.encode());
         self.states.push(state);
         self.end()
@@ -106,7 +106,7 @@ impl Log {
         let origin =
             Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(self.end().0) };
         let commands = operations.into_iter().map(|operation| Command { origin, operation }).collect();
-        let fields = Fields::with_time(Some(self.clock.max(self.last().entry_time)));
+        let fields = Fields::with_time(Some(self.clock.max(self.last().entry_time())));
         self.push(&Value::Batch {
             ballot: self.last().highest_ballot(),
             advance: Duration::from_secs(1),
@@ -128,7 +128,7 @@ impl Log {
     pub(super) fn save_named_checkpoint(&mut self, name: &str, length: u64) -> Slot {
         self.batch(vec![Operation::Checkpoint(CheckpointOperation::Save {
             name: name.into(),
-            checkpoint: checkpoint(self.last().last_index, length),
+            checkpoint: checkpoint(self.last().last_index(), length),
         })])
     }
 
@@ -137,7 +137,7 @@ impl Log {
         for _ in 0..count {
             self.append(&[1], "a secret entry");
             self.append(&[1], "a secret entry");
-            let previous = self.last().trimming.points.last().copied();
+            let previous = self.last().trimming().points.last().copied();
             self.push(&Value::SnapshotPoint);
             self.save_checkpoint(100 + self.end().0);
             previous.map(|point| self.push(&Value::Trim { through: point.slot }));
@@ -173,7 +173,7 @@ impl Log {
 
     /// The log of the new cluster that a restore of this one has written to `sink`.
     pub(super) fn restored(&self, sink: &MemorySink, cluster: ClusterId) -> Log {
-        let mut log = self.rolled_back(sink.start.as_ref().unwrap().applied);
+        let mut log = self.rolled_back(sink.start.as_ref().unwrap().applied());
         log.genesis.cluster = cluster;
         for value in &sink.values {
             log.push(&Value::decode(value.clone()).unwrap());
@@ -197,25 +197,26 @@ impl Log {
             Target::End => return Some(self.last().clone()),
             Target::Index(index) => index,
             Target::Time(time) => {
-                let slots = 1..self.states.partition_point(|state| state.entry_time <= time);
+                let slots = 1..self.states.partition_point(|state| state.entry_time() <= time);
                 let last = slots.rev().find(|slot| value(*slot).time().is_some_and(|own| own <= time));
                 return Some(self.states[last.unwrap_or(0)].clone());
             }
         };
-        let slot = self.states.iter().position(|state| state.last_index >= index).filter(|slot| *slot > 0)?;
+        let slot =
+            self.states.iter().position(|state| state.last_index() >= index).filter(|slot| *slot > 0)?;
         let after = |requests: usize| {
             let (mut value, mut state) = (value(slot), self.states[slot - 1].clone());
             let Value::Batch { commands, .. } = &mut value else { unreachable!("only a batch adds entries") };
             commands.truncate(requests);
-            state.apply(state.applied.next(), &value.encode()).unwrap();
+            state.apply(state.applied().next(), &value.encode()).unwrap();
             state
         };
-        (1..).map(after).find(|state| state.last_index >= index).filter(|state| state.last_index == index)
+        (1..).map(after).find(|state| state.last_index() >= index).filter(|state| state.last_index() == index)
     }
 
     pub(super) fn member_at(&self, slot: Slot) -> Member<'_> {
         let state = self.state(slot);
-        Member { log: self, view: LogView::new(&self.genesis, state, state.trimming.base.slot) }
+        Member { log: self, view: LogView::new(&self.genesis, state, state.trimming().base.slot) }
     }
 }
 

@@ -64,7 +64,7 @@ impl Bucket {
     /// Uploads the log as a leader does that keeps up with every slot, and ends with a heartbeat.
     fn follow(&self, log: &Log) {
         (1..=log.end().0).for_each(|slot| self.upload(log, Slot(slot)));
-        self.put_heartbeat(log, log.last().entry_time);
+        self.put_heartbeat(log, log.last().entry_time());
     }
 
     fn put_heartbeat(&self, log: &Log, time: Time) {
@@ -133,7 +133,7 @@ impl Sink for MemorySink {
 
     fn persist(&mut self, state: &SystemState) -> Result<()> {
         let (start, values) = (self.start.clone().unwrap(), self.values.clone());
-        assert_eq!(start.applied.plus(values.len() as u64), state.applied);
+        assert_eq!(start.applied().plus(values.len() as u64), state.applied());
         *self.disk.lock() = Some(PersistedLog { start, values, state: state.clone() });
         Ok(())
     }
@@ -141,7 +141,7 @@ impl Sink for MemorySink {
     fn resume(&mut self) -> Option<(Slot, SystemState)> {
         let PersistedLog { start, values, state } = self.disk.lock().clone()?;
         self.values = values;
-        Some((self.start.insert(start).applied, state))
+        Some((self.start.insert(start).applied(), state))
     }
 
     fn push(&mut self, value: &Bytes, _: &Effect, _: &SystemState) -> Result<()> {
@@ -181,29 +181,31 @@ impl MemorySink {
     /// Checks that the sink has every entry and checkpoint of the state that the restore reports.
     fn check(&self, log: &Log, completion: &Completion) {
         let mut state = self.start.clone().unwrap();
-        assert_eq!(&state, log.state(state.applied));
+        assert_eq!(&state, log.state(state.applied()));
         assert!(
-            state.applied <= completion.source.trimming.base.slot,
+            state.applied() <= completion.source.trimming().base.slot,
             "entries that the source had are missing"
         );
         for value in &self.values {
-            state.apply(state.applied.next(), value).unwrap();
+            state.apply(state.applied().next(), value).unwrap();
         }
         assert_eq!(state.encode(), completion.state.encode());
-        let listed = completion.source.checkpoints.states();
+        let listed = completion.source.checkpoints().states();
         let kept: Vec<_> =
             listed.iter().filter(|listed| !completion.lost_checkpoints.contains(&listed.index)).collect();
         for checkpoint in &kept {
             assert!(self.checkpoints[&checkpoint.index] == checkpoint_content(checkpoint.length));
         }
-        let files = state.history.manifest.files.iter();
+        let files = state.history().manifest.files.iter();
         assert!(self.history == files.map(|file| (file.digest, file.minimum())).collect());
-        let trimmed = state.history.manifest.removed;
+        let trimmed = state.history().manifest.last_changed;
         let is_usable =
             |listed: &Checkpoint| listed.index >= trimmed && self.checkpoints.contains_key(&listed.index);
-        for (name, _) in completion.source.checkpoints.required(trimmed) {
-            assert!(state.checkpoints.get(name).iter().any(is_usable), "{name}");
+        for (name, _) in completion.source.checkpoints().required(trimmed) {
+            assert!(state.checkpoints().get(name).iter().any(is_usable), "{name}");
         }
-        assert!(state.checkpoints.states().iter().all(|listed| self.checkpoints.contains_key(&listed.index)));
+        assert!(
+            state.checkpoints().states().iter().all(|listed| self.checkpoints.contains_key(&listed.index))
+        );
     }
 }

@@ -21,7 +21,7 @@ fn a_restore_has_the_entries_that_the_source_had() {
         bucket.check(&log, Target::Index(Index(index))).unwrap();
     }
     let (_, sink) = bucket.restore(Target::End).unwrap();
-    assert_eq!(sink.start.unwrap().applied, log.last().trimming.base.slot, "nothing earlier is read");
+    assert_eq!(sink.start.unwrap().applied(), log.last().trimming().base.slot, "nothing earlier is read");
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn a_time_needs_a_later_entry_or_a_heartbeat() {
     let bucket = Bucket::new(&log);
     bucket.upload(&log, log.end());
     let restore =
-        |time: u64| bucket.check(&log, Target::Time(Time(time))).map(|done| done.source.last_index.0);
+        |time: u64| bucket.check(&log, Target::Time(Time(time))).map(|done| done.source.last_index().0);
     assert_eq!(restore(log.clock.0 - 1), Ok(2));
     let error = restore(log.clock.0).unwrap_err().to_string();
     assert!(error.contains("the latest provable time is 1970-01-01T00:16:42.999999Z"), "{error}");
@@ -185,7 +185,7 @@ fn nothing_after_the_target_is_applied() {
                     .for_each(|to| block_on(standby.advance(to, &mut drop)).unwrap());
                 for done in [bucket.check(&log, target).unwrap(), standby.complete(0).unwrap().0] {
                     assert_eq!(
-                        (done.state.trimming.base.index, done.state.last_index),
+                        (done.state.trimming().base.index, done.state.last_index()),
                         (Index(0), Index(3)),
                         "{target}"
                     );
@@ -223,7 +223,7 @@ fn each_name_is_restored_from_its_own_checkpoints() {
     // The slots, but none of the states that they list.
     let member = log.member_at(log.end());
     block_on(bucket.uploader().step(&member.view, &member)).unwrap();
-    let restored = bucket.check(&log, Target::End).unwrap().state.checkpoints;
+    let restored = bucket.check(&log, Target::End).unwrap().state.checkpoints().clone();
     let newest: Vec<_> = restored.holds().map(|(name, _, index)| (name, index.0)).collect();
     assert_eq!(newest, [("app", 4), ("other", 5)]);
 }

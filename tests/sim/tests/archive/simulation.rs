@@ -41,7 +41,7 @@ impl World<'_> {
     fn choose_slots(&mut self) {
         for _ in 0..self.random.below(12) {
             let next = self.chosen.next().min(self.log.end());
-            if !self.holds || self.log.state(next).trimming.base.slot <= self.archived {
+            if !self.holds || self.log.state(next).trimming().base.slot <= self.archived {
                 self.chosen = next;
             }
         }
@@ -85,10 +85,10 @@ impl World<'_> {
 
     fn random_target(&mut self, summary: &Summary) -> Target {
         let state = self.log.state(Slot(1 + self.random.below(self.log.end().0)));
-        let time = Time((state.entry_time.0 + self.random.below(3)).saturating_sub(1));
+        let time = Time((state.entry_time().0 + self.random.below(3)).saturating_sub(1));
         match self.random.chance(300) && summary.ranges.last().is_some_and(|range| time <= range.last_time) {
             true => Target::Time(time),
-            false => Target::Index(Index(1 + self.random.below(self.log.last().last_index.0))),
+            false => Target::Index(Index(1 + self.random.below(self.log.last().last_index().0))),
         }
     }
 
@@ -96,8 +96,9 @@ impl World<'_> {
     fn check_restore(&mut self, summary: &Summary, coverage: &mut Coverage) {
         let (log, target) = (self.log, self.random_target(summary));
         let expected = log.state_at(target);
-        let is_kept =
-            |state: &SystemState| self.keep.is_none_or(|keep| state.log_time + keep >= log.last().log_time);
+        let is_kept = |state: &SystemState| {
+            self.keep.is_none_or(|keep| state.log_time() + keep >= log.last().log_time())
+        };
         let is_advertised = summary.ranges.iter().any(|range| match target {
             // Only its end is promised.
             Target::Index(_) if range.first_index == range.last_index => false,
@@ -112,8 +113,8 @@ impl World<'_> {
                 let restored = completion.source;
                 assert!(restored.encode() == expected.encode(), "{target}");
                 coverage.exact += 1;
-                coverage.after_trims += u64::from(sink.start.unwrap().applied > Slot(0));
-                coverage.cut_batches += u64::from(&restored != log.state(restored.applied));
+                coverage.after_trims += u64::from(sink.start.unwrap().applied() > Slot(0));
+                coverage.cut_batches += u64::from(&restored != log.state(restored.applied()));
             }
             (Ok(_), None) => panic!("{target} is inside a request, and was restored"),
             (Err(error), None) => {
@@ -123,7 +124,7 @@ impl World<'_> {
             (Err(Error::Missing(object)), Some(_)) if object.contains("checkpoints/") && !self.holds => {}
             (Err(error), Some(expected)) => {
                 let is_promised = is_advertised || self.holds && is_kept(&expected);
-                assert!(!is_promised || expected.last_index == Index(0), "{target}: {error}");
+                assert!(!is_promised || expected.last_index() == Index(0), "{target}: {error}");
             }
         }
     }
@@ -132,7 +133,7 @@ impl World<'_> {
 fn simulate(seed: u64, coverage: &mut Coverage) {
     println!("seed {seed}");
     let (log, mut random) = (Log::simulated(seed), Random::new(seed));
-    if log.last().last_index == Index(0) {
+    if log.last().last_index() == Index(0) {
         return;
     }
     let bucket = Bucket::with_keys(
@@ -141,7 +142,7 @@ fn simulate(seed: u64, coverage: &mut Coverage) {
         if random.chance(300) { test_keys() } else { Keys::default() },
     );
     bucket.store.faults.lock().permille = 10 + random.below(80);
-    let (holds, keep) = (random.chance(700), random.chance(400).then(|| log.last().log_time / 3));
+    let (holds, keep) = (random.chance(700), random.chance(400).then(|| log.last().log_time() / 3));
     let standby = Restore::new(bucket.archive.clone(), MemorySink::default());
     let mut world = World {
         log: &log,

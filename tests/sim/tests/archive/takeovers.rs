@@ -104,7 +104,7 @@ fn one_manifest_restores_the_newest_log_after_each_disaster() {
         attempt.poll().unwrap();
         assert!(attempt.takeover.status().warnings[0].contains("an earlier restore has used this choice"));
         log = attempt.finish(&log).unwrap();
-        assert_eq!(log.last().last_index, Index(entries));
+        assert_eq!(log.last().last_index(), Index(entries));
     }
 }
 
@@ -194,7 +194,7 @@ fn each_restore_has_a_higher_recovery_count() {
         let mut log = Attempt::new(&bucket, Order { mode: Mode::Copy, ..forced(&parent, child) })
             .finish(&parent)
             .unwrap();
-        assert_eq!(log.last().recoveries, count);
+        assert_eq!(log.last().recoveries(), count);
         append(&bucket, &mut log);
     }
     let error = block_on(bucket.archive.repository().select(None)).unwrap_err();
@@ -285,7 +285,7 @@ fn a_forged_origin_stops_neither_uploads_nor_restores() {
             bucket.store.write(&bucket.path(Name::Origin(count)), Some(content.clone()));
             append(&bucket, &mut log);
             assert_eq!(
-                Attempt::new(&bucket, order(Mode::Copy, 2)).finish(&log).unwrap().last().last_index,
+                Attempt::new(&bucket, order(Mode::Copy, 2)).finish(&log).unwrap().last().last_index(),
                 Index(3)
             );
         }

@@ -60,7 +60,7 @@ impl World {
     }
 
     fn compare(&mut self) {
-        let LockStatus { token, holder, waiters, .. } = self.log.state.locks.status(NAME);
+        let LockStatus { token, holder, waiters, .. } = self.log.state.locks().status(NAME);
         assert_eq!(holder, self.queue.first().map_or("", |first| &first.holder), "the holder");
         assert_eq!(waiters as usize, self.queue.len().saturating_sub(1));
         if !self.queue.is_empty() && self.token.is_none() {
@@ -80,9 +80,9 @@ impl World {
     fn apply(&mut self, action: LockAction) {
         let operation =
             Operation::Lock(Box::new(LockOperation { name: NAME.into(), action: action.clone() }));
-        let (before, predicted) = (self.log.state.locks.clone(), self.log.state.no_op_outcome(&operation));
+        let (before, predicted) = (self.log.state.locks().clone(), self.log.state.no_op_outcome(&operation));
         let (result, now, current) = (self.log.apply(operation).0, self.log.now, self.token);
-        assert!(predicted.is_none_or(|predicted| predicted == result && before == self.log.state.locks));
+        assert!(predicted.is_none_or(|predicted| predicted == result && before == *self.log.state.locks()));
         match action {
             LockAction::Acquire { request: LockRequest { holder, nonce, .. }, waits } => {
                 if let Some(known) = self.queue.iter_mut().find(|known| known.holder == holder) {
@@ -120,10 +120,10 @@ impl World {
 
     /// The holder in the backup blocks the lock for one more TTL.
     fn restore(&mut self, backup: SystemState) {
-        let (holder, state) = (backup.locks.status(NAME).holder, &mut self.log.state);
+        let (holder, state) = (backup.locks().status(NAME).holder, &mut self.log.state);
         let members = [(MemberId(self.log.now), "restored".to_owned())].into();
         *state = backup;
-        state.apply(state.applied.next(), &Value::Recovered { members }.encode()).unwrap();
+        state.apply(state.applied().next(), &Value::Recovered { members }.encode()).unwrap();
         // No request reaches another log than its own.
         self.in_flight.clear();
         self.token = None;

@@ -87,7 +87,7 @@ impl Log {
             fields: Fields::with_time(Some(self.wall(self.leader))),
             commands: vec![Command { origin, operation }],
         };
-        match self.state.apply(self.state.applied.next(), &value.encode()).unwrap() {
+        match self.state.apply(self.state.applied().next(), &value.encode()).unwrap() {
             Effect::Batch { entries, mut commands, .. } => (commands.remove(0).result, entries),
             other => panic!("{other:?}"),
         }

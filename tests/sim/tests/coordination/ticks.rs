@@ -54,7 +54,7 @@ impl World {
     fn proposal(&self) -> Option<Operation> {
         let state = &self.log.state;
         let is_due = state.next_wakeup().is_some_and(|wakeup| wakeup.0 <= self.log.now);
-        next_tick(NAME, state.schedules.all().get(NAME)?, tick_clock(state), &Periodic)
+        next_tick(NAME, state.schedules().all().get(NAME)?, tick_clock(state), &Periodic)
             .or(is_due.then_some(Operation::Clock(ClockOperation::Advance(Time(0)))))
     }
 
@@ -72,7 +72,7 @@ impl World {
             assert!(time >= expected, "a tick is repeated, or is before its schedule");
             let may_drop = self.missed != MissedTicks::All && time - PERIOD + MISSED_AFTER <= self.log.now;
             assert!(time == expected || may_drop, "a tick is lost");
-            assert_eq!(entry.grant, self.log.state.schedules.all()[NAME].owner);
+            assert_eq!(entry.grant, self.log.state.schedules().all()[NAME].owner);
             self.log.coverage.insert(if time == expected { "tick" } else { "dropped tick" });
         }
         entries.len()

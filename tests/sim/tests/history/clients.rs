@@ -5,10 +5,12 @@ use std::time::Duration;
 use synod_log::history::{Lifetime, Policy, Rule, Selector};
 use synod_log::query::{Query, QueryItem, TermHasher};
 use synod_log::resolver::{ClaimDemand, ClaimStep, JobPage, Lookahead, QueueProgress};
-use synod_log::state_machine::queues::{Acknowledgement, Position, QueueAction, QueueConfig, QueueOperation};
+use synod_log::state_machine::queues::{
+    Acknowledgement, JobPosition, QueueAction, QueueConfig, QueueOperation,
+};
 use synod_log::state_machine::sessions::IdentityRejected;
 use synod_log::value::{
-    Append, Condition, ConsumerOperation, Entry, HistoryOperation, Identity, Marker, Operation,
+    Append, Condition, ConsumerOperation, Entry, HistoryOperation, Identity, Operation, SystemEntryKind,
 };
 use synod_log::{ApplyError, Index, Reply};
 
@@ -55,7 +57,7 @@ impl World {
     }
 
     fn index(&mut self) -> Index {
-        Index(self.random.below(self.head.state.last_index.0 + 1))
+        Index(self.random.below(self.head.state.last_index().0 + 1))
     }
 
     pub(super) fn policy(&mut self) -> Operation {
@@ -98,7 +100,7 @@ impl World {
 
     fn claim(&self) -> Option<Operation> {
         let state = &self.head.state;
-        let (queue, mut lookahead) = (state.queues.all().get("queue")?, Lookahead::default());
+        let (queue, mut lookahead) = (state.queues().all().get("queue")?, Lookahead::default());
         let progress = QueueProgress::new(queue, state);
         loop {
             match lookahead.resolve(&progress, false, ClaimDemand { max: 5, reserved: 0 }) {
@@ -107,11 +109,11 @@ impl World {
                         self.model.rows[search.range().after.0 as usize..].iter().filter(|row| row.is_job());
                     let jobs = rows.filter_map(|row| {
                         Some((
-                            queue.filter.job(row.index, row.stored.as_ref()?, self.head.state.hasher)?,
+                            queue.filter.job(row.index, row.stored.as_ref()?, self.head.state.hasher())?,
                             synod_log::Time(0),
                         ))
                     });
-                    let through = Position { tick: 0, index: state.last_index };
+                    let through = JobPosition { tick: 0, index: state.last_index() };
                     lookahead.record(&progress, search, JobPage { jobs: jobs.collect(), through });
                 }
                 ClaimStep::Propose(scan) => {
@@ -123,13 +125,16 @@ impl World {
     }
 
     pub(super) fn request(&mut self) -> Request {
-        let rules = self.head.state.history.rules.version;
+        let rules = self.head.state.history().rules.version;
         if self.random.chance(100) && !self.keyed.is_empty() {
             return Request { rules, ..self.random.pick(&self.keyed).unwrap().clone() };
         }
         let (tag, payload) = (self.tag(), self.random.bits().to_string());
         let entry = match self.random.chance(self.deletion_rate) {
-            true => Entry::tombstone(&tag, *self.random.pick(&[Marker::Delete, Marker::Erase]).unwrap()),
+            true => Entry::tombstone(
+                &tag,
+                *self.random.pick(&[SystemEntryKind::Delete, SystemEntryKind::Erase]).unwrap(),
+            ),
             false => {
                 let (tags, count) =
                     ([tag.clone(), self.tag()], [0, 1, 1, 1, 2, 2][self.random.below(6) as usize]);
@@ -142,7 +147,7 @@ impl World {
         let mut request = Request { append, item, may_fail: false, rules };
         if self.random.chance(200) {
             request.append.identity =
-                Identity::Key { key: payload.into(), minted_at: Some(self.head.state.last_index) };
+                Identity::Key { key: payload.into(), minted_at: Some(self.head.state.last_index()) };
             self.keyed.push(request.clone());
         } else if let Some(receipt) = self.receipts.pop_if(|_| self.random.chance(400)) {
             let ack = Acknowledgement { queue: "queue".into(), receipts: vec![receipt] };
@@ -164,12 +169,12 @@ impl World {
             self.model.rows.iter().rfind(|row| row.matches(&item, false) && !row.original.is_tombstone());
         let after = last.filter(|_| self.random.chance(600)).map_or(Index(0), |row| row.index);
         let condition =
-            Condition::new(&Query::new(vec![item.clone()]).unwrap(), after, self.head.state.hasher);
+            Condition::new(&Query::new(vec![item.clone()]).unwrap(), after, self.head.state.hasher());
         (item, Condition { exact, retained_only: self.random.chance(300), ..condition })
     }
 
     pub(super) fn condition_holds(&self, request: &Request) -> bool {
-        let compacted = self.head.state.history.manifest.compacted;
+        let compacted = self.head.state.history().manifest.last_expired_by_default;
         let condition = request.item.as_ref().zip(request.append.condition());
         condition.is_none_or(|(item, condition)| self.model.holds(item, condition, compacted))
     }

@@ -54,18 +54,18 @@ impl Member {
 
     /// The log with the files of `manifest`. The tombstones are derived from it, as after a restart.
     pub(crate) fn view(&self, manifest: &Manifest) -> Result<View, Missing> {
-        let slots = Source::Slots(Range { after: manifest.sealed, through: self.state.last_index });
+        let slots = Source::Slots(Range { after: manifest.sealed_through, through: self.state.last_index() });
         let sources = manifest.files.iter().map(Source::File).chain([slots]);
         let parts: Vec<_> = sources.map(|source| self.read(source)).collect::<Result<_, _>>()?;
         let mut tombstones = Tombstones::default();
         parts.iter().flat_map(|part| part.iter()).for_each(|(index, entry)| tombstones.add(*index, entry));
-        tombstones.prune(manifest.stripped);
+        tombstones.prune(manifest.purged_through);
         Ok(View {
             parts,
             tombstones,
-            through: self.state.last_index,
-            removals: manifest.removals,
-            hasher: self.state.hasher,
+            through: self.state.last_index(),
+            change_count: manifest.change_count,
+            hasher: self.state.hasher(),
         })
     }
 }
@@ -128,7 +128,7 @@ pub(crate) struct View {
     parts: Vec<Rc<Entries>>,
     pub(crate) tombstones: Tombstones,
     through: Index,
-    removals: u64,
+    change_count: u64,
     hasher: TermHasher,
 }
 
@@ -152,8 +152,8 @@ impl resolver::Source for View {
         self.through
     }
 
-    fn removals(&self) -> u64 {
-        self.removals
+    fn change_count(&self) -> u64 {
+        self.change_count
     }
 
     fn first_match(&self, query: &TermQuery, after: Index, _: &mut usize) -> Result<FirstMatch, Missing> {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use synod_log::history::{Lifetime, Rule, Selector};
 use synod_log::query::QueryItem;
-use synod_log::value::{Condition, Entry, Marker};
+use synod_log::value::{Condition, Entry, SystemEntryKind};
 use synod_log::{Index, SystemState};
 
 #[derive(Debug)]
@@ -93,16 +93,19 @@ impl Model {
 
     pub(super) fn append(&mut self, entry: Entry) {
         let tags: Vec<String> = entry.tags().map(String::from).collect();
-        if entry.marker() == Some(Marker::Idle) {
+        if entry.system_kind() == Some(SystemEntryKind::Idle) {
             let last = self.rows.iter().rfind(|row| row.stored.is_some() && row.tags.contains(&tags[0]));
             let idle = last.map_or(Duration::MAX, |last| self.now - last.time);
             let allows = |rules| matches!(stream_rule(rules, &tags[0]), Some(Lifetime::MaxIdle(limit)) if idle >= limit);
             assert!(self.rules_in_force().all(allows), "a stream that is not idle ends: {last:?}");
         } else if entry.is_tombstone() {
-            for row in
-                self.rows.iter_mut().filter(|row| !row.original.marker().is_some_and(Marker::is_deletion))
+            for row in self
+                .rows
+                .iter_mut()
+                .filter(|row| !row.original.system_kind().is_some_and(SystemEntryKind::is_deletion))
             {
-                row.is_redacted |= row.has_tag(&tags[0]) && entry.marker() == Some(Marker::Erase);
+                row.is_redacted |=
+                    row.has_tag(&tags[0]) && entry.system_kind() == Some(SystemEntryKind::Erase);
                 row.tags.retain(|tag| *tag != tags[0]);
             }
         }
@@ -140,14 +143,17 @@ impl Model {
         let stored: BTreeMap<_, _> = view.after(Index(0)).collect();
         for position in 0..self.rows.len() {
             let row = &self.rows[position];
-            let now = stored.get(&row.index).copied().filter(|entry| entry.marker() != Some(Marker::KeyOnly));
+            let now = stored
+                .get(&row.index)
+                .copied()
+                .filter(|entry| entry.system_kind() != Some(SystemEntryKind::KeyOnly));
             if now != row.stored.as_ref() {
                 assert!(row.stored.is_some(), "a removed entry returns: {row:?}");
                 assert!(
-                    state.consumers.positions.values().all(|done| *done >= row.index),
+                    state.consumers().positions.values().all(|done| *done >= row.index),
                     "a held entry goes: {row:?}"
                 );
-                assert!(state.history.manifest.removed >= row.index, "a replica would skip {row:?}");
+                assert!(state.history().manifest.last_changed >= row.index, "a replica would skip {row:?}");
                 if now.is_none() && !row.is_deleted() {
                     self.check_removal(row, state);
                 }
@@ -184,12 +190,15 @@ impl Model {
         let by_default = lifetimes(&self.rules, row, row.tags.iter().map(String::as_str))
             .iter()
             .any(|(rule, _)| rule.is_none());
-        assert!(!by_default || state.history.manifest.compacted >= row.index, "no reader would miss {row:?}");
+        assert!(
+            !by_default || state.history().manifest.last_expired_by_default >= row.index,
+            "no reader would miss {row:?}"
+        );
     }
 
     /// Checks a log that has long been quiet, and that nothing holds.
     pub(super) fn check_space_is_freed(&self) {
-        for row in self.rows.iter().filter(|row| row.original.marker() != Some(Marker::Idle)) {
+        for row in self.rows.iter().filter(|row| row.original.system_kind() != Some(SystemEntryKind::Idle)) {
             let Some(stored) = &row.stored else { continue };
             let is_purged = stored.tags().eq(&row.tags) && stored.payload.is_empty() == row.is_redacted;
             assert!(

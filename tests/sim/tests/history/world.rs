@@ -14,7 +14,7 @@ use synod_log::state_machine::Effect;
 use synod_log::state_machine::history::{History, Local, Step};
 use synod_log::state_machine::queues::{QueueAction, QueueReply, Receipt};
 use synod_log::value::{
-    Append, ArchiveOperation, ConsumerOperation, Fields, HistoryOperation, Marker, Operation, Value,
+    Append, ArchiveOperation, ConsumerOperation, Fields, HistoryOperation, Operation, SystemEntryKind, Value,
 };
 use synod_log::{
     ApplyError, Ballot, ClusterId, Digest, Genesis, Index, Instant, MemberId, Reply, RequestId, SystemState,
@@ -56,7 +56,7 @@ pub(super) struct World {
 }
 
 fn apply(member: &mut Member, value: &Bytes) -> Effect {
-    let effect = member.state.apply(member.state.applied.next(), value).unwrap();
+    let effect = member.state.apply(member.state.applied().next(), value).unwrap();
     match &effect {
         Effect::Batch { first, entries, .. } => {
             member.slots.extend((first.0..).map(Index).zip(entries.clone()))
@@ -79,7 +79,9 @@ impl World {
         (genesis.settings.seal_bytes, genesis.settings.deduplication_window) =
             (1_024 << random.below(5), WINDOW);
         let hasher = TermHasher::Keyed(TermKey(u128::from(seed).to_le_bytes()));
-        let member = || Member::new(SystemState { hasher, ..SystemState::new(&genesis) }, BTreeMap::new());
+        let mut first = SystemState::new(&genesis);
+        *first.tamper().hasher = hasher;
+        let member = || Member::new(first.clone(), BTreeMap::new());
         let (values, proposals, requests, archive, clock, keyed, receipts, coverage) = Default::default();
         World {
             head: member(),
@@ -169,7 +171,7 @@ impl World {
             }
             self.end_idle_streams(self.ids()[0]);
             self.housekeeping(true);
-            match self.head.state.history_timer().or(self.model.default_age) {
+            match self.head.state.history_wait().or(self.model.default_age) {
                 Some(_) => self.tick(round),
                 None => self.model.now += round,
             }
@@ -191,19 +193,22 @@ impl World {
     /// Snapshot points, uploads, and trims, of which apply must reject those that are not safe.
     fn housekeeping(&mut self, is_quiet: bool) {
         let state = &self.head.state;
-        let last = state.trimming.points.last().unwrap_or(&state.trimming.base);
-        let is_by_default = state.last_index > last.index && (self.model.default_age.is_some() || !is_quiet);
-        if state.does_history_need_point(last) || is_by_default && state.trimming.points.len() < 32 {
+        let last = state.trimming().points.last().unwrap_or(&state.trimming().base);
+        let is_by_default =
+            state.last_index() > last.index && (self.model.default_age.is_some() || !is_quiet);
+        if state.does_history_need_point(last) || is_by_default && state.trimming().points.len() < 32 {
             self.push(&Value::SnapshotPoint);
         }
         let state = &self.head.state;
-        let sealed = state.trimming.point_at(state.history.sealed_point.slot);
-        let expired = state.trimming.points.iter().copied().rfind(|point| state.exceeds_retention(point, 1));
-        if let Some(mut hold) = state.archive.filter(|_| is_quiet || self.random.chance(300)) {
-            self.archive.extend(state.history.manifest.files.iter().map(|file| file.digest));
-            hold.archived = state.applied;
+        let sealed = state.trimming().point_at(state.history().sealed_point.slot);
+        let expired =
+            state.trimming().points.iter().copied().rfind(|point| state.exceeds_retention(point, 1));
+        if let Some(mut hold) = state.archive().filter(|_| is_quiet || self.random.chance(300)) {
+            self.archive.extend(state.history().manifest.files.iter().map(|file| file.digest));
+            hold.archived = state.applied();
             self.propose(
-                HistoryOperation::Archived { destination: 1, version: state.history.manifest.version }.into(),
+                HistoryOperation::Archived { destination: 1, version: state.history().manifest.version }
+                    .into(),
             );
             self.propose(Operation::Archive(ArchiveOperation::Advance(hold)));
         }
@@ -220,7 +225,7 @@ impl World {
         for change in
             [Change::AddLearner { member, name }, Change::Promote { member }, Change::Remove { member: old }]
         {
-            let expected_version = self.head.state.configurations.latest().version;
+            let expected_version = self.head.state.configurations().latest().version;
             let entry = ConfigurationEntry {
                 expected_version,
                 operation: u128::from(expected_version).to_le_bytes(),
@@ -246,7 +251,7 @@ impl World {
 
     fn catch_up(&mut self, id: MemberId, slots: usize) {
         let member = self.members.get_mut(&id).unwrap();
-        self.values[member.state.applied.0 as usize..]
+        self.values[member.state.applied().0 as usize..]
             .iter()
             .take(slots)
             .for_each(|value| drop(apply(member, value)));
@@ -254,7 +259,7 @@ impl World {
 
     fn fetch(&mut self, id: MemberId) {
         let mut files = self.members[&id].files.borrow_mut();
-        let mut listed = self.members[&id].state.history.manifest.files.iter();
+        let mut listed = self.members[&id].state.history().manifest.files.iter();
         if let Some(file) = listed.find(|file| !files.contains_key(&file.digest)) {
             files.insert(file.digest, self.head.files.borrow()[&file.digest].clone());
         }
@@ -272,7 +277,7 @@ impl World {
                 _ => member.view(&manifest).map(|view| view.tombstones),
             };
             let outcome = tombstones
-                .and_then(|tombstones| task.run(&manifest, &tombstones, member.state.hasher, member))
+                .and_then(|tombstones| task.run(&manifest, &tombstones, member.state.hasher(), member))
                 .ok();
             if let Some(HistoryFile { digest, .. }) =
                 outcome.as_ref().and_then(|outcome| outcome.file.as_ref())
@@ -287,14 +292,14 @@ impl World {
         if self.proposals.iter().any(|proposal| proposal.member == Some(id) && proposal.attempt.is_none()) {
             return;
         }
-        let purged = member.state.history.deletions.trimmed;
+        let purged = member.state.history().deletions.trimmed;
         let local = Local {
             now: self.clock,
             member: id,
             is_leader: peers[0] == id,
             peers,
             volume: 0,
-            purged,
+            cleared_through: purged,
             excess_bytes: 0,
         };
         match member.worker.next(&member.state, &local, |file| {
@@ -305,7 +310,7 @@ impl World {
             }
         }) {
             Some(Step::Evict(_)) => unreachable!("`archive::tiering` simulates evictions"),
-            Some(Step::Run(task)) => member.running = Some((task, member.state.history.manifest.clone())),
+            Some(Step::Run(task)) => member.running = Some((task, member.state.history().manifest.clone())),
             Some(Step::Propose(operation)) => {
                 self.proposals.push(Proposal {
                     operation: operation.into(),
@@ -320,13 +325,14 @@ impl World {
     fn end_idle_streams(&mut self, id: MemberId) {
         let member = &self.members[&id];
         let find = |(category, cutoff): (&String, Index)| {
-            idle_streams(member, &member.state.history.manifest, category, cutoff, "", 10).unwrap_or_default()
+            idle_streams(member, &member.state.history().manifest, category, cutoff, "", 10)
+                .unwrap_or_default()
         };
         for (tag, version) in Vec::from_iter(member.state.idle_cutoffs().flat_map(find)) {
             self.submit(
                 id,
                 Request {
-                    append: Append::idle_marker(&tag, version, self.head.state.hasher).unwrap(),
+                    append: Append::idle_marker(&tag, version, self.head.state.hasher()).unwrap(),
                     item: None,
                     may_fail: true,
                     rules: 0,
@@ -350,7 +356,7 @@ impl World {
             let steps = member.resolver.finish_searches(results, Some(&member.state));
             self.take_steps(id, steps);
         } else if let Some(searches) = member.resolver.next_searches()
-            && let Ok(view) = member.view(&member.state.history.manifest)
+            && let Ok(view) = member.view(&member.state.history().manifest)
         {
             member.results =
                 Some(searches.iter().map(|search| (search.request, search.run(&view).unwrap())).collect());
@@ -378,9 +384,10 @@ impl World {
         if let Some(check) =
             operation.as_append().filter(|append| append.condition().is_some()).map(Append::check)
         {
-            let History { manifest, deletions, .. } = &self.head.state.history;
-            self.coverage
-                .extend((check.removals < manifest.removals).then_some("removal between search and apply"));
+            let History { manifest, deletions, .. } = self.head.state.history();
+            self.coverage.extend(
+                (check.change_count < manifest.change_count).then_some("removal between search and apply"),
+            );
             self.coverage
                 .extend((check.through < deletions.last).then_some("tombstone between search and apply"));
         }
@@ -395,15 +402,15 @@ impl World {
             {
                 let request = self.respond(request, outcome);
                 let has_new_rules =
-                    request.item.is_some() && request.rules < self.head.state.history.rules.version;
+                    request.item.is_some() && request.rules < self.head.state.history().rules.version;
                 self.coverage.extend(has_new_rules.then_some("rules between search and apply"));
             }
         }
         for entry in entries {
             self.model.append(entry.clone());
             // No member has applied the deletion yet.
-            if entry.marker() == Some(Marker::Delete) && self.random.chance(300) {
-                self.submit(self.ids()[0], Request::create(entry.tags().collect(), self.head.state.hasher));
+            if entry.system_kind() == Some(SystemEntryKind::Delete) && self.random.chance(300) {
+                self.submit(self.ids()[0], Request::create(entry.tags().collect(), self.head.state.hasher()));
             }
         }
         match (operation, outcome) {
@@ -430,11 +437,12 @@ impl World {
             .values_mut()
             .for_each(|request| request.may_fail = request.may_fail || !self.condition_holds(request));
         self.requests = requests;
-        let (before, bytes) = (self.head.state.history.clone(), value.encode_checked().unwrap());
+        let (before, bytes) = (self.head.state.history().clone(), value.encode_checked().unwrap());
         let effect = apply(&mut self.head, &bytes);
         self.values.push(bytes);
 
-        let SystemState { history, trimming, archive, .. } = &self.head.state;
+        let (history, trimming, archive) =
+            (self.head.state.history(), self.head.state.trimming(), self.head.state.archive());
         let is_on_quorum = |file: &HistoryFile| {
             self.members.values().filter(|member| member.files.borrow().contains_key(&file.digest)).count()
                 >= 2
@@ -449,8 +457,9 @@ impl World {
         if history.progress != before.progress {
             let status = self.head.state.purge_status();
             let mut unpurged = self.model.rows[status.through.0 as usize..].iter();
-            let oldest = unpurged.find(|row| row.original.marker().is_some_and(Marker::is_deletion));
-            if let Some(oldest) = oldest.filter(|_| status.through == history.manifest.stripped) {
+            let oldest =
+                unpurged.find(|row| row.original.system_kind().is_some_and(SystemEntryKind::is_deletion));
+            if let Some(oldest) = oldest.filter(|_| status.through == history.manifest.purged_through) {
                 assert!(
                     status.age <= Some(self.model.now - oldest.time),
                     "a completed purge counts as overdue"
@@ -469,11 +478,11 @@ impl World {
             self.coverage.extend(before.task.map(|_| ["seal", "rewrite", "merge"][replaced.len().min(2)]));
             let view = self.head.view(&history.manifest).unwrap();
             self.model.compare(&view, &self.head.state);
-            self.coverage.extend(view.after(Index(0)).filter_map(|(_, entry)| match entry.marker()? {
-                Marker::Idle => Some("idle marker"),
-                Marker::Redacted => Some("redacted entry"),
-                Marker::KeyOnly => Some("key without its entry"),
-                Marker::Delete | Marker::Erase | Marker::Withdrawal => None,
+            self.coverage.extend(view.after(Index(0)).filter_map(|(_, entry)| match entry.system_kind()? {
+                SystemEntryKind::Idle => Some("idle marker"),
+                SystemEntryKind::Redacted => Some("redacted entry"),
+                SystemEntryKind::KeyOnly => Some("key without its entry"),
+                SystemEntryKind::Delete | SystemEntryKind::Erase | SystemEntryKind::Withdrawal => None,
             }));
         }
         effect

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use synod_log::history::Range;
 use synod_log::query::{QueryItem, TermHash, TermHasher, TermQuery};
 use synod_log::resolver::{JobPage, JobSearch, Postings, QueueProgress, TimerSearch, skip_timers};
-use synod_log::state_machine::queues::{Match, Position};
+use synod_log::state_machine::queues::{JobPosition, Match};
 use synod_log::value::Entry;
 use synod_log::{Index, Time};
 
@@ -55,7 +55,7 @@ impl Store {
     pub(super) fn job(&self, queue: &QueueProgress, index: Index) -> Option<Match> {
         queue
             .job(index, self.entries.get(&index)?)
-            .filter(|_| queue.markers.withdraw(self, index) == Ok(false))
+            .filter(|_| queue.markers.is_withdrawn(self, index) == Ok(false))
     }
 
     /// `times` are those of the entries, from the first.
@@ -73,7 +73,7 @@ impl Store {
             let (range, terms) = (search.range(), search.terms(queue, search.range()));
             let Ok(after) = skip_timers(self, &terms, range);
             let Ok((found, index)) = self.find(&terms, Range { after, ..range }, limit);
-            (found, Position { tick: 0, index })
+            (found, JobPosition { tick: 0, index })
         };
         let job = |index: Index| Some((self.job(queue, index)?, times[index.0 as usize - 1]));
         JobPage { jobs: Vec::into_iter(candidates).filter_map(job).collect(), through }
@@ -83,7 +83,7 @@ impl Store {
     pub(super) fn check_buckets(&self, search: &TimerSearch) {
         let Ok(buckets) = search.buckets(self);
         for (&index, entry) in &self.entries {
-            let position = Position { tick: entry.due_tick(), index };
+            let position = JobPosition { tick: entry.due_tick(), index };
             let found = buckets
                 .iter()
                 .filter(|(term, range)| range.contains(index) && self.postings.contains(&(*term, index)));

@@ -15,7 +15,7 @@ use synod_log::state_machine::queues::{
     Acknowledgement, JobAction, Queue, QueueAction, QueueConfig, QueueOperation, QueueReply, QueueUpdate,
     Receipt, Settlement, Withdrawal,
 };
-use synod_log::value::{Append, ClockOperation, Entry, GrantOperation, Marker, Operation, Value};
+use synod_log::value::{Append, ClockOperation, Entry, GrantOperation, Operation, SystemEntryKind, Value};
 use synod_log::{ApplyError, Ballot, ClusterId, Genesis, Index, Instant, MemberId, Reply, SystemState, Time};
 use synod_sim::random::Random;
 
@@ -109,7 +109,7 @@ impl World {
     }
 
     fn queue(&self) -> &Queue {
-        &self.member.state.queues.all()[NAME]
+        &self.member.state.queues().all()[NAME]
     }
 
     fn progress(&self) -> QueueProgress {
@@ -250,7 +250,10 @@ impl World {
         (0..self.proposals.len()).for_each(|_| self.choose_proposal());
         self.heartbeat();
         assert_eq!(SystemState::decode(self.member.state.encode()).unwrap(), self.member.state);
-        self.store.check_buckets(&TimerSearch::all(self.queue().floor().timer, self.member.state.last_index));
+        self.store.check_buckets(&TimerSearch::all(
+            self.queue().min_cursor().timer,
+            self.member.state.last_index(),
+        ));
         self.choose(on_queue(QueueAction::Requeue(None)), None);
         for index in Vec::from_iter(self.queue().jobs.rows().keys().copied()) {
             self.choose(on_queue(QueueAction::Jobs(JobAction::RetryNow, vec![index])), None);
@@ -270,7 +273,7 @@ impl World {
         self.apply(&Value::SnapshotPoint);
         let state = &self.member.state;
         if let Some(point) = state
-            .trimming
+            .trimming()
             .points
             .iter()
             .rfind(|point| state.exceeds_retention(point, 1) && state.may_trim(point))
@@ -284,7 +287,7 @@ impl World {
             is_leader: true,
             peers: Vec::new(),
             volume: 0,
-            purged: Index(0),
+            cleared_through: Index(0),
             excess_bytes: 0,
         };
         for _ in 0..3 {
@@ -293,15 +296,15 @@ impl World {
                 Some(Step::Run(task)) => {
                     let outcome = task
                         .run(
-                            &member.state.history.manifest,
+                            &member.state.history().manifest,
                             &Tombstones::default(),
-                            member.state.hasher,
+                            member.state.hasher(),
                             member,
                         )
                         .unwrap();
                     member.worker.finish(task.id, Some(outcome), now);
                 }
-                Some(Step::Propose(report)) if member.state.history.task.is_some() => {
+                Some(Step::Propose(report)) if member.state.history().task.is_some() => {
                     self.proposals.push((report.into(), None))
                 }
                 Some(Step::Propose(operation)) => self.choose(operation.into(), None),
@@ -320,21 +323,23 @@ impl World {
 
     fn apply(&mut self, value: &Value) -> Effect {
         let state = &mut self.member.state;
-        let removals = state.history.manifest.removals;
-        let effect = state.apply(state.applied.next(), &value.encode_checked().unwrap()).unwrap();
-        if state.history.manifest.removals != removals {
+        let change_count = state.history().manifest.change_count;
+        let effect = state.apply(state.applied().next(), &value.encode_checked().unwrap()).unwrap();
+        if state.history().manifest.change_count != change_count {
             self.store = Store::default();
             for (index, entry) in
-                self.member.view(&self.member.state.history.manifest).unwrap().after(Index(0))
+                self.member.view(&self.member.state.history().manifest).unwrap().after(Index(0))
             {
                 self.store.add(index, entry);
-                self.coverage
-                    .extend((entry.marker() == Some(Marker::KeyOnly)).then_some("marker without its entry"));
+                self.coverage.extend(
+                    (entry.system_kind() == Some(SystemEntryKind::KeyOnly))
+                        .then_some("marker without its entry"),
+                );
             }
             let waiting = self.dues.iter().filter(|(_, due)| **due > self.now).map(|(index, _)| index);
             for index in waiting.chain(self.model.jobs.keys()) {
                 assert!(
-                    self.store.entries.get(index).is_some_and(|entry| entry.marker().is_none()),
+                    self.store.entries.get(index).is_some_and(|entry| entry.system_kind().is_none()),
                     "{index} was removed"
                 );
             }
@@ -408,13 +413,13 @@ impl World {
             let unfinished = self.model.cancel(indexes);
             assert_eq!(count.unwrap_or(unfinished), unfinished, "cancel of {indexes:?}");
         } else if count == Some(1) {
-            self.model.retry_now(indexes[0], self.member.state.last_index);
+            self.model.retry_now(indexes[0], self.member.state.last_index());
         }
     }
 
     fn check_state(&mut self) {
         let queue = self.queue();
-        assert!(self.member.state.due_clock <= self.now, "the due clock is ahead of the majority");
+        assert!(self.member.state.due_clock() <= self.now, "the due clock is ahead of the majority");
         assert_eq!(queue.cancelled, self.model.cancelled);
         let (jobs, config) = (&queue.jobs, &queue.config);
         let rows = (jobs.rows().len() + queue.dead_letters.len()).max(jobs.backlogs().len());

@@ -1,6 +1,6 @@
 //! A hostile tenant fills each bounded table of the replicated state, and only that tenant is rejected.
 //!
-//! No table can be forgotten: a new field of the state does not compile here, and a new constant in `limits` fails a test,
+//! No table can be forgotten: a new field of the state, or a new constant in `limits`, fails a test,
 //! until it has an attack or the reason why it needs none.
 
 use super::*;
@@ -8,7 +8,7 @@ use crate::remote::SEPARATE;
 use crate::remote::checkpoints::{client_of, save};
 use serde_json::json;
 use std::collections::BTreeSet;
-use synod_log::{SystemState, limits};
+use synod_log::limits;
 
 /// The tables whose rows clients take.
 #[derive(Clone, Copy, Debug)]
@@ -51,44 +51,27 @@ const NOT_SHARED: [&str; 5] = [
 ];
 
 /// The same for the fields of the state.
-const _: fn(SystemState) = |state| {
-    let SystemState {
-        // They have the tables of `SHARED`.
-        sessions: _,
-        consumers: _,
-        queues: _,
-        locks: _,
-        schedules: _,
-        checkpoints: _,
-        history: _,
-        deletion_shares: _,
-        // Only administrators and members add rows.
-        released_timers: _,
-        configurations: _,
-        leaders: _,
-        demotions: _,
-        hold_limits: _,
-        // The log evicts or thins out the rows.
-        conflicts: _,
-        keys: _,
-        trimming: _,
-        timeline: _,
-        overhead: _,
-        chain: _,
-        // They have a fixed size.
-        applied: _,
-        last_index: _,
-        stored_bytes: _,
-        log_time: _,
-        entry_time: _,
-        due_clock: _,
-        timers: _,
-        settings: _,
-        recoveries: _,
-        hasher: _,
-        archive: _,
-    } = state;
-};
+const STATE_FIELDS: [&str; 4] = [
+    // They have the tables of `SHARED`.
+    "sessions consumers queues locks schedules checkpoints history deletion_shares",
+    // Only administrators and members add rows.
+    "released_timers configurations leaders demotions hold_limits",
+    // The log evicts or thins out the rows.
+    "conflicts keys trimming timeline overhead chain",
+    // They have a fixed size.
+    "applied last_index stored_bytes log_time entry_time due_clock timers settings recoveries hasher archive",
+];
+
+#[test]
+fn every_field_of_the_state_has_an_attack_or_needs_none() {
+    let source = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../log/src/state_machine/mod.rs"));
+    let (_, rest) = source.split_once("pub struct SystemState {").unwrap();
+    let (fields, _) = rest.split_once('}').unwrap();
+    let declared: BTreeSet<_> =
+        fields.lines().filter_map(|line| Some(line.trim().split_once(':')?.0)).collect();
+    let listed: BTreeSet<_> = STATE_FIELDS.iter().flat_map(|names| names.split(' ')).collect();
+    assert_eq!(declared, listed);
+}
 
 #[test]
 fn every_limit_has_an_attack_or_needs_none() {

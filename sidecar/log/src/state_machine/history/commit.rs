@@ -126,8 +126,10 @@ impl SystemState {
             Work::Seal(slot) => {
                 let is_possible =
                     slot > self.history.sealed_point.slot && manifest.files.len() < limits::HISTORY_FILES;
-                is_possible
-                    .then_some(Range { after: manifest.sealed, through: self.trimming.point_at(slot)?.index })
+                is_possible.then_some(Range {
+                    after: manifest.sealed_through,
+                    through: self.trimming.point_at(slot)?.index,
+                })
             }
             Work::Rewrite(range) => {
                 self.whole_files(range)?.iter().all(|file| self.is_archived(file)).then_some(range)
@@ -220,7 +222,7 @@ impl SystemState {
     fn commit(&mut self, task: &Task, outcome: Outcome, holders: &BTreeSet<MemberId>) {
         let history = &mut self.history;
         let manifest = Arc::make_mut(&mut history.manifest);
-        let (newest, start) = (manifest.newest_version(), manifest.start());
+        let (newest, start) = (manifest.newest_version(), manifest.min_reader_position());
         let file = outcome.file.map(|file| {
             let same = manifest.files_in(task.range).iter().find(|input| input.digest == file.digest);
             let version = same.map_or(manifest.version.saturating_add(1), |input| input.version);
@@ -238,7 +240,7 @@ impl SystemState {
             }
         }
         if let Some(point) = task.seal {
-            (manifest.sealed, history.was_seal_outdated) = (point.index, false);
+            (manifest.sealed_through, history.was_seal_outdated) = (point.index, false);
             history.sealed_point = core::cmp::max_by_key(history.sealed_point, point, |point| point.slot);
         }
         if let Some(purge) = history.deletions.purge.as_mut().filter(|purge| purge.target == task.purge) {
@@ -252,7 +254,7 @@ impl SystemState {
             self.consumers.note_overrun(outcome.removed);
         }
         self.queues.drop_jobs(&outcome.dropped_jobs, &outcome.overrun, task.due_clock.is_some());
-        self.queues.skip_removed(start, self.history.manifest.start());
+        self.queues.skip_removed(start, self.history.manifest.min_reader_position());
     }
 
     /// Records that entries up to `removed` are gone or changed, so that checks which have seen them are repeated.
@@ -261,10 +263,10 @@ impl SystemState {
             return;
         }
         let manifest = Arc::make_mut(&mut self.history.manifest);
-        manifest.removed = manifest.removed.max(removed);
-        manifest.compacted = manifest.compacted.max(compacted);
+        manifest.last_changed = manifest.last_changed.max(removed);
+        manifest.last_expired_by_default = manifest.last_expired_by_default.max(compacted);
         if !mutant!(RemovalKeepsChecks) {
-            manifest.removals = manifest.removals.wrapping_add(1);
+            manifest.change_count = manifest.change_count.wrapping_add(1);
             self.conflicts.evict_through(removed);
         }
     }
@@ -275,21 +277,21 @@ impl SystemState {
         }
         self.history.end_task();
         let manifest = Arc::make_mut(&mut self.history.manifest);
-        let start = manifest.start();
+        let start = manifest.min_reader_position();
         manifest.files.drain(manifest.positions(range));
         let deletions = &mut self.history.deletions;
-        if range.after.max(manifest.stripped) < range.through.min(deletions.last) {
+        if range.after.max(manifest.purged_through) < range.through.min(deletions.last) {
             deletions.losses = deletions.losses.wrapping_add(1);
         }
         self.keys.note_dropped(range.through);
         self.note_removal(range.through, range.through);
-        self.queues.skip_removed(start, self.history.manifest.start());
+        self.queues.skip_removed(start, self.history.manifest.min_reader_position());
     }
 
     /// Whether a trim to this point loses nothing that must be kept. A log without rules and timers need not seal what has expired.
     pub fn may_trim(&self, point: &SnapshotPoint) -> bool {
         let history = &self.history;
-        if point.index <= history.manifest.sealed {
+        if point.index <= history.manifest.sealed_through {
             return history.is_stored(self.configurations.latest()) || mutant!(TrimWithoutHistoryQuorum);
         }
         let has_only_default = history.rules.is_empty() || mutant!(TrimIgnoresRules);
@@ -302,10 +304,10 @@ impl SystemState {
     /// Records that the slots up to `point` are gone, and so are their unsealed entries. If those have `expired`, then all
     /// earlier ones have too.
     pub(crate) fn note_trim(&mut self, point: SnapshotPoint, expired: bool) {
-        if point.index > self.history.manifest.sealed {
+        if point.index > self.history.manifest.sealed_through {
             self.history.end_task();
             let manifest = Arc::make_mut(&mut self.history.manifest);
-            manifest.sealed = point.index;
+            manifest.sealed_through = point.index;
             manifest.files.retain(|_| !expired);
             self.note_removal(point.index, point.index);
             self.keys.drop_through(point.index);
@@ -313,7 +315,7 @@ impl SystemState {
         self.keys.note_trim(point.index);
         let history = &mut self.history;
         history.sealed_point = core::cmp::max_by_key(history.sealed_point, point, |point| point.slot);
-        self.timeline.forget(|old| old.slot <= point.slot && old.index <= history.manifest.floor());
+        self.timeline.forget(|old| old.slot <= point.slot && old.index <= history.manifest.empty_through());
         self.tick_history();
     }
 }

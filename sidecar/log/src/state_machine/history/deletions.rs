@@ -1,7 +1,7 @@
 //! Tombstones as they are applied, and the stages of their purge (docs: history.md, "Purging").
 
 use super::state::Purge;
-use crate::entry::{Entry, Marker};
+use crate::entry::{Entry, SystemEntryKind};
 use crate::history::Range;
 use crate::limits;
 use crate::settings::nanos;
@@ -67,16 +67,19 @@ impl SystemState {
     ) -> Result<(), CommandError> {
         let mut deletions = self.history.deletions;
         for (index, entry) in (self.last_index.next().0..).map(Index).zip(entries) {
-            match entry.marker() {
-                None | Some(Marker::Withdrawal) => continue,
-                Some(Marker::Delete | Marker::Erase) if deletions.pending >= limits::TOMBSTONES => {
+            match entry.system_kind() {
+                None | Some(SystemEntryKind::Withdrawal) => continue,
+                Some(SystemEntryKind::Delete | SystemEntryKind::Erase)
+                    if deletions.pending >= limits::TOMBSTONES =>
+                {
                     return Err(CommandError::TooManyDeletions);
                 }
-                Some(Marker::Delete | Marker::Erase) => {
+                Some(SystemEntryKind::Delete | SystemEntryKind::Erase) => {
                     (deletions.last, deletions.pending) = (index, deletions.pending + 1);
                     deletions.waiting_since.get_or_insert(self.log_time);
                 }
-                Some(Marker::Idle) if self.is_idle(entry, version) || mutant!(IdleMarkerUnconditional) => {}
+                Some(SystemEntryKind::Idle)
+                    if self.is_idle(entry, version) || mutant!(IdleMarkerUnconditional) => {}
                 Some(_) => return Err(CommandError::Marker),
             }
             deletions.last_tombstone = index;
@@ -133,7 +136,7 @@ impl SystemState {
         let is_due = self.time_to_purge() == Some(Duration::ZERO)
             || deletions.pending >= limits::TOMBSTONES / 8 * 7
             || self.deletion_shares.is_any_nearly_used(deletions.pending);
-        if is_due && deletions.purge.is_none() && deletions.trimmed == self.history.manifest.stripped {
+        if is_due && deletions.purge.is_none() && deletions.trimmed == self.history.manifest.purged_through {
             // Subscribers and conditions in flight must get to see the newest tombstones.
             self.start_purge(
                 self.settings.deduplication_window.min(self.history.rules.policy.purge_within / 32),
@@ -141,28 +144,30 @@ impl SystemState {
         }
         let (manifest, deletions) = (&mut self.history.manifest, &mut self.history.deletions);
         if let Some(purge) = &mut deletions.purge {
-            let rest = manifest.files_in(Range { after: purge.cursor, through: manifest.sealed });
-            purge.cursor = purge.cursor.max(rest.first().map_or(manifest.sealed, |file| file.after));
+            let rest = manifest.files_in(Range { after: purge.cursor, through: manifest.sealed_through });
+            purge.cursor = purge.cursor.max(rest.first().map_or(manifest.sealed_through, |file| file.after));
         }
         if let Some(purge) = deletions.purge.take_if(|purge| purge.cursor >= purge.target) {
-            Arc::make_mut(manifest).stripped = purge.target;
+            Arc::make_mut(manifest).purged_through = purge.target;
             deletions.pending = deletions.pending.saturating_sub(purge.count);
             self.deletion_shares.finish_purge();
             deletions.clearing_since.get_or_insert(purge.since);
             deletions.swept_at = self.applied.next();
         }
         if self.trimming.base.slot >= deletions.swept_at || mutant!(PurgeSkipsSlots) {
-            deletions.trimmed = manifest.stripped;
+            deletions.trimmed = manifest.purged_through;
         }
-        if deletions.clearing_since.is_some() && self.purged_through() >= self.history.manifest.stripped {
+        if deletions.clearing_since.is_some()
+            && self.cleared_through() >= self.history.manifest.purged_through
+        {
             self.history.deletions.clearing_since = None;
         }
     }
 
-    fn purged_through(&self) -> Index {
+    fn cleared_through(&self) -> Index {
         let members = self.configurations.latest().members.keys();
         members
-            .map(|member| self.history.progress_of(*member).purged)
+            .map(|member| self.history.progress_of(*member).cleared_through)
             .fold(self.history.deletions.trimmed, Index::min)
     }
 
@@ -187,19 +192,20 @@ impl SystemState {
                 Some(_) => PurgeDelay::Files(files.len()),
                 None => PurgeDelay::Trim,
             });
-        } else if deletions.trimmed < manifest.stripped {
-            delays.push(if self.is_held(deletions.swept_at) {
+        } else if deletions.trimmed < manifest.purged_through {
+            delays.push(if self.awaits_archive(deletions.swept_at) {
                 PurgeDelay::Archive
             } else {
                 PurgeDelay::Trim
             });
         }
         let members = self.configurations.latest().members.keys().copied();
-        let is_behind = |member: &MemberId| self.history.progress_of(*member).purged < deletions.trimmed;
+        let is_behind =
+            |member: &MemberId| self.history.progress_of(*member).cleared_through < deletions.trimmed;
         delays.extend(members.filter(is_behind).map(PurgeDelay::Member));
         let age = deletions.oldest().map(|since| self.log_time.saturating_sub(since));
         PurgeStatus {
-            through: self.purged_through(),
+            through: self.cleared_through(),
             archive_through: self.archive.map(|_| deletions.archive_purged),
             last_deletion: deletions.last,
             age,

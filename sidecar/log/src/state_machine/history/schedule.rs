@@ -58,7 +58,7 @@ impl SystemState {
         let deletions = &self.history.deletions;
         point.slot < deletions.swept_at
             || deletions.purge.is_some_and(|purge| {
-                purge.cursor >= self.history.manifest.sealed && purge.target > point.index
+                purge.cursor >= self.history.manifest.sealed_through && purge.target > point.index
             }) && self.ready_purge(self.reader_hold()).is_some()
     }
 
@@ -71,14 +71,14 @@ impl SystemState {
     }
 
     /// The shortest span of log time that history waits for, if it waits. Log time must then advance in an idle log too.
-    pub fn history_timer(&self) -> Option<Duration> {
+    pub fn history_wait(&self) -> Option<Duration> {
         let history = &self.history;
         let waits = |HistoryFile { expiry, .. }: &HistoryFile| {
             expiry.due_at.is_some()
                 || expiry.streams_through.is_some()
                 || expiry.held.or(expiry.jobs).is_some()
         };
-        let may_expire = !history.rules.is_empty() && self.last_index > history.manifest.sealed
+        let may_expire = !history.rules.is_empty() && self.last_index > history.manifest.sealed_through
             || history.manifest.files.iter().any(waits);
         let purge = history.deletions.oldest();
         let timers = [
@@ -100,7 +100,7 @@ impl SystemState {
         });
         let outgrown = self.streams_outgrown_through();
         let have_streams_changed = |file: &HistoryFile| {
-            let through = file.expiry.streams_through.filter(|through| *through < manifest.sealed);
+            let through = file.expiry.streams_through.filter(|through| *through < manifest.sealed_through);
             through.is_some_and(|through| {
                 Some(through) <= outgrown || self.age_of_examination(file) >= self.seal_age()
             })
@@ -116,7 +116,7 @@ impl SystemState {
         let (sealed, distance) = (&self.history.sealed_point, self.seal_distance(volume));
         // Until its slots are trimmed, a seal only takes more space.
         let untrimmed = sealed.stored_bytes.saturating_sub(self.trimming.base.stored_bytes);
-        if self.is_held(sealed.slot) && untrimmed >= (2 * distance).max(volume / 8) {
+        if self.awaits_archive(sealed.slot) && untrimmed >= (2 * distance).max(volume / 8) {
             return None;
         }
         let is_urgent = self.does_purge_need_more_than(sealed);

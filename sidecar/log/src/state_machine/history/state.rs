@@ -16,11 +16,11 @@ pub struct Progress {
     /// Whether it has lost one of them since. That stops no trim, or a file that is lost everywhere would fill the disks.
     pub has_damage: bool,
     /// Its volume has no byte of what was deleted up to this index.
-    pub purged: Index,
+    pub cleared_through: Index,
     /// The last [`Tiering::epoch`] in which it had all that was [required](History::required).
     pub epoch: u64,
 }
-stored!(Progress: version, has_damage, purged, epoch);
+stored!(Progress: version, has_damage, cleared_through, epoch);
 
 /// The settings of tiering.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

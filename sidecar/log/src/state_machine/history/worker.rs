@@ -32,7 +32,7 @@ pub struct Local {
     /// The size of its volume in bytes; 0 if that is unknown.
     pub volume: u64,
     /// The highest [`Deletions::trimmed`](super::Deletions::trimmed) for which it has cleared its volume.
-    pub purged: Index,
+    pub cleared_through: Index,
     /// By how much its volume is fuller than it should be with tiering, in bytes.
     pub excess_bytes: u64,
 }
@@ -143,7 +143,8 @@ impl Worker {
         self.failures.retain(|_, backoff| local.now < backoff.until.after(MAX_REWRITE_BACKOFF));
         if let Some(range) = history.failed.filter(|_| self.last_failure != history.last_task) {
             self.last_failure = history.last_task;
-            let longest = if range.after == history.manifest.sealed { MAX_WAIT } else { MAX_REWRITE_BACKOFF };
+            let longest =
+                if range.after == history.manifest.sealed_through { MAX_WAIT } else { MAX_REWRITE_BACKOFF };
             let delay =
                 self.failures.get(&range.after).map_or(MIN_WAIT, |last| (last.delay * 2).min(longest));
             self.failures.insert(range.after, Backoff::new(local.now, delay));
@@ -169,7 +170,7 @@ fn new_progress(
     let mut progress = Progress {
         version: history.manifest.newest_version().max(reported.version),
         has_damage: false,
-        purged: local.purged.max(reported.purged),
+        cleared_through: local.cleared_through.max(reported.cleared_through),
         epoch: if has_required { history.tiering.epoch } else { reported.epoch },
     };
     for missing in history.manifest.files.iter().filter(|file| copy_of(file) < file.minimum()) {

@@ -15,7 +15,7 @@ mod operation;
 mod queue;
 
 pub use super::outcome::{Lease, QueueReply, Receipt};
-pub use crate::entry::Position;
+pub use crate::entry::JobPosition;
 pub use crate::jobs::{Backlog, Cursor, JobFilter, Match, QueryVersion};
 pub(super) use admission::LogEnd;
 pub use config::QueueConfig;

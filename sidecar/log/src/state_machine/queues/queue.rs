@@ -134,7 +134,7 @@ impl Queue {
     }
 
     /// The earliest of its own cursor and those of its groups.
-    pub fn floor(&self) -> Cursor {
+    pub fn min_cursor(&self) -> Cursor {
         self.jobs.backlogs().values().fold(self.scanned, |floor, backlog| floor.meet(backlog.after))
     }
 
@@ -143,12 +143,17 @@ impl Queue {
         let job = self.jobs.rows().keys().next().filter(|_| !mutant!(TrimPastJob));
         let dead = self.dead_letters.keys().next().filter(|_| !mutant!(TrimPastDeadLetter));
         let rows = job.into_iter().chain(dead).chain(self.expedited.keys().next());
-        rows.map(|index| index.previous()).fold(self.floor().index, Index::min)
+        rows.map(|index| index.previous()).fold(self.min_cursor().index, Index::min)
     }
 
     /// The index up to which workers have nothing left to do.
     pub(crate) fn finished_through(&self) -> Index {
-        self.jobs.rows().keys().take(1).map(|oldest| oldest.previous()).fold(self.floor().index, Index::min)
+        self.jobs
+            .rows()
+            .keys()
+            .take(1)
+            .map(|oldest| oldest.previous())
+            .fold(self.min_cursor().index, Index::min)
     }
 
     /// Checks that the log, trimmed through this index, has all that the queue needs.

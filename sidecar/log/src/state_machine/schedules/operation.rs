@@ -107,7 +107,7 @@ impl ScheduleConfig {
             "`cron` and `time_zone` have at most 255 bytes each"
         } else if self.entry.size() > limits::SCHEDULE_ENTRY_BYTES {
             "a schedule's `entry` has at most 8 KiB: keep larger data in a table"
-        } else if self.entry.marker().is_some() || self.entry.has_due() {
+        } else if self.entry.system_kind().is_some() || self.entry.has_due() {
             "a schedule's `entry` cannot be a tombstone, or have a due time"
         } else if headers.len() + TICK_HEADERS.len() > limits::HEADERS
             || TICK_HEADERS.iter().any(|name| headers.contains_key(*name))

@@ -17,10 +17,10 @@ pub(super) struct CoordinationSample {
 impl CoordinationSample {
     pub(super) fn new(state: &SystemState) -> CoordinationSample {
         CoordinationSample {
-            locks: state.locks.held(),
-            waiters: state.locks.waiters(),
-            schedules: state.schedules.all().len(),
-            next_tick: state.schedules.next_due(Time(0)),
+            locks: state.locks().held(),
+            waiters: state.locks().waiters(),
+            schedules: state.schedules().all().len(),
+            next_tick: state.schedules().next_due(Time(0)),
         }
     }
 

@@ -15,8 +15,8 @@ pub(super) async fn register_history(registry: &mut Registry, shared: &Shared) {
     let read = handle.inspect(|state| {
         let purge = state.purge_status();
         (
-            state.history.clone(),
-            state.stored_bytes,
+            state.history().clone(),
+            state.stored_bytes(),
             state.unsealed_bytes(),
             purge.through,
             purge.age.unwrap_or_default(),
@@ -41,7 +41,7 @@ pub(super) async fn register_history(registry: &mut Registry, shared: &Shared) {
         ("history_files_missing", "History files that are absent or damaged at this member", missing as u64),
         ("history_bytes", "Size of the history files", manifest.bytes()),
         ("history_entry_bytes", "Size of their entries without compression", entry_bytes),
-        ("history_sealed_index", "The last index that is sealed", manifest.sealed.0),
+        ("history_sealed_index", "The last index that is sealed", manifest.sealed_through.0),
         ("history_unsealed_bytes", "Size of the slots that are not sealed", unsealed),
         ("history_slows_appends", "Whether appends are slowed until seals catch up", is_slowing.into()),
         ("history_cache_bytes", "Approximate memory of cached blocks", store.cache_bytes() as u64),

@@ -122,7 +122,7 @@ impl Service {
         }
         let exemption =
             operation.as_append().is_some_and(Append::is_needed_by_worker).then_some(Exemption::JobResult);
-        let deletes = |append: &Append| append.entries.iter().all(|entry| entry.marker().is_some());
+        let deletes = |append: &Append| append.entries.iter().all(|entry| entry.system_kind().is_some());
         let exemption =
             exemption.or(operation.as_append().is_some_and(deletes).then_some(Exemption::Tombstones));
         self.admit(context, handle, operation, exemption).await

@@ -24,10 +24,13 @@ impl Service {
         let handle = self.shared.handle();
         let position = handle.inspect(move |state| {
             // Rules keep entries before those that the default retention has removed.
-            let history = &state.history;
-            let first =
-                if history.rules.is_empty() { history.manifest.compacted } else { history.manifest.start() };
-            state.consumers.positions.get(&name).map_or(first, |position| first.min(*position))
+            let history = state.history();
+            let first = if history.rules.is_empty() {
+                history.manifest.last_expired_by_default
+            } else {
+                history.manifest.min_reader_position()
+            };
+            state.consumers().positions.get(&name).map_or(first, |position| first.min(*position))
         });
         Ok(position.await?.unwrap_or_default())
     }

@@ -62,8 +62,10 @@ impl Service {
         mode: Mode,
     ) -> Result<Comparison> {
         let (handle, name) = (self.shared.handle(), request.name.clone());
-        let live =
-            handle.inspect(move |state| Some(state.queues.all().get(&name)?.config.clone())).await?.flatten();
+        let live = handle
+            .inspect(move |state| Some(state.queues().all().get(&name)?.config.clone()))
+            .await?
+            .flatten();
         let Some(mut declared) = request.config.clone() else {
             return Ok(if live.is_some() { Comparison::Current } else { Comparison::Absent });
         };
@@ -103,7 +105,7 @@ impl Service {
         mode: Mode,
     ) -> Result<Comparison> {
         let (handle, name) = (self.shared.handle(), request.name.clone());
-        let live = handle.inspect(move |state| state.schedules.all().get(&name).cloned()).await?.flatten();
+        let live = handle.inspect(move |state| state.schedules().all().get(&name).cloned()).await?.flatten();
         match request.config.clone().map(schedules::from_proto).transpose()? {
             None if live.is_none() => Ok(Comparison::Absent),
             // The ticks of a grant's schedule would end with the grant.

@@ -53,17 +53,17 @@ impl Exemption {
                 | Seek { index, .. }
                 | Lease { index, .. }),
             ) => {
-                let position = *state.consumers.positions.get(change.name())?;
+                let position = *state.consumers().positions.get(change.name())?;
                 if matches!(change, Seek { .. }) && *index < position {
                     return None;
                 }
                 let is_passed = |point: Index| position < point && point <= *index;
-                match state.trimming.points.iter().any(|point| is_passed(point.index)) {
+                match state.trimming().points.iter().any(|point| is_passed(point.index)) {
                     true => Exemption::Release,
                     false => Exemption::Position,
                 }
             }
-            Operation::Queue(operation) if state.queues.all().contains_key(&operation.name) => {
+            Operation::Queue(operation) if state.queues().all().contains_key(&operation.name) => {
                 match operation.action {
                     QueueAction::Delete => Exemption::Release,
                     QueueAction::Claim { .. } => Exemption::Claim,

@@ -26,7 +26,7 @@ fn with(append: Append, Trace(trace): &Trace, settings: &Settings) -> Append {
     let mut headers = 0;
     let traced = append.entries.iter().map(|entry| {
         // A tombstone has nothing but its tag.
-        if entry.marker().is_some() {
+        if entry.system_kind().is_some() {
             return Some(entry.clone());
         }
         let mut all = entry.headers();

@@ -56,7 +56,7 @@ impl DraftSink {
         let log = self.log.ok_or_else(|| Error::local("the restored log was not begun"))?;
         log.finish(state, Ballot::ZERO, member, name).map_err(Error::local)?;
         self.checkpoints.move_to(&self.dir).map_err(checkpoint_error)?;
-        move_history(&self.dir, &state.history.manifest.files).map_err(history_error)?;
+        move_history(&self.dir, &state.history().manifest.files).map_err(history_error)?;
         Ok(member)
     }
 }
@@ -105,7 +105,7 @@ impl Sink for DraftSink {
         let resumed = Draft::resume(&self.dir, self.cluster);
         let (log, state) =
             resumed.inspect_err(|error| tracing::warn!(%error, "the restore starts over")).ok()??;
-        tracing::info!(index = state.last_index.0, "found the draft of an earlier restore");
+        tracing::info!(index = state.last_index().0, "found the draft of an earlier restore");
         Some((self.log.insert(log).trim_through(), state))
     }
 

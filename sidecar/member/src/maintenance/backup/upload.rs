@@ -173,8 +173,9 @@ impl Session {
     /// A trim or a rewrite may remove what an older view names. That is no failure, so the round is repeated a few times.
     async fn round_despite_trims(&mut self, is_flush: bool, has_failed: bool) -> Result<()> {
         let handle = self.job.state.shared().handle();
-        let extent =
-            async || handle.inspect(|state| (state.trimming.base, state.history.manifest.clone())).await.ok();
+        let extent = async || {
+            handle.inspect(|state| (state.trimming().base, state.history().manifest.clone())).await.ok()
+        };
         let mut outcome = self.round(is_flush, has_failed).await;
         let mut seen = None;
         for _ in 0..MAX_REPEATS {

@@ -88,7 +88,7 @@ impl Checkpoints {
         {
             return Err(Error::Superseded { newest: newest.index });
         }
-        let removed = self.shared().handle().watch_history().borrow().manifest.removed;
+        let removed = self.shared().handle().watch_history().borrow().manifest.last_changed;
         if index < removed && !is_named {
             return Err(Error::Compacted { first: removed.next() });
         }

@@ -20,7 +20,7 @@ pub(super) async fn run(space: &Space, handle: &Handle) {
         let volume = space.bytes().1;
         let read = handle.inspect(move |state| {
             // Slower appends do not help seals that fail or wait for the archive.
-            let is_working = state.history.task.is_some();
+            let is_working = state.history().task.is_some();
             let rate =
                 append_rate(state.unsealed_bytes(), state.seal_distance(volume)).filter(|_| is_working);
             (largest_output(state, volume), rate, is_working)
@@ -38,7 +38,7 @@ pub(super) async fn run(space: &Space, handle: &Handle) {
 /// The space that the next seal or the rewrite of one file may take, in bytes, with an eighth more for its tables.
 fn largest_output(state: &SystemState, volume: u64) -> u64 {
     let seal = state.seal_distance(volume).min(state.unsealed_bytes());
-    state.history.manifest.files.iter().map(|file| file.length).fold(seal, u64::max) / 8 * 9
+    state.history().manifest.files.iter().map(|file| file.length).fold(seal, u64::max) / 8 * 9
 }
 
 /// The allowed bytes per second, if they are limited. They fall as the backlog grows, so it settles where seals keep up.

@@ -48,7 +48,7 @@ impl Protection {
     async fn read(handle: &Handle, space: &Space) -> Option<Protection> {
         let is_low = space.level() >= SpaceLevel::Low;
         let read = handle.inspect(move |state| {
-            let (history, configuration) = (state.history.clone(), state.configurations.latest());
+            let (history, configuration) = (state.history().clone(), state.configurations().latest());
             let may_make_room = is_low && history.is_intact(configuration);
             Protection { is_stored_on_quorum: history.is_stored(configuration), may_make_room, history }
         });
@@ -89,7 +89,7 @@ impl Collector {
         // A member that is out of space gets no read point until it has removed these.
         let is_replaced = |file: &Candidate| {
             self.once_listed.contains(&file.digest)
-                || file.range.is_some_and(|range| range.through <= manifest.floor())
+                || file.range.is_some_and(|range| range.through <= manifest.empty_through())
         };
         if !garbage.iter().all(is_replaced) {
             match handle.read_point(Consistency::Linearizable, Instant::now() + READ_POINT_TIMEOUT).await {

@@ -32,7 +32,7 @@ pub(super) async fn run(shared: &Shared, handle: &Handle) {
         if tried_since.elapsed() >= FULL_PASS_INTERVAL {
             (tried, tried_since) = (BTreeMap::new(), began);
         }
-        let sealed = history.borrow().manifest.sealed;
+        let sealed = history.borrow().manifest.sealed_through;
         let cutoffs = move |state: &SystemState| {
             Vec::from_iter(
                 state.idle_cutoffs().map(|(category, cutoff)| (category.clone(), cutoff.min(sealed))),

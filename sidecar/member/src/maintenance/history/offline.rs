@@ -88,9 +88,9 @@ impl Disks {
     /// If a file or slot that may have one cannot be read.
     pub fn tombstones(&self, manifest: &Manifest, through: Index) -> Result<Tombstones, TaskError> {
         let mut tombstones = Tombstones::default();
-        let files = manifest.files_in(Range { after: manifest.stripped, through }).iter();
+        let files = manifest.files_in(Range { after: manifest.purged_through, through }).iter();
         let sealed = files.flat_map(|file| self.read_file(file, |reader| reader.tombstones(file.through)));
-        let slots = self.read_slots(Range { after: manifest.sealed, through });
+        let slots = self.read_slots(Range { after: manifest.sealed_through, through });
         for read in sealed.chain(slots.map(|read| read.map(|(index, logged)| (index, logged.entry)))) {
             let (index, entry) = read?;
             tombstones.add(index, &entry);
@@ -109,7 +109,7 @@ impl Disks {
             if after.files_in(task.range).iter().any(is_needed)
                 && let Err(error) = self
                     .tombstones(before, task.purge)
-                    .and_then(|deleted| task.run(before, &deleted, plan.state.hasher, self))
+                    .and_then(|deleted| task.run(before, &deleted, plan.state.hasher(), self))
             {
                 tracing::warn!(%error, range = %task.range, "a history file cannot be rebuilt");
             }

@@ -53,7 +53,10 @@ impl PeerHistory for PeerHistoryService {
         self.context.authorize(request.extensions(), request.get_ref().between.as_ref()).await?;
         let handle = self.context.shared.handle();
         let read = handle.inspect(|state| {
-            state.history.is_intact(state.configurations.latest()).then(|| state.history.manifest.clone())
+            state
+                .history()
+                .is_intact(state.configurations().latest())
+                .then(|| state.history().manifest.clone())
         });
         let Ok(Some(Some(manifest))) = read.await else {
             return Err(Status::unavailable("no quorum has all files"));
@@ -100,7 +103,7 @@ pub(super) async fn read_evictable(handle: &Handle) -> Vec<Digest> {
     }
     let read = handle.inspect(|state| {
         state
-            .history
+            .history()
             .manifest
             .files
             .iter()

@@ -41,7 +41,7 @@ impl Purger {
         }
         let waited = self.began.get_or_insert_with(Instant::now).elapsed();
         self.next_step = Some(Instant::now() + (waited / PAUSE_DIVISOR).min(MAX_PAUSE));
-        let Ok(Some(base)) = handle.inspect(|state| state.trimming.base.slot).await else { return };
+        let Ok(Some(base)) = handle.inspect(|state| state.trimming().base.slot).await else { return };
         // `swept_at` may be that of a later purge, whose slots are not trimmed yet.
         if !handle.purge_slots(deletions.swept_at.min(base), COPY_BYTES * (1 + waited.as_secs())).await {
             return;

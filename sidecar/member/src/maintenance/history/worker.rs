@@ -37,7 +37,8 @@ pub(super) async fn run(context: &Context, handle: &Handle, evictor: &Evictor) {
         files.mark_unchanged();
         let paused = evictor.pause().await;
         let has_no_garbage = collector.collect(handle, shared.space()).await;
-        let is_purging = seen.deletions.trimmed > purger.through().max(seen.progress_of(member).purged);
+        let is_purging =
+            seen.deletions.trimmed > purger.through().max(seen.progress_of(member).cleared_through);
         if is_purging && has_no_garbage {
             purger.step(handle, &seen.deletions).await;
         }
@@ -46,7 +47,7 @@ pub(super) async fn run(context: &Context, handle: &Handle, evictor: &Evictor) {
         let next = handle.inspect(move |state| {
             (
                 worker.next(state, &local, |file| store.local_copy(file)),
-                state.history.manifest.clone(),
+                state.history().manifest.clone(),
                 worker,
             )
         });
@@ -106,7 +107,7 @@ fn local(context: &Context, handle: &Handle, member: MemberId, purged: Index) ->
         is_leader,
         peers,
         volume: space.bytes().1,
-        purged,
+        cleared_through: purged,
         excess_bytes: excess_bytes(space),
     }
 }

@@ -389,7 +389,7 @@ impl Recovery {
     /// Fetches or rebuilds the history files that this disk lacks, and returns the plan that gives up the rest.
     async fn gather_history(&self, mut plan: Plan) -> Plan {
         let (handle, mut missing) = (self.0.context.shared.handle(), Vec::new());
-        for file in &plan.state.history.manifest.files {
+        for file in &plan.state.history().manifest.files {
             // The new log takes a remote file from the archive, which has its tables too.
             if !file.is_remote()
                 && !handle.history_store().has(file)
@@ -410,7 +410,7 @@ impl Recovery {
     /// Fetches checkpoints that the kept log names and this disk lacks; returns those that no survivor has.
     async fn fetch_missing_checkpoints(&self, plan: &Plan) -> Vec<Index> {
         let mut lost = Vec::new();
-        for checkpoint in &plan.checkpoints {
+        for checkpoint in &plan.state.checkpoints().states() {
             if let Err(error) = self.0.checkpoints.ensure_local(*checkpoint, None).await {
                 tracing::warn!(%error, index = checkpoint.index.0, "a checkpoint would be lost");
                 lost.push(checkpoint.index);

@@ -4,7 +4,7 @@ use super::disk::{DiskEvent, PurgeJob};
 use super::in_flight::{APPENDS_IN_FLIGHT_BYTES, InFlight, InFlightPermit};
 use super::lock_watches::{LockChanges, LockWatches};
 use super::peers::Link;
-use super::reports::{ApplicationState, History, StatusReport, StatusSummary};
+use super::reports::{ApplicationState, ClusterHistory, StatusReport, StatusSummary};
 use crate::replica::entry_cache::{EntryCache, Position};
 use crate::replica::history::applied::AppliedHistory;
 use crate::replica::history::store::HistoryStore;
@@ -83,7 +83,7 @@ pub(crate) enum Command {
     DamagedSnapshot(Slot),
     Space(Volume, BTreeSet<MemberId>),
     Status(oneshot::Sender<StatusReport>),
-    History(oneshot::Sender<History>),
+    History(oneshot::Sender<ClusterHistory>),
     ApplicationState(oneshot::Sender<ApplicationState>),
     LogView(oneshot::Sender<Option<LogView>>),
     Inspect(Inspection),
@@ -338,7 +338,7 @@ impl Handle {
     ///
     /// # Errors
     /// If the driver has stopped.
-    pub async fn history(&self) -> Result<History, RequestError> {
+    pub async fn history(&self) -> Result<ClusterHistory, RequestError> {
         let (reply, response) = oneshot::channel();
         self.send_command(Command::History(reply));
         response.await.map_err(|_| RequestError::Stopping)

@@ -28,7 +28,7 @@ pub use in_flight::APPENDS_IN_FLIGHT_BYTES;
 pub(crate) use lock_watches::LockChanges;
 pub use peers::Identity;
 pub(crate) use peers::Link;
-pub use reports::{ApplicationState, History, StatusReport, StatusSummary};
+pub use reports::{ApplicationState, ClusterHistory, StatusReport, StatusSummary};
 pub use slot_reads::PageSize;
 use synod_log::query::TermKey;
 
@@ -95,7 +95,7 @@ fn new_node(state: DurableState) -> Result<Node, Fatal> {
     node.offer_term_key(TermKey(clock::random_bytes()?));
     // The first leader of any later version begins to count the overhead.
     let is_v0_2 =
-        node.system().is_some_and(|system| system.newest_leader().is_some() && system.overhead.is_none());
+        node.system().is_some_and(|system| system.newest_leader().is_some() && system.overhead().is_none());
     if is_undecided && is_v0_2 {
         let why =
             "version 0.2 has left an unreadable WAL record, which may have been the only copy of a promise";
@@ -107,7 +107,7 @@ fn new_node(state: DurableState) -> Result<Node, Fatal> {
 /// Makes the core read no format level above `readable`, even if this build could decode it.
 fn limit_format_level(node: &mut Node, readable: u32) -> Result<(), DecodeError> {
     node.set_readable_level(readable);
-    match node.system().map(|system| system.settings.format_level) {
+    match node.system().map(|system| system.settings().format_level) {
         Some(level) if level > readable => {
             Err(DecodeError::Unknown { what: "format level", found: level.into() })
         }
@@ -147,7 +147,7 @@ fn stored_position(system: &bytes::Bytes) -> Result<Position, DecodeError> {
         return Ok(Position::default());
     }
     let system = SystemState::decode(system.clone())?;
-    Ok(Position::new(system.applied, system.last_index, Some(&system)))
+    Ok(Position::new(system.applied(), system.last_index(), Some(&system)))
 }
 
 /// The loop around the core.
@@ -210,7 +210,7 @@ impl Driver {
         }
         let cache = Arc::new(EntryCache::new(position, node.first_slot_index()));
         cache.reset_history(node.system());
-        let checkpoints = node.system().map(|system| system.checkpoints.clone()).unwrap_or_default();
+        let checkpoints = node.system().map(|system| system.checkpoints().clone()).unwrap_or_default();
         let checkpoints = watch::Sender::new(checkpoints);
         let summary = watch::Sender::new(StatusSummary::of(&node));
         let healed = watch::Sender::new(0);
@@ -374,8 +374,10 @@ impl Driver {
 
     /// Warns once when entry times get ahead of this member's clock.
     fn check_entry_time(&mut self) {
-        let ahead =
-            self.node.system().map_or(Duration::ZERO, |system| clock::ahead_of_wall_clock(system.entry_time));
+        let ahead = self
+            .node
+            .system()
+            .map_or(Duration::ZERO, |system| clock::ahead_of_wall_clock(system.entry_time()));
         if !ahead.is_zero() && !self.time_is_ahead {
             tracing::warn!(
                 seconds = ahead.as_secs(),
@@ -555,7 +557,7 @@ impl Driver {
         self.cache.extend(applied, self.node.system());
         self.publish_checkpoints();
         if let Some(system) = self.node.system() {
-            self.lock_watches.publish(&system.locks);
+            self.lock_watches.publish(system.locks());
         }
         let now = StatusSummary::of(&self.node);
         self.summary.send_if_modified(|summary| {

@@ -22,7 +22,7 @@ pub struct StatusReport {
 
 /// The configurations and leaderships so far.
 #[derive(Clone, Debug, Default)]
-pub struct History {
+pub struct ClusterHistory {
     /// Oldest first.
     pub configurations: Vec<Configuration>,
     /// Fencing epoch and ballot of each leadership, oldest first.
@@ -71,14 +71,14 @@ impl StatusSummary {
             // A leader may apply the first entry of its successor before it learns that it was replaced.
             leads: node.role() == Role::Leader && newest.map(|(_, ballot)| ballot) == node.leader(),
             leader: node.leader().map(|ballot| ballot.member),
-            recoveries: system.map_or(0, |system| system.recoveries),
-            settings: system.map(|system| system.settings),
+            recoveries: system.map_or(0, |system| system.recoveries()),
+            settings: system.map(|system| *system.settings()),
             readable_level: node.readable_level(),
             no_room: node.disk_full(),
             is_full_alone: node.is_full_alone(),
             is_behind: node.is_behind(),
-            archive: system.and_then(|system| system.archive),
-            demotion: system.and_then(|system| system.demotions.current),
+            archive: system.and_then(|system| system.archive()),
+            demotion: system.and_then(|system| system.demotions().current),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::Driver;
 use super::pending::{Pending, Reply};
-use super::reports::{ApplicationState, History, StatusReport};
+use super::reports::{ApplicationState, ClusterHistory, StatusReport};
 use crate::runtime::clock;
 use std::sync::atomic::Ordering;
 use synod_log::ApplyError;
@@ -50,12 +50,12 @@ impl Driver {
     pub(super) fn report(&self) -> StatusReport {
         let status = self.node.status(clock::now());
         let configuration = self.node.system().map(|system| {
-            let latest = system.configurations.latest();
-            let governing = system.configurations.at(status.chosen_through.next());
+            let latest = system.configurations().latest();
+            let governing = system.configurations().at(status.chosen_through.next());
             (latest.clone(), governing.version == latest.version)
         });
         let system = self.node.system();
-        let entry_time_ahead = system.map(|s| clock::ahead_of_wall_clock(s.entry_time)).unwrap_or_default();
+        let entry_time_ahead = system.map(|s| clock::ahead_of_wall_clock(s.entry_time())).unwrap_or_default();
         StatusReport { status, configuration, entry_time_ahead }
     }
 
@@ -65,14 +65,14 @@ impl Driver {
             return ApplicationState { first_index, last_index, ..ApplicationState::default() };
         };
         ApplicationState {
-            consumers: system.consumers.positions.clone(),
+            consumers: system.consumers().positions.clone(),
             consumer_expiry: system
-                .consumers
+                .consumers()
                 .expiries()
                 .map(|(name, expiry)| (name.clone(), expiry))
                 .collect(),
-            checkpoints: system.checkpoints.clone(),
-            configuration: Some(system.configurations.latest().clone()),
+            checkpoints: system.checkpoints().clone(),
+            configuration: Some(system.configurations().latest().clone()),
             first_index,
             last_index,
         }
@@ -87,14 +87,14 @@ impl Driver {
 
     /// Publishes the checkpoints that the log names, if they have changed.
     pub(super) fn publish_checkpoints(&self) {
-        let Some(listed) = self.node.system().map(|system| &system.checkpoints) else { return };
+        let Some(listed) = self.node.system().map(|system| system.checkpoints()) else { return };
         self.checkpoints
             .send_if_modified(|published| std::mem::replace(published, listed.clone()) != *listed);
     }
 
-    pub(super) fn history(&self) -> History {
-        self.node.system().map_or_else(History::default, |system| History {
-            configurations: system.configurations.all().to_vec(),
+    pub(super) fn history(&self) -> ClusterHistory {
+        self.node.system().map_or_else(ClusterHistory::default, |system| ClusterHistory {
+            configurations: system.configurations().all().to_vec(),
             leaders: system.leaderships(),
         })
     }

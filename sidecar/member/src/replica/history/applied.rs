@@ -23,7 +23,7 @@ pub(crate) struct Published {
 
 impl Published {
     fn set_unloaded(&mut self, through: Index) {
-        self.unloaded = if through > self.history.manifest.stripped { through } else { Index(0) };
+        self.unloaded = if through > self.history.manifest.purged_through { through } else { Index(0) };
     }
 }
 
@@ -58,7 +58,7 @@ impl AppliedHistory {
     pub(crate) fn advance(&self, history: &History, applied: &[Applied]) {
         let (deletions, stripped) = match &*self.read().history {
             before if before == history => return,
-            before => (before.deletions, before.manifest.stripped),
+            before => (before.deletions, before.manifest.purged_through),
         };
         // Members that start later cannot have the lost tombstones, and all must agree.
         if history.deletions.losses != deletions.losses {
@@ -71,8 +71,8 @@ impl AppliedHistory {
             let entries = applied.iter().flat_map(|slot| (slot.first.0..).zip(&slot.entries));
             entries.for_each(|(index, entry)| tombstones.add(Index(index), entry));
         }
-        if history.manifest.stripped > stripped {
-            Arc::make_mut(&mut published.tombstones).prune(history.manifest.stripped);
+        if history.manifest.purged_through > stripped {
+            Arc::make_mut(&mut published.tombstones).prune(history.manifest.purged_through);
             published.generation += 1;
             let unloaded = published.unloaded;
             published.set_unloaded(unloaded);

@@ -81,8 +81,10 @@ impl ReadView {
         if self.files(range, direction).next().is_some()
             && (direction == Direction::Forward || unsealed.is_none())
         {
-            let (view, sealed) =
-                (self.clone(), Range { through: range.through.min(self.history.manifest.sealed), ..range });
+            let (view, sealed) = (
+                self.clone(),
+                Range { through: range.through.min(self.history.manifest.sealed_through), ..range },
+            );
             let page = run_blocking(move || view.scan_files(sealed, direction, bounds)).await?;
             if !page.entries.is_empty() {
                 return Ok(page);
@@ -139,7 +141,7 @@ impl ReadView {
         indexes: &[Index],
         bytes: usize,
     ) -> Result<(Vec<(Index, LogEntry)>, usize), ReadError> {
-        let sealed = self.history.manifest.sealed;
+        let sealed = self.history.manifest.sealed_through;
         let (mut entries, mut examined, mut left) = (Vec::new(), 0, bytes.max(1));
         while let Some(&first) = indexes.get(examined).filter(|_| left > 0) {
             let rest = &indexes[examined..];

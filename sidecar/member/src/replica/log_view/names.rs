@@ -102,8 +102,10 @@ impl Listing {
             self.record(&name, last);
         }
         if self.kind == NameKind::Stream {
-            for last in
-                self.names.values_mut().filter(|last| last.index <= manifest.sealed && !last.is_tombstone)
+            for last in self
+                .names
+                .values_mut()
+                .filter(|last| last.index <= manifest.sealed_through && !last.is_tombstone)
             {
                 let range = Range { after: last.index.previous(), through: last.index };
                 last.time = view.first_sealed_time(range)?.and_then(|(_, time)| time);
@@ -125,7 +127,7 @@ impl NameCache {
         through: Index,
         page: Listing,
     ) -> Result<Listing, ReadError> {
-        let sealed = view.history.manifest.sealed;
+        let sealed = view.history.manifest.sealed_through;
         let cached = loop {
             self.0.take_if(|(range, cached)| range.after != sealed || !cached.covers(&page));
             let empty = || {

@@ -137,7 +137,7 @@ impl Searcher {
         if unsealed.is_some_and(|unsealed| unsealed.after.next() < view.handle.first_unsealed()) {
             return Err(ReadError::Pending);
         }
-        let through = index.through().max(view.history.manifest.sealed).min(range.through);
+        let through = index.through().max(view.history.manifest.sealed_through).min(range.through);
         Ok(Searcher { view, index, through })
     }
 
@@ -310,8 +310,8 @@ impl Source for ResolverSource<'_> {
         self.searcher.through
     }
 
-    fn removals(&self) -> u64 {
-        self.searcher.view.history.manifest.removals
+    fn change_count(&self) -> u64 {
+        self.searcher.view.history.manifest.change_count
     }
 
     fn first_match(
@@ -357,7 +357,7 @@ impl Source for ResolverSource<'_> {
         if let Some(file) = view.evicted_file(index) {
             return Ok(self.evicted_entry(file, index)?.map(|logged| logged.entry));
         }
-        if index <= view.history.manifest.sealed {
+        if index <= view.history.manifest.sealed_through {
             return Ok(view.sealed_entry(index)?.map(|logged| logged.entry));
         }
         let (first, entries) = &mut *self.recent.borrow_mut();

@@ -50,7 +50,7 @@ async fn load_page(view: ReadView, deadline: Instant) -> Result<(), ReadError> {
     if through > view.handle.position().index {
         return Err(ReadError::Pending);
     }
-    let all = Range { after: view.history.manifest.stripped, through };
+    let all = Range { after: view.history.manifest.purged_through, through };
     let Some(range) = view.unsealed(all) else {
         return run_blocking(move || load_sealed_page(&view, all)).await;
     };

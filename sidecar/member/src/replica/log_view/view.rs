@@ -127,12 +127,12 @@ impl ReadView {
 
     /// Whether no entry from this index on is hidden, changed or removed.
     pub(crate) fn is_unchanged_from(&self, index: Index) -> bool {
-        index >= self.horizon && index > self.history.manifest.removed
+        index >= self.horizon && index > self.history.manifest.last_changed
     }
 
     /// The part of `range` that is read from the slots.
     pub(super) fn unsealed(&self, range: Range) -> Option<Range> {
-        let after = range.after.max(self.history.manifest.sealed);
+        let after = range.after.max(self.history.manifest.sealed_through);
         (after < range.through).then_some(Range { after, ..range })
     }
 

@@ -78,7 +78,7 @@ impl Leases {
     /// The length of the lease that the leader of `ballot` asks for with a heartbeat; zero for none.
     pub(crate) fn requested_duration(&self, shared: &Shared, ballot: Ballot) -> Duration {
         let given_up = self.given_up == Some(ballot) && !mutant!(LeaseAfterLeaderTransfer);
-        let wanted = shared.state().settings.leases && !given_up;
+        let wanted = shared.state().settings().leases && !given_up;
         if wanted { shared.settings().timeout } else { Duration::ZERO }
     }
 
@@ -114,7 +114,7 @@ impl Node {
             return false;
         }
         let me = self.shared.me;
-        let configuration = self.shared.state().configurations.at(self.shared.chosen_through.next());
+        let configuration = self.shared.state().configurations().at(self.shared.chosen_through.next());
         let granted = |member: &MemberId| match proposer.progress.get(member) {
             _ if *member == me => true,
             progress => progress.is_some_and(|p| p.lease_until > now),

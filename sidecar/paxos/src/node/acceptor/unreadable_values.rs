@@ -23,7 +23,7 @@ impl Node {
         promisers.retain(|member| !proposer.undecided.contains(member) || mutant!(UndecidedDeniesVote));
         let reported =
             |member: &MemberId| proposer.unreadable.get(&slot).is_some_and(|by| by.contains(member));
-        let conf = system.configurations.at(slot);
+        let conf = system.configurations().at(slot);
         let may_hold = conf.voters().filter(|voter| reported(voter) || !promisers.contains(voter)).collect();
         if !conf.has_quorum(&may_hold) && slot > proposer.reported_chosen {
             return Some(Value::NoOp.encode());

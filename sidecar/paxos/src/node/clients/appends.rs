@@ -249,7 +249,7 @@ impl Node {
     /// Rejects an operation above the log's format level. The level itself may rise only when every member
     /// has recently said that it can read the next one, which only the leader knows.
     pub(crate) fn check_format_level(&self, now: Instant, operation: &Operation) -> Option<Rejection> {
-        let actual = self.shared.system.as_ref()?.settings.format_level;
+        let actual = self.shared.system.as_ref()?.settings().format_level;
         let needed = operation.level();
         if mutant!(LevelIgnored) {
             return None;
@@ -270,7 +270,7 @@ impl Node {
         };
         // A member that is being added has not reported its level yet.
         let adding = proposer.pending_change.as_ref().map(|pending| pending.entry.change.member());
-        let members = self.shared.state().configurations.latest().members.keys().copied().chain(adding);
+        let members = self.shared.state().configurations().latest().members.keys().copied().chain(adding);
         let level = settings.format_level;
         let mut behind = members.filter(|member| !self.member_supports_level(now, *member, level));
         behind.next().map(|member| Rejection::NotEveryMember { member, level })

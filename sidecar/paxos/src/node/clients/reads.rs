@@ -104,7 +104,7 @@ impl Reads {
         if shared.chains.has_diverged() && !mutant!(ChainNotCompared) {
             return;
         }
-        let index = shared.system.as_ref().map(|s| s.last_index).unwrap_or_default();
+        let index = shared.system.as_ref().map(|s| s.last_index()).unwrap_or_default();
         while let Some(&(point, request)) = self.ready_at.first()
             && point <= shared.chosen_through
         {

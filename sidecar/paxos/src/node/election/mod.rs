@@ -191,8 +191,8 @@ impl Node {
             && self.rows.damaged_slots().is_empty()
             && self.remaining_lease_wait(now, self.shared.me, leader_transfer).is_none()
             && self.shared.system.as_ref().is_some_and(|s| {
-                s.applied == self.shared.chosen_through
-                    && s.configurations.at(self.shared.chosen_through.next()).is_voter(self.shared.me)
+                s.applied() == self.shared.chosen_through
+                    && s.configurations().at(self.shared.chosen_through.next()).is_voter(self.shared.me)
             })
     }
 
@@ -238,7 +238,7 @@ impl Node {
     /// All other members whose promise may be needed: the voters of every configuration in force or pending.
     pub(crate) fn phase_one_voters(&self) -> Vec<MemberId> {
         let next = self.shared.chosen_through.next();
-        let configurations = self.shared.state().configurations.from(next);
+        let configurations = self.shared.state().configurations().from(next);
         let voters: BTreeSet<_> = configurations.flat_map(|c| c.voters()).collect();
         voters.into_iter().filter(|voter| *voter != self.shared.me).collect()
     }
@@ -295,7 +295,7 @@ impl Node {
     fn count_pre_vote(&mut self, now: Instant) {
         let Some(pre_vote) = &self.election.pre_vote else { return };
         let next = self.shared.chosen_through.next();
-        if self.shared.state().configurations.from(next).all(|c| c.has_quorum(&pre_vote.willing)) {
+        if self.shared.state().configurations().from(next).all(|c| c.has_quorum(&pre_vote.willing)) {
             self.campaign(now, None);
         }
     }

@@ -246,7 +246,7 @@ impl Node {
 
     /// The counters that heartbeats carry, so that followers can recognize an old copy of each other's disks.
     pub(crate) fn member_counters(&self) -> Vec<(MemberId, Counters)> {
-        let members = self.shared.state().configurations.latest().members.keys();
+        let members = self.shared.state().configurations().latest().members.keys();
         members.filter_map(|member| Some((*member, *self.peers.0.get(member)?))).collect()
     }
 
@@ -307,7 +307,7 @@ impl Node {
         if self.needs_handshake() {
             peers.extend(&self.handshake.joining_peers);
             if let Some(system) = &self.shared.system {
-                peers.extend(system.configurations.latest().members.keys());
+                peers.extend(system.configurations().latest().members.keys());
                 peers.extend(self.phase_one_voters());
             }
         }
@@ -493,7 +493,7 @@ impl Node {
         responders.insert(self.shared.me);
         if self.handshake.has_waited || mutant!(StartDoesNotWait) {
             let next = self.shared.chosen_through.next();
-            return self.shared.state().configurations.from(next).all(|c| c.has_quorum(&responders));
+            return self.shared.state().configurations().from(next).all(|c| c.has_quorum(&responders));
         }
         let Some(listed) = &self.handshake.listed else { return false };
         let has_voters = self.phase_one_voters().iter().all(|voter| responders.contains(voter));
@@ -505,7 +505,7 @@ impl Node {
     /// configuration without them is in force. As acceptors they are heard until they retire.
     pub(crate) fn is_rejected_sender(&self, from: MemberId, message: &Message) -> bool {
         let campaigns = matches!(message, Message::PreVote(_) | Message::Prepare(_));
-        let configurations = &self.shared.state().configurations;
+        let configurations = self.shared.state().configurations();
         campaigns
             && configurations.removal_slot(from).is_some()
             && configurations.from(self.shared.chosen_through.next()).all(|c| !c.is_voter(from))
@@ -523,7 +523,7 @@ impl Node {
     /// Retires this member: the prefix in which it voted is safe without it. Only an applied entry that
     /// removes this very id creates a tombstone.
     pub(crate) fn handle_retire(&mut self, Retire { version, slot }: Retire) {
-        if self.shared.state().configurations.removal_slot(self.shared.me) != Some(slot) {
+        if self.shared.state().configurations().removal_slot(self.shared.me) != Some(slot) {
             return;
         }
         self.shared.disk.write(Write::Tombstone { version, slot });

@@ -41,7 +41,7 @@ impl Node {
     /// A disk that forgot a promotion might take itself for the only voter. One that forgot that a removal is in force
     /// would wait forever for a voter that has retired.
     pub(crate) fn protect_configuration(&mut self, slot: Slot) {
-        let newest = self.shared.state().configurations.latest();
+        let newest = self.shared.state().configurations().latest();
         let is_change = slot == newest.slot || slot.next() == newest.effective_from;
         if is_change && !mutant!(ConfigurationStoredOnce) {
             self.shared.disk.begin_generation();
@@ -105,7 +105,7 @@ impl Node {
             return None;
         }
         let mut absent = BTreeMap::new();
-        for configuration in self.shared.state().configurations.from(self.shared.chosen_through.next()) {
+        for configuration in self.shared.state().configurations().from(self.shared.chosen_through.next()) {
             for (id, member) in &configuration.members {
                 let is_present = self.shared.connected.contains(id) && self.handshake.responders.contains(id);
                 if member.voter && *id != self.shared.me && !is_present {

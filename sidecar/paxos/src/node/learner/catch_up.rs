@@ -75,7 +75,7 @@ impl CatchUp {
 
     /// Whether more is missing than can still be in transit.
     fn is_far_behind(&self, shared: &Shared) -> bool {
-        self.known.0 > shared.chosen_through.0 + shared.state().configurations.alpha()
+        self.known.0 > shared.chosen_through.0 + shared.state().configurations().alpha()
     }
 
     /// Requests missing slots. A short gap first gets a heartbeat interval, since its Accepts may still be in
@@ -207,7 +207,7 @@ impl Node {
     /// still votes, and no later entry (docs: security.md, "Who is trusted").
     fn last_slot_readable_by(&self, member: MemberId) -> Slot {
         let removed =
-            self.shared.system.as_ref().and_then(|system| system.configurations.removal_slot(member));
+            self.shared.system.as_ref().and_then(|system| system.configurations().removal_slot(member));
         match (removed, &self.genesis) {
             (Some(slot), Some(genesis)) => Slot(slot.0.saturating_add(u64::from(genesis.alpha))).previous(),
             _ => Slot(u64::MAX),

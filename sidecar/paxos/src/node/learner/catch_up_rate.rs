@@ -189,7 +189,7 @@ impl Node {
     /// whole log. It is never this leader, which is busier than any of them.
     pub(crate) fn catch_up_source_for(&self, now: Instant, member: MemberId) -> Option<MemberId> {
         let (proposer, shared) = (self.proposer.as_ref()?, &self.shared);
-        let alpha = shared.state().configurations.alpha();
+        let alpha = shared.state().configurations().alpha();
         let behind = proposer.progress.get(&member).map_or(Slot(0), |progress| progress.chosen_through);
         if behind.0 + alpha >= shared.chosen_through.0 {
             return None;

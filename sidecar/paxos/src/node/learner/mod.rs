@@ -106,9 +106,8 @@ impl Node {
             proposer.phase = Phase::Serving(slot);
             proposer.probe = None;
             // Count the time since the last leader's newest batch, as far as this member saw it pass. But no
-            // client could extend a lease or renew a lock without a leader.
-            let has_leases = self.shared.state().queues.all().values().any(|queue| queue.jobs.leased() > 0)
-                || self.shared.state().locks.held() > 0;
+            // client could renew a lease without a leader.
+            let has_leases = self.shared.state().has_client_leases();
             proposer
                 .last_batch_at
                 .get_or_insert(self.log_time_seen.filter(|_| !has_leases).unwrap_or(self.clock));

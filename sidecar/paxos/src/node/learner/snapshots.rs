@@ -189,7 +189,7 @@ impl Snapshots {
         let digest = xxh3_128(&state);
         let known = self.held.get(&slot).copied().flatten();
         let is_valid = known.is_none_or(|known| known == digest)
-            && SystemState::decode(state.clone()).is_ok_and(|system| system.applied == slot);
+            && SystemState::decode(state.clone()).is_ok_and(|system| system.applied() == slot);
         if !is_valid {
             repair.bad_copies += 1;
             return self.request_repair(shared, now);
@@ -373,7 +373,7 @@ impl Snapshots {
         let state = self.fetch.take()?.bytes();
         if xxh3_128(&state) == digest
             && let Ok(system) = SystemState::decode(state.clone())
-            && system.applied == slot
+            && system.applied() == slot
         {
             return Some((system, state));
         }
@@ -399,19 +399,19 @@ impl Node {
     /// Makes the snapshot the system state. The promised ballot, rows above its slot, identity and
     /// incarnation do not change.
     fn install(&mut self, from: MemberId, mut system: SystemState, state: Bytes) {
-        let slot = system.applied;
+        let slot = system.applied();
         // A leader must not continue if a snapshot goes past what it knows to be chosen.
         self.step_down("a snapshot shows that the log advanced without this leader");
         if mutant!(SnapshotWithoutSessions) {
-            system.sessions = synod_log::state_machine::sessions::Sessions::default();
+            *system.tamper().sessions = synod_log::state_machine::sessions::Sessions::default();
         }
         if mutant!(SnapshotWithoutConfiguration) {
-            system.configurations.forget_pending(slot);
+            system.tamper().configurations.forget_pending(slot);
         }
         if mutant!(SessionRowLost) {
-            system.sessions.drop_one_outcome();
+            system.tamper().sessions.drop_one_outcome();
         }
-        let index = system.last_index;
+        let index = system.last_index();
         // The snapshot's log time corresponds to now: it includes the time that passed here since the last
         // batch.
         self.log_time_seen = Some(self.clock);

@@ -160,7 +160,7 @@ impl Node {
         for command in commands.iter().filter(|command| command.origin.member == me) {
             self.appends.note_proposed(command.origin.request, ballot);
             if mutant!(AcknowledgedEarly) {
-                let tail = self.shared.system.as_ref().map(|s| s.last_index).unwrap_or_default();
+                let tail = self.shared.system.as_ref().map(|s| s.last_index()).unwrap_or_default();
                 let (first, last) = (tail.next(), tail.plus(command.entry_count() as u64));
                 let outcome = Ok(synod_log::Reply::Appended { first, last, duplicate: false });
                 self.shared.output(crate::Output::CommandReply { request: command.origin.request, outcome });
@@ -196,7 +196,7 @@ impl Node {
         let proposer = self.proposer.as_mut()?;
         let mut time = self.wall.min(Time::LATEST);
         if !mutant!(EntryTimeGoesBack) {
-            time = time.max(system.entry_time).max(proposer.entry_time);
+            time = time.max(system.entry_time()).max(proposer.entry_time);
         }
         proposer.entry_time = time;
         Some(time)
@@ -219,7 +219,8 @@ impl Node {
                 *fence = system.slot_of_fence(*fence);
             }
             if command.payload_bytes() > MAX_UNSTRIPPED_ITEMS * self.shared.bounds.item {
-                system.strip_rejected(&mut command.operation, position == 0 && slot == system.applied.next());
+                system
+                    .strip_rejected(&mut command.operation, position == 0 && slot == system.applied().next());
             }
         }
         let advance = proposer.advance_log_time(now, system);

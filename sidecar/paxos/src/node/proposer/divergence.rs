@@ -24,20 +24,20 @@ impl Node {
         }
         let (_, probe) = *proposer
             .probe
-            .get_or_insert((now, ChainPoint { slot: system.applied, chain: system.chain.head }));
-        let newer = system.chain.points.last().filter(|(slot, _)| *slot > probe.slot);
+            .get_or_insert((now, ChainPoint { slot: system.applied(), chain: system.chain().head }));
+        let newer = system.chain().points.last().filter(|(slot, _)| *slot > probe.slot);
         Some(newer.map_or(probe, |&(slot, chain)| ChainPoint { slot, chain }))
     }
 
     /// This member's chain at a recent slot or at a replicated chain point.
     fn chain_at(&self, slot: Slot) -> Option<u128> {
         let recent = self.shared.chains.at(slot).map(|point| point.chain);
-        recent.or_else(|| self.shared.system.as_ref()?.chain.at(slot))
+        recent.or_else(|| self.shared.system.as_ref()?.chain().at(slot))
     }
 
     /// The response to a heartbeat's chain point: this member's chain there, or at its newest earlier point.
     pub(crate) fn chain_point_for(&self, requested: Option<ChainPoint>) -> Option<ChainPoint> {
-        let points = &self.shared.system.as_ref()?.chain.points;
+        let points = &self.shared.system.as_ref()?.chain().points;
         let requested = requested?.slot;
         let earlier = points.iter().rev().find(|(slot, _)| *slot <= requested);
         self.shared.chains.at(requested).or(earlier.map(|&(slot, chain)| ChainPoint { slot, chain }))
@@ -94,7 +94,7 @@ impl Node {
         }
         let (since, disputed) = *proposer.diverged_since.get_or_insert((now, point.slot));
         let Some(system) = &self.shared.system else { return };
-        let configuration = system.configurations.at(point.slot.next());
+        let configuration = system.configurations().at(point.slot.next());
         let agreed = groups.iter().find(|(_, members)| configuration.has_quorum(members));
         match agreed.map(|(chain, members)| (*chain, members.iter().copied().collect::<Vec<_>>())) {
             Some((chain, agreed)) => {
@@ -139,7 +139,7 @@ impl Node {
         if own == at.chain || agreed.contains(&self.shared.me) {
             return;
         }
-        if self.shared.state().configurations.at(at.slot.next()).has_quorum(&agreed) {
+        if self.shared.state().configurations().at(at.slot.next()).has_quorum(&agreed) {
             self.quarantine_as_diverged(at, self.shared.chains.last_common_index(&history));
         } else {
             // The two logs do not even agree on their voters, so this member cannot tell which one has forked.
@@ -149,7 +149,7 @@ impl Node {
 
     /// Quarantines this member. `common` is the last index at which its log is known to equal the quorum's.
     fn quarantine_as_diverged(&mut self, at: ChainPoint, common: Option<Index>) {
-        let last = self.shared.state().last_index;
+        let last = self.shared.state().last_index();
         let entries = match common {
             Some(common) if common >= last => format!("its entries, up to index {last}, are the quorum's"),
             Some(common) => format!("its entries {} to {last} may exist on no other member", common.next()),

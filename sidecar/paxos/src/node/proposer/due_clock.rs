@@ -1,4 +1,4 @@
-//! The leader's part in delayed jobs: it derives the time from the voters' clocks (docs: protocol.md, "Delayed jobs").
+//! The leader derives the due clock from the voters' clocks (docs: protocol.md, "Delayed jobs").
 
 use crate::node::Node;
 use crate::types::{Instant, Time};
@@ -13,7 +13,7 @@ impl Node {
     /// Reads the clocks of the voters; `None` until a majority has answered a heartbeat.
     fn read_clocks(&mut self, now: Instant) -> Option<ClockReading> {
         let (system, proposer) = (self.shared.system.as_ref()?, self.proposer.as_mut()?);
-        let configuration = system.configurations.at(self.shared.chosen_through.next());
+        let configuration = system.configurations().at(self.shared.chosen_through.next());
         let (voters, mut recent, mut estimates) = (configuration.voters().count(), Vec::new(), Vec::new());
         for voter in configuration.voters() {
             let own = (voter == self.shared.me).then_some((self.wall, now));
@@ -23,10 +23,10 @@ impl Node {
             // The voter read its clock after the request, so that now shows no more than the sum.
             let age = now.since(requested);
             estimates.push(Time(time.0.saturating_add(due::micros(age))));
-            recent.extend((age <= system.settings.election.timeout).then_some(time));
+            recent.extend((age <= system.settings().election.timeout).then_some(time));
         }
         let majority = due::majority_time(recent, voters).unwrap_or_default();
-        proposer.due_clock = proposer.due_clock.max(system.due_clock).max(majority);
+        proposer.due_clock = proposer.due_clock.max(system.due_clock()).max(majority);
         Some(ClockReading { reached: proposer.due_clock, delay_start: due::delay_start(estimates, voters)? })
     }
 
@@ -39,11 +39,11 @@ impl Node {
         }
     }
 
-    /// The batch that advances the due clock, if a timer or a schedule may be due.
+    /// The batch that advances the due clock, if the state waits for a time that has come.
     pub(super) fn due_clock_batch(&mut self, now: Instant) -> Option<Value> {
         let system = self.shared.system.as_ref()?;
         let step = if self.shared.space.quorum_full { FULL_DISK_STEP } else { 0 };
-        let wakeup = system.next_wakeup()?.max(Time(system.due_clock.0.saturating_add(step)));
+        let wakeup = system.next_wakeup()?.max(Time(system.due_clock().0.saturating_add(step)));
         let time = Some(self.read_clocks(now)?.reached)
             .filter(|time| *time >= wakeup && !self.shared.space.is_spent())?;
         Some(Value::internal_batch(

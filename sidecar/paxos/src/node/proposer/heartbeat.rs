@@ -110,7 +110,7 @@ impl Node {
     /// All members that get heartbeats: those of the newest configuration and of the one in force, and
     /// removed members that are connected.
     fn heartbeat_targets(&self) -> Vec<MemberId> {
-        let configurations = &self.shared.state().configurations;
+        let configurations = self.shared.state().configurations();
         let mut all: BTreeSet<MemberId> = configurations.latest().members.keys().copied().collect();
         all.extend(configurations.at(self.shared.chosen_through.next()).members.keys());
         all.extend(self.shared.connected.iter().filter(|m| configurations.removed().contains_key(m)));
@@ -201,7 +201,7 @@ impl Node {
 
     pub(crate) fn handle_heartbeat_reply(&mut self, now: Instant, from: MemberId, reply: HeartbeatReply) {
         let (timeout, chosen) = (self.shared.settings().timeout, self.shared.chosen_through);
-        let drift = self.shared.state().settings.clock_drift_percent;
+        let drift = self.shared.state().settings().clock_drift_percent;
         let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == reply.ballot) else { return };
         // Contact counts from when the heartbeat was sent, since a late response proves no more than that. The
         // same applies to a lease.
@@ -239,7 +239,7 @@ impl Node {
             .map(|(m, _)| *m)
             .collect();
         responders.insert(self.shared.me);
-        self.shared.state().configurations.at(self.shared.chosen_through.next()).has_quorum(&responders)
+        self.shared.state().configurations().at(self.shared.chosen_through.next()).has_quorum(&responders)
     }
 
     /// Whether heartbeats and Accepts claim a quorum. This becomes false well before the leader steps down.

@@ -236,7 +236,7 @@ impl Node {
         let next = self.shared.chosen_through.next();
         let Some(proposer) = self.proposer.as_mut().filter(|p| !p.is_leading()) else { return };
         let Some(system) = &self.shared.system else { return };
-        if !proposer.has_promise_quorum(system.configurations.at(next), self.shared.chosen_through) {
+        if !proposer.has_promise_quorum(system.configurations().at(next), self.shared.chosen_through) {
             return;
         }
         proposer.phase = Phase::Recovering;
@@ -262,17 +262,17 @@ impl Node {
         let Some(system) = &self.shared.system else { return false };
         // The alpha-window: no proposal in slot j before every slot up to j - alpha is chosen.
         let unchecked = mutant!(AlphaUnchecked) && proposer.phase == Phase::Recovering;
-        if slot.0 > chosen_through.0 + system.configurations.alpha() && !unchecked {
+        if slot.0 > chosen_through.0 + system.configurations().alpha() && !unchecked {
             return false;
         }
-        if !system.configurations.at(slot).is_voter(self.shared.me) {
+        if !system.configurations().at(slot).is_voter(self.shared.me) {
             // A removed leader finishes what it may propose, then transfers leadership. It does not wait for promises
             // here: members that know of its removal give none.
             self.transfer_leadership_when_removed(now);
             return false;
         }
         // Phase 1 for a slot needs a quorum of the slot's own configuration.
-        if !proposer.has_promise_quorum(system.configurations.at(slot), chosen_through) {
+        if !proposer.has_promise_quorum(system.configurations().at(slot), chosen_through) {
             return false;
         }
         if self.rows.get(slot).is_some_and(|row| row.chosen) {
@@ -309,8 +309,10 @@ impl Node {
                 // LeaderStart settles the commands of every earlier ballot. So everything that recovery proposed
                 // must be applied first, and every known configuration must have promised.
                 let chosen_through = self.shared.chosen_through;
-                let covered =
-                    system.configurations.from(slot).all(|c| proposer.has_promise_quorum(c, chosen_through));
+                let covered = system
+                    .configurations()
+                    .from(slot)
+                    .all(|c| proposer.has_promise_quorum(c, chosen_through));
                 if slot != self.shared.chosen_through.next() || !covered {
                     return false;
                 }
@@ -329,14 +331,14 @@ impl Node {
     fn drive_serving_slot(&mut self, now: Instant, slot: Slot) -> bool {
         let transferring = self.is_transferring();
         let Some(system) = &self.shared.system else { return false };
-        let filling = system.configurations.latest().effective_from > slot;
+        let filling = system.configurations().latest().effective_from > slot;
         let Some(proposer) = self.proposer.as_mut() else { return false };
         if transferring && !filling {
             return false;
         }
         if let Some(change) = proposer.pending_change.as_mut().filter(|c| c.slot.is_none()) {
             let value = Value::Configuration(change.entry.clone());
-            let within = value.level() <= system.settings.format_level;
+            let within = value.level() <= system.settings().format_level;
             let value = value.encode_checked().filter(|_| within);
             if value.is_some() {
                 change.slot = Some(slot);
@@ -400,7 +402,7 @@ impl Node {
 
     /// Voters of the slot's configuration and all members of the newest one, without this member.
     pub(crate) fn followers_for_slot(&self, slot: Slot) -> Vec<MemberId> {
-        let configurations = &self.shared.state().configurations;
+        let configurations = self.shared.state().configurations();
         let mut all: BTreeSet<MemberId> = configurations.at(slot).voters().collect();
         all.extend(configurations.latest().members.keys());
         all.remove(&self.shared.me);
@@ -409,7 +411,7 @@ impl Node {
 
     /// Whether `member` is among [`Node::followers_for_slot`] the slot.
     pub(crate) fn is_follower(&self, slot: Slot, member: MemberId) -> bool {
-        let configurations = &self.shared.state().configurations;
+        let configurations = self.shared.state().configurations();
         let follows =
             configurations.at(slot).is_voter(member) || configurations.latest().members.contains_key(&member);
         follows && member != self.shared.me
@@ -427,7 +429,7 @@ impl Node {
         for slot in slots {
             let Some(flight) = proposer.in_flight.get_mut(slot) else { continue };
             flight.votes.insert(from);
-            if system.configurations.at(*slot).has_quorum(&flight.votes) {
+            if system.configurations().at(*slot).has_quorum(&flight.votes) {
                 let votes = core::mem::take(&mut flight.votes);
                 proposer.remove_in_flight(*slot);
                 if proposer.in_flight.is_empty() && !votes.contains(&me) {

@@ -167,7 +167,7 @@ impl Node {
     /// Whether the promise of `member` may be needed: it is a voter in force or pending, or a learner that is
     /// about to vote.
     fn needs_promise_of(&self, member: MemberId) -> bool {
-        let configurations = &self.shared.state().configurations;
+        let configurations = self.shared.state().configurations();
         let voter = configurations.from(self.shared.chosen_through.next()).any(|c| c.is_voter(member));
         let caught_up =
             self.proposer.as_ref().and_then(|p| p.progress.get(&member)).is_some_and(|p| p.caught_up);
@@ -179,7 +179,7 @@ impl Node {
         if self.proposer.is_none() {
             return;
         }
-        let configurations = &self.shared.state().configurations;
+        let configurations = self.shared.state().configurations();
         let mut peers: BTreeSet<MemberId> = configurations.latest().members.keys().copied().collect();
         peers.extend(self.phase_one_voters());
         peers.remove(&self.shared.me);

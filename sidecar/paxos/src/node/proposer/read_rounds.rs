@@ -94,7 +94,7 @@ impl Node {
     pub(crate) fn confirm_reads(&mut self, now: Instant) {
         let Some(proposer) = self.proposer.as_mut().filter(|p| !p.reads.0.is_empty()) else { return };
         let Some(system) = &self.shared.system else { return };
-        let configuration = system.configurations.at(self.shared.chosen_through.next());
+        let configuration = system.configurations().at(self.shared.chosen_through.next());
         let confirmed = proposer.confirmed_round(self.shared.me, configuration);
         // While chains differ, this leader's log may be the wrong one.
         let disputed = proposer.diverged_since.is_some();

@@ -22,7 +22,7 @@ pub(crate) struct WindowBudget {
 impl WindowBudget {
     /// Maximum number of terms in a batch of several commands.
     pub(crate) fn per_batch(system: &SystemState) -> usize {
-        (system.settings.conflict_window as usize).div_ceil(BATCH_DIVISOR)
+        (system.settings().conflict_window as usize).div_ceil(BATCH_DIVISOR)
     }
 
     pub(crate) fn note_proposed(&mut self, slot: Slot, terms: usize) {
@@ -31,7 +31,7 @@ impl WindowBudget {
 
     /// Whether another batch may be formed.
     pub(crate) fn has_capacity(&mut self, system: &SystemState) -> bool {
-        while let Some((_, terms)) = self.in_flight.pop_front_if(|(slot, _)| *slot <= system.applied) {
+        while let Some((_, terms)) = self.in_flight.pop_front_if(|(slot, _)| *slot <= system.applied()) {
             self.applied_since_refresh += terms;
         }
         self.in_flight.iter().map(|(_, terms)| terms).sum::<usize>() < WindowBudget::per_batch(system)
@@ -39,7 +39,8 @@ impl WindowBudget {
 
     /// Whether the checks of waiting commands must be refreshed now.
     pub(crate) fn take_refresh(&mut self, system: &SystemState) -> bool {
-        let is_due = self.applied_since_refresh * REFRESH_DIVISOR >= system.settings.conflict_window as usize;
+        let is_due =
+            self.applied_since_refresh * REFRESH_DIVISOR >= system.settings().conflict_window as usize;
         if is_due {
             self.applied_since_refresh = 0;
         }

@@ -23,14 +23,14 @@ pub(crate) struct Chains {
 impl Chains {
     /// Records the chain of a state that was loaded, installed, or advanced by a slot.
     pub(crate) fn record(&mut self, system: &SystemState) {
-        let point = ChainPoint { slot: system.applied, chain: system.chain.head };
+        let point = ChainPoint { slot: system.applied(), chain: system.chain().head };
         if self.recent.back().is_some_and(|(last, _)| last.slot.next() != point.slot) {
             self.recent.clear();
         }
         if self.recent.len() == MAX_RECENT_SLOTS {
             self.recent.pop_front();
         }
-        self.recent.push_back((point, system.last_index));
+        self.recent.push_back((point, system.last_index()));
         while let Some(entry) = self.expected.first_entry().filter(|entry| *entry.key() <= point.slot) {
             let (slot, chain) = entry.remove_entry();
             self.expect(ChainPoint { slot, chain });

@@ -298,8 +298,8 @@ impl Disk {
         {
             let state = system.encode();
             (self.system_bytes, self.value_bytes) = (state.len(), 0);
-            let write = Write::System { applied: system.applied, state };
-            self.system_issued = system.applied;
+            let write = Write::System { applied: system.applied(), state };
+            self.system_issued = system.applied();
             self.system_changed = false;
             self.write(write);
         }

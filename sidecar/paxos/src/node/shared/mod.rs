@@ -64,7 +64,7 @@ impl Shared {
             cluster: from_genesis.or(disk.joined.map(|(cluster, _)| cluster)),
             connected: BTreeSet::new(),
             space: Space::default(),
-            chosen_through: system.as_ref().map_or(Slot(0), |s| s.applied),
+            chosen_through: system.as_ref().map_or(Slot(0), |s| s.applied()),
             trim_through: disk.trim_through,
             chains: Chains::default(),
             system,
@@ -78,7 +78,7 @@ impl Shared {
     }
 
     pub(crate) fn settings(&self) -> ElectionSettings {
-        let of_the_log = || self.system.as_ref().map(|s| s.settings.election);
+        let of_the_log = || self.system.as_ref().map(|s| s.settings().election);
         self.election_override.or_else(of_the_log).unwrap_or_default()
     }
 
@@ -97,7 +97,7 @@ impl Shared {
     /// Number of slots above the chosen prefix for which a member takes Accepts. It bounds memory; later
     /// slots are learnt.
     pub(crate) fn accept_window(&self) -> u64 {
-        2 * self.state().configurations.alpha() + 64
+        2 * self.state().configurations().alpha() + 64
     }
 
     /// Whether so much waits for the disk that no more rows may be fetched.
@@ -123,7 +123,7 @@ impl Shared {
         let level = self
             .system
             .as_ref()
-            .map_or(synod_log::Settings::MIN_FORMAT_LEVEL, |system| system.settings.format_level);
+            .map_or(synod_log::Settings::MIN_FORMAT_LEVEL, |system| system.settings().format_level);
         debug_assert!(message.level() <= level, "level {level}: {message:?}");
         if !matches!(message, Message::Forward(_)) {
             self.sent += message.value_bytes() as u64;

@@ -51,14 +51,10 @@ impl Space {
         self.level == SpaceLevel::Spent
     }
 
-    /// Whether a leader has no space for this operation. The result of a job, a tombstone and a cancellation may use the
-    /// first half of the reserve, since they free space.
+    /// Whether a leader has no space for this operation. An append that frees space may use the first half of the reserve.
     pub(crate) fn rejects(&self, operation: &Operation) -> bool {
         self.quorum_full
-            && operation.as_append().is_some_and(|append| {
-                !(append.is_needed_by_worker() || append.entries.iter().all(|entry| entry.marker().is_some()))
-                    || self.level == SpaceLevel::Spent
-            })
+            && operation.as_append().is_some_and(|append| !append.frees_space() || self.is_spent())
     }
 
     /// Takes the space for a learnt row from the budget. Returns false if too little is left.
@@ -148,7 +144,7 @@ impl Node {
         if !self.is_out_of_space() || mutant!(SpentMemberIgnoresTrims) {
             return;
         }
-        let point = self.shared.state().trimming.point_at(through);
+        let point = self.shared.state().trimming().point_at(through);
         if let Some(point) = point {
             self.snapshots.trim(&mut self.shared, point);
         }
@@ -187,7 +183,7 @@ impl Node {
                 || shared.connected.contains(member) && (is_new || keeps_up)
                 || mutant!(AbsentVoterHasSpace)
         };
-        shared.state().configurations.from(shared.chosen_through.next()).any(|configuration| {
+        shared.state().configurations().from(shared.chosen_through.next()).any(|configuration| {
             let mut up: BTreeSet<MemberId> =
                 configuration.voters().filter(|voter| !full.contains(voter)).filter(is_up).collect();
             let has_space = configuration.has_quorum(&up);

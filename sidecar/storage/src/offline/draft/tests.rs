@@ -29,10 +29,10 @@ impl Restore {
 
     /// Adds a slot, and commits it as if its transaction were full.
     fn push(&mut self, value: &Value) -> Slot {
-        let effect = self.state.apply(self.state.applied.next(), &value.encode()).unwrap();
+        let effect = self.state.apply(self.state.applied().next(), &value.encode()).unwrap();
         self.draft.push(&value.encode(), &effect, &self.state).unwrap();
         self.draft.commit(&self.state).unwrap();
-        self.state.applied
+        self.state.applied()
     }
 
     fn append(&mut self, payloads: &[&'static str]) {
@@ -67,7 +67,7 @@ impl Restore {
         let opened = open_member(self.dir.path(), Some(CLUSTER)).unwrap();
         let entry =
             |index| opened.reader.entries(Index(index), Index(index), 1, 1).unwrap().remove(0).entry.payload;
-        (opened.state.clone(), (first..=self.state.last_index.0).map(entry).collect())
+        (opened.state.clone(), (first..=self.state.last_index().0).map(entry).collect())
     }
 }
 

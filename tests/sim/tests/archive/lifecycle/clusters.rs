@@ -41,7 +41,7 @@ impl Cluster {
 
     fn serve(&mut self, random: &mut Random) {
         let (log, hold) = (&mut self.log, self.hold);
-        if log.last().demotions.current.is_none() && random.chance(self.load) {
+        if log.last().demotions().current.is_none() && random.chance(self.load) {
             match random.below(3) {
                 // A slot without entries, as workers take them.
                 0 => log.batch(vec![Operation::Checkpoint(synod_log::value::CheckpointOperation::Delete {
@@ -52,7 +52,7 @@ impl Cluster {
             self.unpromised = Some(Position::of(log.last()));
             random.chance(300).then(|| log.push(&Value::SnapshotPoint));
         }
-        if hold > log.last().trimming.base.slot && random.chance(300) {
+        if hold > log.last().trimming().base.slot && random.chance(300) {
             log.push(&Value::Trim { through: hold });
         }
     }
@@ -185,7 +185,7 @@ impl World<'_> {
         let standby =
             self.restorers.iter().map(|restorer| restorer.order).find(|order| order.mode == Mode::Standby);
         let cluster = &mut self.clusters[at];
-        match (cluster.log.last().demotions.current, standby) {
+        match (cluster.log.last().demotions().current, standby) {
             (None, Some(standby)) => cluster.demote(DemotionOperation::Prepare(standby.new_cluster)),
             (Some(demotion), _) if demotion.phase == DemotionPhase::Prepared && self.random.chance(300) => {
                 cluster.demote(DemotionOperation::Abort(demotion.successor));
@@ -201,7 +201,7 @@ impl World<'_> {
     }
 
     pub(super) fn resume(&mut self, at: usize) {
-        if let Some(demotion) = self.clusters[at].log.last().demotions.current {
+        if let Some(demotion) = self.clusters[at].log.last().demotions().current {
             self.clusters[at].demote(DemotionOperation::Resume(demotion.successor));
         }
     }

@@ -92,8 +92,8 @@ impl World<'_> {
         let state = log.state(Slot(log.end().0.saturating_sub(self.random.below(8))));
         let target = match (has_target, self.random.chance(500)) {
             (false, _) => Target::End,
-            (true, false) => Target::Index(Index(state.last_index.0.saturating_sub(self.random.below(2)))),
-            (true, true) => Target::Time(Time(state.entry_time.0 + self.random.below(2))),
+            (true, false) => Target::Index(Index(state.last_index().0.saturating_sub(self.random.below(2)))),
+            (true, true) => Target::Time(Time(state.entry_time().0 + self.random.below(2))),
         };
         let branch = self.random.pick(&summary.branches).map(|branch| branch.id);
         restorer.order =
@@ -131,7 +131,8 @@ impl World<'_> {
         let source = status.source.unwrap().cluster;
         println!(
             "{:3} {order:?} restores {source} up to slot {}, to site {to}",
-            self.tick, completion.source.applied
+            self.tick,
+            completion.source.applied()
         );
         let histories = || self.clusters.iter().filter(|cluster| cluster.id() == source);
         let target = if order.is_confirmed { order.target } else { Target::End };
@@ -145,13 +146,13 @@ impl World<'_> {
             .expect("no log had this state at the target");
         sink.check(origin, &completion);
         let log = origin.restored(&sink, order.new_cluster);
-        assert_eq!(log.last().demotions.current, None, "the restored log is not writable");
+        assert_eq!(log.last().demotions().current, None, "the restored log is not writable");
 
         // A user who has resumed a log has given up its successor at the other site.
         let is_dismissed = |id: ClusterId| {
             let mut here = self.clusters.iter().filter(|cluster| cluster.site == from);
             here.clone().all(|own| own.id() != id)
-                && here.any(|own| own.log.last().demotions.dismissed.contains(&id))
+                && here.any(|own| own.log.last().demotions().dismissed.contains(&id))
         };
         let is_owed = |promise: &&Promise| {
             promise.site == from

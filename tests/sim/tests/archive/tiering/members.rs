@@ -67,17 +67,17 @@ impl World {
 
     /// Loses a volume, if the state says that a quorum has every file.
     pub(super) fn replace(&mut self, at: usize) {
-        if !self.history().is_intact(self.log.last().configurations.latest()) {
+        if !self.history().is_intact(self.log.last().configurations().latest()) {
             return;
         }
         let (old, member) = (self.members[at].id, MemberId(1 << 32 | self.log.end().0));
         let add = Change::AddLearner { member, name: member.to_string() };
         for change in [add, Change::Promote { member }, Change::Remove { member: old }] {
-            let expected_version = self.log.last().configurations.latest().version;
+            let expected_version = self.log.last().configurations().latest().version;
             let operation = u128::from(expected_version).to_le_bytes();
             self.log.push(&Value::Configuration(ConfigurationEntry { expected_version, operation, change }));
         }
-        assert!(!self.log.last().configurations.latest().members.contains_key(&old));
+        assert!(!self.log.last().configurations().latest().members.contains_key(&old));
         self.members[at] = Member::new(member, self.log.end());
         self.check();
     }
@@ -89,7 +89,7 @@ impl World {
     }
 
     pub(super) fn fetch(&mut self, at: usize) {
-        let history = &self.log.state(self.members[at].applied).history;
+        let history = self.log.state(self.members[at].applied).history();
         let lacking = history.manifest.files.iter().find(|file| {
             let has = |member: &Member| member.copy_of(file) >= history.required(file);
             !has(&self.members[at]) && (self.members.iter().any(has) || self.can_download(file))
@@ -99,7 +99,7 @@ impl World {
 
     /// Every other rewrite of one file finds nothing to change.
     fn run_task(&mut self, at: usize, task: &Task) -> Option<Outcome> {
-        let inputs = self.log.state(self.members[at].applied).history.manifest.files_in(task.range);
+        let inputs = self.log.state(self.members[at].applied).history().manifest.files_in(task.range);
         if !inputs.iter().all(|file| {
             self.members[at].copy_of(file) == LocalCopy::Whole || file.is_remote() && self.can_download(file)
         }) {
@@ -128,7 +128,7 @@ impl World {
             is_leader: false,
             peers,
             volume: 0,
-            purged: Index(0),
+            cleared_through: Index(0),
             excess_bytes,
         };
         match worker.next(self.log.state(*applied), &local, |file| {

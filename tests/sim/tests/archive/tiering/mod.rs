@@ -86,7 +86,7 @@ impl World {
     }
 
     fn history(&self) -> &History {
-        &self.log.last().history
+        self.log.last().history()
     }
 
     fn files(&self) -> Vec<HistoryFile> {
@@ -99,7 +99,7 @@ impl World {
 
     fn held_site(&self) -> Option<usize> {
         (0..SITES.len()).find(|site| {
-            self.log.last().archive.is_some_and(|hold| hold.destination == self.destination(*site))
+            self.log.last().archive().is_some_and(|hold| hold.destination == self.destination(*site))
         })
     }
 
@@ -125,7 +125,7 @@ impl World {
     }
 
     fn check(&self) {
-        let is_on_quorum = self.history().is_intact(self.log.last().configurations.latest());
+        let is_on_quorum = self.history().is_intact(self.log.last().configurations().latest());
         for file in &self.history().manifest.files {
             let is_excused = self.sabotaged.contains(&(self.destination(self.home), file.digest));
             let is_safe = match file.remote {

@@ -39,7 +39,7 @@ impl World {
         (self.log, self.home) = (self.log.restored(&sink, self.next_cluster()), backup.unwrap_or(0));
         let is_copied = |file: &HistoryFile| !file.is_remote() || self.is_stored_at(self.home, file);
         assert!(self.files().iter().all(is_copied), "a restored log depends on its parent");
-        if completion.source.history.has_remote_files() {
+        if completion.source.history().has_remote_files() {
             self.coverage.insert(if backup.is_some() { "tiered restore" } else { "whole restore" });
         }
         self.start_members(sink.history);

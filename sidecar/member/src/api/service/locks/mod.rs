@@ -27,7 +27,7 @@ fn to_proto(name: String, LockStatus { token, holder, value, ttl, waiters }: Loc
 
 async fn read_status(handle: &Handle, name: &str) -> Result<LockStatus> {
     let name = name.to_owned();
-    Ok(handle.inspect(move |state| state.locks.status(&name)).await?.unwrap_or_default())
+    Ok(handle.inspect(move |state| state.locks().status(&name)).await?.unwrap_or_default())
 }
 
 impl RequestContext {
@@ -128,8 +128,9 @@ impl Service {
         let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
         let context = context.clone();
         let page = handle.inspect(move |state| {
-            let names = state.locks.names_after(&after).filter(|name| context.may_see(name)).take(PAGE_LOCKS);
-            Vec::from_iter(names.map(|name| to_proto(name.clone(), state.locks.status(name))))
+            let names =
+                state.locks().names_after(&after).filter(|name| context.may_see(name)).take(PAGE_LOCKS);
+            Vec::from_iter(names.map(|name| to_proto(name.clone(), state.locks().status(name))))
         });
         let locks = page.await?.unwrap_or_default();
         let next = locks.get(PAGE_LOCKS - 1).map(|last| last.name.clone()).unwrap_or_default();

@@ -195,7 +195,7 @@ impl Service {
         // The entry of a job with a row is not read, so that it can be cancelled even if it is unreadable.
         let (name, mut indexes) = (withdrawal.queue.clone(), withdrawal.indexes.clone());
         let without_row = handle.inspect(move |system| {
-            let queue = system.queues.all().get(&name)?;
+            let queue = system.queues().all().get(&name)?;
             let oldest = system.oldest_pending(queue);
             indexes.retain(|index| *index > oldest && queue.row(*index).is_none());
             Some(indexes)
@@ -204,7 +204,7 @@ impl Service {
         let mut jobs = state.reader(&handle, deadline).find(indexes).await?;
         let (name, action) = (withdrawal.queue.clone(), withdrawal.action);
         let pending = handle.inspect(move |system| {
-            let queue = system.queues.all().get(&name)?;
+            let queue = system.queues().all().get(&name)?;
             jobs.retain(|job| queue.needs_marker(action, job, system.due_end()));
             Some(jobs)
         });

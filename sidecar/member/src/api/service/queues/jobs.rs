@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use synod_log::history::Range;
 use synod_log::query::{Query, TermQuery};
 use synod_log::resolver::{JobPage, JobSearch, QueueProgress, TimerPage, TimerSearch, skip_timers};
-use synod_log::state_machine::queues::{Match, Position};
+use synod_log::state_machine::queues::{JobPosition, Match};
 use synod_log::value::LogEntry;
 use synod_log::{Index, Time};
 use synod_proto::v1::Entry;
@@ -72,7 +72,7 @@ impl<'a> JobReader<'a> {
             if let Ok(index) = look_up(self.handle, timers.through, self.deadline, skip).await
                 && index >= long_run
             {
-                return Ok(JobPage { jobs: Vec::new(), through: Position { tick: 0, index } });
+                return Ok(JobPage { jobs: Vec::new(), through: JobPosition { tick: 0, index } });
             }
         }
         self.search(&terms, range, limit).await
@@ -90,7 +90,7 @@ impl<'a> JobReader<'a> {
         let (jobs, index) = with_view(self.handle, self.deadline, read).await?;
         Ok(JobPage {
             jobs: self.drop_withdrawn(jobs, |(job, _)| job.index).await?,
-            through: Position { tick: 0, index },
+            through: JobPosition { tick: 0, index },
         })
     }
 
@@ -109,7 +109,7 @@ impl<'a> JobReader<'a> {
             jobs.extend(self.jobs_among(&entries));
             done += examined;
         }
-        let unread = timers.get(done).map(|next| Position { index: next.index.previous(), ..*next });
+        let unread = timers.get(done).map(|next| JobPosition { index: next.index.previous(), ..*next });
         Ok(JobPage { jobs, through: unread.unwrap_or(through) })
     }
 
@@ -133,8 +133,9 @@ impl<'a> JobReader<'a> {
             return Ok(jobs);
         }
         let indexes: Vec<Index> = jobs.iter().map(index).collect();
-        let check =
-            move |postings: &Searcher| indexes.iter().map(|job| markers.withdraw(postings, *job)).collect();
+        let check = move |postings: &Searcher| {
+            indexes.iter().map(|job| markers.is_withdrawn(postings, *job)).collect()
+        };
         let withdrawn: Vec<bool> = look_up(self.handle, markers.last, self.deadline, check).await?;
         Ok(jobs
             .into_iter()

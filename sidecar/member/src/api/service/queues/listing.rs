@@ -88,7 +88,7 @@ fn row_state(queue: &Queue, index: Index, job: &queues::Job) -> JobState {
 fn row_info(job: &queues::Job, state: JobState, system: &SystemState) -> JobInfo {
     let wall = |at: Duration| {
         synod_proto::timestamp(
-            (clock::wall_time().0 + due::micros(at)).saturating_sub(due::micros(system.log_time)),
+            (clock::wall_time().0 + due::micros(at)).saturating_sub(due::micros(system.log_time())),
         )
     };
     JobInfo {
@@ -105,7 +105,7 @@ fn row_info(job: &queues::Job, state: JobState, system: &SystemState) -> JobInfo
 /// The first candidates for jobs without a row, and the index up to which they are all.
 async fn find_pending(reader: JobReader<'_>, name: String, range: Range) -> Result<(Vec<Match>, Index)> {
     let bounds = reader.handle.inspect(move |system| {
-        system.queues.all().get(&name).map(|queue| (system.oldest_pending(queue), queue.floor().index))
+        system.queues().all().get(&name).map(|queue| (system.oldest_pending(queue), queue.min_cursor().index))
     });
     let (oldest, floor) = bounds.await?.flatten().unwrap_or_default();
     let mut range = Range { after: range.after.max(oldest).min(range.through), ..range };
@@ -134,7 +134,7 @@ pub(super) async fn job_page(
     };
     selection.range.through = through;
     let described = handle.inspect(move |system| {
-        let queue = system.queues.all().get(&name).filter(|queue| queue.id == id)?;
+        let queue = system.queues().all().get(&name).filter(|queue| queue.id == id)?;
         Some(selection.describe(queue, system, &found))
     });
     let described = described.await?.flatten().ok_or_else(|| unknown_queue(&state.name))?;

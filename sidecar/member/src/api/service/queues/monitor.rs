@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_log::Index;
 use synod_log::resolver::{Lookahead, TimerSearch};
-use synod_log::state_machine::queues::{Position, QueueAction};
+use synod_log::state_machine::queues::{JobPosition, QueueAction};
 use synod_log::state_machine::{SystemState, TIMER_STEP};
 use synod_log::value::{ClockOperation, Operation};
 use synod_proto::v1;
@@ -62,10 +62,10 @@ pub(crate) async fn monitor(shared: Arc<Shared>, stats: QueueStats) {
 /// Each queue, with the first index to which it is worth moving: a snapshot point, or the end of the deleted entries and gaps
 /// that its backlog would count.
 fn read_states(system: &SystemState) -> Vec<(QueueState, Option<Index>)> {
-    let ends = [system.history.deletions.last_tombstone, system.history.manifest.sealed];
-    let points = system.trimming.points.iter().map(|point| point.index).chain(ends);
+    let ends = [system.history().deletions.last_tombstone, system.history().manifest.sealed_through];
+    let points = system.trimming().points.iter().map(|point| point.index).chain(ends);
     let next_point = |scanned| points.clone().filter(|index| *index > scanned).min();
-    let queues = system.queues.all().iter();
+    let queues = system.queues().all().iter();
     queues
         .map(|(name, queue)| (QueueState::new(name, queue, system), next_point(queue.scanned.index)))
         .collect()
@@ -74,8 +74,8 @@ fn read_states(system: &SystemState) -> Vec<(QueueState, Option<Index>)> {
 /// The search for the next timer, if the state does not know its tick.
 fn next_timer_search(system: &SystemState) -> Option<TimerSearch> {
     let now = system.due_end().timer;
-    (system.timers.next_tick? < now.tick && !system.is_demoted())
-        .then(|| TimerSearch::all(now, system.timers.last_index))
+    (system.timers().next_tick? < now.tick && !system.is_demoted())
+        .then(|| TimerSearch::all(now, system.timers().last_index))
 }
 
 /// Lets the due clock rest until the next timer. Without this report, no timer is late, but the log is not idle.
@@ -94,7 +94,7 @@ async fn report_next_timer(shared: &Shared, search: TimerSearch) -> Result<()> {
 /// queue writes nothing.
 async fn advance(shared: &Shared, state: &QueueState, point: Option<Index>, deadline: Instant) -> Result<()> {
     let (handle, queue) = (shared.handle(), &state.progress);
-    let is_timer_step = |to: Position| {
+    let is_timer_step = |to: JobPosition| {
         queue.may_have_timers(queue.scanned.timer)
             && (to.tick >= queue.scanned.timer.tick + TIMER_STEP || !queue.may_have_timers(to))
     };

@@ -66,7 +66,7 @@ impl QueueState {
             owner: queue.owner.clone(),
             is_suspended: false,
             strays: None,
-            compacted: match queue.check_retained(system.history.manifest.start()) {
+            compacted: match queue.check_retained(system.history().manifest.min_reader_position()) {
                 Err(ApplyError::Compacted { first }) => Some(first),
                 _ => None,
             },
@@ -124,14 +124,15 @@ impl QueueState {
 
     pub(super) async fn read(shared: &Shared, handle: &Handle, name: &str) -> Result<Option<QueueState>> {
         let name = name.to_owned();
-        let read =
-            move |system: &SystemState| Some(QueueState::new(&name, system.queues.all().get(&name)?, system));
+        let read = move |system: &SystemState| {
+            Some(QueueState::new(&name, system.queues().all().get(&name)?, system))
+        };
         Ok(handle.inspect(read).await?.flatten().map(|state| state.within_grant(shared)))
     }
 
     pub(super) async fn read_all(shared: &Shared, handle: &Handle) -> Result<Vec<QueueState>> {
         let read = |system: &SystemState| {
-            system.queues.all().iter().map(|(name, queue)| QueueState::new(name, queue, system)).collect()
+            system.queues().all().iter().map(|(name, queue)| QueueState::new(name, queue, system)).collect()
         };
         let states: Vec<QueueState> = handle.inspect(read).await?.unwrap_or_default();
         Ok(states.into_iter().map(|state| state.within_grant(shared)).collect())

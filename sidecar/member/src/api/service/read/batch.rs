@@ -88,7 +88,7 @@ impl Batch {
             let Scan { range, direction, bounds } = request.scan;
             let (from, left) = (range.after.next(), MAX_PAGE.bytes.saturating_sub(self.bytes));
             let is_stored = from <= self.last
-                && (from <= self.view.history.manifest.sealed || !self.view.handle.is_cached(from));
+                && (from <= self.view.history.manifest.sealed_through || !self.view.handle.is_cached(from));
             stored += usize::from(is_stored);
             if left == 0 || (is_stored && stored > MAX_STORED_RANGES) {
                 continue;

@@ -27,7 +27,7 @@ pub(super) fn encode_page(entries: Vec<(Index, LogEntry)>) -> Bytes {
     let mut body = Vec::new();
     for (index, logged) in entries {
         let LogEntry { time, entry } = &logged;
-        if entry.has_fields() && (entry.has_headers() || entry.marker().is_some() || entry.has_due()) {
+        if entry.has_fields() && (entry.has_headers() || entry.system_kind().is_some() || entry.has_due()) {
             message::encode(ENTRIES, &convert::entry(index.0, logged), &mut page);
             continue;
         }
@@ -70,7 +70,7 @@ mod tests {
     use prost::Message;
     use std::sync::Arc;
     use synod_log::due::Due;
-    use synod_log::value::{Entry, Marker};
+    use synod_log::value::{Entry, SystemEntryKind};
     use synod_proto::v1::{self, SubscribeResponse};
 
     #[test]
@@ -103,7 +103,7 @@ mod tests {
                 assert!(entry.due_time().is_some());
             }
             if has(5) {
-                entry = Entry::tombstone("a:1", Marker::Delete).unwrap();
+                entry = Entry::tombstone("a:1", SystemEntryKind::Delete).unwrap();
             }
             entry.grant = has(6).then(|| Arc::new("shop".to_owned()));
             (Index(1 + bits), LogEntry { time: has(7).then_some(Time(bits / 4 * 500_000)), entry })

@@ -96,21 +96,27 @@ impl Selection {
     /// The start of a reader that wants all that is retained. It is rejected there if it cannot have what rules have kept.
     pub(in crate::api) fn first_retained(&self, handle: &Handle) -> Index {
         let history = handle.applied_history().read().history.clone();
-        if self.would_skip_kept(&history) { history.manifest.start().next() } else { self.first_in(&history) }
+        if self.would_skip_kept(&history) {
+            history.manifest.min_reader_position().next()
+        } else {
+            self.first_in(&history)
+        }
     }
 
     fn would_skip_kept(&self, history: &History) -> bool {
         self.mode == Mode::Default
             && !history.rules.is_empty()
-            && history.manifest.start().next() < self.first_in(history)
+            && history.manifest.min_reader_position().next() < self.first_in(history)
     }
 
     pub(in crate::api) fn first_in(&self, History { manifest, rules, .. }: &History) -> Index {
         match self.mode {
-            Mode::Raw => manifest.removed.next(),
-            Mode::Default if !self.is_filtered() && !rules.is_empty() => manifest.start().next(),
-            Mode::Default if manifest.compacted > Index(0) && !rules.covers(&self.query) => {
-                manifest.compacted.next()
+            Mode::Raw => manifest.last_changed.next(),
+            Mode::Default if !self.is_filtered() && !rules.is_empty() => {
+                manifest.min_reader_position().next()
+            }
+            Mode::Default if manifest.last_expired_by_default > Index(0) && !rules.covers(&self.query) => {
+                manifest.last_expired_by_default.next()
             }
             Mode::Default | Mode::RetainedOnly => Index(1),
         }
@@ -118,7 +124,7 @@ impl Selection {
 
     /// Fails if it cannot start at this index.
     pub(in crate::api) fn check_start(&self, view: &ReadView, from: Index) -> Result<(), ReadError> {
-        match (from <= view.history.manifest.removed).then(|| self.first_in(&view.history)) {
+        match (from <= view.history.manifest.last_changed).then(|| self.first_in(&view.history)) {
             Some(first) if from < first && self.would_skip_kept(&view.history) => {
                 Err(ReadError::Incomplete { first })
             }

@@ -305,7 +305,7 @@ fn parse_time(wire: &Timestamp) -> Result<Time> {
 async fn consumer_position(handle: &Handle, name: &str) -> Result<Index> {
     let own = name.to_owned();
     let read = handle.inspect(move |state| {
-        state.consumers.check_intact(&own).map(|()| state.consumers.positions.get(&own).copied())
+        state.consumers().check_intact(&own).map(|()| state.consumers().positions.get(&own).copied())
     });
     let index = read.await?.transpose().map_err(|error| failure::rejection(&error.into()));
     let index = index.map_err(|error| failure::of_consumer(name, error))?.flatten();

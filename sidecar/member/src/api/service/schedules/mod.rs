@@ -113,7 +113,7 @@ impl Service {
         let _permit = self.read_permit(context)?;
         let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
         let wanted = name.clone();
-        match handle.inspect(move |state| state.schedules.all().get(&wanted).cloned()).await?.flatten() {
+        match handle.inspect(move |state| state.schedules().all().get(&wanted).cloned()).await?.flatten() {
             Some(schedule) => Ok(v1::GetScheduleResponse { schedule: Some(to_proto(name, schedule)) }),
             None => {
                 Err(failure::rejected(Reason::UnknownSchedule, format!("there is no schedule {name:?}"))
@@ -130,7 +130,7 @@ impl Service {
         let _permit = self.read_permit(context)?;
         let (handle, _) =
             consistency::read_point(&self.shared, request.consistency, context.deadline).await?;
-        let all = handle.inspect(|state| state.schedules.all().clone()).await?.unwrap_or_default();
+        let all = handle.inspect(|state| state.schedules().all().clone()).await?.unwrap_or_default();
         let visible = all.into_iter().filter(|(name, _)| context.may_see(name));
         Ok(v1::ListSchedulesResponse {
             schedules: visible.map(|(name, schedule)| to_proto(name, schedule)).collect(),

@@ -32,8 +32,11 @@ fn may_append(grant: &Grant, entry: &Entry) -> bool {
 /// The schedules that are due, or that have changed since the revision `checked`.
 fn pending(state: &SystemState, checked: u64) -> Vec<(String, Schedule)> {
     let is_due = |schedule: &Schedule| schedule.cursor.next.is_some_and(|next| next <= tick_clock(state));
-    let pending =
-        state.schedules.all().iter().filter(|(_, schedule)| schedule.revision > checked || is_due(schedule));
+    let pending = state
+        .schedules()
+        .all()
+        .iter()
+        .filter(|(_, schedule)| schedule.revision > checked || is_due(schedule));
     pending.map(|(name, schedule)| (name.clone(), schedule.clone())).collect()
 }
 

@@ -8,7 +8,7 @@ use synod_log::Index;
 use synod_log::history::Range;
 use synod_log::query::{QueryItem, TermHash, TermQuery};
 use synod_log::state_machine::history::Deletions;
-use synod_log::value::{Entry, Marker};
+use synod_log::value::{Entry, SystemEntryKind};
 use tokio::time::Instant;
 
 /// The streams of a page of tombstones are one query.
@@ -28,7 +28,7 @@ impl ErasureSearch<'_> {
         while range.after < range.through.min(self.deletions().last) {
             let Page { mut entries, through } = self.page(&TermQuery::of(TermHash::TOMBSTONE), range).await?;
             range.after = through;
-            entries.retain(|(_, logged)| logged.entry.marker() == Some(Marker::Erase));
+            entries.retain(|(_, logged)| logged.entry.system_kind() == Some(SystemEntryKind::Erase));
             let Some((first, _)) = entries.first() else { continue };
             let streams = entries
                 .iter()
@@ -57,7 +57,8 @@ impl ErasureSearch<'_> {
         let (prefix, mut range) =
             ([self.table, ":", self.prefix].concat(), Range { after: Index(0), through });
         let is_redacted_row = |entry: &Entry| {
-            entry.marker() == Some(Marker::Redacted) && entry.tags().any(|tag| tag.starts_with(&prefix))
+            entry.system_kind() == Some(SystemEntryKind::Redacted)
+                && entry.tags().any(|tag| tag.starts_with(&prefix))
         };
         while range.after < range.through {
             let page = self.page(&shared, range).await?;

@@ -78,7 +78,7 @@ impl RowReader<'_> {
 
     /// `keepLast` may have removed the value at the read point, but only for a sealed one.
     fn through(&self, view: &ReadView) -> Result<Index, ReadError> {
-        let through = self.read_point.max(view.history.manifest.sealed);
+        let through = self.read_point.max(view.history.manifest.sealed_through);
         if through <= self.handle.position().index { Ok(through) } else { Err(ReadError::Pending) }
     }
 

@@ -141,8 +141,8 @@ impl Watcher {
     /// Fails if a purge may have dropped a tombstone after the position.
     fn check_tombstones(&self) -> Result<()> {
         let history = self.handle.applied_history().read().history.clone();
-        let purging = history.deletions.purge.map(|purge| purge.target.min(history.manifest.removed));
-        let dropped = history.manifest.stripped.max(purging.unwrap_or_default());
+        let purging = history.deletions.purge.map(|purge| purge.target.min(history.manifest.last_changed));
+        let dropped = history.manifest.purged_through.max(purging.unwrap_or_default());
         if self.position >= dropped {
             return Ok(());
         }

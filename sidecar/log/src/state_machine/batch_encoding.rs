@@ -29,14 +29,14 @@ pub(super) const MIN_COMMAND_BYTES: usize = 3;
 
 /// What the earlier commands of a batch have named.
 #[derive(Default)]
-struct History {
+struct DeltaState {
     origin: Option<Origin>,
     grant: Owner,
     /// A session, its sequence number, and the acknowledged one.
     session: Option<(SessionId, u64, u64)>,
 }
 
-impl History {
+impl DeltaState {
     fn flags(&self, Command { origin, operation }: &Command) -> u8 {
         let is_same_member = self
             .origin
@@ -122,18 +122,18 @@ impl History {
 }
 
 pub(super) fn write(commands: &[Command], w: &mut Writer) {
-    let mut history = History::default();
+    let mut deltas = DeltaState::default();
     for command in commands {
-        history.write(command, w);
-        history.record(command);
+        deltas.write(command, w);
+        deltas.record(command);
     }
 }
 
 pub(super) fn read(r: &mut Reader, count: usize) -> Result<Vec<Command>, DecodeError> {
-    let (mut history, mut commands) = (History::default(), Vec::with_capacity(count));
+    let (mut deltas, mut commands) = (DeltaState::default(), Vec::with_capacity(count));
     for _ in 0..count {
-        let command = history.read(r)?;
-        history.record(&command);
+        let command = deltas.read(r)?;
+        deltas.record(&command);
         commands.push(command);
     }
     Ok(commands)

@@ -1,0 +1,215 @@
+//! Read access to the parts of the replicated state. Only [`SystemState::apply`] changes them, so that members cannot diverge.
+
+use super::grants::HoldLimits;
+use super::history::{DeletionShares, History};
+use super::locks::Locks;
+use super::queues::Queues;
+use super::schedules::Schedules;
+use super::sessions::Sessions;
+use super::{
+    ArchiveHold, Chain, Checkpoints, ConflictWindow, Consumers, Demotions, IndexedKeys, Leaders, Overhead,
+    SystemState, Timers, Trimming,
+};
+use crate::configuration::ConfigurationHistory;
+use crate::history::Timeline;
+use crate::settings::Settings;
+use crate::terms::TermHasher;
+use crate::types::{Index, Slot, Time};
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use core::time::Duration;
+
+impl SystemState {
+    /// The last slot that the state includes.
+    pub fn applied(&self) -> Slot {
+        self.applied
+    }
+
+    /// Index of the last application entry; 0 if there is none.
+    pub fn last_index(&self) -> Index {
+        self.last_index
+    }
+
+    /// The size of all slots since the first, in bytes: entries, and also the requests that added none.
+    pub fn stored_bytes(&self) -> u64 {
+        self.stored_bytes
+    }
+
+    /// Log time: each batch advances it, by no more than the clock of the leader that proposed the batch. It stands
+    /// still while the log is demoted, because no client can renew a lease or a session then.
+    pub fn log_time(&self) -> Duration {
+        self.log_time
+    }
+
+    /// The time of the newest entry. Later entries have no earlier time.
+    pub fn entry_time(&self) -> Time {
+        self.entry_time
+    }
+
+    /// A wall-clock time that a majority of the voters has reached. It never decreases, and advances only while a timer or a
+    /// schedule needs it.
+    pub fn due_clock(&self) -> Time {
+        self.due_clock
+    }
+
+    /// Where and when the log has timers.
+    pub fn timers(&self) -> Timers {
+        self.timers
+    }
+
+    /// By released grant, the index up to which its timers are kept only if a queue has them as jobs.
+    pub fn released_timers(&self) -> &BTreeMap<String, Index> {
+        &self.released_timers
+    }
+
+    /// The settings in force.
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// The configurations, which say who votes in which slot.
+    pub fn configurations(&self) -> &ConfigurationHistory {
+        &self.configurations
+    }
+
+    /// The history of leaderships.
+    pub fn leaders(&self) -> &Leaders {
+        &self.leaders
+    }
+
+    /// How often the cluster was recovered from a lost quorum. Fencing epochs are ordered by (recoveries,
+    /// slot).
+    pub fn recoveries(&self) -> u32 {
+        self.recoveries
+    }
+
+    /// The table of sessions, which makes appends exactly once.
+    pub fn sessions(&self) -> &Sessions {
+        &self.sessions
+    }
+
+    /// The function from names to terms: see [`SystemState::final_hasher`].
+    pub fn hasher(&self) -> TermHasher {
+        self.hasher
+    }
+
+    /// The terms of the newest entries.
+    pub fn conflicts(&self) -> &ConflictWindow {
+        &self.conflicts
+    }
+
+    /// Where the entries with idempotency keys are.
+    pub fn keys(&self) -> &IndexedKeys {
+        &self.keys
+    }
+
+    /// The work queues. Their unfinished jobs do not expire.
+    pub fn queues(&self) -> &Queues {
+        &self.queues
+    }
+
+    /// The locks that are held.
+    pub fn locks(&self) -> &Locks {
+        &self.locks
+    }
+
+    /// The schedules.
+    pub fn schedules(&self) -> &Schedules {
+        &self.schedules
+    }
+
+    /// Named positions after which no entry expires or is purged.
+    pub fn consumers(&self) -> &Consumers {
+        &self.consumers
+    }
+
+    /// The application's newest checkpoints.
+    pub fn checkpoints(&self) -> &Checkpoints {
+        &self.checkpoints
+    }
+
+    /// Where the log begins, and its snapshot points.
+    pub fn trimming(&self) -> &Trimming {
+        &self.trimming
+    }
+
+    /// The age of the entries.
+    pub fn timeline(&self) -> &Timeline {
+        &self.timeline
+    }
+
+    /// The files with the sealed entries, and the rules for their retention.
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// Whose the pending deletions are.
+    pub fn deletion_shares(&self) -> &DeletionShares {
+        &self.deletion_shares
+    }
+
+    /// What retention does not count; `None` up to the [`Value::KeyedLeaderStart`], so that the slots of version 0.2 are
+    /// replayed as that version applied them.
+    pub fn overhead(&self) -> Option<&Overhead> {
+        self.overhead.as_ref()
+    }
+
+    /// The trim hold of the log's archive; `None` if trims do not wait for one.
+    pub fn archive(&self) -> Option<ArchiveHold> {
+        self.archive
+    }
+
+    /// Whether the log accepts writes, and which log takes over if not.
+    pub fn demotions(&self) -> &Demotions {
+        &self.demotions
+    }
+
+    /// How long grants may hold back retention.
+    pub fn hold_limits(&self) -> &HoldLimits {
+        &self.hold_limits
+    }
+
+    /// The hash chain over the applied slots.
+    pub fn chain(&self) -> &Chain {
+        &self.chain
+    }
+
+    /// Bypasses apply. Only for mutants, and for tests that prepare or damage a state.
+    #[doc(hidden)]
+    pub fn tamper(&mut self) -> MutableParts<'_> {
+        MutableParts {
+            applied: &mut self.applied,
+            last_index: &mut self.last_index,
+            stored_bytes: &mut self.stored_bytes,
+            log_time: &mut self.log_time,
+            timers: &mut self.timers,
+            settings: &mut self.settings,
+            configurations: &mut self.configurations,
+            hasher: &mut self.hasher,
+            sessions: &mut self.sessions,
+            consumers: &mut self.consumers,
+            trimming: &mut self.trimming,
+            history: &mut self.history,
+            chain: &mut self.chain,
+        }
+    }
+}
+
+/// The result of [`SystemState::tamper`].
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct MutableParts<'a> {
+    pub applied: &'a mut Slot,
+    pub last_index: &'a mut Index,
+    pub stored_bytes: &'a mut u64,
+    pub log_time: &'a mut Duration,
+    pub timers: &'a mut Timers,
+    pub settings: &'a mut Settings,
+    pub configurations: &'a mut ConfigurationHistory,
+    pub hasher: &'a mut TermHasher,
+    pub sessions: &'a mut Sessions,
+    pub consumers: &'a mut Consumers,
+    pub trimming: &'a mut Trimming,
+    pub history: &'a mut History,
+    pub chain: &'a mut Chain,
+}
