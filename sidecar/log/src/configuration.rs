@@ -6,6 +6,7 @@ use crate::genesis::Genesis;
 use crate::limits;
 use crate::names::{self, NameError};
 use crate::types::{MemberId, Slot};
+use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -52,12 +53,17 @@ impl Configuration {
 
     /// Number of voters that make a quorum: a majority.
     pub fn quorum(&self) -> usize {
-        self.voters().count() / 2 + usize::from(!mutant!(QuorumMinusOne))
+        let majority = self.voters().count() / 2 + 1;
+        inject!(QuorumMinusOne, return majority - 1);
+        majority
     }
 
     /// Whether the voters among `members` are a quorum. Learners and non-members do not count.
     pub fn has_quorum(&self, members: &BTreeSet<MemberId>) -> bool {
-        let counted = |m: &ConfiguredMember| m.voter || mutant!(LearnerVotes);
+        let counted = |m: &ConfiguredMember| {
+            inject!(LearnerVotes, return true);
+            m.voter
+        };
         self.members.iter().filter(|(id, m)| counted(m) && members.contains(id)).count() >= self.quorum()
     }
 }
@@ -112,9 +118,10 @@ impl ConfigurationEntry {
     /// # Errors
     /// Returns an error if the name is rejected.
     pub fn validate(&self) -> Result<(), ChangeRejected> {
+        inject!(UndecodableProposed, return Ok(()));
         match &self.change {
-            Change::AddLearner { name, .. } if !mutant!(UndecodableProposed) => Ok(names::check(name)?),
-            Change::AddLearner { .. } | Change::Promote { .. } | Change::Remove { .. } => Ok(()),
+            Change::AddLearner { name, .. } => Ok(names::check(name)?),
+            Change::Promote { .. } | Change::Remove { .. } => Ok(()),
         }
     }
 }
@@ -290,7 +297,9 @@ impl ConfigurationHistory {
         entry: &ConfigurationEntry,
     ) -> Result<Configuration, ChangeRejected> {
         let latest = self.latest();
-        if entry.expected_version != latest.version && !mutant!(InvalidBaseApplied) {
+        let is_stale = entry.expected_version != latest.version;
+        inject!(InvalidBaseApplied, is_stale = false);
+        if is_stale {
             return Err(ChangeRejected::VersionConflict { actual: latest.version });
         }
         if slot < latest.effective_from {
@@ -326,14 +335,36 @@ impl ConfigurationHistory {
                 removed = Some((*member, gone.name));
             }
         }
+        let effective_from = slot.plus(self.alpha);
+        inject!(GovernsEarly, effective_from = effective_from.previous());
         Ok(Configuration {
             version: latest.version + 1,
             slot,
-            effective_from: slot.plus(self.alpha - u64::from(mutant!(GovernsEarly))),
+            effective_from,
             members,
             operation: entry.operation,
             removed,
         })
+    }
+
+    pub(crate) fn check_invariants(&self, applied: Slot) -> Result<(), Violation> {
+        const PART: &str = "configurations";
+        ensure!(PART, (1..=limits::HISTORY).contains(&self.all.len()), "there are {}", self.all.len());
+        let follows = |one: &Configuration, next: &Configuration| {
+            one.version.checked_add(1) == Some(next.version) && one.slot < next.slot
+        };
+        ensure!(PART, self.all.is_sorted_by(follows), "their versions or slots are not in sequence");
+        for configuration in &self.all {
+            ensure_le!(PART, configuration.slot, applied);
+            ensure_le!(PART, configuration.members.len(), limits::MEMBERS);
+            let version = configuration.version;
+            ensure!(PART, configuration.voters().next().is_some(), "version {version} has no voter");
+            // An id that is not remembered could be added again, by a member that has forgotten its votes.
+            if let Some((member, _)) = &configuration.removed {
+                ensure!(PART, self.removed.contains_key(member), "the removal of {member} is not recorded");
+            }
+        }
+        Ok(())
     }
 
     /// Only for a mutant: drops the configurations that are not in force at `slot` from a snapshot.

@@ -45,14 +45,16 @@ pub fn micros(span: Duration) -> u64 {
 /// The latest time that a majority of `voters` have reached; `None` if fewer have reported.
 pub fn majority_time(mut reports: Vec<Time>, voters: usize) -> Option<Time> {
     reports.sort_unstable();
-    reports.into_iter().nth_back(if mutant!(DueClockByOneVoter) { 0 } else { voters / 2 })
+    inject!(DueClockByOneVoter, return reports.last().copied());
+    reports.into_iter().nth_back(voters / 2)
 }
 
 /// The earliest time that a majority of `voters` have not passed; `None` if fewer have reported. Delays count from it, so
 /// that a slow clock does not shorten them.
 pub fn delay_start(mut reports: Vec<Time>, voters: usize) -> Option<Time> {
     reports.sort_unstable();
-    reports.into_iter().nth(if mutant!(DelayBySlowestClock) { 0 } else { voters / 2 })
+    inject!(DelayBySlowestClock, return reports.first().copied());
+    reports.into_iter().nth(voters / 2)
 }
 
 /// What a leader knows of the time when it proposes a batch.

@@ -1,6 +1,7 @@
 //! Which entries are the jobs of a queue, and how far it has taken them from the log.
 //!
-//! A queue reads two *lanes*: ordinary jobs by index, and timers by tick and index.
+//! A queue reads two *lanes*: ordinary jobs by index, and timers by tick and index. A *timer* is a job with a due time, and its
+//! *tick* is that time in units of about 65 ms. Ordinary jobs have the tick 0.
 
 use crate::entry::{Entry, JobPosition};
 use crate::query::{Query, TermHash, TermHasher, TermQuery};
@@ -43,10 +44,12 @@ impl Cursor {
         Cursor { index, timer: JobPosition::default() }
     }
 
+    /// Whether the job is at or before the cursor, in the job's lane.
     pub(crate) fn has_passed(self, job: JobPosition) -> bool {
         if job.tick == 0 { job.index <= self.index } else { job <= self.timer }
     }
 
+    /// Whether this cursor is at or after `other` in both lanes.
     pub(crate) fn has_reached(self, other: Cursor) -> bool {
         self.index >= other.index && self.timer >= other.timer
     }
@@ -115,13 +118,17 @@ impl JobFilter {
 
     /// The entry as a job, if it is one.
     pub fn job(&self, index: Index, entry: &Entry, hasher: TermHasher) -> Option<Match> {
-        let version =
-            self.versions.iter().rfind(|version| version.after < index || mutant!(NewQueryForOldEntries))?;
-        let group = || entry.tags().find(|tag| !self.order_by.is_empty() && tag.starts_with(&self.order_by));
-        (entry.system_kind().is_none() && version.query.matches(entry)).then(|| Match {
+        // An entry is judged by the query that was in force when it was appended.
+        let version = self.versions.iter().rfind(|version| version.after < index);
+        inject!(NewQueryForOldEntries, version = self.versions.last());
+        if entry.system_kind().is_some() || !version?.query.matches(entry) {
+            return None;
+        }
+        let group = entry.tags().find(|tag| !self.order_by.is_empty() && tag.starts_with(&self.order_by));
+        Some(Match {
             index,
             tick: entry.due_tick(),
-            group: group().map(|name| hasher.tag(name)),
+            group: group.map(|name| hasher.tag(name)),
             bytes: u32::try_from(entry.size()).unwrap_or(u32::MAX),
         })
     }

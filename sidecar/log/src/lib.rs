@@ -55,6 +55,7 @@ macro_rules! inject {
     };
 }
 
+mod arithmetic;
 pub mod codec;
 pub mod configuration;
 pub mod due;

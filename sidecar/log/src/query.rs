@@ -151,7 +151,8 @@ impl TermQuery {
         // A tombstone has its tag and category as terms, which is enough for an item that names nothing else.
         let narrow = self.items.iter().filter(|item| item.tags.len() + item.types.len() > 1);
         let types: Vec<TermHash> = narrow.flat_map(|item| &item.tags).map(|tag| tag.tombstone()).collect();
-        let is_needed = !types.is_empty() && !mutant!(TombstoneNeedsType);
+        let is_needed = !types.is_empty();
+        inject!(TombstoneNeedsType, is_needed = false);
         let tombstones = is_needed.then_some(QueryItem { types, tags: Vec::new() });
         Query { items: self.items.iter().cloned().chain(tombstones).collect() }
     }

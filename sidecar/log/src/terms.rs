@@ -17,9 +17,8 @@ pub(crate) type NameDigest = [u8; 16];
 
 pub(crate) fn name_digest(name: &[u8]) -> NameDigest {
     let digest = Sha256::digest(name);
-    core::array::from_fn(
-        |position| if mutant!(TagsComparedByShortHash) { digest[0] & 3 } else { digest[position] },
-    )
+    inject!(TagsComparedByShortHash, return core::array::from_fn(|_| digest[0] & 3));
+    core::array::from_fn(|position| digest[position])
 }
 
 /// The category of a tag: what precedes its first colon, unless that is nothing.

@@ -40,6 +40,7 @@ fn assert_round_trips(value: &Value) {
     let bytes = value.encode_checked().unwrap_or_else(|| panic!("not read back: {value:?}"));
     let mut state = SystemState::new(&genesis());
     state.apply(Slot(1), &bytes).unwrap_or_else(|error| panic!("{error}: {value:?}"));
+    assert_eq!(state.check_invariants(), Ok(()), "{value:?}");
     assert_eq!(SystemState::decode(state.encode()), Ok(state), "{value:?}");
 }
 

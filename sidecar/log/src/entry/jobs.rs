@@ -80,7 +80,8 @@ impl Entry {
         let Some(field) = self.due_field() else { return };
         let start = if field.is_delay { clock.delay_start.0 } else { 0 };
         let time = start.saturating_add(field.requested).min(Time::LATEST.0);
-        let is_timer = field.requested > 0 && (time > clock.reached.0 || mutant!(TimerBehindDueClock));
+        let is_timer = field.requested > 0 && time > clock.reached.0;
+        inject!(TimerBehindDueClock, is_timer = field.requested > 0);
         let resolved = DueField { is_resolved: true, is_timer, time, ..field };
         self.fields = self.fields.with(DUE, Some(&resolved.encode()));
     }

@@ -18,11 +18,12 @@ pub struct Liveness {
     pub(crate) timeline: Timeline,
     pub(crate) rules: Arc<Rules>,
     /// The default retention keeps the entries after this index.
-    pub(crate) default_floor: Index,
+    pub(crate) default_cutoff: Index,
 }
-stored!(Liveness: now, timeline, rules, default_floor);
+stored!(Liveness: now, timeline, rules, default_cutoff);
 
-/// What retention does with an entry. Of the decisions of its streams, the greatest counts.
+/// What retention does with an entry. The order of the variants matters: an entry in several streams gets the greatest of their
+/// decisions, so it expires only if it has expired in all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Decision {
     /// Expired by the rule at this position.
@@ -30,6 +31,7 @@ pub(super) enum Decision {
     ExpiredByDefault,
     /// Kept until its stream has more entries, or a tombstone.
     KeptByStream,
+    /// Kept until the log time `expiry`, at which it reaches this age.
     KeptUntil {
         expiry: Duration,
         age: Duration,
@@ -60,22 +62,45 @@ pub(super) fn stream_rule(rules: &[Rule], tag: &str) -> Option<usize> {
     rules.iter().position(|rule| matches!(&rule.selector, Selector::Category(name) if name == category))
 }
 
+/// The position of the rule for an event type.
+fn type_rule(rules: &[Rule], event_type: &str) -> Option<usize> {
+    inject!(TypeRuleIgnored, return None);
+    rules.iter().position(|rule| match &rule.selector {
+        Selector::Types(types) => types.iter().any(|name| name == event_type),
+        Selector::Category(_) => false,
+    })
+}
+
 impl Liveness {
     /// The decision that keeps the entry, if it is younger than `age`.
     pub(super) fn keep_for(&self, index: Index, age: Duration) -> Option<Decision> {
-        let expiry = self.timeline.time_of(index).unwrap_or(self.now).saturating_add(age);
+        // An entry after the newest point of the timeline counts as new, so that it never expires early.
+        let appended_at = self.timeline.time_of(index).unwrap_or(self.now);
+        let expiry = appended_at.saturating_add(age);
         (expiry > self.now).then_some(Decision::KeptUntil { expiry, age })
     }
 
+    /// Decides by all rules in force. `tail` tells what follows the entry in the stream with a given tag.
     pub(super) fn decide(&self, index: Index, entry: &Entry, tail: &impl Fn(&str) -> StreamTail) -> Decision {
         let current = self.decide_by(&self.rules.policy.rules, index, entry, tail);
-        if !current.is_expired() || mutant!(NoGracePeriod) {
+        if !current.is_expired() {
             return current;
         }
-        let former = self.rules.former.iter().map(|former| self.decide_by(&former.rules, index, entry, tail));
-        former.filter(|decision| !decision.is_expired()).max().unwrap_or(current)
+        inject!(NoGracePeriod, return current);
+        // Replaced rules still protect entries during their grace period, so that a mistake can be undone.
+        let mut longest = current;
+        for former in &self.rules.former {
+            let decision = self.decide_by(&former.rules, index, entry, tail);
+            if !decision.is_expired() {
+                longest = longest.max(decision);
+            }
+        }
+        longest
     }
 
+    /// Decides by one set of rules. A rule for the entry's type decides alone. Otherwise the entry lives as long as the
+    /// longest-lived of its streams: one with the tags `cart:7` (`maxAge: 1d`) and `order:9` (`forever`) never expires. A stream
+    /// without a rule, and an entry without tags, have the default retention.
     fn decide_by(
         &self,
         rules: &[Rule],
@@ -83,30 +108,32 @@ impl Liveness {
         entry: &Entry,
         tail: &impl Fn(&str) -> StreamTail,
     ) -> Decision {
-        let default =
-            if index > self.default_floor { Decision::KeptByDefault } else { Decision::ExpiredByDefault };
+        let by_default =
+            if index > self.default_cutoff { Decision::KeptByDefault } else { Decision::ExpiredByDefault };
         if rules.is_empty() {
-            return default;
+            return by_default;
         }
         let by_rule = |position: usize, tag: &str| {
-            let kept = match rules[position].lifetime {
-                Lifetime::Forever => Some(Decision::Kept),
-                Lifetime::MaxAge(age) => self.keep_for(index, age),
-                Lifetime::MaxIdle(_) => (!tail(tag).has_ended).then_some(Decision::KeptByStream),
-                Lifetime::KeepLast(count) => (tail(tag).later < count).then_some(Decision::KeptByStream),
-            };
-            kept.unwrap_or(Decision::ExpiredByRule(position))
+            let expired = Decision::ExpiredByRule(position);
+            match rules[position].lifetime {
+                Lifetime::Forever => Decision::Kept,
+                Lifetime::MaxAge(age) => self.keep_for(index, age).unwrap_or(expired),
+                Lifetime::MaxIdle(_) if tail(tag).has_ended => expired,
+                Lifetime::KeepLast(count) if tail(tag).later >= count => expired,
+                Lifetime::MaxIdle(_) | Lifetime::KeepLast(_) => Decision::KeptByStream,
+            }
         };
-        let event_type = entry.event_type().filter(|_| !mutant!(TypeRuleIgnored));
-        let names_type = |rule: &Rule| match &rule.selector {
-            Selector::Types(types) => types.iter().any(|name| Some(name.as_str()) == event_type),
-            Selector::Category(_) => false,
-        };
-        if let Some(position) = rules.iter().position(names_type) {
+        if let Some(event_type) = entry.event_type()
+            && let Some(position) = type_rule(rules, event_type)
+        {
+            // A rule for types has neither `maxIdle` nor `keepLast`, so it needs no tag.
             return by_rule(position, "");
         }
-        let streams =
-            entry.tags().map(|tag| stream_rule(rules, tag).map_or(default, |rule| by_rule(rule, tag)));
-        if mutant!(ShortestStreamDecides) { streams.min() } else { streams.max() }.unwrap_or(default)
+        let by_stream = entry.tags().map(|tag| match stream_rule(rules, tag) {
+            Some(position) => by_rule(position, tag),
+            None => by_default,
+        });
+        inject!(ShortestStreamDecides, return by_stream.min().unwrap_or(by_default));
+        by_stream.max().unwrap_or(by_default)
     }
 }

@@ -2,7 +2,9 @@
 
 use super::stored::{Stored, stored};
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::limits;
 use crate::types::{Digest, Index};
+use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -20,6 +22,11 @@ impl Range {
     /// Whether the index is in the range.
     pub fn contains(self, index: Index) -> bool {
         self.after < index && index <= self.through
+    }
+
+    /// Whether more than half of the range's indexes are at or before `index`.
+    pub(crate) fn is_half_passed_by(self, index: Index) -> bool {
+        index.0 > self.after.0.midpoint(self.through.0)
     }
 
     /// Extends `range` to an index after its end.
@@ -119,32 +126,59 @@ impl Stored for RemoteCopy {
     }
 }
 
+/// A set of queue ids in 64 bits. Like a Bloom filter, it may report a queue that was not inserted, but never misses one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct QueueSet {
+    bits: u64,
+}
+stored!(QueueSet: bits);
+
+impl QueueSet {
+    pub(crate) fn insert(&mut self, queue: u64) {
+        self.bits |= 1 << (queue % 64);
+    }
+
+    pub(crate) fn may_contain(self, queue: u64) -> bool {
+        self.bits & (1 << (queue % 64)) != 0
+    }
+}
+
 /// What kept a file's entries when it was last examined, so that its next rewrite is scheduled without reading it. The
 /// default says that it must be examined.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Expiry {
-    /// The version of the rules.
-    pub(crate) rules: Option<u64>,
+    /// The version of the rules by which the file was examined; `None` if it never was.
+    pub(crate) rules_version: Option<u64>,
     /// The log time of the examination.
     pub(crate) examined_at: Duration,
-    /// When all entries with a `maxAge` have expired, or the first is overdue by half of its age.
+    /// The log time at which all entries with a `maxAge` have expired, or the first is overdue by half of its age.
     pub(crate) due_at: Option<Duration>,
-    /// The entries that the default retention keeps.
-    pub(crate) by_default: Option<Range>,
-    /// Expired entries that a consumer or checkpoint holds.
-    pub(crate) held: Option<Range>,
-    /// Expired entries that are unfinished jobs, their number, and a bit for the id of each of their queues, modulo 64.
-    pub(crate) jobs: Option<Range>,
+    /// From the first to the last entry that the default retention keeps.
+    pub(crate) kept_by_default: Option<Range>,
+    /// From the first to the last expired entry that a consumer or checkpoint holds.
+    pub(crate) held_by_readers: Option<Range>,
+    /// From the first to the last expired entry that is an unfinished job.
+    pub(crate) held_by_queues: Option<Range>,
+    /// The number of those jobs.
     pub(crate) job_count: u64,
-    pub(crate) queues: u64,
+    /// For each of those jobs, one queue that holds it.
+    pub(crate) queues: QueueSet,
     /// If `maxIdle` or `keepLast` keeps entries: the index up to which their streams were known.
     pub(crate) streams_through: Option<Index>,
-    /// The last entry with a key record.
+    /// The last entry with the record of an idempotency key; 0 if there is none.
     pub(crate) last_key: Index,
-    /// Whether an erasure may concern an entry that the file's dictionary no longer lists for that stream.
+    /// Whether a deletion has taken a tag from an entry. The file's dictionary no longer lists the entry for that stream, but a
+    /// later erasure of the stream must still redact it.
     pub(crate) has_former_tags: bool,
 }
-stored!(Expiry: rules, examined_at, due_at, by_default, held, jobs, job_count, queues, streams_through, last_key, has_former_tags);
+stored!(Expiry: rules_version, examined_at, due_at, kept_by_default, held_by_readers, held_by_queues, job_count, queues, streams_through, last_key, has_former_tags);
+
+impl Expiry {
+    /// Whether the file is examined again and again, because no deadline tells when its entries can go.
+    pub(crate) fn is_examined_periodically(&self) -> bool {
+        self.streams_through.is_some() || self.held_by_readers.is_some() || self.held_by_queues.is_some()
+    }
+}
 
 /// A file as the manifest lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -216,19 +250,31 @@ impl HistoryFile {
 }
 
 /// The files of a log, and what was removed from it.
+///
+/// Four watermarks are stored, and two are derived. All of them only rise. In this example, a rule keeps entries 30 and 45, the
+/// default retention has removed the others up to 50, and a purge has removed entry 60 and its tombstone at 70:
+///
+/// | watermark | example | answers |
+/// |---|--:|---|
+/// | `sealed_through` | 100 | Is an entry read from the files or from the slots? |
+/// | `last_changed` | 70 | From where on is the log exactly as it was appended? |
+/// | `purged_through` | 70 | Which tombstones need no longer be loaded? |
+/// | `last_expired_by_default` | 50 | Which reads get `COMPACTED`? |
+/// | `empty_through()` | 20 | Where does the first file begin? |
+/// | `min_reader_position()` | 20 | Where may a new consumer or queue begin? |
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Manifest {
     /// Raised with each new file.
     pub version: u64,
-    /// At most [`HISTORY_FILES`](crate::limits::HISTORY_FILES), ascending and disjoint. No entry remains between them.
+    /// At most [`limits::HISTORY_FILES`], ascending and disjoint. No entry remains between them.
     pub files: Vec<HistoryFile>,
     /// The entries up to this index are in the files, or removed.
     pub sealed_through: Index,
-    /// The highest index that the default retention has removed, or that was lost.
+    /// The highest index that the default retention has removed, or that was lost. Earlier entries may remain.
     pub last_expired_by_default: Index,
-    /// The highest index that was removed or changed for any reason.
+    /// The highest index whose entry was removed or changed for any reason.
     pub last_changed: Index,
-    /// Raised whenever entries are removed or changed.
+    /// Raised whenever entries are removed or changed, so that apply can tell whether a member's search is out of date.
     pub change_count: u64,
     /// The deletions up to this index are applied to the files, and their tombstones are dropped.
     pub purged_through: Index,
@@ -254,7 +300,8 @@ impl Manifest {
         self.files.first().map_or(self.sealed_through, |file| file.after)
     }
 
-    /// The lowest position of a new consumer or queue.
+    /// The lowest position of a new consumer or queue. It stays 0 while only rules and deletions remove entries, because
+    /// readers accept those gaps.
     pub fn min_reader_position(&self) -> Index {
         self.empty_through().min(self.last_expired_by_default)
     }
@@ -278,5 +325,34 @@ impl Manifest {
     /// The version of the newest file; 0 if there is none.
     pub fn newest_version(&self) -> u64 {
         self.files.iter().map(|file| file.version).max().unwrap_or(0)
+    }
+
+    pub(crate) fn check_invariants(&self) -> Result<(), Violation> {
+        const PART: &str = "manifest";
+        ensure_le!(PART, self.last_expired_by_default, self.last_changed);
+        ensure_le!(PART, self.last_changed, self.sealed_through);
+        ensure_le!(PART, self.purged_through, self.sealed_through);
+        ensure_le!(PART, self.files.len(), limits::HISTORY_FILES);
+        let mut previous_end = Index(0);
+        for file in &self.files {
+            ensure!(PART, file.after < file.through, "the file after {} covers no index", file.after);
+            ensure_le!(PART, previous_end, file.after);
+            ensure_le!(PART, file.through, self.sealed_through);
+            ensure_le!(PART, file.version, self.version);
+            ensure_le!(PART, file.entries, file.through.0 - file.after.0);
+            // Readers trust the log after `last_changed` to be complete.
+            if previous_end < file.after {
+                ensure!(PART, file.after <= self.last_changed, "entry {} is in no file", file.after);
+            }
+            previous_end = file.through;
+        }
+        let accounted_through = previous_end.max(self.last_changed);
+        ensure!(
+            PART,
+            accounted_through == self.sealed_through,
+            "entry {} is in no file",
+            self.sealed_through
+        );
+        Ok(())
     }
 }

@@ -7,8 +7,21 @@
 //!                      +-- Manifest --+         changed when a quorum reports the same Outcome
 //! ```
 //!
+//! | term | meaning |
+//! |---|---|
+//! | stream, category | the entries with one tag, such as `cart:7`; the part of a tag before the colon |
+//! | seal, rewrite | the two kinds of [`Task`]: from slots to a file, and from adjacent files to at most one |
+//! | examine | to decide on a file's entries in a task, which need not change the file |
+//! | expired | no longer kept by a retention rule, or by the default retention where no rule applies |
+//! | held | expired, but still needed by a *reader* (a consumer or checkpoint) or by a queue |
+//! | tombstone | a system entry that ends a stream: a *deletion* (delete or erase), or the marker of an idle stream |
+//! | purge | one sweep of tasks over all files, which removes the bytes that deletions hide |
+//! | log time | the replicated clock of ages and leases; timers use wall-clock *ticks* instead |
+//!
 //! The operations that begin and commit tasks are in [`crate::state_machine::history`].
 
+mod execution;
+mod filter;
 mod liveness;
 mod manifest;
 mod plan;

@@ -45,14 +45,21 @@ pub struct Plan {
 pub struct Preview {
     pub(crate) policy: Policy,
     /// The default retention removes the entries up to this index, and those of this age.
-    pub(crate) floor: Index,
+    pub(crate) default_cutoff: Index,
     pub(crate) age: Option<Duration>,
     pub(crate) now: Time,
 }
 
 impl Preview {
+    /// An entry from a leader whose clock was ahead has the age zero.
     fn age_of(&self, time: Option<Time>) -> Duration {
         Duration::from_micros(self.now.0.saturating_sub(time.unwrap_or_default().0))
+    }
+
+    /// The rule of a stream, if it depends on the stream's later entries.
+    fn stream_lifetime(&self, tag: &str) -> Option<Lifetime> {
+        let lifetime = self.policy.rules[stream_rule(&self.policy.rules, tag)?].lifetime;
+        depends_on_stream(lifetime).then_some(lifetime)
     }
 
     /// A state in which every entry is from log time 0, so that `now` is an entry's age.
@@ -60,17 +67,101 @@ impl Preview {
         let mut timeline = Timeline::default();
         timeline.add(SnapshotPoint { index: Index(u64::MAX), ..SnapshotPoint::default() });
         let rules = Arc::new(Rules { policy: self.policy.clone(), ..Rules::default() });
-        Liveness { now: Duration::ZERO, timeline, rules, default_floor: self.floor }
+        Liveness { now: Duration::ZERO, timeline, rules, default_cutoff: self.default_cutoff }
     }
 }
 
+/// What the first pass has found of one stream.
 #[derive(Default)]
 struct Stream {
+    /// The number of entries that the second pass has not reached.
     remaining: u64,
-    last: Time,
-    tombstone: Index,
+    last_time: Time,
+    last_tombstone: Index,
 }
 
+fn depends_on_stream(lifetime: Lifetime) -> bool {
+    matches!(lifetime, Lifetime::KeepLast(_) | Lifetime::MaxIdle(_))
+}
+
+struct Planner<'a> {
+    preview: &'a Preview,
+    liveness: Liveness,
+    /// The streams with `keepLast` or `maxIdle`.
+    streams: BTreeMap<NameDigest, Stream>,
+    plan: Plan,
+}
+
+impl Planner<'_> {
+    /// The first pass: finds the length and the end of each stream.
+    fn measure_streams(&mut self, index: Index, LogEntry { time, entry }: &LogEntry) {
+        for tag in entry.tags() {
+            if self.preview.stream_lifetime(tag).is_none() {
+                continue;
+            }
+            let digest = name_digest(tag.as_bytes());
+            if self.streams.len() >= MAX_STREAMS && !self.streams.contains_key(&digest) {
+                self.plan.is_lower_bound = true;
+                continue;
+            }
+            let stream = self.streams.entry(digest).or_default();
+            if entry.is_tombstone() {
+                stream.last_tombstone = index;
+            } else {
+                stream.remaining += 1;
+                stream.last_time = time.unwrap_or_default();
+            }
+        }
+    }
+
+    /// The second pass: counts the entry under what would happen to it.
+    fn count(&mut self, index: Index, LogEntry { time, entry }: &LogEntry) {
+        if !matches!(entry.system_kind(), None | Some(SystemEntryKind::Redacted)) {
+            return;
+        }
+        for tag in entry.tags() {
+            if self.preview.stream_lifetime(tag).is_some()
+                && let Some(stream) = self.streams.get_mut(&name_digest(tag.as_bytes()))
+            {
+                // Saturates if the log has changed between the passes.
+                stream.remaining = stream.remaining.saturating_sub(1);
+            }
+        }
+        let age = self.preview.age_of(*time);
+        self.liveness.now = age;
+        if self.preview.age.is_some_and(|max_age| age >= max_age) {
+            self.liveness.default_cutoff = self.liveness.default_cutoff.max(index);
+        }
+        let is_waiting_timer = entry.due_time() > Some(self.preview.now);
+        let decision = if is_waiting_timer {
+            Decision::Kept
+        } else {
+            self.liveness.decide(index, entry, &|tag| self.tail(tag, index))
+        };
+        let count = match decision {
+            Decision::ExpiredByRule(position) => &mut self.plan.by_rule[position],
+            Decision::ExpiredByDefault => &mut self.plan.by_default,
+            _ => &mut self.plan.kept,
+        };
+        count.entries += 1;
+        count.bytes += entry.size() as u64;
+    }
+
+    fn tail(&self, tag: &str, index: Index) -> StreamTail {
+        let Some(stream) = self.streams.get(&name_digest(tag.as_bytes())) else {
+            return StreamTail::default();
+        };
+        // The rule is not in force yet, so no marker has ended an idle stream.
+        let is_idle = match self.preview.stream_lifetime(tag) {
+            Some(Lifetime::MaxIdle(idle)) => self.preview.age_of(Some(stream.last_time)) >= idle,
+            _ => false,
+        };
+        StreamTail { later: stream.remaining, has_ended: is_idle || stream.last_tombstone > index }
+    }
+}
+
+/// Counts what the previewed retention would remove.
+///
 /// `scan` visits all entries in ascending order. It runs twice if a rule depends on streams.
 ///
 /// # Errors
@@ -79,56 +170,12 @@ pub fn plan<E>(
     preview: &Preview,
     mut scan: impl FnMut(&mut dyn FnMut(Index, &LogEntry)) -> Result<(), E>,
 ) -> Result<Plan, E> {
-    let (rules, mut liveness) = (&preview.policy.rules, preview.liveness());
-    let lifetime = |tag: &str| stream_rule(rules, tag).map(|position| rules[position].lifetime);
-    let is_by_stream = |lifetime| matches!(lifetime, Lifetime::KeepLast(_) | Lifetime::MaxIdle(_));
-    let followed = |tag: &str| lifetime(tag).is_some_and(is_by_stream).then(|| name_digest(tag.as_bytes()));
-
-    let mut plan = Plan { by_rule: vec![Count::default(); rules.len()], ..Plan::default() };
-    let mut streams = BTreeMap::<NameDigest, Stream>::new();
-    if rules.iter().any(|rule| is_by_stream(rule.lifetime)) {
-        scan(&mut |index, LogEntry { time, entry }| {
-            for digest in entry.tags().filter_map(followed) {
-                if streams.len() >= MAX_STREAMS && !streams.contains_key(&digest) {
-                    plan.is_lower_bound = true;
-                    continue;
-                }
-                let stream = streams.entry(digest).or_default();
-                match entry.is_tombstone() {
-                    true => stream.tombstone = index,
-                    false => {
-                        (stream.remaining, stream.last) = (stream.remaining + 1, time.unwrap_or_default())
-                    }
-                }
-            }
-        })?;
+    let rules = &preview.policy.rules;
+    let plan = Plan { by_rule: vec![Count::default(); rules.len()], ..Plan::default() };
+    let mut planner = Planner { preview, liveness: preview.liveness(), streams: BTreeMap::new(), plan };
+    if rules.iter().any(|rule| depends_on_stream(rule.lifetime)) {
+        scan(&mut |index, logged| planner.measure_streams(index, logged))?;
     }
-    scan(&mut |index, LogEntry { time, entry }| {
-        if entry.system_kind().is_some_and(|marker| marker != SystemEntryKind::Redacted) {
-            return;
-        }
-        for digest in entry.tags().filter_map(followed) {
-            streams.entry(digest).and_modify(|stream| stream.remaining = stream.remaining.saturating_sub(1));
-        }
-        let tail = |tag: &str| {
-            let Some(stream) = streams.get(&name_digest(tag.as_bytes())) else {
-                return StreamTail::default();
-            };
-            let is_idle = matches!(lifetime(tag), Some(Lifetime::MaxIdle(idle)) if preview.age_of(Some(stream.last)) >= idle);
-            StreamTail { later: stream.remaining, has_ended: is_idle || stream.tombstone > index }
-        };
-        liveness.now = preview.age_of(*time);
-        if preview.age.is_some_and(|age| liveness.now >= age) {
-            liveness.default_floor = liveness.default_floor.max(index);
-        }
-        let count = match liveness.decide(index, entry, &tail) {
-            _ if entry.due_time() > Some(preview.now) => &mut plan.kept,
-            Decision::ExpiredByRule(position) => &mut plan.by_rule[position],
-            Decision::ExpiredByDefault => &mut plan.by_default,
-            _ => &mut plan.kept,
-        };
-        count.entries += 1;
-        count.bytes += entry.size() as u64;
-    })?;
-    Ok(plan)
+    scan(&mut |index, logged| planner.count(index, logged))?;
+    Ok(planner.plan)
 }

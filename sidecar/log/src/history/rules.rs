@@ -1,10 +1,12 @@
 //! The rules in force: the current ones, and those that still protect entries during their grace period.
 
 use super::stored::stored;
+use crate::arithmetic::Minus;
 use crate::limits;
 use crate::query::{Query, QueryItem, TermHash, TermHasher, TermQuery, category_of};
 use crate::settings::Retention;
 use crate::types::retention::{Lifetime, Policy, Rule, Selector};
+use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -62,21 +64,19 @@ impl Rules {
 
     /// Each category that has a `maxIdle` in all rules in force, with the longest.
     pub(crate) fn idle_limits(&self) -> impl Iterator<Item = (&String, Duration)> {
-        self.policy.rules.iter().filter_map(|Rule { selector, lifetime }| {
-            let (Selector::Category(category), Lifetime::MaxIdle(idle)) = (selector, lifetime) else {
-                return None;
-            };
-            let longer = |longest: Duration, former: &FormerRules| match former
-                .rules
-                .iter()
-                .find(|rule| rule.selector == *selector)?
-                .lifetime
-            {
-                Lifetime::MaxIdle(idle) => Some(longest.max(idle)),
-                _ => None,
-            };
-            Some((category, self.former.iter().try_fold(*idle, longer)?))
-        })
+        self.policy.rules.iter().filter_map(|rule| self.idle_limit(rule))
+    }
+
+    fn idle_limit<'a>(&self, rule: &'a Rule) -> Option<(&'a String, Duration)> {
+        let Selector::Category(category) = &rule.selector else { return None };
+        let Lifetime::MaxIdle(mut longest) = rule.lifetime else { return None };
+        // The end of a stream cannot be undone, so the rules in their grace period must agree to it.
+        for former in &self.former {
+            let former_rule = former.rules.iter().find(|other| other.selector == rule.selector)?;
+            let Lifetime::MaxIdle(idle) = former_rule.lifetime else { return None };
+            longest = longest.max(idle);
+        }
+        Some((category, longest))
     }
 
     /// Whether a rule governs every entry that the query can match, so that the default retention does not concern it.
@@ -89,6 +89,7 @@ impl Rules {
             }
         }
         let is_covered = |item: &QueryItem| {
+            // A match has one of the item's types and all of its tags. So every type needs a rule, but one tag with a rule is enough.
             let by_type = !item.types.is_empty() && item.types.iter().all(|name| types.contains(name));
             by_type
                 || item.tags.iter().filter_map(|tag| category_of(tag)).any(|name| categories.contains(name))
@@ -96,7 +97,7 @@ impl Rules {
         !query.matches_all() && query.items.iter().all(is_covered)
     }
 
-    /// As [`Rules::covers`], for a condition.
+    /// As [`Rules::covers`], for a condition. The hash of a tag does not tell its category, so `categories` has those of each item.
     pub(crate) fn covers_terms(
         &self,
         query: &TermQuery,
@@ -111,11 +112,14 @@ impl Rules {
             }
         }
         let has_rule = |term: &TermHash| ruled.contains(term);
+        for (position, item) in query.items.iter().enumerate() {
+            let by_type = !item.types.is_empty() && item.types.iter().all(has_rule);
+            let by_category = categories.get(position).is_some_and(|of_item| of_item.iter().any(has_rule));
+            if !by_type && !by_category {
+                return false;
+            }
+        }
         !query.matches_all()
-            && query.items.iter().enumerate().all(|(position, item)| {
-                !item.types.is_empty() && item.types.iter().all(has_rule)
-                    || categories.get(position).is_some_and(|categories| categories.iter().any(has_rule))
-            })
     }
 
     /// Starts the grace period of the current rules and this default retention.
@@ -138,12 +142,30 @@ impl Rules {
 
     /// The number of former rules whose grace period has ended at log time `now`.
     pub(crate) fn lapsed(&self, now: Duration) -> usize {
-        self.former.partition_point(|former| now.saturating_sub(former.since) >= self.policy.grace_period)
+        self.former.partition_point(|former| now.minus(former.since) >= self.policy.grace_period)
     }
 
+    /// Forgets the former rules whose grace period has ended.
     pub(crate) fn end_grace(&mut self, now: Duration) {
-        if self.former.drain(..self.lapsed(now)).any(|former| former.rules != self.policy.rules) {
+        // A new version has every file examined again, which is not needed if only the default retention differed.
+        let have_rules_changed =
+            self.former.drain(..self.lapsed(now)).any(|former| former.rules != self.policy.rules);
+        if have_rules_changed {
             self.version = self.version.wrapping_add(1);
         }
+    }
+
+    pub(crate) fn check_invariants(&self, log_time: Duration) -> Result<(), Violation> {
+        const PART: &str = "retention rules";
+        ensure_le!(PART, self.former.len(), limits::FORMER_RULES);
+        ensure!(
+            PART,
+            self.former.is_sorted_by_key(|former| former.since),
+            "the former rules are out of order"
+        );
+        for former in &self.former {
+            ensure_le!(PART, former.since, log_time);
+        }
+        Ok(())
     }
 }

@@ -22,6 +22,7 @@ fn merge<S: Storage>(
 ) -> Result<(), S::Error> {
     let from = format!("{category}:").max(from.into());
     let mut cursors: Vec<_> = files.iter().map(|file| storage.streams(file, &from)).collect();
+    // A k-way merge. `heads` has the next stream of each file, by tag: the positions of the files, and their summaries.
     let mut heads = BTreeMap::<String, (Vec<usize>, Vec<StreamSummary>)>::new();
     let mut consumed: Vec<usize> = (0..cursors.len()).collect();
     loop {
@@ -56,10 +57,12 @@ pub fn idle_streams<S: Storage>(
 ) -> Result<Vec<(String, Index)>, S::Error> {
     let mut found = Vec::new();
     merge(storage, &manifest.files, category, after, |tag, summaries| {
-        let newest = summaries.iter().max_by_key(|summary| summary.last);
-        let idle =
-            newest.filter(|newest| newest.last <= cutoff && newest.last != newest.tombstone && tag != after);
-        found.extend(idle.map(|newest| (tag, newest.last)));
+        if let Some(newest) = summaries.iter().max_by_key(|summary| summary.last) {
+            let has_ended = newest.last == newest.tombstone;
+            if newest.last <= cutoff && !has_ended && tag != after {
+                found.push((tag, newest.last));
+            }
+        }
         found.len() < limit
     })?;
     Ok(found)
@@ -69,9 +72,37 @@ pub fn idle_streams<S: Storage>(
 struct Stream {
     /// The number of sealed entries that the rewrite has not reached.
     remaining: u64,
+    /// The last tombstone; 0 if there is none.
     tombstone: Index,
     /// Whether an entry before the rewrite's position remains.
     has_earlier: bool,
+}
+
+impl Stream {
+    /// The stream as a rewrite of `range` finds it at its start. A range consists of whole files, so `last` tells on which side
+    /// of the start a summary's file is.
+    fn at_start_of(range: Range, summaries: &[StreamSummary]) -> Stream {
+        let mut stream = Stream { remaining: 0, tombstone: Index(0), has_earlier: false };
+        for summary in summaries {
+            stream.tombstone = stream.tombstone.max(summary.tombstone);
+            if summary.last > range.after {
+                stream.remaining += summary.entries;
+            } else {
+                stream.has_earlier = true;
+                inject!(KeepLastCountsEarlier, stream.remaining += summary.entries);
+            }
+        }
+        stream
+    }
+}
+
+fn has_category<S: Storage>(storage: &S, files: &[HistoryFile], category: &str) -> Result<bool, S::Error> {
+    let mut has_stream = false;
+    merge(storage, files, category, "", |_, _| {
+        has_stream = true;
+        false
+    })?;
+    Ok(has_stream)
 }
 
 /// The streams of a rewrite's range that may lose entries, as the rewrite advances through it.
@@ -79,6 +110,7 @@ struct Stream {
 pub(super) struct Streams(BTreeMap<NameDigest, Stream>);
 
 impl Streams {
+    /// Reads the dictionaries of the files. It finds no stream for a seal, whose range is in no file yet.
     pub(super) fn load<S: Storage>(
         storage: &S,
         manifest: &Manifest,
@@ -87,28 +119,20 @@ impl Streams {
     ) -> Result<Streams, S::Error> {
         let mut streams = BTreeMap::new();
         for rule in rules {
-            let (category, keep) = match (&rule.selector, rule.lifetime) {
+            let (category, max_entries) = match (&rule.selector, rule.lifetime) {
                 (Selector::Category(category), Lifetime::KeepLast(count)) => (category, count),
                 (Selector::Category(category), Lifetime::MaxIdle(_)) => (category, u64::MAX),
                 _ => continue,
             };
-            let mut is_in_range = false;
-            merge(storage, manifest.files_in(range), category, "", |_, _| {
-                is_in_range = true;
-                false
-            })?;
-            let files = if is_in_range { &manifest.files[..] } else { &[] };
-            merge(storage, files, category, "", |tag, summaries| {
-                let counts =
-                    |summary: &&StreamSummary| summary.last > range.after || mutant!(KeepLastCountsEarlier);
-                let stream = Stream {
-                    remaining: summaries.iter().filter(counts).map(|summary| summary.entries).sum(),
-                    tombstone: summaries.iter().map(|summary| summary.tombstone).max().unwrap_or_default(),
-                    has_earlier: summaries.iter().any(|summary| summary.last <= range.after),
-                };
-                if (stream.remaining > keep || stream.tombstone > range.after)
-                    && summaries.iter().any(|summary| range.contains(summary.last))
-                {
+            // The merge below reads from every file of the log, so first check that it can matter.
+            if !has_category(storage, manifest.files_in(range), category)? {
+                continue;
+            }
+            merge(storage, &manifest.files, category, "", |tag, summaries| {
+                let stream = Stream::at_start_of(range, summaries);
+                let is_in_range = summaries.iter().any(|summary| range.contains(summary.last));
+                let may_lose_entries = stream.remaining > max_entries || stream.tombstone > range.after;
+                if is_in_range && may_lose_entries {
                     streams.insert(name_digest(tag.as_bytes()), stream);
                 }
                 true
@@ -122,8 +146,14 @@ impl Streams {
     }
 
     fn update(&mut self, entry: &Entry, change: impl Fn(&mut Stream)) {
-        if !self.is_empty() {
-            entry.tag_bytes().for_each(|tag| self.0.get_mut(&name_digest(tag)).into_iter().for_each(&change));
+        // Most tasks follow no stream, and need not hash any tag.
+        if self.is_empty() {
+            return;
+        }
+        for tag in entry.tag_bytes() {
+            if let Some(stream) = self.0.get_mut(&name_digest(tag)) {
+                change(stream);
+            }
         }
     }
 
@@ -134,7 +164,10 @@ impl Streams {
     /// Moves past the next stored entry.
     pub(super) fn advance(&mut self, entry: &Entry) {
         self.update(entry, |stream| {
-            stream.remaining = stream.remaining.saturating_sub((!entry.is_tombstone()).into())
+            if !entry.is_tombstone() {
+                // The count was read from a file. If it is too low, zero keeps the entries.
+                stream.remaining = stream.remaining.saturating_sub(1);
+            }
         });
     }
 
@@ -142,14 +175,16 @@ impl Streams {
         self.update(entry, |stream| stream.has_earlier = true);
     }
 
+    /// What follows the current entry in a stream. For a stream that is not followed, the answer keeps the entry.
     pub(super) fn tail(&self, tag: &str, index: Index) -> StreamTail {
-        let tail =
-            |stream: &Stream| StreamTail { later: stream.remaining, has_ended: stream.tombstone > index };
-        self.get(tag).map(tail).unwrap_or_default()
+        let Some(stream) = self.get(tag) else { return StreamTail::default() };
+        StreamTail { later: stream.remaining, has_ended: stream.tombstone > index }
     }
 
     /// Whether an entry of the stream may remain before the current one.
     pub(super) fn may_have_earlier(&self, tag: &str) -> bool {
-        self.get(tag).is_none_or(|stream| stream.has_earlier && !mutant!(IdleMarkerDroppedEarly))
+        let Some(stream) = self.get(tag) else { return true };
+        inject!(IdleMarkerDroppedEarly, return false);
+        stream.has_earlier
     }
 }

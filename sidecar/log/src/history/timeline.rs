@@ -1,10 +1,14 @@
-//! The age of entries: a bounded sample of the log's snapshot points, denser towards its end, as in an exponential
-//! histogram (Datar et al., SIAM J. Comput. 31(6), 2002). It never overestimates an age.
+//! The age of entries.
+//!
+//! The replicated state must stay small, so it records the log time of only some snapshot points, denser towards the end of the
+//! log, as in an exponential histogram (Datar et al., SIAM J. Comput. 31(6), 2002). An entry takes the time of the next such
+//! point, so it can look younger than it is, but never older.
 
 use super::stored::stored;
 use crate::limits;
 use crate::settings::{Retention, nanos};
 use crate::types::{Index, Slot};
+use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -23,7 +27,8 @@ pub struct SnapshotPoint {
 stored!(SnapshotPoint: slot, index, stored_bytes, log_time);
 
 impl SnapshotPoint {
-    /// The entries, bytes and nanoseconds from here to `later`.
+    /// The entries, bytes and nanoseconds from here to `later`. They saturate, because `later` may be an estimate of the log's end
+    /// without the overhead that retention does not count.
     fn distances(&self, later: &SnapshotPoint) -> [u64; 3] {
         [
             later.index.0.saturating_sub(self.index.0),
@@ -38,13 +43,22 @@ impl SnapshotPoint {
         let mut pairs = limits.into_iter().zip(self.distances(end));
         pairs.any(|(limit, found)| limit.is_some_and(|limit| found >= limit.saturating_mul(times.into())))
     }
+
+    /// Whether no measure of the log is greater here than at `later`.
+    pub(crate) fn is_at_or_before(&self, later: &SnapshotPoint) -> bool {
+        self.slot <= later.slot
+            && self.index <= later.index
+            && self.stored_bytes <= later.stored_bytes
+            && self.log_time <= later.log_time
+    }
 }
 
 /// At most [`limits::TIMELINE_POINTS`] snapshot points, ascending.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Timeline {
     points: Vec<SnapshotPoint>,
-    /// For the first points, up to which retention may remove entries: the log time since which it may.
+    /// A point is *due* if retention may remove entries up to it. For each due point, this has the log time since which it is.
+    /// The limits of grants' holds count from then.
     due_since: Vec<Duration>,
 }
 stored!(Timeline: points, due_since);
@@ -61,6 +75,8 @@ impl Timeline {
         if self.points.len() <= limits::TIMELINE_POINTS {
             return;
         }
+        // Without a point, its neighbours are `gap` apart. An hour matters less for entries that are a year old than for today's,
+        // so the gap is divided by the age, in fixed point. Of entries, bytes and time, the worst ratio counts.
         let relative_gap = |position: &usize| {
             let (before, after) = (&self.points[position - 1], &self.points[position + 1]);
             let pairs = before.distances(after).into_iter().zip(after.distances(&newest));
@@ -94,7 +110,7 @@ impl Timeline {
     /// A log time at which the entry was appended already; `None` if it is after the newest point.
     pub fn time_of(&self, index: Index) -> Option<Duration> {
         let position = self.points.partition_point(|point| point.index < index);
-        let position = position.saturating_sub(mutant!(AgeFromEarlierPoint).into());
+        inject!(AgeFromEarlierPoint, position = position.saturating_sub(1));
         self.points.get(position).map(|point| point.log_time)
     }
 
@@ -107,8 +123,19 @@ impl Timeline {
         before.index.plus((entries * u128::from(stored_bytes - before.stored_bytes) / bytes.max(1)) as u64)
     }
 
-    /// The index of the last of the first points for which `is_old` holds; 0 if there is none.
+    /// The index of the newest point that is old; 0 if none is. If `is_old` holds for a point, it must hold for all earlier ones.
     pub(crate) fn last_index(&self, is_old: impl Fn(&SnapshotPoint) -> bool) -> Index {
         self.points[..self.points.partition_point(is_old)].last().map_or(Index(0), |point| point.index)
+    }
+
+    pub(crate) fn check_invariants(&self, end: &SnapshotPoint) -> Result<(), Violation> {
+        const PART: &str = "timeline";
+        ensure_le!(PART, self.points.len(), limits::TIMELINE_POINTS);
+        ensure_le!(PART, self.due_since.len(), self.points.len());
+        let is_ordered = self.points.iter().chain([end]).is_sorted_by(|one, next| one.is_at_or_before(next));
+        ensure!(PART, is_ordered, "its points are out of order, or after the end of the log");
+        let is_ordered = self.due_since.iter().chain([&end.log_time]).is_sorted();
+        ensure!(PART, is_ordered, "a point became due before an older one, or in the future");
+        Ok(())
     }
 }

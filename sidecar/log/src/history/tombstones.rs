@@ -31,9 +31,9 @@ impl Tombstones {
     }
 
     /// Forgets the tombstones up to [`Manifest::purged_through`](super::Manifest::purged_through).
-    pub fn prune(&mut self, stripped: Index) {
+    pub fn prune(&mut self, purged_through: Index) {
         for table in [&mut self.deleted, &mut self.erased] {
-            table.retain(|(_, index)| *index > stripped);
+            table.retain(|(_, index)| *index > purged_through);
         }
     }
 
@@ -59,23 +59,28 @@ impl Tombstones {
     }
 
     /// As [`Tombstones::view`], with only the deletions up to `through`.
+    ///
+    /// Take an entry with the tags `user:1` and `order:9`. Deleting `user:1` leaves it in `order:9`, with its payload. Erasing
+    /// `user:1` leaves it there redacted. Once both streams are deleted or erased, it is gone.
     pub fn view_at(&self, index: Index, mut entry: Entry, through: Index) -> Option<Entry> {
         match entry.system_kind() {
+            // The stub of a removed entry.
             Some(SystemEntryKind::KeyOnly) => return None,
-            marker
-                if marker.is_some_and(SystemEntryKind::is_deletion)
-                    || self.is_empty()
-                    || index >= through =>
-            {
-                return Some(entry);
-            }
+            // Subscribers must see each deletion, even if the stream was deleted again since.
+            Some(kind) if kind.is_deletion() => return Some(entry),
             _ => {}
+        }
+        if self.is_empty() || index >= through {
+            return Some(entry);
         }
         let has_ended = |stream: &NameDigest| self.ends(stream, index, through);
         if entry.tag_bytes().any(|tag| has_ended(&name_digest(tag))) {
-            entry = entry.retain_tags(|stream| !has_ended(stream) && !mutant!(DeletionTakesOtherStreams))?;
+            inject!(DeletionTakesOtherStreams, return None);
+            entry = entry.retain_tags(|stream| !has_ended(stream))?;
         }
+        // The former tags are those taken just now, and those that earlier purges took.
         let is_erased = entry.former_tags().iter().any(|stream| has(&self.erased, stream, index, through));
-        Some(if is_erased && !mutant!(ErasureKeepsPayload) { entry.redacted() } else { entry })
+        inject!(ErasureKeepsPayload, is_erased = false);
+        Some(if is_erased { entry.redacted() } else { entry })
     }
 }

@@ -102,7 +102,8 @@ fn certain_conflict(append: &Append) -> Option<Index> {
     // applied here yet. Retention may remove the conflict of a `retained_only` condition, and a deletion that of one which
     // expects no entry.
     let condition = append.searched_condition()?;
-    let expects_nothing = condition.after == Index(0) && !mutant!(StaleMemberMissesDeletion);
+    let expects_nothing = condition.after == Index(0);
+    inject!(StaleMemberMissesDeletion, expects_nothing = false);
     if append.identity != Identity::None || condition.retained_only || expects_nothing {
         return None;
     }
@@ -139,9 +140,12 @@ impl Attempt {
     fn search(&self, request: RequestId) -> Option<Search> {
         let mut search = Search::new(request, self.checked_append()?, self.collision);
         (search.is_expensive, search.is_repeated) = (self.is_expensive, self.searches > 2);
-        if mutant!(RecheckSkipsSearch) && self.rechecks > 0 {
-            (search.key, search.condition) = (None, None);
-        }
+        inject!(
+            RecheckSkipsSearch,
+            if self.rechecks > 0 {
+                (search.key, search.condition) = (None, None)
+            }
+        );
         Some(search)
     }
 

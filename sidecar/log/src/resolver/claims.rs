@@ -41,9 +41,13 @@ pub struct QueueProgress {
     pub markers: Markers,
     /// The log's hash function.
     pub hasher: TermHasher,
+    /// See [`Queue::free_leases`].
     free_leases: usize,
+    /// Number of expedited timers that a claim would bring closer to running.
     expedited: usize,
+    /// The groups that wait only for the next job of their backlogs, oldest first.
     idle_groups: Vec<(TermHash, Backlog)>,
+    /// Number of groups with a backlog.
     backlogs: usize,
     /// Apply finds the markers after this index.
     window_start: Index,
@@ -90,6 +94,14 @@ impl QueueProgress {
     pub fn may_have_timers(&self, after: JobPosition) -> bool {
         self.timers.may_follow(self.filter.start(), after)
     }
+
+    /// How many jobs after the queue's cursor a claim should carry: usually one for each free row.
+    fn wanted_matches(&self, demand: ClaimDemand) -> usize {
+        // The jobs of blocked groups need no rows, and any number of them may precede the next one that can run.
+        let must_pass_blocked_jobs = self.backlogs > 0 && self.available < demand.max && self.free_rows > 0;
+        let at_least = if must_pass_blocked_jobs { MAIN_PAGE } else { 0 };
+        self.free_rows.clamp(at_least, limits::SCAN_MATCHES)
+    }
 }
 
 /// How many jobs the claims at a member want.
@@ -115,6 +127,7 @@ pub enum ClaimStep {
 /// A search in one lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JobSearch {
+    /// The group whose backlog is searched; `None` for the queue's own scan.
     group: Option<TermHash>,
     after: JobPosition,
     through: JobPosition,
@@ -140,7 +153,11 @@ impl JobSearch {
 
     /// The query for the candidates in `range`.
     pub fn terms(&self, queue: &QueueProgress, range: Range) -> TermQuery {
-        self.group.into_iter().fold(queue.terms(range.after), |terms, group| terms.and(group))
+        let terms = queue.terms(range.after);
+        match self.group {
+            Some(group) => terms.and(group),
+            None => terms,
+        }
     }
 }
 
@@ -153,7 +170,7 @@ pub struct JobPage {
     pub through: JobPosition,
 }
 
-/// All jobs between two cursors.
+/// All jobs between two cursors, each with the time at which it was appended.
 #[derive(Debug, Default)]
 struct Buffer {
     after: Cursor,
@@ -172,9 +189,15 @@ impl Buffer {
         for lane in [&mut self.ordinary, &mut self.timers] {
             lane.drain(..lane.partition_point(|(job, _)| self.after.has_passed(job.position())));
         }
-        if queue.markers.last <= self.checked || self.ordinary.is_empty() && self.timers.is_empty() {
+        let has_jobs = !self.ordinary.is_empty() || !self.timers.is_empty();
+        let may_have_withdrawn_jobs = has_jobs && queue.markers.last > self.checked;
+        if !may_have_withdrawn_jobs {
             self.checked = self.checked.max(queue.end.index);
-        } else if self.checked < queue.window_start {
+            return;
+        }
+        // Apply leaves out withdrawn jobs itself, but only while its conflict window has all markers since the check. After that,
+        // the jobs must be searched again.
+        if self.checked < queue.window_start {
             *self = Buffer {
                 after: self.after,
                 through: self.after,
@@ -192,6 +215,7 @@ impl Buffer {
         wanted: usize,
         queue: &QueueProgress,
     ) -> Option<JobSearch> {
+        // Most logs have no timers, and need no search for them.
         if !queue.may_have_timers(self.through.timer) {
             self.through.timer = self.through.timer.max(end.timer);
         }
@@ -200,33 +224,43 @@ impl Buffer {
                 [self.through.index, end.index].map(|index| JobPosition { tick: 0, index });
             return Some(JobSearch { group, after, through });
         }
-        // No timer has the tick 0.
-        let after = self.through.timer.max(JobPosition { tick: 1, index: Index(0) });
-        (self.timers.len() < wanted && self.through.timer < end.timer).then_some(JobSearch {
-            group,
-            after,
-            through: end.timer,
-        })
+        if self.timers.len() < wanted && self.through.timer < end.timer {
+            // No timer has the tick 0.
+            let after = self.through.timer.max(JobPosition { tick: 1, index: Index(0) });
+            return Some(JobSearch { group, after, through: end.timer });
+        }
+        None
     }
 
-    /// Merges the lanes, as far as both are known: a timer follows the jobs that were appended before it was due.
+    /// The first jobs of both lanes, at most `limit`, in the order in which they became due. A timer for 12:00 comes after an
+    /// ordinary job that was appended at 11:59, and before one of 12:01. Timers after `end` are left out.
     fn segment(&self, end: Cursor, limit: usize) -> Segment {
-        let (mut ordinary, mut timers) = (self.ordinary.iter().peekable(), self.timers.iter().peekable());
+        let are_all_ordinary_known = self.through.index >= end.index;
+        let are_all_timers_known = self.through.timer >= end.timer;
+        let mut ordinary = self.ordinary.iter().peekable();
+        let mut timers = self.timers.iter().peekable();
         let mut matches = Vec::new();
         while matches.len() < limit {
-            let timer = timers.peek().map(|(job, _)| job).filter(|job| end.has_passed(job.position()));
-            let is_timer_next = match (ordinary.peek(), timer) {
-                (Some((job, time)), Some(timer)) => {
-                    timer.index < job.index && crate::due::tick_time(timer.tick) <= *time
+            let due_timer = timers.peek().filter(|(timer, _)| end.has_passed(timer.position()));
+            let is_timer_next = match (ordinary.peek(), due_timer) {
+                // Clocks differ, so the indexes are compared too: no timer overtakes a job that was appended before it.
+                (Some((job, appended_at)), Some((timer, _))) => {
+                    timer.index < job.index && crate::due::tick_time(timer.tick) <= *appended_at
                 }
-                (Some(_), None) if self.through.timer >= end.timer => false,
-                (None, Some(_)) if self.through.index >= end.index => true,
+                (Some(_), None) if are_all_timers_known => false,
+                (None, Some(_)) if are_all_ordinary_known => true,
+                // No job is left, or the next one may be in the part of a lane that was not searched.
                 _ => break,
             };
-            matches.extend(if is_timer_next { timers.next() } else { ordinary.next() }.map(|(job, _)| *job));
+            let lane = if is_timer_next { &mut timers } else { &mut ordinary };
+            matches.extend(lane.next().map(|(job, _)| *job));
         }
-        let rest = ordinary.take(1).chain(timers.take(1)).filter(|_| !mutant!(LookaheadSkipsJobs));
-        let through = rest.fold(self.through, |through, (job, _)| through.before(job));
+        // Apply trusts a segment to have every job of its range, so the range ends before the first job left in each lane.
+        let mut through = self.through;
+        for (left_over, _) in [ordinary.next(), timers.next()].into_iter().flatten() {
+            through = through.before(left_over);
+        }
+        inject!(LookaheadSkipsJobs, through = self.through);
         Segment { after: self.after, through, checked: self.checked, matches }
     }
 }
@@ -244,36 +278,41 @@ impl Lookahead {
         if queue.free_leases <= demand.reserved {
             return ClaimStep::NoJob;
         }
-        // The jobs of blocked groups need no rows, and any number of them may precede the next one that can run.
-        let is_skipping = queue.backlogs > 0 && queue.available < demand.max && queue.free_rows > 0;
-        let wanted = queue.free_rows.clamp(if is_skipping { MAIN_PAGE } else { 0 }, limits::SCAN_MATCHES);
-        self.main.advance(queue.scanned, queue);
+        let wanted = queue.wanted_matches(demand);
         // One page is enough once there is a job: a worker must not wait for a search through a long log.
-        if let Some(search) =
-            self.main.next_search(None, queue.end, if has_searched { wanted.min(1) } else { wanted }, queue)
-        {
+        let needed = if has_searched { wanted.min(1) } else { wanted };
+        self.main.advance(queue.scanned, queue);
+        if let Some(search) = self.main.next_search(None, queue.end, needed, queue) {
             return ClaimStep::Search(search);
         }
-        // The buffers of finished backlogs are dropped here, along with the others.
+
+        // Nothing tells when a backlog ends. So all buffers are dropped once most are unused, but not amid a claim's searches.
         if !has_searched && self.groups.len() > 2 * queue.backlogs + GROUP_PAGE {
             self.groups.clear();
         }
-        let idle = queue.idle_groups.iter().take(demand.max + demand.reserved);
-        for (group, backlog) in idle.clone() {
+        // Each idle group can run one job.
+        let idle_groups = &queue.idle_groups[..queue.idle_groups.len().min(demand.max + demand.reserved)];
+        for (group, backlog) in idle_groups {
             let buffer = self.groups.entry(*group).or_default();
             buffer.advance(backlog.after, queue);
             if let Some(search) = buffer.next_search(Some(*group), backlog.through, 1, queue) {
                 return ClaimStep::Search(search);
             }
         }
+
+        // A claim takes a slot of the log, so it is proposed only if the claims in flight leave a job for it.
         let main = self.main.segment(queue.end, wanted);
-        if queue.available + queue.expedited + main.matches.len() + idle.len() <= demand.reserved {
+        let offered = queue.available + queue.expedited + main.matches.len() + idle_groups.len();
+        if offered <= demand.reserved {
             return ClaimStep::NoJob;
         }
-        let groups = idle.filter_map(|(group, backlog)| {
-            Some((*group, self.groups.get(group)?.segment(backlog.through, 1)))
-        });
-        ClaimStep::Propose(Scan { queue: queue.id, main, groups: groups.collect() })
+        let mut groups = BTreeMap::new();
+        for (group, backlog) in idle_groups {
+            if let Some(buffer) = self.groups.get(group) {
+                groups.insert(*group, buffer.segment(backlog.through, 1));
+            }
+        }
+        ClaimStep::Propose(Scan { queue: queue.id, main, groups })
     }
 
     /// The search that brings [`Lookahead::empty_scan`] closer to the queue's next jobs; `None` once it ends before them.
@@ -303,8 +342,10 @@ impl Lookahead {
         });
         jobs.sort_by_key(|(job, _)| job.position());
         jobs.dedup();
-        if through.tick == 0 { &mut buffer.ordinary } else { &mut buffer.timers }.extend(jobs);
+        let lane = if through.tick == 0 { &mut buffer.ordinary } else { &mut buffer.timers };
+        lane.extend(jobs);
         buffer.through = buffer.through.with(through);
+        // This claim may have read an older state than the last one, and so have seen fewer markers.
         buffer.checked = buffer.checked.min(queue.end.index);
     }
 }

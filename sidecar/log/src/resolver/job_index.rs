@@ -2,6 +2,9 @@
 //!
 //! The terms of timers form a hierarchical timing wheel (Varghese and Lauck, SOSP 1987): each timer is in one bucket of each
 //! level, so a depth-first search yields timers by tick, and skips empty years as quickly as empty seconds.
+//!
+//! A bucket of level 0 is one tick, and each higher bucket spans 256 of the level below. So a timer with the tick `0x01_02_03` has
+//! the terms of bucket `0x01_02_03` at level 0, `0x01_02` at level 1, `0x01` at level 2, and 0 at the levels above.
 
 use crate::due::{LAST_TICK, WHEEL_BITS, WHEEL_ROOT};
 use crate::entry::JobPosition;
@@ -39,12 +42,21 @@ pub fn all_timers(query: &TermQuery) -> TermQuery {
 /// # Errors
 /// The first error of the postings.
 pub fn skip_timers<P: Postings>(postings: &P, query: &TermQuery, range: Range) -> Result<Index, P::Error> {
+    // Postings cannot express "no timer". But of one match more than there are timers, at least one is no timer.
     let (timers, through) = postings.find(&all_timers(query), range, PAGE_POSTINGS)?;
-    let (all, through) = match query.matches_all() {
-        true => ((range.after.next().0..=through.0).map(Index).take(timers.len() + 1).collect(), through),
-        false => postings.find(query, Range { through, ..range }, timers.len() + 1)?,
+    let limit = timers.len() + 1;
+    let (matches, through) = if query.matches_all() {
+        ((range.after.next().0..=through.0).map(Index).take(limit).collect(), through)
+    } else {
+        postings.find(query, Range { through, ..range }, limit)?
     };
-    Ok(all.into_iter().find(|index| timers.binary_search(index).is_err()).map_or(through, Index::previous))
+    let first_ordinary = matches.into_iter().find(|index| timers.binary_search(index).is_err());
+    Ok(first_ordinary.map_or(through, Index::previous))
+}
+
+/// The position before all timers of a bucket.
+fn bucket_start(level: u32, bucket: u64) -> JobPosition {
+    JobPosition { tick: bucket << (level * WHEEL_BITS), index: Index(0) }
 }
 
 /// The markers of one queue.
@@ -62,8 +74,11 @@ impl Markers {
     /// # Errors
     /// The first error of the postings.
     pub fn is_withdrawn<P: Postings>(self, postings: &P, job: Index) -> Result<bool, P::Error> {
-        let (query, mut after) = (TermQuery::of(TermHash::withdrawn(self.queue, job)), job);
-        while after < self.last && !mutant!(ScanIgnoresMarkers) {
+        inject!(ScanIgnoresMarkers, return Ok(false));
+        let query = TermQuery::of(TermHash::withdrawn(self.queue, job));
+        // A marker comes after its job, and one lookup may cover only a part of the range.
+        let mut after = job;
+        while after < self.last {
             let (found, through) = postings.find(&query, Range { after, through: self.last }, 1)?;
             if !found.is_empty() {
                 return Ok(true);
@@ -112,29 +127,35 @@ impl TimerSearch {
     /// # Errors
     /// The first error of the postings.
     pub fn page<P: Postings>(&self, postings: &P, limit: usize) -> Result<TimerPage, P::Error> {
-        let (mut timers, mut at, mut level) = (Vec::new(), self.after, WHEEL_ROOT);
+        let mut timers = Vec::new();
+        // All timers up to `position` are found. Each step looks at the bucket of `level` that contains it.
+        let mut position = self.after;
+        let mut level = WHEEL_ROOT;
         for _ in 0..PAGE_LOOKUPS {
-            if at >= self.through || timers.len() >= limit {
+            if position >= self.through || timers.len() >= limit {
                 break;
             }
-            let bucket = at.tick >> (level * WHEEL_BITS);
-            if level == 0 {
-                let range = self.range_of(bucket, at);
-                let (found, through) =
-                    postings.find(&self.in_bucket(0, bucket), range, limit - timers.len())?;
-                timers.extend(found.into_iter().map(|index| JobPosition { tick: bucket, index }));
-                if through < range.through {
-                    at.index = through;
-                    continue;
-                }
-            } else if self.may_have_timers(postings, level, bucket)? {
+            let bucket = position.tick >> (level * WHEEL_BITS);
+            if level > 0 && self.may_have_timers(postings, level, bucket)? {
                 level -= 1;
                 continue;
             }
-            at = JobPosition { tick: (bucket + 1) << (level * WHEEL_BITS), index: Index(0) };
-            level = (at.tick.trailing_zeros() / WHEEL_BITS).min(WHEEL_ROOT);
+            if level == 0 {
+                let range = self.range_of(bucket, position);
+                let (found, through) =
+                    postings.find(&self.in_bucket(0, bucket), range, limit - timers.len())?;
+                timers.extend(found.into_iter().map(|index| JobPosition { tick: bucket, index }));
+                let may_have_more = through < range.through;
+                if may_have_more {
+                    position.index = through;
+                    continue;
+                }
+            }
+            // This bucket is done. Continue with the largest one that begins where it ends, to skip as much as possible at once.
+            position = bucket_start(level, bucket + 1);
+            level = (position.tick.trailing_zeros() / WHEEL_BITS).min(WHEEL_ROOT);
         }
-        Ok(TimerPage { timers, through: at.min(self.through) })
+        Ok(TimerPage { timers, through: position.min(self.through) })
     }
 
     /// A tick before which there is no timer; `None` if there is none at all.
@@ -142,8 +163,12 @@ impl TimerSearch {
     /// # Errors
     /// The first error of the postings.
     pub fn first_tick<P: Postings>(&self, postings: &P) -> Result<Option<u64>, P::Error> {
-        let TimerPage { timers, through } = self.page(postings, 1)?;
-        Ok(timers.first().copied().or((through < self.through).then_some(through)).map(|first| first.tick))
+        let page = self.page(postings, 1)?;
+        if let Some(first) = page.timers.first() {
+            return Ok(Some(first.tick));
+        }
+        let has_ended_early = page.through < self.through;
+        Ok(has_ended_early.then_some(page.through.tick))
     }
 
     /// The terms and ranges of the largest buckets that together have each of the timers once, for counting.
@@ -151,21 +176,23 @@ impl TimerSearch {
     /// # Errors
     /// The first error of the postings.
     pub fn buckets<P: Postings>(&self, postings: &P) -> Result<Vec<(TermHash, Range)>, P::Error> {
-        let (mut found, mut stack) = (Vec::new(), Vec::from([(WHEEL_ROOT, 0_u64)]));
+        let mut found = Vec::new();
+        let mut stack = Vec::from([(WHEEL_ROOT, 0_u64)]);
         while let Some((level, bucket)) = stack.pop() {
-            let [start, end] = [bucket, bucket + 1]
-                .map(|bucket| JobPosition { tick: bucket << (level * WHEEL_BITS), index: Index(0) });
-            if end <= self.after || start >= self.through || !self.may_have_timers(postings, level, bucket)? {
+            let (start, end) = (bucket_start(level, bucket), bucket_start(level, bucket + 1));
+            let is_outside = end <= self.after || start >= self.through;
+            if is_outside || !self.may_have_timers(postings, level, bucket)? {
                 continue;
             }
-            if self.after <= start && end <= self.through {
+            let is_inside = self.after <= start && end <= self.through;
+            if is_inside {
                 found.push((TermHash::timers(level, bucket), self.range));
             } else if level == 0 {
+                // The search begins or ends within this tick, whose timers are ordered by index.
                 found.push((TermHash::timers(0, bucket), self.range_of(bucket, self.after)));
             } else {
-                stack.extend(
-                    (bucket << WHEEL_BITS..(bucket + 1) << WHEEL_BITS).rev().map(|child| (level - 1, child)),
-                );
+                let children = bucket << WHEEL_BITS..(bucket + 1) << WHEEL_BITS;
+                stack.extend(children.rev().map(|child| (level - 1, child)));
             }
         }
         Ok(found)
@@ -175,6 +202,7 @@ impl TimerSearch {
         self.query.and(TermHash::timers(level, bucket))
     }
 
+    /// A lookup that ends early does not prove that the bucket is empty.
     fn may_have_timers<P: Postings>(&self, postings: &P, level: u32, bucket: u64) -> Result<bool, P::Error> {
         let (found, through) = postings.find(&self.in_bucket(level, bucket), self.range, 1)?;
         Ok(!found.is_empty() || through < self.range.through)

@@ -1,4 +1,8 @@
-//! The search of the tag index for one append.
+//! The search of the tag index for one append: for its idempotency key, for a conflict with its condition, and for deletions of
+//! the jobs that it acknowledges.
+//!
+//! The index has only *terms*, the hashes of tags and types, and it still lists deleted entries. So what it finds is a *candidate*,
+//! which may have to be read. Each search has a budget, so that no request can stall the others.
 
 use crate::limits;
 use crate::query::{Query, QueryItem, TermHash, TermHasher, TermQuery};
@@ -171,6 +175,7 @@ impl Search {
             let key = source.hasher().key(key);
             match source.first_match(&TermQuery::of(key), self.key_clear_through, budget)? {
                 FirstMatch::Found(index) => {
+                    // Only the key's record is needed. The copy does not keep the entry's whole block in memory.
                     let mut entry = source.entry(index)?.unwrap_or_default();
                     entry.payload.clear();
                     return Ok(SearchResult::KeyFound { index, entry: entry.copied() });
@@ -188,36 +193,66 @@ impl Search {
         Ok(SearchResult::Checked(check, self.check_jobs(source)?))
     }
 
+    /// Finds an entry that makes the append's condition fail.
     fn find_conflict<S: Source>(&self, source: &S, budget: &mut usize) -> Result<FirstMatch, S::Error> {
-        let Some(Condition { fail_if, after, exact, .. }) = &self.condition else {
-            return Ok(FirstMatch::Clear);
-        };
-        // A purge may have removed the version together with the tombstone that followed it.
-        let checked =
-            if source.change_count() == self.change_count { self.condition_clear_through } else { Index(0) };
-        if *after == Index(0) {
-            for (position, item) in fail_if.items.iter().enumerate() {
-                let names = self.names.as_ref().and_then(|names| names.items.get(position));
-                match first_visible(source, item, names, *exact, checked, budget)? {
-                    FirstMatch::Clear => {}
-                    found => return Ok(found),
-                }
+        let Some(condition) = &self.condition else { return Ok(FirstMatch::Clear) };
+        // An earlier search counts only if no entry was removed since: a purge may have removed the expected version together with
+        // the tombstone that followed it.
+        let is_earlier_search_valid = source.change_count() == self.change_count;
+        let checked = if is_earlier_search_valid { self.condition_clear_through } else { Index(0) };
+
+        // The client expects no match at all. A deleted stream is new again, so hidden entries and tombstones are no conflict.
+        if condition.after == Index(0) {
+            return self.first_visible(source, condition, checked, budget);
+        }
+        // The client has read up to `after`. Any later match makes its decision out of date, and so does a later tombstone.
+        let terms = condition.fail_if.with_tombstones();
+        // If the version is beyond this member's index, apply checks it in the conflict window.
+        let must_find_version =
+            condition.exact && checked < condition.after && condition.after <= source.through();
+        if must_find_version {
+            return self.find_version_conflict(source, &terms, condition.after, budget);
+        }
+        let first = source.first_match(&terms, checked.max(condition.after), budget)?;
+        self.skip_collisions(source, &terms, first, budget)
+    }
+
+    /// The first visible entry after `checked`, for the first item of the condition that has one.
+    fn first_visible<S: Source>(
+        &self,
+        source: &S,
+        condition: &Condition,
+        checked: Index,
+        budget: &mut usize,
+    ) -> Result<FirstMatch, S::Error> {
+        for (position, item) in condition.fail_if.items.iter().enumerate() {
+            let names = self.names.as_ref().and_then(|names| names.items.get(position));
+            let search = VisibleSearch { source, item, names, is_stream: condition.exact };
+            match search.first_after(checked, budget)? {
+                FirstMatch::Clear => {}
+                found => return Ok(found),
             }
-            return Ok(FirstMatch::Clear);
         }
-        let fail_if = fail_if.with_tombstones();
-        if *exact && checked < *after && *after <= source.through() {
-            let [first, second] = source.first_two_matches(&fail_if, after.previous(), budget)?;
-            return match self.skip_collisions(source, &fail_if, first, budget)? {
-                FirstMatch::Found(index) if index == *after => {
-                    self.skip_collisions(source, &fail_if, second, budget)
-                }
-                FirstMatch::Clear => Ok(FirstMatch::Found(Condition::UNKNOWN_VERSION)),
-                other => Ok(other),
-            };
+        Ok(FirstMatch::Clear)
+    }
+
+    /// An expected version must be the stream's last entry. For a stream with the entries 5 and 9, version 9 has no conflict,
+    /// versions 5 and 7 conflict with entry 9, and version 12 is unknown.
+    fn find_version_conflict<S: Source>(
+        &self,
+        source: &S,
+        terms: &TermQuery,
+        version: Index,
+        budget: &mut usize,
+    ) -> Result<FirstMatch, S::Error> {
+        let [first, second] = source.first_two_matches(terms, version.previous(), budget)?;
+        match self.skip_collisions(source, terms, first, budget)? {
+            FirstMatch::Found(index) if index == version => {
+                self.skip_collisions(source, terms, second, budget)
+            }
+            FirstMatch::Clear => Ok(FirstMatch::Found(Condition::UNKNOWN_VERSION)),
+            later_or_exhausted => Ok(later_or_exhausted),
         }
-        let first = source.first_match(&fail_if, checked.max(*after), budget)?;
-        self.skip_collisions(source, &fail_if, first, budget)
     }
 
     /// The first match of `terms`, from `candidate` on, that has the condition's names, if those must be compared.
@@ -240,29 +275,33 @@ impl Search {
         Ok(candidate)
     }
 
+    /// Checks that the entries of the acknowledged jobs are not deleted or redacted, so that no result brings erased data back.
+    /// Returns `None` if there is no job, or one is not in this member's log.
+    ///
+    /// A deletion may still come between this search and apply. So the result lists the terms that its tombstone would have, which
+    /// apply looks up in the conflict window. [`TermHash::TOMBSTONE`] matches every tombstone: that is always safe, but it makes the
+    /// member search again after unrelated deletions.
     fn check_jobs<S: Source>(&self, source: &S) -> Result<Option<JobCheck>, S::Error> {
-        if self.jobs.is_empty()
-            || self.jobs.iter().any(|index| !(Index(1)..=source.through()).contains(index))
-        {
+        let is_in_log = |index: &Index| (Index(1)..=source.through()).contains(index);
+        if self.jobs.is_empty() || !self.jobs.iter().all(is_in_log) {
             return Ok(None);
         }
+        let undeleted_from = self.first_remote_job_without_later_tombstone(source)?;
         let mut tombstones = BTreeSet::new();
-        // Without a later tombstone, a remote entry is a job for as long as its receipt is valid.
-        let first_remote = self.jobs.iter().copied().filter(|index| source.is_remote(*index)).min();
-        let tombstone_after =
-            |index| source.first_match(&TermQuery::of(TermHash::TOMBSTONE), index, &mut { FIRST_BUDGET });
-        let is_clear = first_remote.map(tombstone_after).transpose()? == Some(FirstMatch::Clear);
         for &index in &self.jobs {
-            if is_clear && Some(index) >= first_remote {
+            if undeleted_from.is_some_and(|first| index >= first) {
                 tombstones.insert(TermHash::TOMBSTONE);
                 continue;
             }
-            match visible(source, index)?.filter(|entry| entry.system_kind().is_none()) {
-                Some(entry) if !entry.former_tags().is_empty() => tombstones.extend([TermHash::TOMBSTONE]),
-                Some(entry) => {
-                    tombstones.extend(entry.tags().map(|tag| source.hasher().tag(tag).tombstone()))
-                }
-                None => return Ok(Some(JobCheck { deleted: Some(index), tombstones: Vec::new() })),
+            let visible = source.entry(index)?.and_then(|entry| source.view(index, entry));
+            let Some(entry) = visible.filter(|entry| entry.system_kind().is_none()) else {
+                return Ok(Some(JobCheck { deleted: Some(index), tombstones: Vec::new() }));
+            };
+            if entry.former_tags().is_empty() {
+                tombstones.extend(entry.tags().map(|tag| source.hasher().tag(tag).tombstone()));
+            } else {
+                // Erasing a stream that the entry has left redacts it too, and the name of that stream is no longer known.
+                tombstones.insert(TermHash::TOMBSTONE);
             }
         }
         if tombstones.len() > limits::QUERY_TERMS {
@@ -270,113 +309,140 @@ impl Search {
         }
         Ok(Some(JobCheck { deleted: None, tombstones: tombstones.into_iter().collect() }))
     }
-}
 
-fn visible<S: Source>(source: &S, index: Index) -> Result<Option<Entry>, S::Error> {
-    Ok(source.entry(index)?.and_then(|entry| source.view(index, entry)))
-}
-
-/// The first match of an item after `after` that is neither a tombstone nor deleted. If the item `is_stream`, the marker of an
-/// idle stream ends the earlier ones too. `names` is the same item, if a match of terms must be confirmed.
-fn first_visible<S: Source>(
-    source: &S,
-    item: &QueryItem<TermHash>,
-    names: Option<&QueryItem>,
-    is_stream: bool,
-    mut after: Index,
-    budget: &mut usize,
-) -> Result<FirstMatch, S::Error> {
-    let query = Query { items: Vec::from([item.clone()]) };
-    let ends = |marker: SystemEntryKind| marker.is_deletion() || is_stream && marker == SystemEntryKind::Idle;
-    let is_named = |tag: &&str| match names {
-        Some(names) => names.tags.iter().any(|name| name == tag),
-        None => item.tags.contains(&source.hasher().tag(tag)),
-    };
-    let still_matches = |view: Entry| match names {
-        Some(names) => names.matches(&view),
-        None => item.tags.iter().all(|tag| view.terms(source.hasher()).any(|term| term == *tag)),
-    };
-    'candidates: loop {
-        let index = match source.first_match(&query, after, budget)? {
-            FirstMatch::Found(index) => index,
-            other => return Ok(other),
+    /// The jobs from this index on need not be read, which saves requests to object storage. No tombstone hides them, and a purge
+    /// would have invalidated their receipts.
+    fn first_remote_job_without_later_tombstone<S: Source>(
+        &self,
+        source: &S,
+    ) -> Result<Option<Index>, S::Error> {
+        let Some(first) = self.jobs.iter().copied().filter(|index| source.is_remote(*index)).min() else {
+            return Ok(None);
         };
-        let Some(left) = budget.checked_sub(READ_COST) else { return Ok(FirstMatch::Exhausted) };
-        (*budget, after) = (left, index);
-        if names.is_none() && source.is_remote(index) {
-            match examine_unread(source, item, index, ends, budget)? {
-                Candidate::Visible => return Ok(FirstMatch::Found(index)),
-                Candidate::HiddenThrough(end) => {
-                    after = end;
-                    continue;
-                }
-                Candidate::Exhausted => return Ok(FirstMatch::Exhausted),
-                Candidate::Unknown => {}
-            }
-        }
-        let Some(entry) = source.entry(index)?.filter(|entry| !entry.is_tombstone()) else { continue };
-        // Skip to the stream's next tombstone, so that the work does not depend on how much it has ended.
-        for tag in entry.tags().filter(is_named) {
-            let end = match source.first_match(
-                &TermQuery::of(source.hasher().tag(tag).tombstone()),
-                index,
-                budget,
-            )? {
-                FirstMatch::Found(end) => end,
-                FirstMatch::Clear => continue,
-                FirstMatch::Exhausted => return Ok(FirstMatch::Exhausted),
-            };
-            if source
-                .tombstone(end)?
-                .is_some_and(|end| end.has_tag(tag) && end.system_kind().is_some_and(ends))
-            {
-                after = end;
-                continue 'candidates;
-            }
-        }
-        if source.view(index, entry).is_some_and(still_matches) {
-            return Ok(FirstMatch::Found(index));
-        }
+        let mut budget = FIRST_BUDGET;
+        let tombstone = source.first_match(&TermQuery::of(TermHash::TOMBSTONE), first, &mut budget)?;
+        Ok((tombstone == FirstMatch::Clear).then_some(first))
     }
 }
 
-/// What is known of a match without its entry.
+/// What a candidate turns out to be.
 enum Candidate {
     Visible,
     /// No match up to this index is visible.
     HiddenThrough(Index),
-    /// A later tombstone may end one of its streams that the item does not name.
-    Unknown,
+    /// The budget was not enough to tell.
     Exhausted,
 }
 
-/// Decides on a match by the postings and the tombstones alone. `ends` says which markers end a stream.
-fn examine_unread<S: Source>(
-    source: &S,
-    item: &QueryItem<TermHash>,
-    index: Index,
-    ends: impl Fn(SystemEntryKind) -> bool,
-    budget: &mut usize,
-) -> Result<Candidate, S::Error> {
-    if source.tombstone(index)?.is_some() {
-        return Ok(Candidate::HiddenThrough(index));
-    }
-    let mut candidate = Candidate::Visible;
-    for term in
-        item.tags.iter().map(|tag| tag.tombstone()).chain(item.tags.is_empty().then_some(TermHash::TOMBSTONE))
-    {
-        let end = match source.first_match(&TermQuery::of(term), index, budget)? {
-            FirstMatch::Found(end) => end,
-            FirstMatch::Clear => continue,
-            FirstMatch::Exhausted => return Ok(Candidate::Exhausted),
-        };
-        if let Some(tombstone) = source.tombstone(end)?.filter(|entry| entry.system_kind().is_some_and(&ends))
-            && let Some(tag) = tombstone.tags().find(|tag| item.tags.contains(&source.hasher().tag(tag)))
-            && source.has_tag(index, tag)?
-        {
-            return Ok(Candidate::HiddenThrough(end));
+/// The search for an entry that matches one item of a condition, and is neither a tombstone nor deleted.
+struct VisibleSearch<'a, S> {
+    source: &'a S,
+    item: &'a QueryItem<TermHash>,
+    /// The same item with names, if a match of terms must be confirmed.
+    names: Option<&'a QueryItem>,
+    /// Whether the condition expects a new stream. A stream that `maxIdle` has ended is new too.
+    is_stream: bool,
+}
+
+impl<S: Source> VisibleSearch<'_, S> {
+    fn first_after(&self, mut after: Index, budget: &mut usize) -> Result<FirstMatch, S::Error> {
+        let query = Query { items: Vec::from([self.item.clone()]) };
+        loop {
+            let index = match self.source.first_match(&query, after, budget)? {
+                FirstMatch::Found(index) => index,
+                clear_or_exhausted => return Ok(clear_or_exhausted),
+            };
+            match self.examine(index, budget)? {
+                Candidate::Visible => return Ok(FirstMatch::Found(index)),
+                Candidate::HiddenThrough(end) => after = end,
+                Candidate::Exhausted => return Ok(FirstMatch::Exhausted),
+            }
         }
-        candidate = Candidate::Unknown;
     }
-    Ok(candidate)
+
+    fn examine(&self, index: Index, budget: &mut usize) -> Result<Candidate, S::Error> {
+        let Some(left) = budget.checked_sub(READ_COST) else { return Ok(Candidate::Exhausted) };
+        *budget = left;
+        // An append should not depend on object storage, so a remote entry is read only if nothing else can tell.
+        if self.names.is_none()
+            && self.source.is_remote(index)
+            && let Some(candidate) = self.examine_unread(index, budget)?
+        {
+            return Ok(candidate);
+        }
+        let Some(entry) = self.source.entry(index)?.filter(|entry| !entry.is_tombstone()) else {
+            return Ok(Candidate::HiddenThrough(index));
+        };
+        // Skip to the stream's next tombstone, so that a deleted stream of a million entries costs no more than a short one.
+        for tag in entry.tags().filter(|tag| self.names_tag(tag)) {
+            let term = self.source.hasher().tag(tag).tombstone();
+            let end = match self.source.first_match(&TermQuery::of(term), index, budget)? {
+                FirstMatch::Found(end) => end,
+                FirstMatch::Clear => continue,
+                FirstMatch::Exhausted => return Ok(Candidate::Exhausted),
+            };
+            // Terms can collide, so the tag itself is compared.
+            if self.stream_end_at(end)?.is_some_and(|tombstone| tombstone.has_tag(tag)) {
+                return Ok(Candidate::HiddenThrough(end));
+            }
+        }
+        match self.source.view(index, entry) {
+            Some(visible) if self.still_matches(&visible) => Ok(Candidate::Visible),
+            _ => Ok(Candidate::HiddenThrough(index)),
+        }
+    }
+
+    /// Decides on a candidate by the postings and the tombstones alone; `None` if its entry must be read.
+    fn examine_unread(&self, index: Index, budget: &mut usize) -> Result<Option<Candidate>, S::Error> {
+        if self.source.tombstone(index)?.is_some() {
+            return Ok(Some(Candidate::HiddenThrough(index)));
+        }
+        let mut terms = Vec::from_iter(self.item.tags.iter().map(|tag| tag.tombstone()));
+        if terms.is_empty() {
+            // The item names only types, so the entry can be in any stream.
+            terms.push(TermHash::TOMBSTONE);
+        }
+        let mut may_be_hidden = false;
+        for term in terms {
+            let end = match self.source.first_match(&TermQuery::of(term), index, budget)? {
+                FirstMatch::Found(end) => end,
+                FirstMatch::Clear => continue,
+                FirstMatch::Exhausted => return Ok(Some(Candidate::Exhausted)),
+            };
+            if let Some(tombstone) = self.stream_end_at(end)?
+                && let Some(tag) = tombstone.tags().find(|tag| self.names_tag(tag))
+                && self.source.has_tag(index, tag)?
+            {
+                return Ok(Some(Candidate::HiddenThrough(end)));
+            }
+            may_be_hidden = true;
+        }
+        Ok(if may_be_hidden { None } else { Some(Candidate::Visible) })
+    }
+
+    /// The tombstone at this index, if it ends its stream for this condition.
+    fn stream_end_at(&self, index: Index) -> Result<Option<Entry>, S::Error> {
+        let ends_stream = |tombstone: &Entry| match tombstone.system_kind() {
+            Some(SystemEntryKind::Delete | SystemEntryKind::Erase) => true,
+            Some(SystemEntryKind::Idle) => self.is_stream,
+            _ => false,
+        };
+        Ok(self.source.tombstone(index)?.filter(ends_stream))
+    }
+
+    fn names_tag(&self, tag: &str) -> bool {
+        match self.names {
+            Some(names) => names.tags.iter().any(|name| name == tag),
+            None => self.item.tags.contains(&self.source.hasher().tag(tag)),
+        }
+    }
+
+    /// Whether a candidate matches without the tags that deletions have taken from it.
+    fn still_matches(&self, visible: &Entry) -> bool {
+        if let Some(names) = self.names {
+            return names.matches(visible);
+        }
+        let has_term = |wanted: &TermHash| visible.terms(self.source.hasher()).any(|term| term == *wanted);
+        self.item.tags.iter().all(has_term)
+    }
 }

@@ -23,7 +23,8 @@ pub trait Calendar {
 
 /// The time up to which ticks are due.
 pub fn tick_clock(state: &SystemState) -> Time {
-    if mutant!(TickByLeadersClock) { state.entry_time() } else { state.due_clock() }
+    inject!(TickByLeadersClock, return state.entry_time());
+    state.due_clock()
 }
 
 /// The next operation for a schedule at the [`tick_clock`] `now`; `None` if it waits. Both may be out of date: apply rejects
@@ -41,7 +42,9 @@ pub fn next_tick(name: &str, schedule: &Schedule, now: Time, calendar: &impl Cal
     };
     // The member that took the Put may have had a wrong clock, and an upgrade may change the rules of a time zone.
     let corrected = advance_to(schedule.cursor.through);
-    if corrected.cursor != schedule.cursor && !mutant!(FirstTickUncorrected) {
+    let needs_correction = corrected.cursor != schedule.cursor;
+    inject!(FirstTickUncorrected, needs_correction = false);
+    if needs_correction {
         return Some(without_entry(corrected));
     }
     let time = schedule.cursor.next.filter(|next| *next <= now)?;

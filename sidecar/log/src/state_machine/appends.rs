@@ -58,7 +58,8 @@ impl Append {
             entries: [Entry::tombstone(tag, SystemEntryKind::Idle)?].into(),
             ..Append::plain(Vec::new())
         };
-        let condition = Some(condition).filter(|_| !mutant!(IdleMarkerUnconditional));
+        let condition = Some(condition);
+        inject!(IdleMarkerUnconditional, condition = None);
         Ok(append.with_condition(condition).with_names(query, hasher))
     }
 
@@ -355,16 +356,17 @@ impl SystemState {
                 self.add_entries(append, fence, entries)?.reply(false)
             }
             Identity::Session { session, sequence, acknowledged } => {
-                if mutant!(ConditionBeforeDeduplication)
-                    && let Some(rejection) = self.decide_condition(&append)?
-                {
-                    return rejection.reply(false);
-                }
+                inject!(
+                    ConditionBeforeDeduplication,
+                    if let Some(rejection) = self.decide_condition(&append)? {
+                        return rejection.reply(false);
+                    }
+                );
                 let digest = append.digest();
                 self.sessions.touch(session, acknowledged, self.log_time);
-                if let Some(outcome) = self.sessions.lookup(session, sequence, digest)?
-                    && !mutant!(DedupWhenProposing)
-                {
+                let earlier = self.sessions.lookup(session, sequence, digest)?;
+                inject!(DedupWhenProposing, earlier = None);
+                if let Some(outcome) = earlier {
                     return outcome.reply(true);
                 }
                 let outcome = self.add_entries(append, fence, entries)?;
@@ -426,9 +428,12 @@ impl SystemState {
         if append.preconditions.is_some()
             && let Some(rejection) = self.decide_preconditions(&append)?
         {
-            if mutant!(RejectedRequestIndexed) && tail > self.conflicts.start() {
-                self.index_entries(tail, &append.entries[..1]);
-            }
+            inject!(
+                RejectedRequestIndexed,
+                if tail > self.conflicts.start() {
+                    self.index_entries(tail, &append.entries[..1]);
+                }
+            );
             return Ok(rejection);
         }
         append.check_limits(&self.settings.limits)?;
@@ -454,7 +459,8 @@ impl SystemState {
         {
             self.schedules.advance(&tick.name, tick.advance, Some(tail.next()));
         }
-        if has_fields && !mutant!(BatchUnseen) {
+        inject!(BatchUnseen, has_fields = false);
+        if has_fields {
             self.index_entries(tail.next(), &append.entries);
         }
         self.last_index = tail.plus(append.entries.len() as u64);
@@ -477,9 +483,12 @@ impl SystemState {
     #[inline(never)]
     fn decide_preconditions(&mut self, append: &Append) -> Result<Option<Outcome>, ApplyError> {
         let rejection = self.find_rejection(append)?;
-        if let Some(ack) = append.ack().filter(|_| mutant!(AckWithoutAppend)) {
-            self.queues.acknowledge(ack, self.log_time);
-        }
+        inject!(
+            AckWithoutAppend,
+            if let Some(ack) = append.ack() {
+                self.queues.acknowledge(ack, self.log_time);
+            }
+        );
         if rejection.is_some() || append.stub().is_none() {
             return Ok(rejection);
         }
@@ -490,7 +499,8 @@ impl SystemState {
     /// Adds the terms of appended entries, of which the first is at `first`, to the conflict window.
     #[inline(never)]
     pub(super) fn index_entries(&mut self, first: Index, entries: &[Entry]) {
-        let count = if mutant!(OnlyFirstEntryInWindow) { 1 } else { entries.len() };
+        let count = entries.len();
+        inject!(OnlyFirstEntryInWindow, count = 1);
         for (index, entry) in (first.0..).map(Index).zip(entries).take(count) {
             self.conflicts.add(index, entry.terms(self.hasher), self.settings.conflict_window);
             if entry.key_record().is_some() {

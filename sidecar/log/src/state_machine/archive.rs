@@ -46,8 +46,8 @@ impl ArchiveOperation {
     pub(super) fn apply(self, hold: &mut Option<ArchiveHold>) -> Reply {
         match self {
             Self::Hold { destination } => {
-                let kept =
-                    hold.filter(|hold| hold.destination == destination || mutant!(HoldKeptForNewDestination));
+                let kept = hold.filter(|hold| hold.destination == destination);
+                inject!(HoldKeptForNewDestination, kept = *hold);
                 *hold =
                     Some(ArchiveHold { destination, archived: kept.map_or(Slot(0), |hold| hold.archived) });
             }

@@ -2,6 +2,7 @@
 
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::types::{Index, Slot};
+use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed, xxh3_128};
 
@@ -54,6 +55,18 @@ impl Chain {
         if self.points.len() > MAX_CHAIN_POINTS {
             self.points.remove(0);
         }
+    }
+
+    pub(super) fn check_invariants(&self, applied: Slot) -> Result<(), Violation> {
+        const PART: &str = "hash chain";
+        ensure_le!(PART, self.points.len(), MAX_CHAIN_POINTS);
+        let slots = self.points.iter().map(|(slot, _)| *slot);
+        ensure!(
+            PART,
+            slots.chain([applied]).is_sorted(),
+            "its points are out of order, or after slot {applied}"
+        );
+        Ok(())
     }
 
     pub(super) fn write(&self, w: &mut Writer) {

@@ -5,6 +5,7 @@ use super::grants::{Owner, read_owner, write_owner};
 use super::outcome::{ApplyError, CommandError, Reply};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::types::{Digest, Index};
+use crate::violation::{Violation, ensure, ensure_le};
 use crate::{limits, names};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -232,13 +233,13 @@ impl Checkpoints {
 
     fn save(&mut self, name: String, checkpoint: Checkpoint, context: &Context) -> Result<Reply, ApplyError> {
         // A replica needs every entry after its checkpoint.
-        if checkpoint.index < context.removed {
-            return Err(ApplyError::Compacted { first: context.removed.next() });
+        if checkpoint.index < context.last_changed {
+            return Err(ApplyError::Compacted { first: context.last_changed.next() });
         }
         context.check_retained(checkpoint.index)?;
         self.check_name(&name, context)?;
         // The log was trimmed past all of them, so the name starts again: no trim has relied on the new checkpoint.
-        if self.get(&name).last().is_some_and(|newest| newest.index < context.removed) {
+        if self.get(&name).last().is_some_and(|newest| newest.index < context.last_changed) {
             self.remove(&name);
         }
         let new =
@@ -252,6 +253,20 @@ impl Checkpoints {
             listed.remove(0);
         }
         Ok(if differs { Reply::CheckpointReplaced } else { Reply::CheckpointSaved })
+    }
+
+    pub(super) fn check_invariants(&self, last_index: Index) -> Result<(), Violation> {
+        const PART: &str = "checkpoints";
+        ensure_le!(PART, self.0.len(), limits::CHECKPOINT_NAMES);
+        for (name, listed) in self.by_name() {
+            ensure!(PART, (1..=limits::CHECKPOINTS).contains(&listed.len()), "{name} lists {}", listed.len());
+            // The last one decides which entries are held.
+            ensure!(PART, listed.is_sorted(), "those of {name} are out of order");
+            for checkpoint in listed {
+                ensure_le!(PART, checkpoint.index, last_index);
+            }
+        }
+        Ok(())
     }
 
     /// Encodes the lists.

@@ -99,9 +99,9 @@ impl SystemState {
     fn searched_through(&self, check: IndexCheck) -> Result<Index, Undecided> {
         let manifest = &self.history.manifest;
         let is_plausible = check.change_count <= manifest.change_count && check.through <= self.last_index;
-        let floor =
-            if mutant!(CheckStartsAtTrimPoint) { self.trimming.base.index } else { manifest.empty_through() };
-        if is_plausible { Ok(check.through.max(floor)) } else { Err(Undecided) }
+        let empty_through = manifest.empty_through();
+        inject!(CheckStartsAtTrimPoint, empty_through = self.trimming.base.index);
+        if is_plausible { Ok(check.through.max(empty_through)) } else { Err(Undecided) }
     }
 
     /// Decides the append's condition: returns its rejection, or `None` if it holds.
@@ -119,15 +119,12 @@ impl SystemState {
             };
             return Ok((after < tail).then_some(Outcome::ConditionFailed { conflict: tail }));
         }
+        let may_have_lost_conflict = condition.after < manifest.last_expired_by_default
+            && !self.history.rules.covers_terms(&condition.fail_if, &condition.categories, self.hasher);
         // A load gives the last compacted index as the version of a stream without entries, whatever the rules.
-        let is_compacted = condition.after == manifest.last_expired_by_default
-            || condition.after < manifest.last_expired_by_default
-                && !self.history.rules.covers_terms(&condition.fail_if, &condition.categories, self.hasher);
-        if is_compacted
-            && condition.after < manifest.last_expired_by_default
-            && !condition.retained_only
-            && !mutant!(TrimmedRangePasses)
-        {
+        let is_compacted = may_have_lost_conflict || condition.after == manifest.last_expired_by_default;
+        inject!(TrimmedRangePasses, may_have_lost_conflict = false);
+        if may_have_lost_conflict && !condition.retained_only {
             return Ok(Some(Outcome::Compacted { first: manifest.last_expired_by_default.next() }));
         }
         // Once a version is compacted, nobody can tell whether the stream had it.
@@ -172,11 +169,12 @@ impl SystemState {
         if let Some(conflict) = self.conflicts.search(searched.max(after))?.find(fail_if)? {
             return self.check_not_deleted(condition, conflict.previous()).map(|()| Some(conflict));
         }
-        let is_version = !has_version
-            || mutant!(VersionUnchecked)
-            || after > self.history.manifest.empty_through()
-                && (after <= searched
-                    || self.conflicts.search(after.previous())?.matches_at(fail_if, after)?);
+        inject!(VersionUnchecked, return Ok(None));
+        if !has_version {
+            return Ok(None);
+        }
+        let is_version = after > self.history.manifest.empty_through()
+            && (after <= searched || self.conflicts.search(after.previous())?.matches_at(fail_if, after)?);
         Ok((!is_version).then_some(Condition::UNKNOWN_VERSION))
     }
 
@@ -185,19 +183,18 @@ impl SystemState {
         let may_be_deleted = condition.after == Index(0)
             && self.history.deletions.last_tombstone > after
             && self.conflicts.search(after)?.find(&condition.fail_if.hiding_tombstones())?.is_some();
-        if may_be_deleted && !mutant!(DeletedEntryConflicts) { Err(Undecided) } else { Ok(()) }
+        inject!(DeletedEntryConflicts, may_be_deleted = false);
+        if may_be_deleted { Err(Undecided) } else { Ok(()) }
     }
 
     /// The first job that the append cannot acknowledge, because its receipt is not valid or its entry is deleted.
     pub(super) fn find_lost_job(&self, append: &Append) -> Result<Option<Index>, Undecided> {
         let Some(ack) = append.ack() else { return Ok(None) };
         let (lost, last_deletion) = (self.queues.find_lost(ack), self.history.deletions.last);
-        if lost.is_some()
-            || ack.receipts.iter().all(|job| job.index > last_deletion)
-            || mutant!(DeletedJobAcknowledged)
-        {
+        if lost.is_some() || ack.receipts.iter().all(|job| job.index > last_deletion) {
             return Ok(lost);
         }
+        inject!(DeletedJobAcknowledged, return Ok(None));
         self.find_deleted_job(append)
     }
 
@@ -237,8 +234,10 @@ impl SystemState {
             (Err(Undecided), _) | (_, Err(Undecided)) => return false,
             (_, Ok(Some(Outcome::ConditionFailed { conflict }))) => Some(conflict),
             // A rule may be added before the append is applied, and then its range must be searched.
-            (_, Ok(Some(Outcome::Compacted { .. }))) if !mutant!(NewRuleSkipsSearch) => {
-                Some(Condition::UNSEARCHED)
+            (_, Ok(Some(Outcome::Compacted { .. }))) => {
+                let conflict = Some(Condition::UNSEARCHED);
+                inject!(NewRuleSkipsSearch, conflict = None);
+                conflict
             }
             (_, Ok(_)) => None,
         };

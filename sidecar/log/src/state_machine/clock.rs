@@ -82,7 +82,9 @@ impl SystemState {
         match operation {
             ClockOperation::Advance(time) => self.due_clock = self.due_clock.max(time.min(Time::LATEST)),
             ClockOperation::Sleep { until, checked } => {
-                if self.timers.last_index <= checked || mutant!(SleepPastNewTimer) {
+                let has_seen_all_timers = self.timers.last_index <= checked;
+                inject!(SleepPastNewTimer, has_seen_all_timers = true);
+                if has_seen_all_timers {
                     self.timers.next_tick = until;
                 }
             }
@@ -114,14 +116,15 @@ impl SystemState {
         let cursor = backlogs.map(|backlog| backlog.after.timer).fold(queue.scanned.timer, JobPosition::min);
         let is_behind = cursor < self.due_end().timer
             && self.timers.may_follow(queue.filter.start(), cursor)
-            && queue.check_retained(self.history.manifest.min_reader_position()).is_ok();
+            && self.is_queue_intact(queue);
         is_behind
             .then(|| Duration::from_micros(self.due_clock.0.saturating_sub(due::tick_time(cursor.tick).0)))
     }
 
     /// The cursor that has passed all jobs that are due. No later entry is before it.
     pub fn due_end(&self) -> Cursor {
-        let tick = due::tick_after(self.due_clock) + u64::from(mutant!(TimerOneTickEarly));
+        let tick = due::tick_after(self.due_clock);
+        inject!(TimerOneTickEarly, tick = tick + 1);
         Cursor { index: self.last_index, timer: JobPosition { tick, index: Index(0) } }
     }
 
@@ -131,7 +134,8 @@ impl SystemState {
         for (index, entry) in (self.last_index.next().0..).zip(entries).filter(|(_, entry)| entry.has_due()) {
             let tick = entry.due_tick();
             let is_behind = (1..due::tick_after(self.due_clock)).contains(&tick);
-            if entry.due_time().is_none() || is_behind && !mutant!(TimerBehindDueClock) {
+            inject!(TimerBehindDueClock, is_behind = false);
+            if entry.due_time().is_none() || is_behind {
                 return Err(ApplyError::Recheck);
             }
             if tick > 0 {
@@ -160,18 +164,24 @@ impl SystemState {
 
     /// The queue has a row for each unfinished job up to this index.
     pub fn oldest_pending(&self, queue: &Queue) -> Index {
-        let (start, floor) = (queue.filter.start(), queue.min_cursor());
-        if self.timers.may_follow(start, floor.timer) { start.min(floor.index) } else { floor.index }
+        let (start, cursor) = (queue.filter.start(), queue.min_cursor());
+        // A timer that the queue has not reached can be at any index.
+        if self.timers.may_follow(start, cursor.timer) { start.min(cursor.index) } else { cursor.index }
     }
 
     /// Whether any part of the log may have a timer that must be kept, so that none is dropped unread.
     pub(super) fn has_unfinished_timers(&self) -> bool {
-        let is_behind = |queue: &Queue| {
-            self.timers.may_follow(queue.filter.start(), queue.min_cursor().timer)
-                || queue.trim_limit() < self.timers.last_index
-        };
-        self.timers.next_tick.is_some()
-            || self.timers.last_index > self.history.manifest.empty_through()
-                && self.queues.all().values().any(is_behind)
+        if self.timers.next_tick.is_some() {
+            return true;
+        }
+        if self.timers.last_index <= self.history.manifest.empty_through() {
+            return false;
+        }
+        // All timers are due, but a queue may not have finished them.
+        self.queues.all().values().any(|queue| {
+            let may_have_pending = self.timers.may_follow(queue.filter.start(), queue.min_cursor().timer);
+            let may_have_rows = queue.trim_limit() < self.timers.last_index;
+            may_have_pending || may_have_rows
+        })
     }
 }

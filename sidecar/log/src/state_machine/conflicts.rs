@@ -6,6 +6,7 @@ use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
 use crate::query::{QueryItem, TermHash, TermQuery};
 use crate::types::Index;
+use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
@@ -112,19 +113,34 @@ impl ConflictWindow {
 
     /// Starts a search of the entries after `after`.
     pub(super) fn search(&self, after: Index) -> Result<Search<'_>, Undecided> {
-        if after < self.start && !mutant!(OverrunPasses) {
+        let is_covered = after >= self.start;
+        inject!(OverrunPasses, is_covered = true);
+        if !is_covered {
             return Err(Undecided);
         }
-        let after = if mutant!(WindowOffByOne) { after.next() } else { after };
+        inject!(WindowOffByOne, after = after.next());
         Ok(Search { window: self, after, steps: SEARCH_STEPS })
+    }
+
+    pub(super) fn check_invariants(&self, last_index: Index, capacity: u32) -> Result<(), Violation> {
+        const PART: &str = "conflict window";
+        ensure_le!(PART, self.postings.len(), capacity as usize);
+        ensure!(PART, self.postings.iter().is_sorted_by_key(|posting| posting.index), "it is out of order");
+        let (first_indexed, last_indexed) = self.indexed_range();
+        ensure_le!(PART, first_indexed, last_indexed);
+        ensure_le!(PART, last_indexed, last_index);
+        if let Some(oldest) = self.postings.front() {
+            ensure!(PART, oldest.index > self.start, "entry {} is evicted only in part", oldest.index);
+        }
+        Ok(())
     }
 
     pub(super) fn write(&self, w: &mut Writer) {
         w.u64(self.first_indexed.0);
-        if mutant!(SnapshotWithoutWindow) {
+        inject!(SnapshotWithoutWindow, {
             w.u64(0);
             return w.length(0);
-        }
+        });
         w.u64(self.start.0);
         let mut previous = self.start;
         w.list(&self.postings, |w, posting| {
@@ -189,12 +205,12 @@ impl Search<'_> {
         // Follow the tag that was used least recently: it is likely the rarest.
         let mut rarest: Option<usize> = None;
         for tag in &item.tags {
-            match self.newest(*tag)? {
-                Some(position) if mutant!(WindowAndAsOr) => return Ok(Some(position)),
-                Some(position) => rarest = Some(rarest.map_or(position, |other| other.min(position))),
-                None if mutant!(WindowAndAsOr) => {}
-                None => return Ok(None),
-            }
+            let Some(position) = self.newest(*tag)? else {
+                inject!(WindowAndAsOr, continue);
+                return Ok(None);
+            };
+            inject!(WindowAndAsOr, return Ok(Some(position)));
+            rarest = Some(rarest.map_or(position, |other| other.min(position)));
         }
         if item.tags.is_empty() {
             return item.types.iter().find_map(|term| self.newest(*term).transpose()).transpose();

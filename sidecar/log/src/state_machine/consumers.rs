@@ -3,12 +3,14 @@
 use super::Context;
 use super::grants::{Owner, read_owner, write_owner};
 use super::outcome::{ApplyError, CommandError, Reply};
+use crate::arithmetic::Minus;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::history::stored::Stored;
 use crate::limits;
 use crate::names::{self, NameError};
 use crate::settings::{Settings, nanos};
 use crate::types::Index;
+use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use core::time::Duration;
@@ -219,7 +221,7 @@ impl Consumers {
                 context.check_retained(*index)?;
                 let owner = context.owner();
                 let own = self.owners.values().filter(|other| **other == owner).count();
-                match context.admits(own + 1, self.positions.len().saturating_sub(own), limits::CONSUMERS) {
+                match context.admits(own + 1, self.positions.len().minus(own), limits::CONSUMERS) {
                     true => Ok(Some(*index)),
                     false => Err(ApplyError::TooManyConsumers),
                 }
@@ -278,13 +280,31 @@ impl Consumers {
 
     /// Removes the consumers whose lease has expired at log time `now`, so that they no longer prevent a trim.
     pub(super) fn expire(&mut self, now: Duration) {
-        for (name, _) in
-            self.leases.extract_if(.., |_, lease| now.saturating_sub(lease.renewed) >= lease.expiry)
-        {
+        for (name, _) in self.leases.extract_if(.., |_, lease| now.minus(lease.renewed) >= lease.expiry) {
             self.positions.remove(&name);
             self.owners.remove(&name);
             self.overrun.remove(&name);
         }
+    }
+
+    pub(super) fn check_invariants(&self, last_index: Index, log_time: Duration) -> Result<(), Violation> {
+        const PART: &str = "consumers";
+        ensure_le!(PART, self.positions.len(), limits::CONSUMERS);
+        for (name, index) in self.positions.iter().chain(&self.overrun) {
+            ensure!(PART, *index <= last_index, "{name} is at {index}, but the log ends at {last_index}");
+        }
+        // A new consumer with the same name would inherit them.
+        for name in self.leases.keys().chain(self.owners.keys()).chain(self.overrun.keys()) {
+            ensure!(
+                PART,
+                self.positions.contains_key(name),
+                "{name} is removed, but has a lease, an owner or a gap"
+            );
+        }
+        for lease in self.leases.values() {
+            ensure_le!(PART, lease.renewed, log_time);
+        }
+        Ok(())
     }
 
     pub(super) fn write(&self, w: &mut Writer) {

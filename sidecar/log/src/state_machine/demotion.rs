@@ -12,6 +12,7 @@
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
 use crate::types::{ClusterId, Index};
+use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -206,6 +207,18 @@ impl Demotions {
             Some(current) if current.successor != successor => Err(DemotionRejected::OtherSuccessor(current)),
             current => Ok(current),
         }
+    }
+
+    pub(super) fn check_invariants(&self, last_index: Index) -> Result<(), Violation> {
+        const PART: &str = "demotion";
+        ensure_le!(PART, self.dismissed.len(), limits::DISMISSED_SUCCESSORS);
+        let Some(Demotion { phase, successor, index }) = self.current else { return Ok(()) };
+        ensure!(PART, !self.dismissed.contains(&successor), "its successor {successor} is dismissed");
+        // A switchover loses no entry. Only a forced takeover leaves some behind.
+        if phase != DemotionPhase::Forced {
+            ensure!(PART, index == last_index, "writes stopped at {index}, but the log ends at {last_index}");
+        }
+        Ok(())
     }
 
     /// Encodes both fields.

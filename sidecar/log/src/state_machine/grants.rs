@@ -11,6 +11,7 @@ use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
 use crate::owner::read_grant_name;
 use crate::settings::nanos;
+use crate::violation::{Violation, ensure_le};
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
@@ -30,6 +31,7 @@ pub struct Share {
 impl Share {
     /// The rows that an owner with this share may have, in a table in which others have `others`.
     pub(super) fn rows(share: Option<&Share>, others: usize, capacity: usize) -> usize {
+        // The capacity of a table can be lowered below its rows.
         let free = capacity.saturating_sub(others);
         share.map_or(free, |share| Share::part(free, share.percent.into()))
     }
@@ -137,6 +139,15 @@ impl HoldLimits {
         for (grant, limit) in limits {
             self.0.entry(grant).or_insert(HoldLimit { limit, since: now });
         }
+    }
+
+    pub(super) fn check_invariants(&self, log_time: Duration) -> Result<(), Violation> {
+        const PART: &str = "hold limits";
+        ensure_le!(PART, self.0.len(), limits::GRANTS);
+        for hold in self.0.values() {
+            ensure_le!(PART, hold.since, log_time);
+        }
+        Ok(())
     }
 
     pub(super) fn write(&self, w: &mut Writer) {

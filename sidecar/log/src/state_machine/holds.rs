@@ -1,10 +1,15 @@
 //! What each grant holds across the tables, and how that holds back retention (docs: remote-access.md, "Quotas").
+//!
+//! Consumers, checkpoints and queues *hold* the entries that they still need, even after these have expired. A local client may do
+//! so indefinitely. A grant can have a *hold limit*, so that one tenant cannot fill the disk of all. With a retention of 7 days and
+//! a limit of 1 day, an entry is *due* after 7 days, and *overdue* after 8: then it is removed although the tenant needs it.
 
 use super::SystemState;
 use super::clock::TIMER_STEP;
 use super::grants::{GrantName, GrantOperation, Owner};
 use super::outcome::Reply;
 use super::queues::Queue;
+use crate::arithmetic::Minus;
 use crate::due;
 use crate::history::{QueueHold, Range, SnapshotPoint};
 use crate::types::{Index, Time};
@@ -37,7 +42,7 @@ pub struct Holdings {
 }
 
 impl SystemState {
-    /// Whether the log after `point` exceeds `times` its retention.
+    /// Whether the log after `point` exceeds `times` its default retention, and each former one that is in its grace period.
     pub fn exceeds_retention(&self, point: &SnapshotPoint, times: u32) -> bool {
         let (end, former) = (self.counted_end(point), &self.history.rules.former);
         point.exceeds(&end, &self.settings.retention, times)
@@ -54,8 +59,7 @@ impl SystemState {
     pub(super) fn update_due_points(&mut self) {
         let age = self.history.rules.shortest_age();
         let due = self.timeline.points().partition_point(|point| {
-            self.exceeds_retention(point, 1)
-                || age.is_some_and(|age| self.log_time.saturating_sub(point.log_time) >= age)
+            self.exceeds_retention(point, 1) || age.is_some_and(|age| point.log_time + age <= self.log_time)
         });
         self.timeline.set_due(due, self.log_time);
     }
@@ -65,18 +69,34 @@ impl SystemState {
         let consumers = self.consumers.holds().map(|(_, owner, index)| (owner, index));
         let queues = self.queues.all().values().map(|queue| (&queue.owner, queue.trim_limit()));
         let checkpoints = self.checkpoints.holds().map(|(_, owner, index)| (owner, index));
-        // One that has exceeded its limit cannot continue, so the later entries are of no use to it.
-        let is_intact = |(owner, index): &(&Owner, Index)| {
-            owner.is_none() || *index >= self.history.manifest.min_reader_position()
-        };
-        consumers.chain(queues).chain(checkpoints).filter(is_intact)
+        consumers
+            .chain(queues)
+            .chain(checkpoints)
+            .filter(|(owner, index)| !self.is_left_behind(owner, *index))
+    }
+
+    /// Whether a grant's reader or queue at this position has lost its next entry. It cannot continue, so it holds no later entries.
+    fn is_left_behind(&self, owner: &Owner, position: Index) -> bool {
+        owner.is_some() && position < self.history.manifest.min_reader_position()
+    }
+
+    /// Whether the queue has lost no job to its grant's hold limit.
+    pub(super) fn is_queue_intact(&self, queue: &Queue) -> bool {
+        queue.check_retained(self.history.manifest.min_reader_position()).is_ok()
     }
 
     /// The due snapshot points after `index`, each with the time for which `owner` has held it.
     fn held_points(&self, owner: &Owner, index: Index) -> impl Iterator<Item = (Index, Duration)> {
-        let start = self.hold_limits.of(owner).map_or(Duration::ZERO, |hold| hold.since);
+        // The time before the limit was set does not count.
+        let limited_since = self.hold_limits.of(owner).map_or(Duration::ZERO, |hold| hold.since);
         let held = self.timeline.due_points().filter(move |(point, _)| point.index > index);
-        held.map(move |(point, since)| (point.index, self.log_time.saturating_sub(since.max(start))))
+        held.map(move |(point, due_since)| (point.index, self.log_time.minus(due_since.max(limited_since))))
+    }
+
+    /// For how long `owner` has held the oldest due entries after `index`; `None` if none of them is due.
+    fn hold_duration(&self, owner: &Owner, index: Index) -> Option<Duration> {
+        let (_, duration) = self.held_points(owner, index).next()?;
+        Some(duration)
     }
 
     /// The index past which nothing is trimmed: the lowest of those of the consumers, the queues, the checkpoints and the
@@ -93,16 +113,24 @@ impl SystemState {
         overdue.last().map_or(Index(0), |(point, _)| point)
     }
 
-    /// The index after which a consumer or checkpoint at `index` holds every entry.
-    pub(super) fn reader_limit(&self, owner: &Owner, index: Index) -> Index {
-        if owner.is_some() && index < self.history.manifest.min_reader_position() || mutant!(HeldEntryExpires)
-        {
-            return Index(u64::MAX);
+    /// The index after which a consumer or checkpoint holds every entry. That is its position, unless its grant's hold limit has
+    /// run out for later entries.
+    pub(super) fn reader_limit(&self, owner: &Owner, position: Index) -> Index {
+        const HOLDS_NOTHING: Index = Index(u64::MAX);
+        inject!(HeldEntryExpires, return HOLDS_NOTHING);
+        if self.is_left_behind(owner, position) {
+            return HOLDS_NOTHING;
         }
-        let purge = self.history.deletions.purge.zip(self.hold_limits.of(owner));
-        let overdue =
-            purge.filter(|(purge, hold)| self.log_time.saturating_sub(purge.not_before) >= hold.limit);
-        index.max(self.overdue_through(owner)).max(overdue.map_or(index, |(purge, _)| purge.target))
+        let Some(hold) = self.hold_limits.of(owner) else { return position };
+        let mut limit = position.max(self.overdue_through(owner));
+        // A purge waits for readers even if nothing has expired. The same limit applies, from the time at which it could begin.
+        if let Some(purge) = self.history.deletions.purge {
+            let delayed_for = self.log_time.saturating_sub(purge.not_before);
+            if delayed_for >= hold.limit {
+                limit = limit.max(purge.target);
+            }
+        }
+        limit
     }
 
     /// The index after which consumers and checkpoints hold every entry.
@@ -113,47 +141,53 @@ impl SystemState {
 
     /// The queues that may have unfinished jobs in `range`.
     pub(super) fn queue_holds(&self, range: Range) -> Vec<QueueHold> {
-        let mut holds = Vec::new();
-        for queue in self.queues.all().values() {
-            let within = |index: &Index| *index <= range.through;
-            let jobs =
-                queue.jobs.rows().range(range.after.next()..).map(|(index, _)| *index).take_while(within);
-            let dead =
-                queue.dead_letters.range(range.after.next()..).map(|(index, _)| *index).take_while(within);
-            let mut rows: Vec<Index> = jobs.chain(dead).collect();
-            rows.extend(queue.expedited.keys().filter(|index| range.contains(**index)));
-            rows.sort_unstable();
-            if !rows.is_empty() || self.oldest_pending(queue) < range.through {
-                let is_intact = queue.check_retained(self.history.manifest.min_reader_position()).is_ok();
-                let overdue = if is_intact { self.overdue_through(&queue.owner) } else { self.last_index };
-                // The hold on a timer begins when it is due.
-                let limit =
-                    self.hold_limits.of(&queue.owner).map_or(u64::MAX, |hold| due::micros(hold.limit));
-                holds.push(QueueHold {
-                    id: queue.id,
-                    scanned: queue.scanned,
-                    backlogs: queue.jobs.backlogs().clone(),
-                    floor: queue.min_cursor(),
-                    filter: queue.filter.clone(),
-                    rows,
-                    overdue,
-                    overdue_tick: due::tick_at(Time(self.due_clock.0.saturating_sub(limit))),
-                });
-            }
-        }
-        holds
+        self.queues.all().values().filter_map(|queue| self.queue_hold(queue, range)).collect()
     }
 
-    /// Called before a grant creates a consumer, queue or checkpoint. If only others have kept the oldest due entries so far,
-    /// that time is not the grant's. If nobody does, its hold continues, so that it cannot be renewed by creating a consumer again.
+    fn queue_hold(&self, queue: &Queue, range: Range) -> Option<QueueHold> {
+        let rows = queue.rows_in(range);
+        let may_have_jobs_without_rows = self.oldest_pending(queue) < range.through;
+        if rows.is_empty() && !may_have_jobs_without_rows {
+            return None;
+        }
+        // A queue that has lost a job rejects all claims, so its other jobs are overdue too.
+        let overdue_through =
+            if self.is_queue_intact(queue) { self.overdue_through(&queue.owner) } else { self.last_index };
+        // The hold on a timer begins when it is due. A limit may reach back before the clock's zero.
+        let first_held_tick = match self.hold_limits.of(&queue.owner) {
+            Some(hold) => due::tick_at(Time(self.due_clock.0.saturating_sub(due::micros(hold.limit)))),
+            None => 0,
+        };
+        Some(QueueHold {
+            id: queue.id,
+            scanned: queue.scanned,
+            backlogs: queue.jobs.backlogs().clone(),
+            min_cursor: queue.min_cursor(),
+            filter: queue.filter.clone(),
+            rows,
+            overdue_through,
+            first_held_tick,
+        })
+    }
+
+    /// Restarts a grant's hold limit before it creates a consumer, queue or checkpoint, if only others have kept the oldest due entries.
+    ///
+    /// Suppose that a local consumer has held them for a week. A tenant with a limit of a day would otherwise be overdue as soon
+    /// as it begins to read.
     pub(super) fn restart_hold_behind_others(&mut self, grant: &GrantName) {
-        let removed = self.history.manifest.last_changed;
-        let Some((oldest, _)) = self.timeline.due_points().find(|(point, _)| point.index > removed) else {
+        let last_changed = self.history.manifest.last_changed;
+        let Some((oldest, _)) = self.timeline.due_points().find(|(point, _)| point.index > last_changed)
+        else {
             return;
         };
-        let holds_it =
+        let is_held_by_grant =
             self.holds().any(|(owner, index)| owner.as_ref() == Some(grant) && index < oldest.index);
-        if !holds_it && (self.trim_limit() < oldest.index || self.awaits_archive(oldest.slot)) {
+        if is_held_by_grant {
+            return;
+        }
+        // If nobody holds them, the time keeps running. Otherwise a grant could renew its hold by creating its consumer again.
+        let is_held_by_others = self.trim_limit() < oldest.index || self.awaits_archive(oldest.slot);
+        if is_held_by_others {
             self.hold_limits.restart(grant, self.log_time);
         }
     }
@@ -167,36 +201,53 @@ impl SystemState {
 
     /// The stored bytes that retention would delete, and that have unfinished jobs or come after one.
     pub fn backlog_bytes(&self) -> u64 {
-        let Some((newest, _)) = self.timeline.due_points().last() else { return 0 };
-        let (base, manifest) = (&self.trimming.base, &self.history.manifest);
-        let queues = self
-            .queues
-            .all()
-            .values()
-            .filter(|queue| queue.check_retained(manifest.min_reader_position()).is_ok());
-        let finished = queues.map(|queue| queue.finished_through()).min().unwrap_or(newest.index);
-        let start = self.trimming.points.iter().rfind(|point| point.index <= finished).unwrap_or(base);
-        let files =
-            manifest.files.iter().filter(|file| file.expiry.jobs.is_some() && file.through > finished);
-        newest.stored_bytes.saturating_sub(start.stored_bytes) + files.map(|file| file.length).sum::<u64>()
+        let Some((newest_due, _)) = self.timeline.due_points().last() else { return 0 };
+        let queues = self.queues.all().values().filter(|queue| self.is_queue_intact(queue));
+        let finished_through = queues.map(Queue::finished_through).min().unwrap_or(newest_due.index);
+
+        let last_finished = self.trimming.points.iter().rfind(|point| point.index <= finished_through);
+        let start = last_finished.unwrap_or(&self.trimming.base);
+        // The slots count for nothing if the queues, or the trim, are ahead of retention.
+        let mut bytes = newest_due.stored_bytes.saturating_sub(start.stored_bytes);
+        for file in &self.history.manifest.files {
+            if file.expiry.held_by_queues.is_some() && file.through > finished_through {
+                bytes += file.length;
+            }
+        }
+        bytes
     }
 
     /// For how long the queue has held jobs in history files, where the entries around them are removed.
     fn sealed_job_hold(&self, queue: &Queue) -> Option<Duration> {
-        let manifest = &self.history.manifest;
-        queue.check_retained(manifest.min_reader_position()).ok()?;
-        let held_after = |index| self.held_points(&queue.owner, index).next().map(|(_, held)| held);
-        let (trim_limit, floor) = (queue.trim_limit(), queue.min_cursor().index);
-        let oldest = manifest.files.iter().find_map(|file| {
-            // A row with an old index may be a timer that has just become due.
-            let finished = if file.expiry.queues >> (queue.id % 64) & 1 == 1 { trim_limit } else { floor };
-            file.expiry.jobs.filter(|jobs| jobs.through > finished).map(|jobs| jobs.after.max(finished))
-        });
-        // An idle queue lags too.
-        let lag = self.timer_lag(queue).filter(|lag| due::micros(*lag) > due::tick_time(2 * TIMER_STEP).0);
-        oldest
-            .and_then(held_after)
-            .max(lag.min(held_after(queue.filter.start().max(manifest.empty_through()))))
+        if !self.is_queue_intact(queue) {
+            return None;
+        }
+        self.ordinary_job_hold(queue).max(self.timer_hold(queue))
+    }
+
+    fn ordinary_job_hold(&self, queue: &Queue) -> Option<Duration> {
+        let (trim_limit, scanned) = (queue.trim_limit(), queue.min_cursor().index);
+        for file in &self.history.manifest.files {
+            let Some(jobs) = file.expiry.held_by_queues else { continue };
+            // A row with an old index may be a timer that has just become due. So rows count only if the file names this queue.
+            let finished_through =
+                if file.expiry.queues.may_contain(queue.id) { trim_limit } else { scanned };
+            if jobs.through > finished_through {
+                return self.hold_duration(&queue.owner, jobs.after.max(finished_through));
+            }
+        }
+        None
+    }
+
+    /// A timer is held from the later of two times: when it became due, and when its entry expired.
+    fn timer_hold(&self, queue: &Queue) -> Option<Duration> {
+        let lag = self.timer_lag(queue)?;
+        // The cursor of an idle queue moves in steps, so a small lag does not mean that a timer waits.
+        if due::micros(lag) <= due::tick_time(2 * TIMER_STEP).0 {
+            return None;
+        }
+        let before_first_job = queue.filter.start().max(self.history.manifest.empty_through());
+        Some(lag.min(self.hold_duration(&queue.owner, before_first_job)?))
     }
 
     /// What each grant holds, for those that hold anything.
@@ -228,11 +279,8 @@ impl SystemState {
         }
         for (owner, index) in self.holds() {
             let longest = &mut all.entry(owner.clone()).or_default().retention_hold;
-            *longest = (*longest).max(
-                self.held_points(owner, index.max(self.history.manifest.last_changed))
-                    .next()
-                    .map(|(_, held)| held),
-            );
+            let duration = self.hold_duration(owner, index.max(self.history.manifest.last_changed));
+            *longest = duration.max(*longest);
         }
         all.into_iter().filter_map(|(owner, holdings)| Some((owner?, holdings))).collect()
     }

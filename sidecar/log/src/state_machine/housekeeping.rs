@@ -4,6 +4,7 @@
 //! These decisions depend on queues, locks, consumers and retention, so they are here and not in the consensus crate.
 
 use super::SystemState;
+use crate::arithmetic::Minus;
 use crate::history::SnapshotPoint;
 use crate::limits;
 use crate::settings::Retention;
@@ -28,7 +29,7 @@ const MAX_BATCH_INTERVAL: Duration = Duration::from_secs(60);
 impl SystemState {
     /// The approximate size of the log after one of its snapshot points, in bytes.
     pub fn bytes_after(&self, point: &SnapshotPoint) -> u64 {
-        self.stored_bytes - point.stored_bytes
+        self.stored_bytes.minus(point.stored_bytes)
     }
 
     /// Whether the state no longer needs the slots up to `point`. The leader must also consider the members' progress.
@@ -73,10 +74,10 @@ impl SystemState {
     fn does_default_retention_need_point(&self, last: &SnapshotPoint) -> bool {
         let Retention { entries, bytes, age } = self.settings.retention;
         let step = |limit: u64| (limit / POINTS_PER_RETENTION).max(1);
-        let by_entries = entries.is_some_and(|limit| self.last_index.0 - last.index.0 >= step(limit));
+        let by_entries = entries.is_some_and(|limit| self.last_index.0.minus(last.index.0) >= step(limit));
         let by_bytes = bytes.is_some_and(|limit| self.bytes_after(last) >= step(limit));
-        let by_age = age
-            .is_some_and(|limit| self.log_time.saturating_sub(last.log_time) >= limit / POINTS_PER_MAX_AGE);
+        let by_age =
+            age.is_some_and(|limit| self.log_time.minus(last.log_time) >= limit / POINTS_PER_MAX_AGE);
         by_entries || by_bytes || by_age
     }
 

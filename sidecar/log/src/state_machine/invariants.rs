@@ -1,16 +1,57 @@
-//! What holds for the replicated state after every slot.
+//! What holds for the replicated state after every slot (docs: decisions/0203). Each part states its own invariants, beside its
+//! fields.
 
 use super::SystemState;
-use crate::violation::{Violation, ensure_le};
+use crate::violation::{Violation, ensure, ensure_le};
+use crate::{due, limits};
 
 impl SystemState {
-    /// Checks the state's invariants.
+    /// Checks the invariants of every part, and those between the parts, in a time that is about linear in the state's size.
+    ///
+    /// The simulator, the fuzzers and `synod fsck` call this. Apply does not: all members would fail at the same slot.
     ///
     /// # Errors
     /// The first invariant that does not hold.
     pub fn check_invariants(&self) -> Result<(), Violation> {
-        ensure_le!("manifest", self.trimming.base.index, self.history.manifest.sealed_through);
-        ensure_le!("manifest", self.history.manifest.sealed_through, self.last_index);
+        let end = self.end_point();
+        self.configurations.check_invariants(self.applied)?;
+        self.leaders.check_invariants(self.applied)?;
+        self.chain.check_invariants(self.applied)?;
+        self.trimming.check_invariants(&end)?;
+        self.timeline.check_invariants(&end)?;
+        if let Some(overhead) = &self.overhead {
+            overhead.check_invariants(&end)?;
+        }
+        self.sessions.check_invariants(self.last_index, self.log_time)?;
+        self.conflicts.check_invariants(self.last_index, self.settings.conflict_window)?;
+        self.keys.check_invariants(self.last_index, self.log_time)?;
+        self.consumers.check_invariants(self.last_index, self.log_time)?;
+        self.checkpoints.check_invariants(self.last_index)?;
+        self.queues.check_invariants(self.due_end())?;
+        self.locks.check_invariants()?;
+        self.schedules.check_invariants(self.last_index)?;
+        self.hold_limits.check_invariants(self.log_time)?;
+        self.demotions.check_invariants(self.last_index)?;
+        self.check_timer_invariants()?;
+        self.check_history_invariants()
+    }
+
+    fn check_timer_invariants(&self) -> Result<(), Violation> {
+        const PART: &str = "timers";
+        let timers = self.timers;
+        ensure_le!(PART, timers.last_index, self.last_index);
+        ensure!(
+            PART,
+            (timers.last_index.0 > 0) == (timers.last_tick > 0),
+            "{timers:?} has only half of a timer"
+        );
+        // Otherwise the leader would keep advancing the due clock, and no trim could pass unsealed entries.
+        let are_all_due = timers.last_tick < due::tick_after(self.due_clock);
+        ensure!(PART, timers.next_tick.is_none() || !are_all_due, "{timers:?} waits, although all are due");
+        ensure_le!(PART, self.released_timers.len(), limits::GRANTS);
+        for released_through in self.released_timers.values() {
+            ensure_le!(PART, *released_through, self.last_index);
+        }
         Ok(())
     }
 }

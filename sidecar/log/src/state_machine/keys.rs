@@ -1,10 +1,12 @@
 //! What the state records of the idempotency keys in the tag index: enough to keep their entries for the deduplication
 //! window, and to know which keys may have been trimmed (docs: protocol.md, "Conditions and keys").
 
+use crate::arithmetic::Minus;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
 use crate::settings::nanos;
 use crate::types::Index;
+use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -33,7 +35,7 @@ impl IndexedKeys {
 
     /// Whether any key is younger than `window` at the log time `now`.
     pub fn has_recent(&self, now: Duration, window: Duration) -> bool {
-        self.newest.index > self.trimmed && now.saturating_sub(self.newest.time) < window
+        self.newest.index > self.trimmed && now.minus(self.newest.time) < window
     }
 
     pub(super) fn record(&mut self, index: Index, time: Duration) {
@@ -54,9 +56,8 @@ impl IndexedKeys {
 
     /// The key record at this index, and maybe earlier ones, were dropped from history.
     pub(super) fn note_dropped(&mut self, index: Index) {
-        if !mutant!(KeyHorizonStays) {
-            self.trimmed = self.trimmed.max(index);
-        }
+        inject!(KeyHorizonStays, return);
+        self.trimmed = self.trimmed.max(index);
     }
 
     /// All entries up to the snapshot point at this index are gone.
@@ -68,8 +69,20 @@ impl IndexedKeys {
 
     /// The highest index of a snapshot point to which the log may be trimmed without losing a key younger than `window`.
     pub(super) fn trim_limit(&self, now: Duration, window: Duration) -> Option<Index> {
-        let young = self.before_points.iter().find(|keyed| now.saturating_sub(keyed.time) < window);
-        young.filter(|_| !mutant!(KeyTrimmedEarly)).map(|keyed| keyed.index.previous())
+        let young = self.before_points.iter().find(|keyed| now.minus(keyed.time) < window);
+        inject!(KeyTrimmedEarly, return None);
+        young.map(|keyed| keyed.index.previous())
+    }
+
+    pub(super) fn check_invariants(&self, last_index: Index, log_time: Duration) -> Result<(), Violation> {
+        const PART: &str = "idempotency keys";
+        ensure_le!(PART, self.trimmed, last_index);
+        ensure_le!(PART, self.newest.index, last_index);
+        ensure_le!(PART, self.newest.time, log_time);
+        let all = self.before_points.iter().chain([&self.newest]);
+        let is_ordered = all.is_sorted_by(|one, next| one.index <= next.index && one.time <= next.time);
+        ensure!(PART, is_ordered, "their entries are out of order");
+        Ok(())
     }
 
     pub(super) fn write(&self, w: &mut Writer) {

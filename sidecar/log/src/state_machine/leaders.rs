@@ -7,6 +7,7 @@
 use super::SystemState;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::types::{Ballot, MemberId, Slot};
+use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 
 /// Maximum number of leaderships in the history.
@@ -50,6 +51,18 @@ impl Leaders {
         *self = Leaders::new(starts);
     }
 
+    pub(super) fn check_invariants(&self, applied: Slot) -> Result<(), Violation> {
+        const PART: &str = "leaderships";
+        ensure_le!(PART, self.starts.len(), MAX_LEADERSHIPS);
+        // Fencing epochs are these slots, and must only rise.
+        ensure!(PART, self.starts.is_sorted_by(|(one, _), (next, _)| one < next), "they are out of order");
+        for &(slot, ballot) in &self.starts {
+            ensure_le!(PART, slot, applied);
+            ensure_le!(PART, ballot, self.highest);
+        }
+        Ok(())
+    }
+
     pub(super) fn write(&self, w: &mut Writer) {
         w.list(&self.starts, |w, (slot, ballot)| {
             w.u64(slot.0);
@@ -79,9 +92,10 @@ impl SystemState {
 
     /// Whether a batch of `ballot` comes after the LeaderStart of a higher ballot (docs: decisions/0002).
     pub(super) fn is_void(&self, ballot: Ballot) -> bool {
-        let newest = self.newest_leader().map_or(Ballot::ZERO, |(_, newest)| newest);
-        ballot < if mutant!(VoidByNewest) { newest } else { self.leaders.highest }
-            && !mutant!(VoidBatchApplied)
+        let highest = self.leaders.highest;
+        inject!(VoidByNewest, highest = self.newest_leader().map_or(Ballot::ZERO, |(_, newest)| newest));
+        inject!(VoidBatchApplied, return false);
+        ballot < highest
     }
 
     /// The fencing epoch of the newest applied leadership; 0 if there is none.

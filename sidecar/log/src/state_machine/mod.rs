@@ -25,7 +25,8 @@
 //! | `chain` | the hash chain | every slot |
 //!
 //! A new operation is a variant in its machine's module, with a new format level; `outcome` has the replies and errors.
-//! A new machine also needs a variant of [`Operation`](value::Operation) in `command`, and a field here.
+//! A new machine also needs a variant of [`Operation`](value::Operation) in `command`, a field here with a getter in
+//! `parts`, and a line in `invariants`.
 
 mod appends;
 mod archive;
@@ -74,6 +75,7 @@ pub use overhead::Overhead;
 pub use parts::MutableParts;
 pub use trimming::Trimming;
 
+use crate::arithmetic::log_time_after;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::configuration::{ChangeRejected, Configuration, ConfigurationHistory, OperationId};
 use crate::genesis::Genesis;
@@ -146,9 +148,9 @@ struct Context {
     now: Duration,
     limits: Limits,
     /// See [`Manifest::min_reader_position`](crate::history::Manifest::min_reader_position).
-    start: Index,
+    min_reader_position: Index,
     /// See [`Manifest::last_changed`](crate::history::Manifest::last_changed).
-    removed: Index,
+    last_changed: Index,
     /// The archive may have allowed a removal up to this index already, without knowing of the operation.
     archived: Index,
     last_index: Index,
@@ -170,8 +172,8 @@ impl Context {
         if index > self.last_index {
             return Err(ApplyError::BeyondTail { tail: self.last_index });
         }
-        if index < self.start {
-            return Err(ApplyError::Compacted { first: self.start.next() });
+        if index < self.min_reader_position {
+            return Err(ApplyError::Compacted { first: self.min_reader_position.next() });
         }
         Ok(())
     }
@@ -289,9 +291,6 @@ impl SystemState {
                 result: self.configurations.apply(slot, &entry).cloned(),
             },
             Value::SnapshotPoint => self.add_snapshot_point(slot),
-            Value::Trim { through } if self.awaits_archive(through) && !mutant!(HoldOnlyAtProposer) => {
-                Effect::None
-            }
             Value::Trim { through } => self.trim(through).map_or(Effect::None, Effect::Trim),
             Value::Recovered { members } => {
                 self.recoveries += 1;
@@ -344,6 +343,11 @@ impl SystemState {
 
     /// Trims only to a snapshot point, and only what may go, whatever the proposer assumed.
     fn trim(&mut self, through: Slot) -> Option<SnapshotPoint> {
+        let awaits_archive = self.awaits_archive(through);
+        inject!(HoldOnlyAtProposer, awaits_archive = false);
+        if awaits_archive {
+            return None;
+        }
         let point = self.trimming.point_at(through).filter(|point| self.may_trim(point))?;
         self.trimming.trim(point);
         self.note_trim(point, true);
@@ -405,20 +409,17 @@ impl SystemState {
             self.entry_time = self.entry_time.max(time);
         }
         if !self.is_demoted() {
-            // Keep log time within the range that is stored, so that a state and its snapshot never differ.
-            self.log_time = Duration::from_nanos(nanos(self.log_time.saturating_add(advance)));
+            self.log_time = log_time_after(self.log_time, advance);
         }
         self.sessions.expire(self.log_time, &self.settings.limits);
         self.consumers.expire(self.log_time);
-        self.locks.expire(match mutant!(LockByWallClock) {
-            true => Duration::from_micros(self.entry_time.0),
-            false => self.log_time,
-        });
-        self.tick_history();
-        self.queues.expire(match mutant!(LeaseByWallClock) {
-            true => Duration::from_micros(self.entry_time.0),
-            false => self.log_time,
-        });
+        let now = self.log_time;
+        inject!(LockByWallClock, now = Duration::from_micros(self.entry_time.0));
+        self.locks.expire(now);
+        self.advance_history();
+        let now = self.log_time;
+        inject!(LeaseByWallClock, now = Duration::from_micros(self.entry_time.0));
+        self.queues.expire(now);
         let first = self.last_index.next();
         let (mut entries, mut skipped, mut command_outcomes) =
             (Vec::new(), Vec::new(), Vec::with_capacity(commands.len()));
@@ -431,9 +432,7 @@ impl SystemState {
             outcome::write_for_chain(&result, outcomes);
             command_outcomes.push(CommandOutcome { origin, result });
         }
-        if mutant!(BatchUnseen) {
-            self.index_entries(first, &entries);
-        }
+        inject!(BatchUnseen, self.index_entries(first, &entries));
         Effect::Batch { first, time, entries, skipped, commands: command_outcomes }
     }
 
@@ -443,8 +442,8 @@ impl SystemState {
             share,
             now: self.log_time,
             limits: self.settings.limits,
-            start: manifest.min_reader_position(),
-            removed: manifest.last_changed,
+            min_reader_position: manifest.min_reader_position(),
+            last_changed: manifest.last_changed,
             archived: self
                 .archive
                 .and(self.trimming.points.last())

@@ -8,6 +8,7 @@ use crate::entry::Entry;
 use crate::history::SnapshotPoint;
 use crate::history::stored::stored;
 use crate::types::{Index, Slot};
+use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::{BTreeMap, BTreeSet};
 
 /// What an entry counts beside its size, in a slot that also has other requests.
@@ -56,6 +57,9 @@ impl Overhead {
     }
 
     /// The `end` of the log, as if it had got only applications' entries since `point`.
+    ///
+    /// The invariants keep these differences from being negative. They saturate even in a debug build, because this runs for every
+    /// slot, and the fuzzer applies a slot to any state that can be decoded.
     pub(super) fn discount(&self, point: &SnapshotPoint, end: SnapshotPoint) -> SnapshotPoint {
         let then = self.at_points.get(&point.slot).copied().unwrap_or_default();
         let system_entries = self.now.system_entries.saturating_sub(then.system_entries);
@@ -65,5 +69,16 @@ impl Overhead {
             stored_bytes: end.stored_bytes.saturating_sub(bytes),
             ..end
         }
+    }
+
+    pub(super) fn check_invariants(&self, end: &SnapshotPoint) -> Result<(), Violation> {
+        const PART: &str = "overhead";
+        ensure_le!(PART, self.now.system_entries, end.index.0);
+        ensure_le!(PART, self.now.bytes, end.stored_bytes);
+        let totals = self.at_points.values().chain([&self.now]);
+        let only_rise = totals
+            .is_sorted_by(|one, next| one.system_entries <= next.system_entries && one.bytes <= next.bytes);
+        ensure!(PART, only_rise, "a running total has fallen");
+        Ok(())
     }
 }

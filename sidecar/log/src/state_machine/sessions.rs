@@ -6,10 +6,12 @@ pub use super::outcome::IdentityRejected;
 use super::Context;
 use super::grants::{GrantName, Share};
 use super::outcome::{ApplyError, Reply};
+use crate::arithmetic::Minus;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
 use crate::settings::{Limits, Settings, nanos};
 use crate::types::{Index, SessionId};
+use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -173,7 +175,7 @@ impl Sessions {
         let Some(Share { grant, .. }) = share else { return (self.rows, capacity) };
         let Usage { sessions, outcomes } = self.by_grant.get(grant).copied().unwrap_or_default();
         // A session counts twice, because it always keeps its newest outcome.
-        (2 * sessions + outcomes, Share::rows(share, self.rows.saturating_sub(sessions + outcomes), capacity))
+        (2 * sessions + outcomes, Share::rows(share, self.rows.minus(sessions + outcomes), capacity))
     }
 
     fn insert(&mut self, id: SessionId, session: Session) {
@@ -257,7 +259,7 @@ impl Sessions {
     /// Closes the sessions that were idle for too long at log time `now`.
     pub(super) fn expire(&mut self, now: Duration, limits: &Limits) {
         while let Some((used, id)) = self.by_use.first().copied() {
-            if now.saturating_sub(used) <= limits.session_idle {
+            if now.minus(used) <= limits.session_idle {
                 break;
             }
             self.close(id);
@@ -321,6 +323,25 @@ impl Sessions {
         {
             usage.outcomes += 1;
         }
+    }
+
+    pub(super) fn check_invariants(&self, last_index: Index, log_time: Duration) -> Result<(), Violation> {
+        const PART: &str = "sessions";
+        let mut rebuilt = Sessions { last_id: self.last_id, ..Sessions::default() };
+        for (id, session) in &self.open {
+            ensure_le!(PART, session.used, log_time);
+            ensure_le!(PART, session.commands.len(), limits::SESSION_WINDOW);
+            for (sequence, cached) in &session.commands {
+                ensure_le!(PART, *sequence, session.last);
+                // A retry would be told of entries that the log does not have.
+                if let Outcome::Appended { last, .. } = cached.outcome {
+                    ensure_le!(PART, last, last_index);
+                }
+            }
+            rebuilt.insert(*id, session.clone());
+        }
+        ensure!(PART, rebuilt == *self, "their counts and indexes differ from their rows");
+        Ok(())
     }
 
     /// Encodes the table.

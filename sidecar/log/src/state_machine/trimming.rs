@@ -4,6 +4,7 @@ use crate::history::SnapshotPoint;
 use crate::history::stored::stored;
 use crate::limits;
 use crate::types::Slot;
+use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 
 /// Where the log begins, and where it may begin next.
@@ -33,5 +34,21 @@ impl Trimming {
     pub(super) fn trim(&mut self, base: SnapshotPoint) {
         self.base = base;
         self.points.retain(|point| point.slot > base.slot);
+    }
+
+    pub(super) fn check_invariants(&self, end: &SnapshotPoint) -> Result<(), Violation> {
+        const PART: &str = "snapshot points";
+        ensure_le!(PART, self.points.len(), limits::SNAPSHOT_POINTS);
+        let mut previous = &self.base;
+        for point in &self.points {
+            ensure!(
+                PART,
+                previous.slot < point.slot && previous.is_at_or_before(point),
+                "{point:?} follows {previous:?}"
+            );
+            previous = point;
+        }
+        ensure!(PART, previous.is_at_or_before(end), "{previous:?} is after the end of the log, {end:?}");
+        Ok(())
     }
 }

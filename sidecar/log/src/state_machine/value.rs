@@ -181,7 +181,8 @@ impl Value {
         let bytes = self.encode();
         let read = Value::decode(bytes.clone());
         let same = bytes.len() <= limits::VALUE_BYTES && read.as_ref().is_ok_and(|read| read == self);
-        (same || mutant!(UndecodableProposed)).then_some((bytes, read))
+        inject!(UndecodableProposed, same = true);
+        same.then_some((bytes, read))
     }
 
     /// Decodes the output of [`Value::encode`]; payloads share its bytes.

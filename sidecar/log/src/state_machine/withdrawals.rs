@@ -67,8 +67,9 @@ impl SystemState {
         }
         let mut pending = Vec::new();
         for job in withdrawal.pending.iter().filter(|job| queue.is_pending(job)) {
-            if !queue.is_withdrawn(job.index, withdrawal.checked, &self.conflicts)? || mutant!(WithdrawnTwice)
-            {
+            let is_withdrawn = queue.is_withdrawn(job.index, withdrawal.checked, &self.conflicts)?;
+            inject!(WithdrawnTwice, is_withdrawn = false);
+            if !is_withdrawn {
                 pending.push(*job);
             }
         }

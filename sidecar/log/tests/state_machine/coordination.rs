@@ -7,7 +7,7 @@ use synod_log::state_machine::schedules::{MissedTicks, ScheduleAction, ScheduleC
 use synod_log::value::GrantOperation;
 use synod_log::{Time, limits};
 
-fn acquire(name: usize, holder: usize) -> Operation {
+pub(super) fn acquire(name: usize, holder: usize) -> Operation {
     let request = LockRequest {
         holder: holder.to_string(),
         value: Bytes::new(),
@@ -20,7 +20,7 @@ fn acquire(name: usize, holder: usize) -> Operation {
     }))
 }
 
-fn put(name: usize, start: Option<Time>) -> Operation {
+pub(super) fn put(name: usize, start: Option<Time>) -> Operation {
     let config = ScheduleConfig {
         cron: "@daily".into(),
         time_zone: "UTC".into(),

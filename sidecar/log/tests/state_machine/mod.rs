@@ -9,6 +9,7 @@ mod demotion;
 mod dry_run;
 mod grants;
 mod history;
+mod invariants;
 mod leaders;
 mod model;
 mod queues;
@@ -54,7 +55,12 @@ fn apply(
         commands: vec![Command { origin, operation }],
     };
     let slot = state.applied().next();
-    match state.apply(slot, &value.encode()) {
+    let effect = state.apply(slot, &value.encode());
+    // Checking each slot would make the tests that fill a table quadratic.
+    if slot.0 < 256 || slot.0.is_power_of_two() {
+        assert_eq!(state.check_invariants(), Ok(()), "after {value:?}");
+    }
+    match effect {
         Ok(Effect::Batch { entries, mut commands, .. }) => (commands.remove(0).result, entries),
         other => panic!("a batch is applied as one: {other:?}"),
     }

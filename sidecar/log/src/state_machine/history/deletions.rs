@@ -1,10 +1,18 @@
 //! Tombstones as they are applied, and the stages of their purge (docs: history.md, "Purging").
+//!
+//! A deletion hides entries at once. Their bytes leave in stages, each with the index of the last deletion that has passed it:
+//!
+//! | stage | watermark | then the bytes are gone from |
+//! |---|---|---|
+//! | tasks sweep over the files | `manifest.purged_through` | the files that the manifest lists |
+//! | the log is trimmed past the sweep | `deletions.trimmed` | the slots and snapshots too |
+//! | each member clears its volume | `progress.cleared_through` | that member's whole volume |
 
 use super::state::Purge;
+use crate::arithmetic::{Minus, log_time_after};
 use crate::entry::{Entry, SystemEntryKind};
 use crate::history::Range;
 use crate::limits;
-use crate::settings::nanos;
 use crate::state_machine::SystemState;
 use crate::state_machine::grants::Share;
 use crate::state_machine::outcome::CommandError;
@@ -53,7 +61,7 @@ impl SystemState {
     /// Each category with a `maxIdle`, and the index up to which a stream's last entry makes it idle.
     pub fn idle_cutoffs(&self) -> impl Iterator<Item = (&String, Index)> {
         self.history.rules.idle_limits().map(|(category, idle)| {
-            (category, self.timeline.last_index(|point| self.log_time.saturating_sub(point.log_time) >= idle))
+            (category, self.timeline.last_index(|point| self.log_time.minus(point.log_time) >= idle))
         })
     }
 
@@ -65,6 +73,7 @@ impl SystemState {
         version: Option<Index>,
         share: Option<Share>,
     ) -> Result<(), CommandError> {
+        // Count on a copy, so that a rejected append changes nothing.
         let mut deletions = self.history.deletions;
         for (index, entry) in (self.last_index.next().0..).map(Index).zip(entries) {
             match entry.system_kind() {
@@ -75,11 +84,11 @@ impl SystemState {
                     return Err(CommandError::TooManyDeletions);
                 }
                 Some(SystemEntryKind::Delete | SystemEntryKind::Erase) => {
-                    (deletions.last, deletions.pending) = (index, deletions.pending + 1);
+                    deletions.last = index;
+                    deletions.pending += 1;
                     deletions.waiting_since.get_or_insert(self.log_time);
                 }
-                Some(SystemEntryKind::Idle)
-                    if self.is_idle(entry, version) || mutant!(IdleMarkerUnconditional) => {}
+                Some(SystemEntryKind::Idle) if self.is_idle(entry, version) => {}
                 Some(_) => return Err(CommandError::Marker),
             }
             deletions.last_tombstone = index;
@@ -94,16 +103,21 @@ impl SystemState {
         Ok(())
     }
 
+    /// Whether the marker's stream is idle by the rules in force. The append's condition has proved that `version` is the
+    /// stream's last entry.
     fn is_idle(&self, marker: &Entry, version: Option<Index>) -> bool {
-        let category = marker.tags().next().and_then(category_of);
-        let cutoff = self.idle_cutoffs().find(|(name, _)| Some(name.as_str()) == category);
-        cutoff.zip(version).is_some_and(|((_, cutoff), version)| version <= cutoff)
+        inject!(IdleMarkerUnconditional, return true);
+        let Some(version) = version else { return false };
+        let Some(category) = marker.tags().next().and_then(category_of) else { return false };
+        let Some((_, cutoff)) = self.idle_cutoffs().find(|(name, _)| *name == category) else { return false };
+        version <= cutoff
     }
 
-    /// Has all deletions so far purged, beginning after `delay`.
+    /// Starts a purge of all deletions so far, which may begin its sweep after `delay`. A purge in progress starts over if there
+    /// are newer deletions, because the files that it has passed may have their entries.
     pub(super) fn start_purge(&mut self, delay: Duration) {
         let deletions = &mut self.history.deletions;
-        let not_before = Duration::from_nanos(nanos(self.log_time.saturating_add(delay)));
+        let not_before = log_time_after(self.log_time, delay);
         if let Some(since) = deletions.waiting_since.take() {
             let since = deletions.purge.map_or(since, |unfinished| unfinished.since);
             self.deletion_shares.start_purge();
@@ -122,48 +136,72 @@ impl SystemState {
 
     /// The log time until the next purge starts by itself. An eighth of the deadline is left for the work.
     pub(super) fn time_to_purge(&self) -> Option<Duration> {
-        let waited = self.log_time.saturating_sub(self.history.deletions.waiting_since?);
+        let waited = self.log_time.minus(self.history.deletions.waiting_since?);
         Some((self.history.rules.policy.purge_within / 8 * 7).saturating_sub(waited))
     }
 
-    /// The purge, if it may remove entries while readers hold those after `hold`.
-    pub(super) fn ready_purge(&self, hold: Index) -> Option<Purge> {
-        self.history.deletions.purge.filter(|purge| purge.not_before <= self.log_time && purge.target <= hold)
+    /// The purge in progress, if its delay is over and all readers have passed its last tombstone. A reader before the tombstone
+    /// would never learn of the deletion.
+    pub(super) fn ready_purge(&self, reader_hold: Index) -> Option<Purge> {
+        let purge = self.history.deletions.purge?;
+        (purge.not_before <= self.log_time && purge.target <= reader_hold).then_some(purge)
     }
 
+    /// Moves deletions on through the stages of their purge, as far as that needs no task.
     pub(super) fn advance_purge(&mut self) {
-        let deletions = self.history.deletions;
-        let is_due = self.time_to_purge() == Some(Duration::ZERO)
-            || deletions.pending >= limits::TOMBSTONES / 8 * 7
-            || self.deletion_shares.is_any_nearly_used(deletions.pending);
-        if is_due && deletions.purge.is_none() && deletions.trimmed == self.history.manifest.purged_through {
+        if self.is_purge_due() {
             // Subscribers and conditions in flight must get to see the newest tombstones.
-            self.start_purge(
-                self.settings.deduplication_window.min(self.history.rules.policy.purge_within / 32),
-            );
+            let delay = self.settings.deduplication_window.min(self.history.rules.policy.purge_within / 32);
+            self.start_purge(delay);
         }
-        let (manifest, deletions) = (&mut self.history.manifest, &mut self.history.deletions);
-        if let Some(purge) = &mut deletions.purge {
-            let rest = manifest.files_in(Range { after: purge.cursor, through: manifest.sealed_through });
-            purge.cursor = purge.cursor.max(rest.first().map_or(manifest.sealed_through, |file| file.after));
+        self.advance_sweep();
+
+        let purged_through = self.history.manifest.purged_through;
+        let is_trimmed_past_sweep = self.trimming.base.slot >= self.history.deletions.swept_at;
+        inject!(PurgeSkipsSlots, is_trimmed_past_sweep = true);
+        if is_trimmed_past_sweep {
+            self.history.deletions.trimmed = purged_through;
         }
-        if let Some(purge) = deletions.purge.take_if(|purge| purge.cursor >= purge.target) {
-            Arc::make_mut(manifest).purged_through = purge.target;
-            deletions.pending = deletions.pending.saturating_sub(purge.count);
-            self.deletion_shares.finish_purge();
-            deletions.clearing_since.get_or_insert(purge.since);
-            deletions.swept_at = self.applied.next();
-        }
-        if self.trimming.base.slot >= deletions.swept_at || mutant!(PurgeSkipsSlots) {
-            deletions.trimmed = manifest.purged_through;
-        }
-        if deletions.clearing_since.is_some()
-            && self.cleared_through() >= self.history.manifest.purged_through
-        {
+        if self.history.deletions.clearing_since.is_some() && self.cleared_through() >= purged_through {
             self.history.deletions.clearing_since = None;
         }
     }
 
+    /// A purge may rewrite every file, so it collects deletions for as long as the deadline and the table of tombstones allow.
+    fn is_purge_due(&self) -> bool {
+        let deletions = &self.history.deletions;
+        // Each sweep moves the slot that the trim must reach, so a series of them could keep the first from finishing.
+        let awaits_trim = deletions.trimmed != self.history.manifest.purged_through;
+        if deletions.purge.is_some() || awaits_trim {
+            return false;
+        }
+        let is_deadline_near = self.time_to_purge() == Some(Duration::ZERO);
+        let is_table_nearly_full = deletions.pending >= limits::TOMBSTONES / 8 * 7;
+        is_deadline_near || is_table_nearly_full || self.deletion_shares.is_any_nearly_used(deletions.pending)
+    }
+
+    /// Moves the sweep over sealed ranges that have no file, and ends it at its target.
+    fn advance_sweep(&mut self) {
+        let manifest = &mut self.history.manifest;
+        let deletions = &mut self.history.deletions;
+        let Some(purge) = &mut deletions.purge else { return };
+        let unswept = manifest.files_in(Range { after: purge.cursor, through: manifest.sealed_through });
+        let gap_end = unswept.first().map_or(manifest.sealed_through, |file| file.after);
+        purge.cursor = purge.cursor.max(gap_end);
+        if purge.cursor < purge.target {
+            return;
+        }
+        debug_assert!(manifest.purged_through < purge.target, "each purge has a new deletion");
+        Arc::make_mut(manifest).purged_through = purge.target;
+        deletions.pending = deletions.pending.minus(purge.count);
+        deletions.clearing_since.get_or_insert(purge.since);
+        // The slot that is being applied.
+        deletions.swept_at = self.applied.next();
+        deletions.purge = None;
+        self.deletion_shares.finish_purge();
+    }
+
+    /// No member's volume has what was deleted up to this index.
     fn cleared_through(&self) -> Index {
         let members = self.configurations.latest().members.keys();
         members
@@ -173,43 +211,58 @@ impl SystemState {
 
     /// How far deletions are purged, and what delays the rest.
     pub fn purge_status(&self) -> PurgeStatus {
-        let (deletions, manifest) = (&self.history.deletions, &self.history.manifest);
-        let mut delays = Vec::new();
-        let wait = deletions
-            .purge
-            .map(|purge| purge.not_before.saturating_sub(self.log_time))
-            .or(self.time_to_purge());
-        delays.extend(wait.filter(|wait| !wait.is_zero()).map(PurgeDelay::Schedule));
-        if let Some(Purge { target, cursor, .. }) = deletions.purge {
-            let holds_it = |owner, index| self.reader_limit(owner, index) < target;
-            let consumers = self.consumers.holds().filter(|(_, owner, index)| holds_it(*owner, *index));
-            delays.extend(consumers.map(|(name, ..)| PurgeDelay::Consumer(name.into())));
-            let checkpoints = self.checkpoints.holds().filter(|(_, owner, index)| holds_it(*owner, *index));
-            delays.extend(checkpoints.map(|(name, ..)| PurgeDelay::Checkpoint(name.into())));
-            let files = manifest.files_in(Range { after: cursor, through: target });
-            delays.push(match files.first() {
-                Some(next) if !self.is_archived(next) => PurgeDelay::Archive,
-                Some(_) => PurgeDelay::Files(files.len()),
-                None => PurgeDelay::Trim,
-            });
-        } else if deletions.trimmed < manifest.purged_through {
-            delays.push(if self.awaits_archive(deletions.swept_at) {
-                PurgeDelay::Archive
-            } else {
-                PurgeDelay::Trim
-            });
-        }
-        let members = self.configurations.latest().members.keys().copied();
-        let is_behind =
-            |member: &MemberId| self.history.progress_of(*member).cleared_through < deletions.trimmed;
-        delays.extend(members.filter(is_behind).map(PurgeDelay::Member));
-        let age = deletions.oldest().map(|since| self.log_time.saturating_sub(since));
+        let deletions = &self.history.deletions;
         PurgeStatus {
             through: self.cleared_through(),
             archive_through: self.archive.map(|_| deletions.archive_purged),
             last_deletion: deletions.last,
-            age,
-            delays,
+            age: deletions.oldest().map(|since| self.log_time.minus(since)),
+            delays: self.purge_delays(),
         }
+    }
+
+    /// All that deletions wait for, in the order of the stages.
+    fn purge_delays(&self) -> Vec<PurgeDelay> {
+        let deletions = &self.history.deletions;
+        let mut delays = Vec::new();
+        let time_to_sweep = match deletions.purge {
+            Some(purge) => purge.not_before.saturating_sub(self.log_time),
+            None => self.time_to_purge().unwrap_or_default(),
+        };
+        if !time_to_sweep.is_zero() {
+            delays.push(PurgeDelay::Schedule(time_to_sweep));
+        }
+        if let Some(purge) = &deletions.purge {
+            self.add_sweep_delays(purge, &mut delays);
+        } else if deletions.trimmed < self.history.manifest.purged_through {
+            let awaits_archive = self.awaits_archive(deletions.swept_at);
+            delays.push(if awaits_archive { PurgeDelay::Archive } else { PurgeDelay::Trim });
+        }
+        for &member in self.configurations.latest().members.keys() {
+            if self.history.progress_of(member).cleared_through < deletions.trimmed {
+                delays.push(PurgeDelay::Member(member));
+            }
+        }
+        delays
+    }
+
+    fn add_sweep_delays(&self, purge: &Purge, delays: &mut Vec<PurgeDelay>) {
+        for (name, owner, position) in self.consumers.holds() {
+            if self.reader_limit(owner, position) < purge.target {
+                delays.push(PurgeDelay::Consumer(name.into()));
+            }
+        }
+        for (name, owner, position) in self.checkpoints.holds() {
+            if self.reader_limit(owner, position) < purge.target {
+                delays.push(PurgeDelay::Checkpoint(name.into()));
+            }
+        }
+        let unswept = self.history.manifest.files_in(Range { after: purge.cursor, through: purge.target });
+        delays.push(match unswept.first() {
+            Some(next) if !self.is_archived(next) => PurgeDelay::Archive,
+            Some(_) => PurgeDelay::Files(unswept.len()),
+            // The rest is still in slots.
+            None => PurgeDelay::Trim,
+        });
     }
 }

@@ -3,9 +3,13 @@
 //! ```text
 //!   schedule --Begin--> task --each member runs it--> Report, Report, ... --a quorum agrees--> commit
 //! ```
+//!
+//! [`crate::history`] defines the terms.
 
+mod changes;
 mod commit;
 mod deletions;
+mod invariants;
 mod operation;
 mod schedule;
 mod shares;

@@ -1,8 +1,10 @@
 //! Each grant's part of the deletions that await their purge (docs: remote-access.md, "Quotas").
 
+use crate::arithmetic::Minus;
 use crate::history::stored::stored;
 use crate::limits;
 use crate::state_machine::grants::{GrantName, Share};
+use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::BTreeMap;
 
 /// A revoked grant keeps its row until the purge, so there may be more rows than grants.
@@ -21,8 +23,8 @@ stored!(Row: pending, in_purge, percent);
 impl Row {
     /// The deletions that the grant may have, while the log has `total`.
     fn limit(&self, total: u64) -> u64 {
-        let others = total.saturating_sub(self.pending);
-        let free = limits::TOMBSTONES.saturating_sub(others);
+        let others = total.minus(self.pending);
+        let free = limits::TOMBSTONES.minus(others);
         Share::part(free as usize, self.percent as usize) as u64
     }
 }
@@ -48,7 +50,7 @@ impl DeletionShares {
             None => return false,
         };
         row.percent = share.percent.into();
-        if row.pending.saturating_add(count) > row.limit(total) {
+        if row.pending + count > row.limit(total) {
             return false;
         }
         row.pending += count;
@@ -62,7 +64,7 @@ impl DeletionShares {
         self.rows.values().any(|row| {
             let limit = row.limit(total);
             let margin = (limit / 8).max(limits::BATCH_ENTRIES as u64);
-            row.pending.saturating_add(margin) > limit
+            row.pending + margin > limit
         })
     }
 
@@ -72,8 +74,27 @@ impl DeletionShares {
 
     pub(super) fn finish_purge(&mut self) {
         self.rows.retain(|_, row| {
-            row.pending = row.pending.saturating_sub(core::mem::take(&mut row.in_purge));
+            row.pending = row.pending.minus(core::mem::take(&mut row.in_purge));
             row.pending > 0
         });
+    }
+
+    /// The log has `pending` deletions, of which the purge in progress removes `in_purge`.
+    pub(super) fn check_invariants(&self, pending: u64, in_purge: u64) -> Result<(), Violation> {
+        const PART: &str = "grants' deletions";
+        ensure_le!(PART, self.rows.len(), MAX_ROWS);
+        let (mut pending_of_grants, mut in_purge_of_grants) = (0, 0);
+        for (grant, row) in &self.rows {
+            ensure!(
+                PART,
+                row.in_purge <= row.pending && row.pending <= pending,
+                "{grant} has {row:?} of {pending}"
+            );
+            pending_of_grants += row.pending;
+            in_purge_of_grants += row.in_purge;
+        }
+        ensure_le!(PART, pending_of_grants, pending);
+        ensure_le!(PART, in_purge_of_grants, in_purge);
+        Ok(())
     }
 }

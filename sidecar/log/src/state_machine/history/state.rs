@@ -129,10 +129,9 @@ impl History {
 
     /// Whether a quorum of `configuration` has every file now.
     pub fn is_intact(&self, configuration: &Configuration) -> bool {
-        self.is_intact_since(
-            if mutant!(TablesCountAfterRecall) { 0 } else { self.tiering.recalled },
-            configuration,
-        )
+        let epoch = self.tiering.recalled;
+        inject!(TablesCountAfterRecall, epoch = 0);
+        self.is_intact_since(epoch, configuration)
     }
 
     pub(super) fn is_intact_since(&self, epoch: u64, configuration: &Configuration) -> bool {
@@ -157,7 +156,8 @@ impl History {
     /// Whether the trim hold can neither be released nor moved. A restored or recovered log is pinned to the first archive
     /// that has all its files, so a wrong URL can be corrected.
     pub fn is_pinned(&self) -> bool {
-        self.archived > 0 && self.has_remote_files() && !mutant!(TierReleased)
+        inject!(TierReleased, return false);
+        self.archived > 0 && self.has_remote_files()
     }
 
     pub(super) fn forget_remote_copies(&mut self) {
@@ -182,10 +182,19 @@ impl History {
         self.end_task();
         self.progress.clear();
         self.forget_archive();
+        inject!(ParentsCopyCounts, return);
+        // The verified copies belong to the former log, which may delete them.
         for file in &mut Arc::make_mut(&mut self.manifest).files {
-            if file.remote == RemoteCopy::Verified && !mutant!(ParentsCopyCounts) {
+            if file.remote == RemoteCopy::Verified {
                 file.remote = RemoteCopy::Inherited;
             }
+        }
+    }
+
+    /// The point never moves back: a trim over slots without entries can overtake the seal in progress.
+    pub(super) fn advance_sealed_point(&mut self, point: SnapshotPoint) {
+        if point.slot >= self.sealed_point.slot {
+            self.sealed_point = point;
         }
     }
 

@@ -76,7 +76,9 @@ pub struct Worker {
     run: Option<Run>,
     /// The backoffs of failed work, by the start of its range.
     failures: BTreeMap<Index, Backoff>,
+    /// The id of the last task that was added to `failures`.
     last_failure: u64,
+    /// Whether the last task was a seal.
     was_seal: bool,
     /// The version of the file that was last to be evicted, and when that is repeated.
     eviction: Option<(u64, Instant)>,
@@ -94,26 +96,40 @@ impl Worker {
         if !state.configurations.latest().members.contains_key(&local.member) {
             return None;
         }
+        // Trims and membership changes wait for this report, so it comes first.
         if let Some(progress) = new_progress(history, local, &copy_of) {
             return Some(Step::Propose(HistoryOperation::Progress(local.member, progress)));
         }
         if let Some(file) = state.next_eviction(local.excess_bytes, copy_of)
-            && self
-                .eviction
-                .is_none_or(|(version, retry_at)| version != file.version || local.now >= retry_at)
+            && !self.has_just_tried_to_evict(file, local.now)
         {
             self.eviction = Some((file.version, local.now.after(MIN_WAIT)));
             return Some(Step::Evict(file.clone().into()));
         }
         let Some(task) = &history.task else {
-            let work = if local.is_leader { self.choose(state, local) } else { None };
-            return work.map(|work| Step::Propose(HistoryOperation::Begin(work)));
+            if !local.is_leader {
+                return None;
+            }
+            return Some(Step::Propose(HistoryOperation::Begin(self.choose(state, local)?)));
         };
-        let Some(run) = self.run.as_mut().filter(|run| run.task == task.id) else {
+        let has_started = self.run.as_ref().is_some_and(|run| run.task == task.id);
+        if !has_started {
             self.run = Some(Run { task: task.id, began: local.now, outcome: None, retry: None });
             self.was_seal = task.seal.is_some();
             return Some(Step::Run(task.clone()));
-        };
+        }
+        let report = self.due_report(history, local)?;
+        Some(Step::Propose(HistoryOperation::Report(report.into())))
+    }
+
+    fn has_just_tried_to_evict(&self, file: &HistoryFile, now: Instant) -> bool {
+        self.eviction.is_some_and(|(version, retry_at)| version == file.version && now < retry_at)
+    }
+
+    /// The report on a finished run. It is sent until the state has it, and then again after each backoff, as overdue: apply has
+    /// no timeout of its own with which it could stop waiting for a slow member.
+    fn due_report(&mut self, history: &History, local: &Local) -> Option<Report> {
+        let run = self.run.as_mut()?;
         let retry = run.retry.as_mut()?;
         let is_overdue = local.now >= retry.until;
         if is_overdue {
@@ -121,13 +137,19 @@ impl Worker {
         } else if history.reports.contains_key(&local.member) {
             return None;
         }
-        let (outcome, peers) = (run.outcome.clone(), local.peers.clone());
-        let report = Report { task: task.id, member: local.member, outcome, peers, is_overdue };
+        let report = Report {
+            task: run.task,
+            member: local.member,
+            outcome: run.outcome.clone(),
+            peers: local.peers.clone(),
+            is_overdue,
+        };
         // A peer that never reports keeps the task open, so a quorum may depend on another attempt here.
-        if report.outcome.is_none() && is_overdue && retry.delay == MAX_WAIT {
+        let has_failed = report.outcome.is_none();
+        if has_failed && is_overdue && retry.delay == MAX_WAIT {
             self.run = None;
         }
-        Some(Step::Propose(HistoryOperation::Report(report.into())))
+        Some(report)
     }
 
     /// Takes the result of a [`Step::Run`]; `None` if it failed.
@@ -138,24 +160,35 @@ impl Worker {
         }
     }
 
+    /// The work that the leader begins next.
     fn choose(&mut self, state: &SystemState, local: &Local) -> Option<Work> {
-        let history = &state.history;
-        self.failures.retain(|_, backoff| local.now < backoff.until.after(MAX_REWRITE_BACKOFF));
-        if let Some(range) = history.failed.filter(|_| self.last_failure != history.last_task) {
-            self.last_failure = history.last_task;
-            let longest =
-                if range.after == history.manifest.sealed_through { MAX_WAIT } else { MAX_REWRITE_BACKOFF };
-            let delay =
-                self.failures.get(&range.after).map_or(MIN_WAIT, |last| (last.delay * 2).min(longest));
-            self.failures.insert(range.after, Backoff::new(local.now, delay));
-        }
-        let is_ready = |work: &Work| {
+        self.update_backoffs(&state.history, local.now);
+        let mut ready = state.due_tasks(local.volume);
+        ready.retain(|work| {
             let backoff = state.range_of(*work).and_then(|range| self.failures.get(&range.after));
             backoff.is_none_or(|backoff| local.now >= backoff.until)
-        };
+        });
         // Seals and rewrites alternate, so that neither starves.
-        let ready = state.due_tasks(local.volume).into_iter().filter(is_ready);
-        ready.min_by_key(|work| matches!(work, Work::Seal(_)) == self.was_seal)
+        let of_other_kind = ready.iter().find(|work| matches!(work, Work::Seal(_)) != self.was_seal);
+        of_other_kind.or(ready.first()).copied()
+    }
+
+    /// Delays the work that has just failed, so that one damaged file does not block the work on all others.
+    fn update_backoffs(&mut self, history: &History, now: Instant) {
+        // A backoff is remembered beyond its end, so that the next failure doubles it.
+        self.failures.retain(|_, backoff| now < backoff.until.after(MAX_REWRITE_BACKOFF));
+        let Some(range) = history.failed else { return };
+        if self.last_failure == history.last_task {
+            return;
+        }
+        self.last_failure = history.last_task;
+        let is_seal = range.after == history.manifest.sealed_through;
+        let longest = if is_seal { MAX_WAIT } else { MAX_REWRITE_BACKOFF };
+        let delay = match self.failures.get(&range.after) {
+            Some(last) => (last.delay * 2).min(longest),
+            None => MIN_WAIT,
+        };
+        self.failures.insert(range.after, Backoff::new(now, delay));
     }
 }
 
@@ -174,9 +207,12 @@ fn new_progress(
         epoch: if has_required { history.tiering.epoch } else { reported.epoch },
     };
     for missing in history.manifest.files.iter().filter(|file| copy_of(file) < file.minimum()) {
-        match missing.version <= reported.version {
-            true => progress.has_damage = true,
-            false => progress.version = reported.version,
+        if missing.version <= reported.version {
+            // The member has had this file.
+            progress.has_damage = true;
+        } else {
+            // It has yet to fetch it.
+            progress.version = reported.version;
         }
     }
     (progress != reported).then_some(progress)

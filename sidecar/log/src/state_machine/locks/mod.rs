@@ -11,9 +11,11 @@ pub use operation::{LockAction, LockOperation, LockRequest, LockToken};
 use super::Context;
 use super::grants::{Owner, read_owner, write_owner};
 use super::outcome::{ApplyError, Reply};
+use crate::arithmetic::log_time_after;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
 use crate::settings::nanos;
+use crate::violation::{Violation, ensure, ensure_le};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -35,7 +37,7 @@ struct Contender {
 
 impl Contender {
     fn renew(&mut self, now: Duration) {
-        self.expires_at = Duration::from_nanos(nanos(now.saturating_add(self.request.ttl)));
+        self.expires_at = log_time_after(now, self.request.ttl);
     }
 
     fn write(&self, w: &mut Writer) {
@@ -141,7 +143,8 @@ impl Locks {
     }
 
     pub(super) fn is_current(&self, LockToken { name, token }: &LockToken) -> bool {
-        self.token(name).is_some_and(|current| current == *token || mutant!(OldLockTokenPasses))
+        inject!(OldLockTokenPasses, return self.token(name).is_some());
+        self.token(name) == Some(*token)
     }
 
     fn decide<'a>(&self, operation: &'a LockOperation, context: &Context) -> Result<Change<'a>, ApplyError> {
@@ -165,10 +168,10 @@ impl Locks {
             LockAction::Release(token) => remove(holds(*token).then_some(0)),
             LockAction::Leave(holder) => remove(find(holder)),
             LockAction::Abandon(nonce) => {
-                match contenders.iter().position(|other| other.request.nonce == *nonce) {
-                    Some(0) if contenders[0].is_retried && !mutant!(RetriedLockAbandoned) => Change::None,
-                    position => remove(position),
-                }
+                let position = contenders.iter().position(|other| other.request.nonce == *nonce);
+                let may_be_in_use = position == Some(0) && contenders[0].is_retried;
+                inject!(RetriedLockAbandoned, may_be_in_use = false);
+                if may_be_in_use { Change::None } else { remove(position) }
             }
         })
     }
@@ -209,7 +212,8 @@ impl Locks {
                 let mut contender = Contender { request, owner, expires_at: context.now, is_retried: false };
                 contender.renew(context.now);
                 let end = lock.contenders.len();
-                lock.contenders.insert(if mutant!(LastWaiterFirst) { end.min(1) } else { end }, contender);
+                inject!(LastWaiterFirst, end = end.min(1));
+                lock.contenders.insert(end, contender);
             }
             Change::Renew { position, nonce } => {
                 let contender = &mut lock.contenders[position];
@@ -245,8 +249,9 @@ impl Locks {
 
     /// Removes the contenders that `is_removed` selects, given their positions.
     fn remove(&mut self, lock: &mut Lock, is_removed: impl Fn(usize, &Contender) -> bool) {
-        if lock.contenders.first().is_some_and(|holder| is_removed(0, holder)) && !mutant!(LockTokenInherited)
-        {
+        let is_released = lock.contenders.first().is_some_and(|holder| is_removed(0, holder));
+        inject!(LockTokenInherited, is_released = false);
+        if is_released {
             lock.token = 0;
         }
         let mut positions = 0..;
@@ -282,14 +287,38 @@ impl Locks {
     /// Continues after a restore or a recovery with tokens above `floor`. A holder may still be running against the former
     /// log, so its lock stays taken for one more TTL, under a token that it does not have.
     pub(super) fn recover(&mut self, floor: u64, now: Duration) {
-        if !mutant!(LockTokenFallsAtRestore) {
-            self.last_token = self.last_token.max(floor);
-        }
+        inject!(LockTokenFallsAtRestore, floor = 0);
+        self.last_token = self.last_token.max(floor);
         self.update_all(|locks, lock| {
             locks.remove(lock, |position, _| position > 0);
             lock.contenders.iter_mut().for_each(|holder| holder.renew(now));
             lock.token = 0;
         });
+    }
+
+    pub(super) fn check_invariants(&self) -> Result<(), Violation> {
+        const PART: &str = "locks";
+        let mut expiries = BTreeSet::new();
+        let mut rows = BTreeMap::<Owner, usize>::new();
+        for (name, lock) in &self.by_name {
+            // The next holder must get a higher fencing token.
+            ensure_le!(PART, lock.token, self.last_token);
+            ensure!(PART, lock.token > 0 && !lock.contenders.is_empty(), "{name} has no holder");
+            ensure_le!(PART, lock.contenders.len(), 1 + limits::LOCK_WAITERS);
+            let mut holders = BTreeSet::new();
+            for contender in &lock.contenders {
+                ensure!(
+                    PART,
+                    holders.insert(&contender.request.holder),
+                    "{name} has the same contender twice"
+                );
+                *rows.entry(contender.owner.clone()).or_default() += 1;
+            }
+            expiries.extend(lock.next_expiry().map(|expiry| (expiry, name.clone())));
+        }
+        ensure!(PART, expiries == self.expiries && rows == self.rows, "their indexes differ from their rows");
+        ensure_le!(PART, rows.values().sum::<usize>(), limits::LOCK_ROWS);
+        Ok(())
     }
 
     pub(super) fn write(&self, w: &mut Writer) {

@@ -4,6 +4,7 @@ use super::config::QueueConfig;
 use super::jobs::{Job, JobState};
 use super::operation::JobAction;
 use super::queue::{Expedited, Queue, Throttle};
+use crate::arithmetic::Minus;
 use crate::jobs::{Backlog, Cursor, Match, QueryVersion};
 use crate::limits;
 use crate::types::Index;
@@ -13,23 +14,33 @@ impl Queue {
     /// Whether the action changes this job, and can do so only with a marker. `end` is the log's
     /// [`due_end`](crate::SystemState::due_end).
     pub fn needs_marker(&self, action: JobAction, job: &Match, end: Cursor) -> bool {
-        self.is_pending(job) && (action == JobAction::Cancel || !end.has_passed(job.position()))
+        if !self.is_pending(job) {
+            return false;
+        }
+        match action {
+            JobAction::Cancel => true,
+            // A job that is due runs as soon as it can anyway.
+            JobAction::RetryNow => !end.has_passed(job.position()),
+        }
     }
 
     /// Number of further timers that can wait to run early.
     pub(in crate::state_machine) fn free_expedited(&self) -> usize {
-        limits::JOBS_PER_REQUEST.min(self.config.max_in_flight as usize).saturating_sub(self.expedited.len())
+        limits::JOBS_PER_REQUEST.min(self.config.max_in_flight as usize).minus(self.expedited.len())
     }
 
+    /// Whether the action changes a row with this index.
     fn is_affected(&self, action: JobAction, index: Index) -> bool {
+        if self.dead_letters.contains_key(&index) {
+            return true;
+        }
         let job = self.jobs.rows().get(&index);
-        self.dead_letters.contains_key(&index)
-            || match action {
-                JobAction::Cancel => {
-                    job.is_some_and(|job| !job.is_cancelled) || self.expedited.contains_key(&index)
-                }
-                JobAction::RetryNow => job.is_some_and(|job| matches!(job.state, JobState::Delayed(_))),
+        match action {
+            JobAction::Cancel => {
+                job.is_some_and(|job| !job.is_cancelled) || self.expedited.contains_key(&index)
             }
+            JobAction::RetryNow => job.is_some_and(|job| matches!(job.state, JobState::Delayed(_))),
+        }
     }
 
     /// The number of rows that [`Queue::change_rows`] would change.
@@ -37,26 +48,36 @@ impl Queue {
         indexes.iter().map(|index| u32::from(self.is_affected(action, *index))).sum()
     }
 
+    /// Applies the action to those of the jobs that have rows.
     pub(super) fn change_rows(&mut self, action: JobAction, indexes: &[Index]) {
         for &index in indexes {
-            match action {
-                _ if !self.is_affected(action, index) => {}
-                JobAction::Cancel => self.cancel(index),
-                JobAction::RetryNow => match self.jobs.remove(index) {
-                    Some(job) => self.jobs.insert(index, Job { state: JobState::Ready, ..job }),
-                    None => _ = self.resolve_dead_letters(Some([index].into()), true),
-                },
+            if !self.is_affected(action, index) {
+                continue;
             }
+            match action {
+                JobAction::Cancel => self.cancel(index),
+                JobAction::RetryNow => self.retry_now(index),
+            }
+        }
+    }
+
+    /// Ends a job's backoff, or requeues a dead letter.
+    fn retry_now(&mut self, index: Index) {
+        if let Some(job) = self.jobs.remove(index) {
+            self.jobs.insert(index, Job { state: JobState::Ready, ..job });
+        } else {
+            self.requeue_dead_letters(Some([index].into()));
         }
     }
 
     fn cancel(&mut self, index: Index) {
         self.cancelled += 1;
         self.expedited.remove(&index);
-        if let Some(job) = self.take(index).filter(Job::is_leased)
-            && (job.group.is_some() || self.config.max_leased > 0)
-            && !mutant!(CancelFreesGroup)
-        {
+        let Some(job) = self.take(index) else { return };
+        // Its worker may still be running. Where the queue promises that jobs do not overlap, the row stays until the lease ends.
+        let excludes_others = job.group.is_some() || self.config.max_leased > 0;
+        inject!(CancelFreesGroup, excludes_others = false);
+        if job.is_leased() && excludes_others {
             self.jobs.insert(index, Job { is_cancelled: true, ..job });
         }
     }
@@ -66,13 +87,14 @@ impl Queue {
         for job in jobs {
             self.last_marker = end.index.next();
             if let Some((group, backlog)) = job.group.zip(self.backlog_of(job)) {
-                self.jobs
-                    .set_backlog(group, Some(Backlog { jobs: backlog.jobs.saturating_sub(1), ..backlog }));
+                // The count is an estimate, as in `refill`.
+                self.jobs.set_backlog(group, Backlog { jobs: backlog.jobs.saturating_sub(1), ..backlog });
             }
             match action {
                 JobAction::Cancel => self.cancelled += 1,
                 JobAction::RetryNow => {
-                    _ = self.expedited.insert(job.index, Expedited { job: *job, after: end })
+                    // The marker keeps the scan from running the timer a second time when it is due.
+                    self.expedited.insert(job.index, Expedited { job: *job, after: end });
                 }
             }
         }
@@ -90,8 +112,13 @@ impl Queue {
             self.throttle = Throttle::default();
         }
         if config.blocks_on_dead_letter != self.config.blocks_on_dead_letter {
-            let change = if config.blocks_on_dead_letter { 1 } else { -1 };
-            self.dead_letters.values().for_each(|job| self.jobs.count_dead_letter(job.group, change));
+            for group in self.dead_letters.values().filter_map(|job| job.group) {
+                if config.blocks_on_dead_letter {
+                    self.jobs.block_on_dead_letter(group);
+                } else {
+                    self.jobs.unblock_from_dead_letter(group);
+                }
+            }
         }
         (self.config, self.revision) = (config, revision);
     }

@@ -1,6 +1,7 @@
 //! The table of a queue's unfinished jobs, with the indexes that find the next available one and the next timeout.
 
 use super::operation::{read_error, read_worker};
+use crate::arithmetic::Minus;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::history::stored::Stored;
 use crate::jobs::{Backlog, Match};
@@ -132,9 +133,10 @@ struct Candidates {
 
 impl Candidates {
     fn insert(&mut self, index: Index, job: &Job) {
-        match job.is_suspect {
-            true => self.update_suspects(|all| _ = all.suspects.insert(index)),
-            false => _ = self.available.insert(index),
+        if job.is_suspect {
+            self.update_suspects(|all| _ = all.suspects.insert(index));
+        } else {
+            self.available.insert(index);
         }
     }
 
@@ -143,12 +145,15 @@ impl Candidates {
         self.update_suspects(|all| _ = all.suspects.remove(&index));
     }
 
+    /// Makes a change that may affect which suspect is available.
     fn update_suspects(&mut self, change: impl FnOnce(&mut Candidates)) {
         if let Some(oldest) = self.suspects.first() {
             self.available.remove(oldest);
         }
         change(self);
-        self.available.extend(self.suspects.first().filter(|_| self.leased_suspects == 0));
+        if self.leased_suspects == 0 {
+            self.available.extend(self.suspects.first());
+        }
     }
 }
 
@@ -165,7 +170,8 @@ pub struct Jobs {
     blocked: u64,
     cancelled: usize,
     candidates: Candidates,
-    timers: BTreeSet<(Duration, Index)>,
+    /// The log time at which each lease or backoff ends.
+    deadlines: BTreeSet<(Duration, Index)>,
     groups: BTreeMap<TermHash, Group>,
     leased: usize,
 }
@@ -188,7 +194,7 @@ impl Jobs {
 
     /// Number of delayed jobs.
     pub fn delayed(&self) -> usize {
-        self.timers.len() - self.leased
+        self.deadlines.len() - self.leased
     }
 
     /// Number of jobs that were cancelled and may still run.
@@ -226,26 +232,31 @@ impl Jobs {
         self.is_busy(group) || self.backlogs.contains_key(&group)
     }
 
-    pub(super) fn set_backlog(&mut self, group: TermHash, backlog: Option<Backlog>) {
+    /// Replaces a group's backlog, or removes it if its range is now empty.
+    pub(super) fn set_backlog(&mut self, group: TermHash, backlog: Backlog) {
         self.unindex_backlog(group);
-        match backlog.filter(|backlog| !backlog.after.has_reached(backlog.through)) {
-            Some(backlog) => self.backlogs.insert(group, backlog),
-            None => self.backlogs.remove(&group),
-        };
+        if backlog.after.has_reached(backlog.through) {
+            self.backlogs.remove(&group);
+        } else {
+            self.backlogs.insert(group, backlog);
+        }
         self.index_backlog(group);
     }
 
-    /// Makes a group wait for one dead letter more, or one less.
-    pub(super) fn count_dead_letter(&mut self, group: Option<TermHash>, change: isize) {
-        if let Some(term) = group {
-            self.update_group(term, |group| group.dead = group.dead.saturating_add_signed(change));
-        }
+    /// Makes a group wait for one more dead letter.
+    pub(super) fn block_on_dead_letter(&mut self, group: TermHash) {
+        self.update_group(group, |group| group.dead += 1);
+    }
+
+    pub(super) fn unblock_from_dead_letter(&mut self, group: TermHash) {
+        self.update_group(group, |group| group.dead = group.dead.minus(1));
     }
 
     fn is_bare(&self, group: TermHash) -> bool {
         self.groups.get(&group).is_none_or(|group| group.jobs.is_empty())
     }
 
+    /// Adds a group's backlog to the derived fields. Each change of a group comes between `unindex_backlog` and this.
     fn index_backlog(&mut self, group: TermHash) {
         let Some(&backlog) = self.backlogs.get(&group) else { return };
         self.blocked = self.blocked.wrapping_add(backlog.jobs);
@@ -263,8 +274,8 @@ impl Jobs {
     }
 
     /// The lease or delay that ends first.
-    pub(super) fn next_timer(&self) -> Option<(Duration, Index)> {
-        self.timers.first().copied()
+    pub(super) fn next_deadline(&self) -> Option<(Duration, Index)> {
+        self.deadlines.first().copied()
     }
 
     pub(super) fn is_group_leased(&self, group: Option<TermHash>) -> bool {
@@ -274,7 +285,7 @@ impl Jobs {
     /// Adds a job that the table does not have.
     pub(super) fn insert(&mut self, index: Index, job: Job) {
         self.cancelled += usize::from(job.is_cancelled);
-        self.timers.extend(job.due().map(|due| (due, index)));
+        self.deadlines.extend(job.due().map(|due| (due, index)));
         self.leased += usize::from(job.is_leased());
         if job.is_suspect && job.is_leased() {
             self.candidates.update_suspects(|all| all.leased_suspects += 1);
@@ -299,7 +310,7 @@ impl Jobs {
             self.candidates.update_suspects(|all| all.leased_suspects -= 1);
         }
         if let Some(due) = job.due() {
-            self.timers.remove(&(due, index));
+            self.deadlines.remove(&(due, index));
         }
         self.leased -= usize::from(job.is_leased());
         self.cancelled -= usize::from(job.is_cancelled);
@@ -312,6 +323,7 @@ impl Jobs {
         Some(job)
     }
 
+    /// Changes a group, and derives again which of its jobs can be leased: the oldest, if that is ready and none is leased.
     fn update_group(&mut self, term: TermHash, change: impl FnOnce(&mut Group)) {
         self.unindex_backlog(term);
         let group = self.groups.entry(term).or_default();
@@ -319,9 +331,13 @@ impl Jobs {
             self.candidates.remove(*oldest);
         }
         change(group);
-        if let Some(oldest) = group.jobs.first()
-            && let Some(job) = self.rows.get(oldest).filter(|job| job.state == JobState::Ready)
-            && (group.leased == 0 || mutant!(GroupLeasedTwice))
+        // A requeued dead letter can be older than the job that is running.
+        let is_running = group.leased > 0;
+        inject!(GroupLeasedTwice, is_running = false);
+        if !is_running
+            && let Some(oldest) = group.jobs.first()
+            && let Some(job) = self.rows.get(oldest)
+            && job.state == JobState::Ready
         {
             self.candidates.insert(*oldest, job);
         }

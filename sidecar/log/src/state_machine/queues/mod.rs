@@ -6,10 +6,23 @@
 //!                    | +--released-----+                                            |
 //!                    +--Delayed <-fail-+              Ready <--------requeue--------+
 //! ```
+//!
+//! | term | meaning |
+//! |---|---|
+//! | job | an entry that matches the queue's query; it stays in the log, and is not copied |
+//! | row | the replicated state of one job; only a bounded number of jobs have one |
+//! | scan | the jobs after the queue's cursor, which a member finds and puts into a claim, because apply cannot read entries |
+//! | group | jobs with the same `order_by` tag, which run one at a time and in order |
+//! | backlog | the range of a group's jobs that the cursor has passed without giving them rows |
+//! | pending | a job without a row that the queue's cursor, or its backlog's, has yet to reach |
+//! | marker | an entry that *withdraws* pending jobs, so that scans leave them out: they were cancelled or expedited |
+//! | timer, expedited | a job with a due time; a timer that is to run before that time |
+//! | receipt | a job's index and the token of one lease, with which a worker settles the job |
 
 mod admission;
 mod config;
 mod control;
+mod invariants;
 mod jobs;
 mod operation;
 mod queue;
@@ -28,6 +41,7 @@ pub use queue::{Expedited, Queue};
 
 use super::Context;
 use super::outcome::ApplyError;
+use crate::arithmetic::log_time_after;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
 use crate::types::Index;
@@ -52,7 +66,7 @@ impl Queues {
 
     /// The log time at which the next lease, delay or wait for a rate limit ends.
     pub fn next_due(&self) -> Option<Duration> {
-        let ends = |queue: &Queue| [queue.jobs.next_timer().map(|(due, _)| due), queue.throttle.until];
+        let ends = |queue: &Queue| [queue.jobs.next_deadline().map(|(due, _)| due), queue.throttle.until];
         self.by_name.values().flat_map(ends).flatten().min()
     }
 
@@ -64,7 +78,7 @@ impl Queues {
     pub(super) fn discard_trimmed_dead_letters(&mut self, trimmed: Index) {
         for queue in self.by_name.values_mut().filter(|queue| queue.owner.is_some()) {
             let indexes = queue.dead_letters.range(..=trimmed).map(|(index, _)| *index).collect();
-            queue.resolve_dead_letters(Some(indexes), false);
+            queue.discard_dead_letters(Some(indexes));
         }
     }
 
@@ -73,22 +87,32 @@ impl Queues {
         self.by_name.values_mut().for_each(|queue| queue.skip_through(lost));
     }
 
-    /// Forgets the rows whose entries a task has removed. See [`Outcome`](crate::history::Outcome).
+    /// Forgets the rows whose entries a task has removed, and stops the queues that have lost a job to their grant's hold limit.
+    /// [`Outcome`](crate::history::Outcome) describes `indexes` and `overrun`.
     pub(super) fn drop_jobs(&mut self, indexes: &[Index], overrun: &BTreeMap<u64, Index>, has_timers: bool) {
+        let had_row = |index: &Index| indexes.binary_search(index).is_ok();
         for queue in self.by_name.values_mut() {
-            let is_dropped = |index: &Index| indexes.binary_search(index).is_ok();
-            // The index of a timer without a row does not tell whether it has finished since.
-            let is_unfinished =
-                |lost: &&Index| **lost > queue.finished_through() || has_timers && !is_dropped(lost);
-            queue.overrun = queue.overrun.max(overrun.get(&queue.id).filter(is_unfinished).copied());
-            queue.drop_rows(is_dropped);
+            if let Some(&lost) = overrun.get(&queue.id) {
+                // The job was unfinished when the task began. If a worker has finished it since, nothing is lost.
+                let is_unfinished = lost > queue.finished_through();
+                // Timers do not run in the order of their indexes, so one without a row must be assumed to be unfinished.
+                let may_be_pending_timer = has_timers && !had_row(&lost);
+                if is_unfinished || may_be_pending_timer {
+                    queue.overrun = queue.overrun.max(Some(lost));
+                }
+            }
+            queue.drop_rows(had_row);
         }
     }
 
-    /// Moves the queues that had missed nothing at the log's `former` start to its new one, before which they have no job.
-    pub(super) fn skip_removed(&mut self, former: Index, start: Index) {
-        let intact = self.by_name.values_mut().filter(|queue| queue.check_retained(former).is_ok());
-        intact.for_each(|queue| queue.skip_through(start));
+    /// Moves the queues along when the log's minimum reader position rises from `former` to `current`, so that they do not seem to
+    /// have lost jobs. A queue that has lost jobs before stays behind, and so keeps reporting that.
+    pub(super) fn skip_removed(&mut self, former: Index, current: Index) {
+        for queue in self.by_name.values_mut() {
+            if queue.check_retained(former).is_ok() {
+                queue.skip_through(current);
+            }
+        }
     }
 
     pub(super) fn expire(&mut self, now: Duration) {
@@ -106,7 +130,7 @@ impl Queues {
     /// given up on writing the results.
     pub(super) fn renew_leases(&mut self, now: Duration) {
         for queue in self.by_name.values_mut() {
-            let renewed = queue::after(now, queue.config.first_lease());
+            let renewed = log_time_after(now, queue.config.first_lease());
             queue.refund_leased_jobs(|job, due| Job {
                 state: JobState::Leased(due.max(renewed)),
                 started: now,
@@ -128,7 +152,7 @@ impl Queues {
             (QueueAction::Delete, _) => QueueReply::Count(self.by_name.remove(&name).is_some().into()),
             (_, None) => return Err(ApplyError::NoSuchQueue { name }),
             (QueueAction::Claim { max, scan, worker }, Some(queue)) => {
-                queue.check_retained(context.start)?;
+                queue.check_retained(context.min_reader_position)?;
                 queue.admit(&scan, log);
                 let leases = queue.lease(max, &worker, context.now, &mut self.last_token);
                 QueueReply::Claimed(leases, queue.config.first_lease())
@@ -142,14 +166,15 @@ impl Queues {
                 QueueReply::Count(count)
             }
             (QueueAction::Settle(mut receipts, settlement), Some(queue)) => {
+                // The reply lists the receipts that were not valid.
                 receipts.retain(|receipt| !queue.settle(*receipt, &settlement, context.now));
                 QueueReply::Settled(receipts)
             }
             (QueueAction::Requeue(indexes), Some(queue)) => {
-                QueueReply::Count(queue.resolve_dead_letters(indexes, true))
+                QueueReply::Count(queue.requeue_dead_letters(indexes))
             }
             (QueueAction::Discard(indexes), Some(queue)) => {
-                QueueReply::Count(queue.resolve_dead_letters(indexes, false))
+                QueueReply::Count(queue.discard_dead_letters(indexes))
             }
         })
     }
@@ -169,7 +194,9 @@ impl Queues {
             }
             (QueueAction::Delete, queue) => queue.is_none().then_some(Ok(QueueReply::Count(0))),
             (_, None) => Some(Err(ApplyError::NoSuchQueue { name: name.clone() })),
-            (QueueAction::Claim { .. }, Some(queue)) => queue.check_retained(context.start).err().map(Err),
+            (QueueAction::Claim { .. }, Some(queue)) => {
+                queue.check_retained(context.min_reader_position).err().map(Err)
+            }
             (QueueAction::Update(update), Some(queue)) => match self.check_update(name, update, context) {
                 Ok(Some(config)) if config != queue.config || update.is_paused != queue.is_paused => None,
                 checked => Some(checked.map(|config| QueueReply::Count(config.is_some().into()))),
@@ -209,32 +236,30 @@ impl Queues {
         };
         self.check_quotas(name, &config, context)?;
         if current.is_none() {
-            context.check_retained(after.unwrap_or(context.start))?;
+            context.check_retained(after.unwrap_or(context.min_reader_position))?;
         }
         Ok(config)
     }
 
+    /// Checks that the client's share of each table has room for the queue with this configuration.
     fn check_quotas(&self, name: &str, config: &QueueConfig, context: &Context) -> Result<(), ApplyError> {
-        let (current, owner) = (self.by_name.get(name).map(|queue| &queue.config), context.owner());
-        let fits = |rows: fn(&QueueConfig) -> u32, capacity| {
-            let total = |is_own: bool| -> usize {
-                let queues = self
-                    .by_name
-                    .iter()
-                    .filter(|(other, queue)| *other != name && (queue.owner == owner) == is_own);
-                queues.map(|(_, queue)| rows(&queue.config) as usize).sum()
-            };
+        let current = self.by_name.get(name);
+        let owner = context.owner();
+        let check = |rows_of: fn(&QueueConfig) -> u32, capacity| {
             // A share shrinks when others grow, and a worker must still be able to declare its queue.
-            current.is_some_and(|current| rows(current) == rows(config))
-                || context.admits(total(true) + rows(config) as usize, total(false), capacity)
+            if current.is_some_and(|queue| rows_of(&queue.config) == rows_of(config)) {
+                return Ok(());
+            }
+            let (mut own, mut others) = (rows_of(config) as usize, 0);
+            for (_, queue) in self.by_name.iter().filter(|(other, _)| *other != name) {
+                let total = if queue.owner == owner { &mut own } else { &mut others };
+                *total += rows_of(&queue.config) as usize;
+            }
+            if context.admits(own, others, capacity) { Ok(()) } else { Err(ApplyError::TooManyQueues) }
         };
-        if !(fits(|_| 1, limits::QUEUES)
-            && fits(|config| config.max_in_flight, limits::QUEUE_ROWS)
-            && fits(|config| config.max_dead_letters, limits::QUEUE_ROWS))
-        {
-            return Err(ApplyError::TooManyQueues);
-        }
-        Ok(())
+        check(|_| 1, limits::QUEUES)?;
+        check(|config| config.max_in_flight, limits::QUEUE_ROWS)?;
+        check(|config| config.max_dead_letters, limits::QUEUE_ROWS)
     }
 
     /// Returns the configuration after the update; `None` if that is based on another revision.
@@ -295,24 +320,33 @@ impl Queues {
             return Ok(false);
         }
         self.last_token += 1;
-        let queue = Queue::new(self.last_token, context.owner(), config, after.unwrap_or(context.start));
+        let queue = Queue::new(
+            self.last_token,
+            context.owner(),
+            config,
+            after.unwrap_or(context.min_reader_position),
+        );
         self.by_name.insert(name, queue);
         Ok(true)
     }
 
     /// Whether no receipt of an acknowledgement is valid, in this state or a later one.
     pub(crate) fn is_obsolete(&self, ack: &Acknowledgement) -> bool {
-        let queue = self.by_name.get(&ack.queue);
         ack.receipts.iter().all(|receipt| {
-            receipt.token <= self.last_token && queue.and_then(|queue| queue.job(*receipt)).is_none()
+            // A higher token may be from a claim that this member has yet to apply.
+            let is_known = receipt.token <= self.last_token;
+            is_known && !self.is_valid_receipt(&ack.queue, *receipt)
         })
+    }
+
+    fn is_valid_receipt(&self, queue: &str, receipt: Receipt) -> bool {
+        self.by_name.get(queue).is_some_and(|queue| queue.job(receipt).is_some())
     }
 
     /// The first job of an acknowledgement whose receipt is not valid.
     pub(super) fn find_lost(&self, ack: &Acknowledgement) -> Option<Index> {
-        let queue = self.by_name.get(&ack.queue);
-        let is_lost = |receipt: &&Receipt| queue.and_then(|queue| queue.job(**receipt)).is_none();
-        ack.receipts.iter().find(is_lost).map(|receipt| receipt.index)
+        let lost = ack.receipts.iter().find(|receipt| !self.is_valid_receipt(&ack.queue, **receipt))?;
+        Some(lost.index)
     }
 
     pub(super) fn acknowledge(&mut self, ack: &Acknowledgement, now: Duration) {

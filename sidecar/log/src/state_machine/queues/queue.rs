@@ -3,13 +3,14 @@
 use super::config::QueueConfig;
 use super::jobs::{Job, JobState, Jobs};
 use super::operation::Settlement;
+use crate::arithmetic::log_time_after;
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::history::Range;
 use crate::history::stored::{Stored, stored};
 use crate::jobs::{Backlog, Cursor, JobFilter, Match, QueryVersion};
 use crate::limits;
 use crate::owner::{Owner, read_owner, write_owner};
 use crate::query::TermHash;
-use crate::settings::nanos;
 use crate::state_machine::outcome::{ApplyError, Lease, Receipt};
 use crate::types::Index;
 use alloc::collections::BTreeMap;
@@ -42,10 +43,15 @@ stored!(Throttle: arrival, until);
 
 impl Throttle {
     fn record_lease(&mut self, millirate: u32, now: Duration) {
-        let Some(interval) = Duration::from_secs(1_000).checked_div(millirate) else { return };
-        self.arrival = after(self.arrival.max(now), interval);
-        self.until =
-            Some(self.arrival.saturating_sub(BURST.saturating_sub(interval))).filter(|until| *until > now);
+        if millirate == 0 {
+            return;
+        }
+        let interval = Duration::from_secs(1_000) / millirate;
+        self.arrival = log_time_after(self.arrival.max(now), interval);
+        // Leases may be this far ahead of the even rate. Below one job a second, there are no bursts.
+        let tolerance = BURST.saturating_sub(interval);
+        let next_lease = self.arrival.saturating_sub(tolerance);
+        self.until = (next_lease > now).then_some(next_lease);
     }
 }
 
@@ -84,11 +90,6 @@ pub struct Queue {
     pub overrun: Option<Index>,
 }
 
-/// The log time `span` after `now`, within the range that is stored.
-pub(super) fn after(now: Duration, span: Duration) -> Duration {
-    Duration::from_nanos(nanos(now.saturating_add(span)))
-}
-
 impl Queue {
     pub(super) fn new(id: u64, owner: Owner, config: QueueConfig, scanned: Index) -> Queue {
         let versions = [QueryVersion { after: scanned, query: config.query.clone() }].into();
@@ -118,42 +119,64 @@ impl Queue {
 
     /// Number of further jobs that the queue can take from the log.
     pub fn free_rows(&self) -> usize {
-        match self.has_too_many_dead_letters() {
-            true => 0,
-            false => (self.config.max_in_flight as usize).saturating_sub(self.jobs.used_rows()),
+        if self.has_too_many_dead_letters() {
+            return 0;
         }
+        // Requeued dead letters can take the queue above `max_in_flight`.
+        (self.config.max_in_flight as usize).saturating_sub(self.jobs.used_rows())
     }
 
     /// Number of further jobs that may be leased now, at most.
     pub fn free_leases(&self) -> usize {
+        if self.is_paused || self.throttle.until.is_some() {
+            return 0;
+        }
         match self.config.max_leased {
-            _ if self.is_paused || self.throttle.until.is_some() => 0,
             0 => usize::MAX,
+            // The limit may have been lowered while more jobs were running.
             max => (max as usize).saturating_sub(self.jobs.leased()),
         }
     }
 
     /// The earliest of its own cursor and those of its groups.
     pub fn min_cursor(&self) -> Cursor {
-        self.jobs.backlogs().values().fold(self.scanned, |floor, backlog| floor.meet(backlog.after))
+        self.jobs.backlogs().values().fold(self.scanned, |cursor, backlog| cursor.meet(backlog.after))
     }
 
     /// The highest index that the queue no longer needs, except for timers without a row.
     pub fn trim_limit(&self) -> Index {
-        let job = self.jobs.rows().keys().next().filter(|_| !mutant!(TrimPastJob));
-        let dead = self.dead_letters.keys().next().filter(|_| !mutant!(TrimPastDeadLetter));
-        let rows = job.into_iter().chain(dead).chain(self.expedited.keys().next());
-        rows.map(|index| index.previous()).fold(self.min_cursor().index, Index::min)
+        let oldest_job = self.jobs.rows().keys().next();
+        inject!(TrimPastJob, oldest_job = None);
+        let oldest_dead_letter = self.dead_letters.keys().next();
+        inject!(TrimPastDeadLetter, oldest_dead_letter = None);
+        let oldest_expedited = self.expedited.keys().next();
+        let mut limit = self.min_cursor().index;
+        for needed in [oldest_job, oldest_dead_letter, oldest_expedited].into_iter().flatten() {
+            limit = limit.min(needed.previous());
+        }
+        limit
     }
 
     /// The index up to which workers have nothing left to do.
     pub(crate) fn finished_through(&self) -> Index {
-        self.jobs
-            .rows()
-            .keys()
-            .take(1)
-            .map(|oldest| oldest.previous())
-            .fold(self.min_cursor().index, Index::min)
+        let scanned = self.min_cursor().index;
+        match self.jobs.rows().keys().next() {
+            Some(oldest) => scanned.min(oldest.previous()),
+            None => scanned,
+        }
+    }
+
+    /// The indexes of its jobs, dead letters and expedited timers in `range`, ascending.
+    pub(crate) fn rows_in(&self, range: Range) -> Vec<Index> {
+        if range.after >= range.through {
+            return Vec::new();
+        }
+        let indexes = || range.after.next()..=range.through;
+        let mut rows = Vec::from_iter(self.jobs.rows().range(indexes()).map(|(index, _)| *index));
+        rows.extend(self.dead_letters.range(indexes()).map(|(index, _)| *index));
+        rows.extend(self.expedited.range(indexes()).map(|(index, _)| *index));
+        rows.sort_unstable();
+        rows
     }
 
     /// Checks that the log, trimmed through this index, has all that the queue needs.
@@ -161,15 +184,21 @@ impl Queue {
     /// # Errors
     /// [`ApplyError::Compacted`] if the queue has exceeded its grant's retention hold.
     pub fn check_retained(&self, trimmed: Index) -> Result<(), ApplyError> {
-        let lost = self.overrun.or((self.owner.is_some() && self.trim_limit() < trimmed).then_some(trimmed));
-        lost.map_or(Ok(()), |lost| Err(ApplyError::Compacted { first: lost.next() }))
+        if let Some(lost) = self.overrun {
+            return Err(ApplyError::Compacted { first: lost.next() });
+        }
+        // A trim passes only the queue of a grant. A local client's queue has no hold limit.
+        if self.owner.is_some() && self.trim_limit() < trimmed {
+            return Err(ApplyError::Compacted { first: trimmed.next() });
+        }
+        Ok(())
     }
 
+    /// Moves all cursors past the entries up to `lost`, which are gone, and forgets their rows.
     pub(super) fn skip_through(&mut self, lost: Index) {
         self.scanned = self.scanned.join(Cursor::at(lost));
         for (group, backlog) in self.jobs.backlogs().clone() {
-            self.jobs
-                .set_backlog(group, Some(Backlog { after: backlog.after.join(Cursor::at(lost)), ..backlog }));
+            self.jobs.set_backlog(group, Backlog { after: backlog.after.join(Cursor::at(lost)), ..backlog });
         }
         self.drop_rows(|index| *index <= lost);
     }
@@ -186,8 +215,15 @@ impl Queue {
     /// Removes a job or a dead letter.
     pub(super) fn take(&mut self, index: Index) -> Option<Job> {
         let Some(job) = self.dead_letters.remove(&index) else { return self.jobs.remove(index) };
-        self.jobs.count_dead_letter(job.group.filter(|_| self.config.blocks_on_dead_letter), -1);
+        if let Some(group) = self.group_blocked_by(&job) {
+            self.jobs.unblock_from_dead_letter(group);
+        }
         Some(job)
+    }
+
+    /// The group that waits behind this dead letter, if any.
+    pub(super) fn group_blocked_by(&self, dead_letter: &Job) -> Option<TermHash> {
+        if self.config.blocks_on_dead_letter { dead_letter.group } else { None }
     }
 
     /// Leases the oldest available jobs: at most `max`, and beyond the first at most [`limits::BATCH_BYTES`].
@@ -211,7 +247,7 @@ impl Queue {
             }
             *last_token += 1;
             let (attempts, token) = (job.attempts.saturating_add(1), *last_token);
-            let state = JobState::Leased(after(now, self.config.first_lease()));
+            let state = JobState::Leased(log_time_after(now, self.config.first_lease()));
             let job = Job { attempts, token: Some(token), state, started: now, worker: worker.into(), ..job };
             self.jobs.insert(index, job);
             self.throttle.record_lease(self.config.millirate, now);
@@ -221,38 +257,45 @@ impl Queue {
     }
 
     /// When the job's last attempt times out.
-    fn deadline(&self, job: &Job) -> Duration {
-        after(job.started, self.config.attempt_timeout())
+    fn attempt_deadline(&self, job: &Job) -> Duration {
+        log_time_after(job.started, self.config.attempt_timeout())
     }
 
     /// Ends the leases and delays that are due at log time `now`.
     pub(super) fn expire(&mut self, now: Duration) {
         self.throttle.until.take_if(|until| *until <= now);
-        while let Some((_, index)) = self.jobs.next_timer().filter(|(due, _)| *due <= now)
+        while let Some((deadline, index)) = self.jobs.next_deadline()
+            && deadline <= now
             && let Some(job) = self.jobs.remove(index)
         {
-            match job.state {
-                _ if job.is_cancelled => {}
-                JobState::Leased(end) => self.expire_lease(index, job, end),
-                _ => self.jobs.insert(index, Job { state: JobState::Ready, ..job }),
+            // Its row only waited for the end of its lease.
+            if job.is_cancelled {
+                continue;
+            }
+            if job.is_leased() {
+                self.expire_lease(index, job, deadline);
+            } else {
+                self.jobs.insert(index, Job { state: JobState::Ready, ..job });
             }
         }
     }
 
+    /// Ends an attempt whose lease ran out at `end`. The job has been taken out of the table.
     fn expire_lease(&mut self, index: Index, mut job: Job, end: Duration) {
-        let has_timed_out = end >= self.deadline(&job);
-        // A worker that released such a job would get the attempt back, and the job would run forever.
-        job.token.take_if(|_| has_timed_out);
-        job.error = match has_timed_out {
-            true => "the attempt exceeded the queue's `timeout`".into(),
-            false => "the lease expired: the worker stopped, or was too slow".into(),
-        };
+        if end >= self.attempt_deadline(&job) {
+            // With a valid receipt, the worker could release the job and get the attempt back, so the job would run forever.
+            job.token = None;
+            job.error = "the attempt exceeded the queue's `timeout`".into();
+        } else {
+            // The receipt stays valid until the job is leased again, so that the result of a slow worker still counts.
+            job.error = "the lease expired: the worker stopped, or was too slow".into();
+        }
         if job.attempts >= self.config.max_attempts {
             return self.dead_letter(index, job);
         }
-        let state = JobState::Delayed(after(end, self.config.redelivery_delay(index, job.attempts)));
-        self.jobs
-            .insert(index, Job { state, is_suspect: job.attempts + 1 >= self.config.max_attempts, ..job });
+        let is_next_attempt_last = job.attempts + 1 == self.config.max_attempts;
+        let state = JobState::Delayed(log_time_after(end, self.config.redelivery_delay(index, job.attempts)));
+        self.jobs.insert(index, Job { state, is_suspect: is_next_attempt_last, ..job });
     }
 
     /// Takes back the current attempt of each leased job, and applies `change`, which also gets the end of the lease.
@@ -262,16 +305,19 @@ impl Queue {
                 && !job.is_cancelled
             {
                 self.jobs.remove(index);
+                // Two demotions can interrupt the same attempt, so the count may be 0 already.
                 self.jobs.insert(index, change(Job { attempts: job.attempts.saturating_sub(1), ..job }, due));
             }
         }
     }
 
     fn dead_letter(&mut self, index: Index, job: Job) {
-        if !mutant!(DeadLetterDropped) {
-            self.jobs.count_dead_letter(job.group.filter(|_| self.config.blocks_on_dead_letter), 1);
-            self.dead_letters.insert(index, Job { state: JobState::Ready, ..job });
+        inject!(DeadLetterDropped, return);
+        debug_assert!(self.row(index).is_none(), "the job has been taken out of its table");
+        if let Some(group) = self.group_blocked_by(&job) {
+            self.jobs.block_on_dead_letter(group);
         }
+        self.dead_letters.insert(index, Job { state: JobState::Ready, ..job });
     }
 
     /// The job or dead letter with this index.
@@ -279,26 +325,45 @@ impl Queue {
         self.jobs.rows().get(&index).or_else(|| self.dead_letters.get(&index))
     }
 
+    /// The receipt's row, unless the job has been settled or leased again since.
     fn row_of(&self, receipt: Receipt) -> Option<&Job> {
-        self.row(receipt.index).filter(|job| job.token == Some(receipt.token) || mutant!(OldReceiptAccepted))
+        let job = self.row(receipt.index)?;
+        inject!(OldReceiptAccepted, return Some(job));
+        (job.token == Some(receipt.token)).then_some(job)
     }
 
     /// The job of a valid receipt.
     pub(super) fn job(&self, receipt: Receipt) -> Option<&Job> {
-        self.row_of(receipt).filter(|job| !job.is_cancelled || mutant!(CancelledJobAcknowledged))
+        let job = self.row_of(receipt)?;
+        inject!(CancelledJobAcknowledged, return Some(job));
+        if job.is_cancelled { None } else { Some(job) }
     }
 
     /// Whether this settlement changes the receipt's row.
     pub(super) fn can_settle(&self, receipt: Receipt, settlement: &Settlement, now: Duration) -> bool {
         let Some(job) = self.row_of(receipt) else { return false };
-        // Another job of the group may have started meanwhile, or have taken the last lease.
-        let is_overtaken = || {
-            let is_at_limit = (1..=self.jobs.leased()).contains(&(self.config.max_leased as usize));
-            self.dead_letters.contains_key(&receipt.index)
-                || !job.is_leased() && (is_at_limit || self.jobs.is_group_leased(job.group))
-        };
-        !(matches!(settlement, Settlement::Extend(_))
-            && (job.is_cancelled || now >= self.deadline(job) || is_overtaken()))
+        match settlement {
+            Settlement::Extend(_) => self.can_extend(receipt.index, job, now),
+            // These end the attempt, which is safe however late it comes.
+            Settlement::Ack | Settlement::Release | Settlement::Retry { .. } | Settlement::DeadLetter(_) => {
+                true
+            }
+        }
+    }
+
+    /// Whether the worker with the job's valid receipt may go on running it.
+    fn can_extend(&self, index: Index, job: &Job, now: Duration) -> bool {
+        let has_timed_out = now >= self.attempt_deadline(job);
+        if job.is_cancelled || has_timed_out || self.dead_letters.contains_key(&index) {
+            return false;
+        }
+        if job.is_leased() {
+            return true;
+        }
+        // The lease has expired. The worker gets it back, unless another job has taken its place meanwhile.
+        let max_leased = self.config.max_leased as usize;
+        let is_at_limit = max_leased > 0 && self.jobs.leased() >= max_leased;
+        !is_at_limit && !self.jobs.is_group_leased(job.group)
     }
 
     /// Settles one job. Returns false if the lease is lost, which changes nothing but to free the row of a cancelled job.
@@ -306,25 +371,34 @@ impl Queue {
         if !self.can_settle(receipt, settlement, now) {
             return false;
         }
-        let (index, is_dead) = (receipt.index, self.dead_letters.contains_key(&receipt.index));
-        let Some(mut job) = self.take(index).filter(|job| !job.is_cancelled) else { return false };
+        let index = receipt.index;
+        let was_dead_letter = self.dead_letters.contains_key(&index);
+        // Each case below puts the job back where it now belongs, unless it is finished.
+        let Some(mut job) = self.take(index) else { return false };
+        if job.is_cancelled {
+            return false;
+        }
+        let may_retry = !was_dead_letter && job.attempts < self.config.max_attempts;
         // A worker that reports after its lease has expired was not killed.
         job.is_suspect &= job.is_leased();
+        // Only an extension keeps the receipt valid.
         let token = job.token.take();
         match settlement {
             Settlement::Ack => self.acknowledged += 1,
             Settlement::Release => {
+                // A demotion may have refunded this attempt already.
                 let attempts = job.attempts.saturating_sub(1);
                 self.jobs.insert(index, Job { attempts, state: JobState::Ready, ..job });
             }
             Settlement::Extend(lease) => {
-                let end = after(now, lease.unwrap_or(self.config.lease)).min(self.deadline(&job));
+                let end =
+                    log_time_after(now, lease.unwrap_or(self.config.lease)).min(self.attempt_deadline(&job));
                 self.jobs.insert(index, Job { state: JobState::Leased(end), token, ..job });
             }
-            Settlement::Retry { delay, error } if !is_dead && job.attempts < self.config.max_attempts => {
+            Settlement::Retry { delay, error } if may_retry => {
                 let state = match delay.unwrap_or_else(|| self.config.retry_delay(index, job.attempts)) {
                     Duration::ZERO => JobState::Ready,
-                    delay => JobState::Delayed(after(now, delay)),
+                    delay => JobState::Delayed(log_time_after(now, delay)),
                 };
                 self.jobs.insert(index, Job { state, error: error.clone(), ..job });
             }
@@ -335,20 +409,31 @@ impl Queue {
         true
     }
 
-    /// Removes these dead letters, or all, and makes them jobs again if `requeue` is set. Returns their number.
-    pub(super) fn resolve_dead_letters(&mut self, indexes: Option<Vec<Index>>, requeue: bool) -> u32 {
-        let mut count = 0;
+    /// Makes these dead letters, or all, jobs again, with all their attempts. Returns their number.
+    pub(super) fn requeue_dead_letters(&mut self, indexes: Option<Vec<Index>>) -> u32 {
+        let taken = self.take_dead_letters(indexes);
+        let count = taken.len() as u32;
+        for (index, job) in taken {
+            self.jobs.insert(index, Job { attempts: 0, token: None, is_suspect: false, ..job });
+        }
+        count
+    }
+
+    /// Removes these dead letters, or all. Returns their number.
+    pub(super) fn discard_dead_letters(&mut self, indexes: Option<Vec<Index>>) -> u32 {
+        self.take_dead_letters(indexes).len() as u32
+    }
+
+    fn take_dead_letters(&mut self, indexes: Option<Vec<Index>>) -> Vec<(Index, Job)> {
+        let mut taken = Vec::new();
         for index in indexes.unwrap_or_else(|| self.dead_letters.keys().copied().collect()) {
             if self.dead_letters.contains_key(&index)
                 && let Some(job) = self.take(index)
             {
-                count += 1;
-                if requeue {
-                    self.jobs.insert(index, Job { attempts: 0, token: None, is_suspect: false, ..job });
-                }
+                taken.push((index, job));
             }
         }
-        count
+        taken
     }
 
     pub(super) fn write(&self, w: &mut Writer) {
@@ -393,7 +478,7 @@ impl Queue {
             dead_letters: BTreeMap::new(),
         };
         for (group, backlog) in BTreeMap::<TermHash, Backlog>::read(r)? {
-            queue.jobs.set_backlog(group, Some(backlog));
+            queue.jobs.set_backlog(group, backlog);
         }
         for is_dead in [false, true] {
             for _ in 0..r.length("jobs", 2 * limits::QUEUE_ROWS, 6)? {

@@ -14,7 +14,8 @@ use super::outcome::{ApplyError, CommandError, Reply};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
 use crate::types::{Index, Time};
-use alloc::collections::BTreeMap;
+use crate::violation::{Violation, ensure, ensure_le};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use operation::{read_name, read_time};
 
@@ -61,10 +62,9 @@ impl Schedules {
     }
 
     pub(super) fn check_advance(&self, name: &str, advance: Advance) -> Result<(), ApplyError> {
-        match self.by_name.get(name) {
-            Some(schedule) if schedule.revision == advance.revision || mutant!(TickRepeated) => Ok(()),
-            _ => Err(ApplyError::StaleTick),
-        }
+        let schedule = self.by_name.get(name).ok_or(ApplyError::StaleTick)?;
+        inject!(TickRepeated, return Ok(()));
+        if schedule.revision == advance.revision { Ok(()) } else { Err(ApplyError::StaleTick) }
     }
 
     /// Moves a schedule's cursor, past the entry at `appended` if there is one.
@@ -130,11 +130,10 @@ impl Schedules {
     fn put(&mut self, name: String, mut config: ScheduleConfig, owner: Owner, start: TickCursor) -> Reply {
         let former = self.by_name.get(&name);
         let has_same_ticks = |former: &&Schedule| {
-            former.config.cron == config.cron
-                && former.config.time_zone == config.time_zone
-                && !mutant!(PutDropsDueTick)
+            former.config.cron == config.cron && former.config.time_zone == config.time_zone
         };
         let cursor = former.filter(has_same_ticks).map_or(start, |former| former.cursor);
+        inject!(PutDropsDueTick, cursor = start);
         let (last_time, last_index) =
             former.map(|former| (former.last_time, former.last_index)).unwrap_or_default();
         config.entry = config.entry.copied();
@@ -142,6 +141,19 @@ impl Schedules {
         let schedule =
             Schedule { config, owner, revision: self.last_revision, cursor, last_time, last_index };
         Reply::Scheduled { created: self.by_name.insert(name, schedule).is_none(), next: cursor.next }
+    }
+
+    pub(super) fn check_invariants(&self, last_index: Index) -> Result<(), Violation> {
+        const PART: &str = "schedules";
+        ensure_le!(PART, self.by_name.len(), limits::SCHEDULES);
+        let mut revisions = BTreeSet::new();
+        for (name, schedule) in &self.by_name {
+            // With a revision that comes again, a repeated proposal would append its entry twice.
+            ensure_le!(PART, schedule.revision, self.last_revision);
+            ensure!(PART, revisions.insert(schedule.revision), "{name} has the revision of another");
+            ensure_le!(PART, schedule.last_index, last_index);
+        }
+        Ok(())
     }
 
     pub(super) fn write(&self, w: &mut Writer) {

@@ -1,0 +1,333 @@
+//! Decides what remains of each entry in a seal or a rewrite, like the compaction filter of an LSM tree.
+//!
+//! 1. The purge applies deletions to the entry. No rule and no job prevents that.
+//! 2. Retention decides whether the entry has expired.
+//! 3. An expired entry stays if something still holds it: see [`Hold`].
+//! 4. A removed entry leaves a stub without payload and tags, for as long as its idempotency key or its withdrawal of jobs matters.
+//!
+//! The filter also records why entries stay, in the file's [`Expiry`], from which the next rewrite is scheduled.
+
+use super::liveness::{Decision, Liveness, stream_rule};
+use super::manifest::{Content, Expiry, HistoryFile, Layout, Manifest, Range};
+use super::storage::Storage;
+use super::streams::Streams;
+use super::task::{Outcome, Task};
+use super::tombstones::Tombstones;
+use crate::arithmetic::log_time_after;
+use crate::due;
+use crate::entry::{Entry, LogEntry, SystemEntryKind};
+use crate::terms::TermHasher;
+use crate::types::retention::Lifetime;
+use crate::types::{Index, Time};
+use core::time::Duration;
+
+/// The shortest and the longest time after which a file is examined again for a timer or a withdrawal that a queue has yet to pass.
+const MIN_TIMER_RECHECK: Duration = Duration::from_secs(60);
+const MAX_TIMER_RECHECK: Duration = Duration::from_secs(3_600);
+
+/// Why an expired entry stays.
+enum Hold {
+    /// A consumer or a checkpoint has not passed it.
+    Reader,
+    /// It is a timer that is not due yet, or that a queue has not finished.
+    Timer { tick: u64 },
+    /// It is an unfinished job of the queue with this id.
+    Job { queue: u64 },
+}
+
+/// Decides on a task's entries, which it must get in ascending order.
+pub(super) struct Filter<'a> {
+    task: &'a Task,
+    tombstones: &'a Tombstones,
+    hasher: TermHasher,
+    streams: Streams,
+    /// `streams` knows the entries up to this index.
+    sealed_through: Index,
+    outcome: Outcome,
+    expiry: Expiry,
+    /// The log time at which the last of the entries with a deadline expires.
+    last_expiry: Duration,
+    /// The number and the size of the remaining entries.
+    entries: u64,
+    entry_bytes: u64,
+}
+
+impl<'a> Filter<'a> {
+    pub(super) fn new<S: Storage>(
+        task: &'a Task,
+        manifest: &Manifest,
+        tombstones: &'a Tombstones,
+        hasher: TermHasher,
+        storage: &S,
+    ) -> Result<Filter<'a>, S::Error> {
+        let Liveness { rules, now, .. } = &task.liveness;
+        Ok(Filter {
+            task,
+            tombstones,
+            hasher,
+            streams: Streams::load(storage, manifest, &rules.policy.rules, task.range)?,
+            sealed_through: manifest.sealed_through,
+            outcome: Outcome::default(),
+            expiry: Expiry { rules_version: Some(rules.version), examined_at: *now, ..Expiry::default() },
+            last_expiry: Duration::ZERO,
+            entries: 0,
+            entry_bytes: 0,
+        })
+    }
+
+    /// Whether `keepLast` or `maxIdle` may remove an entry in the task's range.
+    pub(super) fn may_shorten_streams(&self) -> bool {
+        !self.streams.is_empty()
+    }
+
+    /// The highest index that was removed or changed so far.
+    pub(super) fn last_changed(&self) -> Index {
+        self.outcome.last_changed
+    }
+
+    /// Returns what remains of the next entry.
+    pub(super) fn apply(
+        &mut self,
+        index: Index,
+        LogEntry { time, mut entry }: LogEntry,
+    ) -> Option<(Index, LogEntry)> {
+        self.streams.advance(&entry);
+        if entry.system_kind() == Some(SystemEntryKind::KeyOnly) {
+            // An earlier task has removed the entry. Readers do not see its stub, so dropping that is no change for them.
+            entry = self.stub_of(index, &entry)?;
+        } else {
+            let stays = self.apply_deletions(index, &mut entry) && self.apply_retention(index, &entry);
+            if !stays {
+                self.note_removed(index);
+                entry = self.stub_of(index, &entry)?;
+            }
+        }
+        self.note_written(index, &entry);
+        Some((index, LogEntry { time, entry }))
+    }
+
+    /// Takes the tags of deleted streams from the entry, and redacts it after an erasure. Returns whether any of it remains.
+    fn apply_deletions(&mut self, index: Index, entry: &mut Entry) -> bool {
+        if index > self.task.purge {
+            return true;
+        }
+        let Some(mut visible) = self.tombstones.view_at(index, entry.clone(), self.task.purge) else {
+            return false;
+        };
+        // A purge goes from the oldest entry to the newest, so nothing that this tombstone hides is left.
+        if visible.system_kind().is_some_and(SystemEntryKind::is_deletion) {
+            return false;
+        }
+        if visible.system_kind() == Some(SystemEntryKind::Redacted) {
+            // A retry of the append must not bring the erased payload back.
+            visible.keep_hashed_key(entry, self.hasher);
+        }
+        let is_newly_redacted = visible.system_kind() != entry.system_kind();
+        if is_newly_redacted {
+            // Without its payload it cannot run as a job.
+            self.note_removed(index);
+        } else if visible.fields() != entry.fields() {
+            self.outcome.last_changed = index;
+        }
+        *entry = visible;
+        true
+    }
+
+    /// Returns whether the entry stays, because it has not expired or is held, and records why.
+    fn apply_retention(&mut self, index: Index, entry: &Entry) -> bool {
+        let decision = self.decide(index, entry);
+        if !decision.is_expired() {
+            self.note_kept(index, decision);
+            return true;
+        }
+        if let Some(hold) = self.find_hold(index, entry) {
+            self.note_held(index, hold);
+            return true;
+        }
+        // A queue that still needs the entry has exceeded its grant's hold limit. It must learn that it has lost a job.
+        for queue in &self.task.queues {
+            if queue.needs(index, entry, self.hasher) {
+                self.outcome.overrun.insert(queue.id, index);
+            }
+        }
+        inject!(CompactionUnreported, return false);
+        if decision == Decision::ExpiredByDefault {
+            self.outcome.last_expired_by_default = index;
+        }
+        false
+    }
+
+    fn decide(&self, index: Index, entry: &Entry) -> Decision {
+        let by_rules = || self.task.liveness.decide(index, entry, &|tag| self.streams.tail(tag, index));
+        match entry.system_kind() {
+            // Only a purge drops a deletion. If it expired, the entries that it hides would come back.
+            Some(SystemEntryKind::Delete | SystemEntryKind::Erase) => {
+                inject!(TombstoneExpires, return by_rules());
+                Decision::Kept
+            }
+            Some(SystemEntryKind::Idle) => {
+                self.decide_idle_marker(index, entry.tags().next().unwrap_or_default())
+            }
+            _ => by_rules(),
+        }
+    }
+
+    /// The marker separates a stream from what remains of its predecessor with the same tag, so it stays as long as that does.
+    fn decide_idle_marker(&self, index: Index, tag: &str) -> Decision {
+        let liveness = &self.task.liveness;
+        let rules = &liveness.rules.policy.rules;
+        // If the `maxIdle` rule is gone, nothing tracks whether earlier entries remain.
+        let Some(rule) = stream_rule(rules, tag) else { return Decision::Kept };
+        if !matches!(rules[rule].lifetime, Lifetime::MaxIdle(_)) {
+            return Decision::Kept;
+        }
+        if self.streams.may_have_earlier(tag) {
+            return Decision::KeptByStream;
+        }
+        // Subscribers and conditions in flight must get to see it.
+        liveness.keep_for(index, self.task.deduplication_window).unwrap_or(Decision::ExpiredByRule(rule))
+    }
+
+    /// What still needs an expired entry, if anything does.
+    fn find_hold(&self, index: Index, entry: &Entry) -> Option<Hold> {
+        if index > self.task.reader_hold {
+            return Some(Hold::Reader);
+        }
+        let tick = entry.due_tick();
+        let is_timer = tick > 0 && entry.system_kind().is_none();
+        if is_timer && self.is_waiting_timer(index, entry) {
+            return Some(Hold::Timer { tick });
+        }
+        for queue in &self.task.queues {
+            if !queue.needs(index, entry, self.hasher) {
+                continue;
+            }
+            let is_within_hold_limit = index > queue.overdue_through;
+            // A timer that was appended a year ago may have been due for only a minute.
+            if is_timer && (is_within_hold_limit || tick >= queue.first_held_tick) {
+                return Some(Hold::Timer { tick });
+            }
+            if is_within_hold_limit {
+                return Some(Hold::Job { queue: queue.id });
+            }
+        }
+        None
+    }
+
+    /// A timer that is not due is kept even if no queue matches it, because its queue may not exist yet. The exception is a timer
+    /// whose grant an administrator has released since.
+    fn is_waiting_timer(&self, index: Index, timer: &Entry) -> bool {
+        inject!(TimerExpires, return false);
+        let Some(clock) = self.task.due_clock else { return false };
+        if timer.due_tick() < due::tick_after(clock) {
+            return false;
+        }
+        let Some(grant) = &timer.grant else { return true };
+        self.task.released_timers.get(grant.as_str()).is_none_or(|released_through| index > *released_through)
+    }
+
+    /// What must outlive a removed entry; `None` if nothing must.
+    fn stub_of(&mut self, index: Index, entry: &Entry) -> Option<Entry> {
+        let stub = self.retain_key(index, entry);
+        self.retain_withdrawal(index, entry, stub)
+    }
+
+    /// Returns a stub with the entry's idempotency key, while a retry may need it.
+    fn retain_key(&mut self, index: Index, entry: &Entry) -> Option<Entry> {
+        entry.key_record()?;
+        let kept = self.task.liveness.keep_for(index, self.task.deduplication_window);
+        inject!(KeyRemovedWithEntry, kept = None);
+        let Some(decision) = kept else {
+            self.outcome.dropped_key = index;
+            return None;
+        };
+        self.note_kept(index, decision);
+        entry.key_only(self.hasher)
+    }
+
+    /// Adds the entry's list of withdrawn jobs to its stub, until the queue has passed them all. Otherwise a timer for next year
+    /// would run, although it was cancelled today by an entry that expires next week.
+    fn retain_withdrawal(&mut self, index: Index, entry: &Entry, stub: Option<Entry>) -> Option<Entry> {
+        inject!(WithdrawalExpires, return stub);
+        let Some((id, jobs)) = entry.withdrawn() else { return stub };
+        let Some(queue) = self.task.queues.iter().find(|queue| queue.id == id) else { return stub };
+        let ahead_of_queue = jobs.iter().filter(|job| !queue.min_cursor.has_passed(**job));
+        let Some(last) = ahead_of_queue.max() else { return stub };
+        self.recheck_after_tick(index, last.tick);
+        let mut stub = stub.unwrap_or_default().with_system_kind(SystemEntryKind::KeyOnly);
+        stub.set_withdrawn(id, &jobs);
+        Some(stub)
+    }
+
+    /// Has the file examined again soon after the tick. If the tick has passed, the file waits for as long again, which is an
+    /// exponential backoff.
+    fn recheck_after_tick(&mut self, index: Index, tick: u64) {
+        let due_time = due::tick_time(tick);
+        let clock = self.task.due_clock.unwrap_or(Time::LATEST);
+        let distance = Duration::from_micros(due_time.0.abs_diff(clock.0)) + MIN_TIMER_RECHECK;
+        let wait = if due_time > clock { distance } else { distance.min(MAX_TIMER_RECHECK) };
+        let expiry = log_time_after(self.task.liveness.now, wait);
+        self.note_kept(index, Decision::KeptUntil { expiry, age: 2 * MAX_TIMER_RECHECK });
+    }
+
+    fn note_kept(&mut self, index: Index, decision: Decision) {
+        match decision {
+            Decision::KeptByDefault => Range::extend(&mut self.expiry.kept_by_default, index),
+            Decision::KeptByStream => self.expiry.streams_through = Some(self.sealed_through),
+            Decision::KeptUntil { expiry, age } => {
+                // With `maxAge: 8d`, an expired entry waits for up to 4 days, so that one rewrite removes many.
+                let deadline = expiry.saturating_add(age / 2);
+                self.expiry.due_at = Some(self.expiry.due_at.map_or(deadline, |due| due.min(deadline)));
+                self.last_expiry = self.last_expiry.max(expiry);
+            }
+            Decision::Kept | Decision::ExpiredByDefault | Decision::ExpiredByRule(_) => {}
+        }
+    }
+
+    fn note_held(&mut self, index: Index, hold: Hold) {
+        match hold {
+            Hold::Reader => Range::extend(&mut self.expiry.held_by_readers, index),
+            Hold::Timer { tick } => self.recheck_after_tick(index, tick),
+            Hold::Job { queue } => {
+                Range::extend(&mut self.expiry.held_by_queues, index);
+                self.expiry.job_count += 1;
+                self.expiry.queues.insert(queue);
+            }
+        }
+    }
+
+    /// Records that the entry's payload is gone, so that the commit drops its rows in queues.
+    fn note_removed(&mut self, index: Index) {
+        self.outcome.last_changed = index;
+        // One task can first redact an entry, and then find it expired.
+        let is_listed = self.outcome.dropped_jobs.last() == Some(&index);
+        if !is_listed && self.task.queues.iter().any(|queue| queue.has_row(index)) {
+            self.outcome.dropped_jobs.push(index);
+        }
+    }
+
+    fn note_written(&mut self, index: Index, entry: &Entry) {
+        if entry.key_record().is_some() {
+            self.expiry.last_key = index;
+        }
+        self.expiry.has_former_tags |= !entry.former_tags().is_empty();
+        self.streams.note_kept(entry);
+        self.entries += 1;
+        self.entry_bytes += entry.size() as u64;
+    }
+
+    /// The task's outcome. `written` describes the file with the remaining entries, if there are any.
+    pub(super) fn finish(self, written: Option<(Content, Layout)>) -> Outcome {
+        let Some((content, layout)) = written else { return self.outcome };
+        let Filter { entries, entry_bytes, mut expiry, .. } = self;
+        // Once the last entry with a deadline has expired, waiting longer would free no more.
+        expiry.due_at = expiry.due_at.map(|due| due.min(self.last_expiry));
+        let file = HistoryFile {
+            entries,
+            entry_bytes,
+            expiry,
+            ..HistoryFile::new(self.task.range, content, layout)
+        };
+        Outcome { file: Some(file), ..self.outcome }
+    }
+}

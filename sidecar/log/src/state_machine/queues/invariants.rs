@@ -1,0 +1,90 @@
+//! The invariants of the queues.
+
+use super::Queues;
+use super::jobs::{JobState, Jobs};
+use super::queue::Queue;
+use crate::jobs::Cursor;
+use crate::limits;
+use crate::violation::{Violation, ensure, ensure_le};
+use alloc::collections::BTreeSet;
+use alloc::format;
+
+const PART: &str = "queues";
+
+impl Queues {
+    /// `end` is the log's [`due_end`](crate::SystemState::due_end).
+    pub(in crate::state_machine) fn check_invariants(&self, end: Cursor) -> Result<(), Violation> {
+        ensure_le!(PART, self.by_name.len(), limits::QUEUES);
+        let mut tokens = BTreeSet::new();
+        for (name, queue) in &self.by_name {
+            let with_name = |found: Violation| Violation { rule: format!("{name}: {}", found.rule), ..found };
+            queue.check_cursors(end).map_err(with_name)?;
+            queue.check_rows().map_err(with_name)?;
+            // A number that is given out twice would make an old receipt or scan valid again.
+            ensure_le!(PART, queue.id, queue.revision);
+            ensure_le!(PART, queue.revision, self.last_token);
+            let rows = queue.jobs.rows().values().chain(queue.dead_letters.values());
+            for token in rows.filter_map(|job| job.token).chain([queue.id]) {
+                ensure_le!(PART, token, self.last_token);
+                ensure!(PART, tokens.insert(token), "{name}: the token {token} is in use twice");
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Queue {
+    fn check_cursors(&self, end: Cursor) -> Result<(), Violation> {
+        // A cursor beyond the log would skip the jobs that are appended next.
+        ensure!(PART, end.has_reached(self.scanned), "{:?} is beyond the log's {end:?}", self.scanned);
+        ensure_le!(PART, self.last_marker, end.index);
+        ensure_le!(PART, self.overrun, Some(end.index));
+        // A job that is both in a backlog and ahead of the cursor would run twice.
+        for backlog in self.jobs.backlogs().values() {
+            ensure!(PART, self.scanned.has_reached(backlog.through), "{backlog:?} is beyond the cursor");
+        }
+        let versions = &self.filter.versions;
+        ensure_le!(PART, versions.len(), limits::QUEUE_QUERIES);
+        ensure!(PART, versions.is_sorted_by_key(|version| version.after), "its queries are out of order");
+        let has_query = versions.last().is_some_and(|version| version.query == self.config.query);
+        ensure!(
+            PART,
+            has_query && self.filter.order_by == self.config.order_by,
+            "its filter differs from its configuration"
+        );
+        Ok(())
+    }
+
+    fn check_rows(&self) -> Result<(), Violation> {
+        let max_in_flight = self.config.max_in_flight as usize;
+        let rows = self.jobs.rows().len() + self.dead_letters.len();
+        ensure_le!(PART, rows, max_in_flight + self.config.max_dead_letters as usize);
+        ensure_le!(PART, self.expedited.len(), max_in_flight.min(limits::JOBS_PER_REQUEST));
+
+        // A member that starts from a snapshot derives the table's indexes anew, and must lease the same jobs as the others.
+        let mut rebuilt = Jobs::default();
+        let mut running_groups = BTreeSet::new();
+        for (group, backlog) in self.jobs.backlogs() {
+            rebuilt.set_backlog(*group, *backlog);
+        }
+        for (index, job) in self.jobs.rows() {
+            if job.is_leased() {
+                ensure!(PART, job.token.is_some(), "job {index} is leased without a token");
+                let runs_alone = job.group.is_none_or(|group| running_groups.insert(group));
+                ensure!(PART, runs_alone, "job {index} is leased together with another of its group");
+            } else {
+                ensure!(PART, !job.is_cancelled, "job {index} is cancelled, and would run again");
+            }
+            rebuilt.insert(*index, job.clone());
+        }
+        for (index, job) in &self.dead_letters {
+            let is_live = self.jobs.rows().contains_key(index) || job.state != JobState::Ready;
+            ensure!(PART, !is_live, "dead letter {index} is also a job");
+            if let Some(group) = self.group_blocked_by(job) {
+                rebuilt.block_on_dead_letter(group);
+            }
+        }
+        ensure!(PART, rebuilt == self.jobs, "the indexes of its jobs differ from its rows");
+        Ok(())
+    }
+}
