@@ -52,9 +52,7 @@ const CHOSEN_FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
 /// Returns the checksum to store with a row. It also covers the byte that says whether the row is chosen: a
 /// flipped bit there must not turn a vote into a chosen value.
 pub fn mask_checksum(checksum: u64, chosen: u8) -> u64 {
-    if mutant!(FlagTrusted) {
-        return checksum;
-    }
+    inject!(FlagTrusted, return checksum);
     checksum ^ CHOSEN_FACTOR.wrapping_mul(u64::from(chosen))
 }
 

@@ -112,9 +112,7 @@ impl Write {
 /// Returns the write counter for a disk whose WAL is unreadable after the commit with the counter `readable`. Peers may
 /// remember the counters of the lost commits, and that must not quarantine a disk that can heal.
 pub fn counter_after_lost_tail(readable: WriteCounter) -> WriteCounter {
-    if mutant!(CounterLostWithTail) {
-        return readable;
-    }
+    inject!(CounterLostWithTail, return readable);
     readable.ceiling()
 }
 

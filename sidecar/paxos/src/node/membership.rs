@@ -245,8 +245,8 @@ impl Node {
         let since = self.shared.state().configurations().since(configuration.version);
         let held = since.iter().rev().any(|c| c.effective_from <= next && c.has_quorum(&holding));
         let system = self.shared.state();
-        let has_history =
-            system.history().is_intact(system.configurations().latest()) || mutant!(RetiredWithoutHistory);
+        let has_history = system.history().is_intact(system.configurations().latest());
+        inject!(RetiredWithoutHistory, has_history = true);
         self.shared.chosen_through >= needed && has_history && (held || mutant!(RetiredEarly))
     }
 

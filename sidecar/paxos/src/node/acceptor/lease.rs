@@ -25,7 +25,8 @@ pub(crate) struct Leases {
 
 impl Leases {
     pub(crate) fn new(now: Instant, longest: Duration) -> Leases {
-        let restart = if mutant!(RestartWaitSkipped) { now } else { now.after(longest) };
+        let restart = now.after(longest);
+        inject!(RestartWaitSkipped, restart = now);
         Leases { grants: BTreeMap::new(), restart, durable: longest, issued: longest, given_up: None }
     }
 
@@ -66,9 +67,7 @@ impl Leases {
         candidate: MemberId,
         leader_transfer: Option<Ballot>,
     ) -> Option<Duration> {
-        if mutant!(LeaseForgotten) {
-            return None;
-        }
+        inject!(LeaseForgotten, return None);
         let others =
             self.grants.iter().filter(|(b, _)| b.member != candidate && Some(**b) != leader_transfer);
         let until = others.map(|(_, until)| *until).max().unwrap_or_default().max(self.restart);
@@ -77,7 +76,8 @@ impl Leases {
 
     /// The length of the lease that the leader of `ballot` asks for with a heartbeat; zero for none.
     pub(crate) fn requested_duration(&self, shared: &Shared, ballot: Ballot) -> Duration {
-        let given_up = self.given_up == Some(ballot) && !mutant!(LeaseAfterLeaderTransfer);
+        let given_up = self.given_up == Some(ballot);
+        inject!(LeaseAfterLeaderTransfer, given_up = false);
         let wanted = shared.state().settings().leases && !given_up;
         if wanted { shared.settings().timeout } else { Duration::ZERO }
     }

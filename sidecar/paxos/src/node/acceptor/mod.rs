@@ -41,9 +41,7 @@ impl Node {
             self.raise_promise(now, ballot);
         }
         let chosen = self.shared.chosen_through;
-        if mutant!(StaleView) {
-            return self.open_promise_view(now, from, ballot, slot, chosen);
-        }
+        inject!(StaleView, return self.open_promise_view(now, from, ballot, slot, chosen));
         self.shared.disk.defer_until_durable(Gated::Promise { to: from, ballot, from: slot, chosen });
     }
 

@@ -135,9 +135,7 @@ impl Rows {
         if !mutant!(InstallKeepsBelow) {
             self.rows.retain(|row, _| *row > slot);
         }
-        if mutant!(InstallClearsAbove) {
-            self.rows.clear();
-        }
+        inject!(InstallClearsAbove, self.rows.clear());
         self.damaged.retain(|row| *row > slot);
     }
 }

@@ -251,9 +251,7 @@ impl Node {
     pub(crate) fn check_format_level(&self, now: Instant, operation: &Operation) -> Option<Rejection> {
         let actual = self.shared.system.as_ref()?.settings().format_level;
         let needed = operation.level();
-        if mutant!(LevelIgnored) {
-            return None;
-        }
+        inject!(LevelIgnored, return None);
         if needed > actual {
             return Some(Rejection::FormatLevel { needed, actual });
         }
@@ -293,9 +291,7 @@ impl Node {
         if leader.member != self.shared.me && !self.is_leader_reachable(now, leader) {
             return;
         }
-        if mutant!(Reforwarded) {
-            self.appends.requeue_forwarded(leader);
-        }
+        inject!(Reforwarded, self.appends.requeue_forwarded(leader));
         let bounds = self.shared.bounds;
         let me = self.shared.me;
         while let Some(request) = self

@@ -67,7 +67,8 @@ impl FailureEvidence {
     /// Records that the process of `member` is gone, if that is the last heard leader.
     fn add(&mut self, shared: &mut Shared, now: Instant, member: MemberId, promised: Ballot) {
         let (leader, heartbeat) = (self.last_leader, shared.settings().heartbeat);
-        let is_leader = leader.member == member || mutant!(EvidenceOfAnother);
+        let is_leader = leader.member == member;
+        inject!(EvidenceOfAnother, is_leader = true);
         if !is_leader || self.suspicion.is_some_and(|suspicion| suspicion.ballot == leader) {
             return;
         }

@@ -229,7 +229,8 @@ impl Node {
 
     /// Returns a ballot above this member's durable promise and all rounds seen.
     fn next_ballot(&self) -> Ballot {
-        let promised = if mutant!(BallotReused) { 0 } else { self.promised.round };
+        let promised = self.promised.round;
+        inject!(BallotReused, promised = 0);
         // A member can learn a LeaderStart without ever promising its ballot.
         let started = self.shared.state().highest_ballot().round;
         Ballot { round: self.election.round.max(promised).max(started) + 1, member: self.shared.me }
@@ -256,7 +257,8 @@ impl Node {
         let transferred = leader_transfer.is_some() && leader_transfer == self.election.leader;
         let heard = !transferred && (self.has_recent_leader(now) || self.has_responsive_quorum(now));
         let leased = self.remaining_lease_wait(now, from, leader_transfer).is_some();
-        let promise_in_transit = self.is_promise_in_transit(now) && !mutant!(LongPromiseInterrupted);
+        let promise_in_transit = self.is_promise_in_transit(now);
+        inject!(LongPromiseInterrupted, promise_in_transit = false);
         let is_intact = self.rows.damaged_slots().is_empty() && !self.has_lost_row_from(first);
         let willing = !heard && !leased && !promise_in_transit && ballot > self.promised && is_intact;
         // Do not report slots whose rows this member has lost: a candidate would wait for them before it
@@ -315,9 +317,7 @@ impl Node {
         self.proposer = Some(Proposer::new(ballot, from, leader_transfer, now));
         self.shared.disk.defer_until_durable(Gated::OwnPromise(ballot));
         for voter in self.phase_one_voters() {
-            if mutant!(PrepareBeforeSync) {
-                self.shared.emit(voter, Prepare { ballot, from, leader_transfer });
-            }
+            inject!(PrepareBeforeSync, self.shared.emit(voter, Prepare { ballot, from, leader_transfer }));
             self.shared
                 .disk
                 .defer_until_durable(Gated::Send(voter, Prepare { ballot, from, leader_transfer }.into()));

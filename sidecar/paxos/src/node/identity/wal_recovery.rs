@@ -57,9 +57,7 @@ impl Node {
         if !proposer.is_serving() && !mutant!(RecoveringLeaderDecides) {
             return None;
         }
-        if mutant!(ChosenPrefixDecides) {
-            return Some(self.shared.chosen_through);
-        }
+        inject!(ChosenPrefixDecides, return Some(self.shared.chosen_through));
         Some(proposer.next_slot.previous())
     }
 

@@ -402,15 +402,12 @@ impl Node {
         let slot = system.applied();
         // A leader must not continue if a snapshot goes past what it knows to be chosen.
         self.step_down("a snapshot shows that the log advanced without this leader");
-        if mutant!(SnapshotWithoutSessions) {
-            *system.tamper().sessions = synod_log::state_machine::sessions::Sessions::default();
-        }
-        if mutant!(SnapshotWithoutConfiguration) {
-            system.tamper().configurations.forget_pending(slot);
-        }
-        if mutant!(SessionRowLost) {
-            system.tamper().sessions.drop_one_outcome();
-        }
+        inject!(
+            SnapshotWithoutSessions,
+            *system.tamper().sessions = synod_log::state_machine::sessions::Sessions::default()
+        );
+        inject!(SnapshotWithoutConfiguration, system.tamper().configurations.forget_pending(slot));
+        inject!(SessionRowLost, system.tamper().sessions.drop_one_outcome());
         let index = system.last_index();
         // The snapshot's log time corresponds to now: it includes the time that passed here since the last
         // batch.

@@ -77,9 +77,7 @@ impl Node {
     /// quorum is quarantined, even if it is the leader. Without such a quorum every member stops, and none is
     /// replaced.
     pub(crate) fn compare_chains(&mut self, now: Instant, point: ChainPoint) {
-        if mutant!(ChainNotCompared) {
-            return;
-        }
+        inject!(ChainNotCompared, return);
         let (me, timeout) = (self.shared.me, self.shared.settings().timeout);
         let Some(own) = self.chain_at(point.slot) else { return };
         let Some(proposer) = self.proposer.as_mut() else { return };

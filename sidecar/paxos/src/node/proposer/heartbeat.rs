@@ -211,7 +211,8 @@ impl Node {
             progress.note_response(sent);
             progress.wall = Some((reply.wall, sent));
             if reply.granted {
-                let from = if mutant!(LeaseFromReceipt) { now } else { sent };
+                let from = sent;
+                inject!(LeaseFromReceipt, from = now);
                 progress.lease_until =
                     progress.lease_until.max(from.after(lease::effective_duration(lease, drift)));
             }

@@ -385,9 +385,7 @@ impl Node {
         for to in self.followers_for_slot(slot) {
             self.fill_pipeline(now, to);
         }
-        if mutant!(SelfVoteBeforeSync) {
-            return self.handle_accepted(now, self.shared.me, ballot, &[slot]);
-        }
+        inject!(SelfVoteBeforeSync, return self.handle_accepted(now, self.shared.me, ballot, &[slot]));
         self.shared.disk.defer_until_durable(Gated::OwnVote(ballot, slot));
     }
 

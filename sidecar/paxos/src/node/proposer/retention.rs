@@ -85,10 +85,8 @@ impl TrimContext<'_> {
         let longest = system.seal_distance(shared.space.size) * u64::from(MAX_RETENTION_FACTOR);
         let is_long_sealed =
             point.slot <= system.history().sealed_point.slot && system.bytes_after(point) >= longest;
-        if mutant!(TrimDuringTransfer)
-            || is_long_sealed
-            || system.exceeds_retention(point, MAX_RETENTION_FACTOR)
-        {
+        inject!(TrimDuringTransfer, return false);
+        if is_long_sealed || system.exceeds_retention(point, MAX_RETENTION_FACTOR) {
             return false;
         }
         let members = shared.state().configurations().latest().members.keys();
