@@ -288,6 +288,10 @@ struct FileReport {
 fn system_at_chosen(state: &DurableState) -> Option<SystemState> {
     let mut system = stored_system(state).ok()??;
     let cluster = state.genesis.as_ref()?.cluster;
+    // Apply relies on the invariants.
+    if system.check_invariants().is_err() {
+        return Some(system);
+    }
     while system.applied() < state.chosen_through {
         let slot = system.applied().next();
         let row = state.rows.get(&slot).filter(|row| row.is_intact(cluster));
@@ -300,7 +304,14 @@ fn system_at_chosen(state: &DurableState) -> Option<SystemState> {
 
 fn verify_files(offline: &Offline, dir: &Path) -> anyhow::Result<FileReport> {
     let mut report = FileReport::default();
-    let Some(system) = system_at_chosen(&offline.state(Rows::AboveApplied)?) else { return Ok(report) };
+    let stored = offline.state(Rows::AboveApplied)?;
+    let Some(system) = system_at_chosen(&stored) else { return Ok(report) };
+    // The stored state is checked with the rows.
+    if system.applied() > stored.applied
+        && let Err(violation) = system.check_invariants()
+    {
+        report.damaged.push(format!("the state after slot {}: {violation}", system.applied()));
+    }
     let progress = status::byte_progress_bar(
         system.checkpoints().states().iter().map(|checkpoint| checkpoint.length).sum(),
     )?;

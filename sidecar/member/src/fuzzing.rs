@@ -121,6 +121,7 @@ pub fn accepted(bytes: &[u8]) {
         let Some(bytes) = value.encode_checked() else { panic!("accepted, and not read back: {value:?}") };
         let next = state.applied().next();
         assert!(state.apply(next, &bytes).is_ok(), "{value:?}");
+        assert_eq!(state.check_invariants(), Ok(()), "{value:?}");
         assert_eq!(SystemState::decode(state.encode()).as_ref(), Ok(&state), "{value:?}");
     }
 }
@@ -133,6 +134,8 @@ pub fn snapshot(bytes: &[u8]) {
     let Ok(state) = SystemState::decode(Bytes::copy_from_slice(bytes)) else { return };
     let again = state.encode();
     assert_eq!(SystemState::decode(again.clone()).as_ref(), Ok(&state));
+    // Arbitrary bytes may violate an invariant, which `fsck` must be able to report without a panic.
+    drop(state.check_invariants());
     // A no-op can be applied to any state that has a next slot.
     if state.applied() < Slot(u64::MAX) {
         let mut state = state;

@@ -230,7 +230,7 @@ impl Offline {
         };
         report.damaged.extend(self.find_wal_gap(&state));
         if !state.system.is_empty()
-            && let Err(error) = SystemState::decode(state.system.clone())
+            && let Err(error) = decode_valid_state(&state.system)
         {
             report.damaged.push(format!("the system state: {error}"));
         }
@@ -377,11 +377,18 @@ fn check_rows(
 }
 
 fn check_snapshot(slot: Slot, state: &Bytes, report: &mut CheckReport) {
-    match SystemState::decode(state.clone()) {
+    match decode_valid_state(state) {
         Ok(decoded) if decoded.applied() == slot => {}
         Ok(_) => report.damaged.push(format!("snapshot {slot}: of another slot")),
         Err(error) => report.damaged.push(format!("snapshot {slot}: {error}")),
     }
+}
+
+/// A checksum shows that a state was stored as it was computed. Only its invariants can show that it was computed wrongly.
+fn decode_valid_state(bytes: &Bytes) -> Result<SystemState, Box<dyn std::error::Error>> {
+    let state = SystemState::decode(bytes.clone())?;
+    state.check_invariants()?;
+    Ok(state)
 }
 
 /// Checks the checksum of each extent, and compares it with its row if that is in the same segment.

@@ -8,6 +8,7 @@ use super::search::{Candidates, Scan, Searcher};
 use super::view::{ReadError, ReadView};
 use synod_log::history::Range;
 use synod_log::query::TermQuery;
+use synod_log::value::LogEntry;
 use synod_log::{Index, limits};
 use tokio::time::Instant;
 
@@ -15,8 +16,8 @@ use tokio::time::Instant;
 const MAX_CANDIDATES: usize = 256;
 
 impl ReadView {
-    /// The candidates of the first of these forward scans, which end at `through`: together at most `limit`, and within the
-    /// budget of one page.
+    /// Searches for the candidates of these forward scans, which end at `through`. They share `limit` and the budget of one page. A
+    /// scan that was cut short gives `None`, and the list ends early when the limit or the budget is used up.
     pub(crate) async fn search_batch(
         &self,
         scans: Vec<(Scan, TermQuery)>,
@@ -33,10 +34,14 @@ impl ReadView {
                 }
                 let wanted = scan.bounds.entries;
                 scan.bounds.entries = wanted.min(limit).min(MAX_CANDIDATES);
-                let found = Some(searcher.search(&query, scan, &mut budget)?)
-                    .filter(|found| found.resume_at.is_none() || found.indexes.len() == wanted);
-                limit -= found.as_ref().map_or(0, |found| found.indexes.len());
-                all.push(found.map(|found| scan.candidates_of(found)));
+                let found = searcher.search(&query, scan, &mut budget)?;
+                let is_cut_short = found.resume_at.is_some() && found.indexes.len() != wanted;
+                if is_cut_short {
+                    all.push(None);
+                    continue;
+                }
+                limit -= found.indexes.len();
+                all.push(Some(scan.candidates_of(found)));
             }
             Ok(all)
         };
@@ -46,27 +51,40 @@ impl ReadView {
     /// Reads about `bytes` of the candidates, as they are stored. A page is `None` unless all its candidates were read.
     pub(crate) async fn read_batch(
         &self,
-        all: Vec<Option<Candidates>>,
+        mut all: Vec<Option<Candidates>>,
         bytes: usize,
     ) -> Result<Vec<Option<Page>>, ReadError> {
-        // One evicted entry would end the read for all.
-        let is_local = |found: &Candidates| {
-            found.indexes.first().is_none_or(|index| self.evicted_file(*index).is_none())
-        };
-        let all = Vec::from_iter(all.into_iter().map(|found| found.filter(is_local)));
+        // Leave out queries that need object storage: the batch shares one read, which would fail for all of them.
+        for query in &mut all {
+            query.take_if(|found| {
+                found.indexes.first().is_some_and(|index| self.evicted_file(*index).is_some())
+            });
+        }
         let mut wanted = Vec::from_iter(all.iter().flatten().flat_map(|found| &found.indexes).copied());
         wanted.sort_unstable();
         wanted.dedup();
         let (stored, examined) = self.read_at(&wanted, bytes).await?;
-        let is_read = |index: &Index| wanted.get(examined).is_none_or(|unread| index < unread);
-        let find =
-            |index: &Index| Some(stored[stored.binary_search_by_key(index, |(at, _)| *at).ok()?].clone());
-        let page = |Candidates { indexes, through }: Candidates| {
-            indexes
-                .last()
-                .is_none_or(is_read)
-                .then(|| Page { entries: indexes.iter().filter_map(find).collect(), through })
-        };
-        Ok(all.into_iter().map(|found| found.and_then(page)).collect())
+        let first_unread = wanted.get(examined).copied();
+        Ok(all.into_iter().map(|found| complete_page(found?, &stored, first_unread)).collect())
     }
+}
+
+/// Takes one query's page from the entries that the batch has read; `None` if that read ended before its last candidate.
+fn complete_page(
+    candidates: Candidates,
+    stored: &[(Index, LogEntry)],
+    first_unread: Option<Index>,
+) -> Option<Page> {
+    if let (Some(last), Some(first_unread)) = (candidates.indexes.last(), first_unread)
+        && *last >= first_unread
+    {
+        return None;
+    }
+    let mut entries = Vec::with_capacity(candidates.indexes.len());
+    for index in &candidates.indexes {
+        if let Ok(position) = stored.binary_search_by_key(index, |(at, _)| *at) {
+            entries.push(stored[position].clone());
+        }
+    }
+    Some(Page { entries, through: candidates.through })
 }

@@ -55,7 +55,7 @@ impl ColdError {
     }
 }
 
-/// Blocks that are close together.
+/// Blocks of one file that are close together, and are fetched with one request.
 #[derive(Debug)]
 struct Run {
     file: HistoryFile,
@@ -64,10 +64,21 @@ struct Run {
 
 /// The blocks that one page needs, in the order of its scan.
 #[derive(Debug, Default)]
-pub(crate) struct FetchPlan(Vec<Run>);
+pub(crate) struct FetchPlan {
+    runs: Vec<Run>,
+}
+
+/// How far from its first index a page of this size reaches, if the file's entries are equal in size and evenly spread. The tables
+/// do not count a block's entries. If the estimate is too low, the page is only shorter.
+fn estimate_page_span(file: &HistoryFile, bounds: PageSize) -> u64 {
+    let file_entries = file.entries.max(1);
+    let average_bytes = (file.entry_bytes / file_entries).max(1);
+    let page_entries = (bounds.bytes as u64 / average_bytes).clamp(1, bounds.entries.max(1) as u64);
+    (page_entries - 1).saturating_mul(file.through.0 - file.after.0) / file_entries
+}
 
 impl FetchPlan {
-    /// For the first entries of a range, which `files` cover in the order of the scan. Blocks.
+    /// Plans which blocks to fetch for the start of a range. `files` must be in scan order. Does blocking I/O.
     pub(super) fn of_range<'a>(
         store: &HistoryStore,
         files: impl Iterator<Item = &'a HistoryFile>,
@@ -75,25 +86,30 @@ impl FetchPlan {
         direction: Direction,
         bounds: PageSize,
     ) -> Result<FetchPlan, synod_history::Error> {
-        let (mut plan, is_forward) = (FetchPlan::default(), direction == Direction::Forward);
+        let mut plan = FetchPlan::default();
         for file in files {
-            // The tables do not count a block's entries. If this estimate is too low, the page is shorter.
-            let entries = (bounds.bytes as u64 / (file.entry_bytes / file.entries.max(1)).max(1))
-                .clamp(1, bounds.entries.max(1) as u64);
-            let span = (entries - 1).saturating_mul(file.through.0 - file.after.0) / file.entries.max(1);
-            let start =
-                if is_forward { range.after.max(file.after).next() } else { range.through.min(file.through) };
-            let is_enough = |last: Index| match is_forward {
-                true => last.0 >= start.0.saturating_add(span).min(range.through.0),
-                false => last.0 <= start.0.saturating_sub(span),
+            let span = estimate_page_span(file, bounds);
+            let start = match direction {
+                Direction::Forward => range.after.max(file.after).next(),
+                Direction::Backward => range.through.min(file.through),
+            };
+            let completes_page = |last: Index| match direction {
+                Direction::Forward => last.0 >= start.0.saturating_add(span).min(range.through.0),
+                Direction::Backward => last.0 <= start.0.saturating_sub(span),
             };
             let is_complete = store.read(file, |reader| {
                 if !reader.is_evicted() {
-                    return Ok(!plan.0.is_empty());
+                    // A local file after the planned blocks can fill the rest of the page.
+                    return Ok(!plan.runs.is_empty());
                 }
                 for block in reader.locate(start, direction)? {
                     let BlockLocation { last, bytes } = block?;
-                    if last <= range.after || !plan.add(file, bytes) || is_enough(last) {
+                    // A backward scan has left the range.
+                    if last <= range.after {
+                        return Ok(true);
+                    }
+                    plan.add(file, bytes);
+                    if plan.is_full() || completes_page(last) {
                         return Ok(true);
                     }
                 }
@@ -106,7 +122,7 @@ impl FetchPlan {
         Ok(plan)
     }
 
-    /// For the first of these sealed entries. Blocks.
+    /// Plans which blocks to fetch for as many of these sealed entries as fit a page. Does blocking I/O.
     pub(super) fn of_indexes(
         store: &HistoryStore,
         manifest: &Manifest,
@@ -116,7 +132,10 @@ impl FetchPlan {
         for &index in indexes {
             let Some(file) = file_of(manifest, index) else { continue };
             let is_complete = store.read(file, |reader| {
-                Ok(evicted_block(reader, index)?.is_some_and(|bytes| !plan.add(file, bytes)))
+                if let Some(block) = evicted_block(reader, index)? {
+                    plan.add(file, block);
+                }
+                Ok(plan.is_full())
             });
             if plan.has_ended(is_complete)? {
                 break;
@@ -125,29 +144,37 @@ impl FetchPlan {
         Ok(plan)
     }
 
-    /// An unreadable file ends the page before it, and fails the next.
+    /// Whether planning stops after a file with this result.
     fn has_ended(
         &self,
         is_complete: Result<bool, synod_history::Error>,
     ) -> Result<bool, synod_history::Error> {
-        if self.0.is_empty() { is_complete } else { Ok(is_complete.unwrap_or(true)) }
+        match is_complete {
+            // The reader first gets the entries before an unreadable file. Its next page reports the error.
+            Err(_) if !self.runs.is_empty() => Ok(true),
+            result => result,
+        }
     }
 
     /// Adds a block, and returns whether there is room for more.
-    fn add(&mut self, file: &HistoryFile, block: Range<u64>) -> bool {
-        let is_near = |run: &&mut Run| {
-            run.file.digest == file.digest
-                && block.start.max(run.bytes.start) <= block.end.min(run.bytes.end) + MAX_GAP_BYTES
-        };
-        match self.0.last_mut().filter(is_near) {
-            Some(Run { bytes, .. }) => *bytes = bytes.start.min(block.start)..bytes.end.max(block.end),
-            None => self.0.push(Run { file: file.clone(), bytes: block }),
+    fn add(&mut self, file: &HistoryFile, block: Range<u64>) {
+        // Fetching a small gap costs less than another request. The block may be on either side of the run.
+        if let Some(run) = self.runs.last_mut()
+            && run.file.digest == file.digest
+            && block.start.max(run.bytes.start) <= block.end.min(run.bytes.end) + MAX_GAP_BYTES
+        {
+            run.bytes = run.bytes.start.min(block.start)..run.bytes.end.max(block.end);
+            return;
         }
-        self.0.len() < PAGE_REQUESTS && self.bytes() < PAGE_BYTES
+        self.runs.push(Run { file: file.clone(), bytes: block });
+    }
+
+    fn is_full(&self) -> bool {
+        self.runs.len() >= PAGE_REQUESTS || self.bytes() >= PAGE_BYTES
     }
 
     fn bytes(&self) -> u64 {
-        self.0.iter().map(|run| run.bytes.end - run.bytes.start).sum()
+        self.runs.iter().map(|run| run.bytes.end - run.bytes.start).sum()
     }
 
     /// Fetches all blocks at once. Returns those before the first that fails, unless there are none.
@@ -157,7 +184,7 @@ impl FetchPlan {
         manifest: &Manifest,
         deadline: Instant,
     ) -> Result<Arc<FetchedBlocks>, ColdError> {
-        let Some(first) = self.0.first() else { return Ok(Arc::default()) };
+        let Some(first) = self.runs.first() else { return Ok(Arc::default()) };
         let Ok(reader) = READER_PERMITS.try_acquire() else {
             tokio::time::sleep(BUSY_DELAY).await;
             return Err(ColdError::Busy);
@@ -165,11 +192,11 @@ impl FetchPlan {
         let memory = timeout_at(deadline, MEMORY_PERMITS.acquire_many(self.bytes() as u32)).await;
         let memory = memory.map_err(|_| ColdError::new(&first.file, &timed_out()))?;
         let reads = Vec::from_iter(
-            self.0.iter().map(|run| store.cold().read(&run.file, run.bytes.clone()).get(deadline)),
+            self.runs.iter().map(|run| store.cold().read(&run.file, run.bytes.clone()).get(deadline)),
         );
         self.read_ahead(store, manifest);
         let (results, mut runs) = (futures::future::join_all(reads).await, Vec::new());
-        for (Run { file, bytes }, result) in self.0.into_iter().zip(results) {
+        for (Run { file, bytes }, result) in self.runs.into_iter().zip(results) {
             match result {
                 Ok(content) => runs.push(FetchedRun { file: file.digest, bytes, content }),
                 Err(error) if runs.is_empty() => return Err(ColdError::new(&file, &error)),
@@ -182,25 +209,32 @@ impl FetchPlan {
     }
 
     /// Prefetches what follows, also in other files, if this page is dense and continues a scan.
-    fn read_ahead(&self, store: &HistoryStore, manifest: &Manifest) -> Option<()> {
-        let position = |run: &Run| {
+    fn read_ahead(&self, store: &HistoryStore, manifest: &Manifest) {
+        let (Some(first), Some(last)) = (self.runs.first(), self.runs.last()) else { return };
+        // Offsets count through the blocks of all files, as if they were one, so that a scan is recognised across files.
+        let offsets = |run: &Run| {
             let earlier = manifest.files.iter().take_while(|file| file.after < run.file.after);
-            let base: u64 = earlier.map(|file| file.layout.data_bytes).sum();
-            base + run.bytes.start..base + run.bytes.end
+            let file_start: u64 = earlier.map(|file| file.layout.data_bytes).sum();
+            file_start + run.bytes.start..file_start + run.bytes.end
         };
-        let (first, last) = (position(self.0.first()?), position(self.0.last()?));
-        let page = Some(first.start.min(last.start)..first.end.max(last.end));
-        let ahead = store.cold().note_page(page.filter(|page| page.end - page.start <= 2 * self.bytes())?)?;
-        let mut base = 0;
-        for file in &manifest.files {
-            let [start, end] =
-                [ahead.start, ahead.end].map(|at| at.saturating_sub(base).min(file.layout.data_bytes));
-            if start < end && store.local_copy(file) == LocalCopy::Tables {
-                store.cold().read(file, start..end);
-            }
-            base += file.layout.data_bytes;
+        let (first, last) = (offsets(first), offsets(last));
+        let page = first.start.min(last.start)..first.end.max(last.end);
+        // The reader of a sparse stream would skip most of what is prefetched.
+        let is_dense = page.end - page.start <= 2 * self.bytes();
+        if !is_dense {
+            return;
         }
-        Some(())
+        let Some(ahead) = store.cold().note_page(page) else { return };
+        let mut file_start = 0;
+        for file in &manifest.files {
+            let within_file = |offset: u64| offset.saturating_sub(file_start).min(file.layout.data_bytes);
+            let bytes = within_file(ahead.start)..within_file(ahead.end);
+            if !bytes.is_empty() && store.local_copy(file) == LocalCopy::Tables {
+                // This starts the request, and does not wait for it.
+                store.cold().read(file, bytes);
+            }
+            file_start += file.layout.data_bytes;
+        }
     }
 }
 

@@ -78,13 +78,11 @@ impl ReadView {
         bounds: PageSize,
     ) -> Result<Page, ReadError> {
         let unsealed = self.unsealed(range);
-        if self.files(range, direction).next().is_some()
-            && (direction == Direction::Forward || unsealed.is_none())
-        {
-            let (view, sealed) = (
-                self.clone(),
-                Range { through: range.through.min(self.history.manifest.sealed_through), ..range },
-            );
+        // A page comes either from the files or from the slots, whichever the scan reaches first.
+        let starts_in_files = direction == Direction::Forward || unsealed.is_none();
+        if starts_in_files && self.has_files_in(range) {
+            let view = self.clone();
+            let sealed = Range { through: range.through.min(self.history.manifest.sealed_through), ..range };
             let page = run_blocking(move || view.scan_files(sealed, direction, bounds)).await?;
             if !page.entries.is_empty() {
                 return Ok(page);
@@ -106,6 +104,7 @@ impl ReadView {
         Ok(Page { through: entries.last().map_or(end(range, direction), |(index, _)| *index), entries })
     }
 
+    /// Reads one page of a sealed range. Does blocking I/O.
     fn scan_files(&self, range: Range, direction: Direction, bounds: PageSize) -> Result<Page, ReadError> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for file in self.files(range, direction) {
@@ -124,11 +123,14 @@ impl ReadView {
                 let (store, files) = (self.handle.history_store(), self.files(range, direction));
                 return Err(ReadError::Evicted(FetchPlan::of_range(store, files, range, direction, bounds)?));
             }
-            // Return what can be read first; the next page reports the error.
-            if let Some(through) =
-                full_at.or_else(|error| entries.last().map(|(index, _)| Some(*index)).ok_or(error))?
-            {
-                return Ok(Page { entries, through });
+            match full_at {
+                Ok(None) => {}
+                Ok(Some(through)) => return Ok(Page { entries, through }),
+                // Return what can be read first; the next page reports the error.
+                Err(error) => {
+                    let Some(&(through, _)) = entries.last() else { return Err(error) };
+                    return Ok(Page { entries, through });
+                }
             }
         }
         Ok(Page { entries, through: end(range, direction) })
@@ -141,76 +143,92 @@ impl ReadView {
         indexes: &[Index],
         bytes: usize,
     ) -> Result<(Vec<(Index, LogEntry)>, usize), ReadError> {
-        let sealed = self.history.manifest.sealed_through;
-        let (mut entries, mut examined, mut left) = (Vec::new(), 0, bytes.max(1));
-        while let Some(&first) = indexes.get(examined).filter(|_| left > 0) {
+        let is_sealed = |index: Index| index <= self.history.manifest.sealed_through;
+        let mut entries = Vec::new();
+        let mut examined = 0;
+        // At least one entry is read, so that every reader makes progress.
+        let mut bytes_left = bytes.max(1);
+        while bytes_left > 0 && examined < indexes.len() {
+            // The next indexes that are all in files, or all in slots.
             let rest = &indexes[examined..];
-            let run = &rest[..rest.partition_point(|index| (*index <= sealed) == (first <= sealed))];
-            let found = if first <= sealed {
+            let is_in_files = is_sealed(rest[0]);
+            let run = &rest[..rest.partition_point(|index| is_sealed(*index) == is_in_files)];
+            let found = if is_in_files {
                 let (view, run) = (self.clone(), run.to_vec());
-                match run_blocking(move || view.sealed_entries(&run, left)).await {
+                match run_blocking(move || view.sealed_entries(&run, bytes_left)).await {
+                    // What was read does not wait for object storage. The next page fetches these blocks.
                     Err(ReadError::Evicted(_)) if examined > 0 => break,
                     found => found?,
                 }
             } else {
-                let lowest = run.iter().copied().fold(first, Index::min);
+                let lowest = run.iter().copied().fold(rest[0], Index::min);
                 self.check_slots(lowest)?;
-                self.slot_result(lowest, self.handle.try_entries_at(run, left).await)?
-                    .into_iter()
-                    .map(Some)
-                    .collect()
+                let read = self.handle.try_entries_at(run, bytes_left).await;
+                self.slot_result(lowest, read)?.into_iter().map(Some).collect()
             };
             examined += found.len();
-            left = left.saturating_sub(found.iter().flatten().map(|logged| logged.entry.size()).sum());
-            entries.extend(run.iter().zip(found).filter_map(|(index, logged)| Some((*index, logged?))));
+            for (index, logged) in run.iter().zip(found) {
+                let Some(logged) = logged else { continue };
+                bytes_left = bytes_left.saturating_sub(logged.entry.size());
+                entries.push((*index, logged));
+            }
         }
         Ok((entries, examined))
     }
 
+    /// Reads the first of these entries from the files, with `None` for each that was removed. Does blocking I/O.
     fn sealed_entries(
         &self,
         indexes: &[Index],
-        mut bytes: usize,
+        max_bytes: usize,
     ) -> Result<Vec<Option<LogEntry>>, ReadError> {
         let mut found = Vec::new();
-        while let Some(index) = indexes.get(found.len()).filter(|_| bytes > 0) {
-            let logged = match self.sealed_entry(*index) {
-                read if !is_evicted(&read) => read?,
-                _ if found.is_empty() => {
-                    let plan =
-                        FetchPlan::of_indexes(self.handle.history_store(), &self.history.manifest, indexes)?;
-                    return Err(ReadError::Evicted(plan));
+        let mut bytes = 0;
+        for &index in indexes {
+            if bytes >= max_bytes {
+                break;
+            }
+            let read = self.sealed_entry(index);
+            if is_evicted(&read) {
+                if !found.is_empty() {
+                    break;
                 }
-                _ => break,
-            };
-            bytes = bytes.saturating_sub(logged.as_ref().map_or(0, |logged| logged.entry.size()));
+                let plan =
+                    FetchPlan::of_indexes(self.handle.history_store(), &self.history.manifest, indexes)?;
+                return Err(ReadError::Evicted(plan));
+            }
+            let logged = read?;
+            bytes += logged.as_ref().map_or(0, |logged| logged.entry.size());
             found.push(logged);
         }
         Ok(found)
     }
 
-    /// Blocks. `None` if the entry was removed.
+    /// Reads one entry from its file; `None` if it was removed. Does blocking I/O.
     pub(super) fn sealed_entry(&self, index: Index) -> Result<Option<LogEntry>, ReadError> {
-        let file = file_of(&self.history.manifest, index);
-        file.map_or(Ok(None), |file| self.read_file(file, |reader| reader.entry(index)))
+        let Some(file) = file_of(&self.history.manifest, index) else { return Ok(None) };
+        self.read_file(file, |reader| reader.entry(index))
     }
 
     /// The time of the first stored entry after `range.after`, and an index with that time. It needs no object storage.
     pub(crate) async fn first_time(&self, range: Range) -> Result<Option<(Index, Option<Time>)>, ReadError> {
         let view = self.clone();
-        match (run_blocking(move || view.first_sealed_time(range)).await?, self.unsealed(range)) {
-            (None, Some(unsealed)) => {
-                let page = self.read_range(unsealed, Direction::Forward, PageSize::ONE).await?;
-                Ok(page.entries.first().map(|(index, logged)| (*index, logged.time)))
-            }
-            (sealed, _) => Ok(sealed),
+        if let Some(found) = run_blocking(move || view.first_sealed_time(range)).await? {
+            return Ok(Some(found));
         }
+        let Some(unsealed) = self.unsealed(range) else { return Ok(None) };
+        let page = self.read_range(unsealed, Direction::Forward, PageSize::ONE).await?;
+        Ok(page.entries.first().map(|(index, logged)| (*index, logged.time)))
     }
 
-    /// As [`ReadView::first_time`], among the files. Blocks.
+    /// As [`ReadView::first_time`], among the files. Does blocking I/O.
     pub(super) fn first_sealed_time(&self, range: Range) -> Result<Option<(Index, Option<Time>)>, ReadError> {
-        let read = |file| self.read_file(file, |reader| reader.time_from(range.after.next())).transpose();
-        self.files(range, Direction::Forward).find_map(read).transpose()
+        for file in self.files(range, Direction::Forward) {
+            if let Some(found) = self.read_file(file, |reader| reader.time_from(range.after.next()))? {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
     }
 
     /// Fails if the slots begin after this index. A later manifest says where its entry is.
@@ -226,7 +244,11 @@ impl ReadView {
     ) -> Result<Vec<LogEntry>, ReadError> {
         // Checked after the read, so that a concurrent trim is not reported as damage (docs: reliability.md, fault 41).
         self.check_slots(first)?;
-        let missing = || StorageError::Damaged { what: "the log", why: format!("entry {first} is missing") };
-        Ok(Some(found?).filter(|found| !found.is_empty()).ok_or_else(missing)?)
+        let entries = found?;
+        if entries.is_empty() {
+            let why = format!("entry {first} is missing");
+            return Err(StorageError::Damaged { what: "the log", why }.into());
+        }
+        Ok(entries)
     }
 }

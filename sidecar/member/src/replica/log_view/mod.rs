@@ -4,6 +4,10 @@
 //!   | history files, with their postings | slots, with the tag index |
 //!   1                                 sealed                    applied     ...minus what tombstones hide
 //! ```
+//!
+//! A read takes a [`ReadView`], searches the postings for *candidates*, reads those entries as they are *stored*, and then hides
+//! what was deleted. Each step is bounded, so the result is a [`Page`] that says how far it got. With tiering, a file may be
+//! *evicted*: its postings and dictionaries are still here, but its blocks of entries must be fetched from object storage.
 
 mod batch;
 mod cold;

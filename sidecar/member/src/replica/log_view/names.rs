@@ -45,7 +45,7 @@ impl Listing {
         self.names.len() >= self.limit
     }
 
-    /// Records an entry that is newer than those recorded before. Returns false if the name is too large to be listed.
+    /// Records an entry that is newer than those recorded before. Returns false if the name sorts after all of a full listing.
     fn record(&mut self, name: &str, last: LastEntry) -> bool {
         if self.is_full() && self.names.last_key_value().is_some_and(|(largest, _)| name > largest.as_str()) {
             return false;
@@ -63,36 +63,41 @@ impl Listing {
 
     /// Whether it has all names that `page` could take from the same entries.
     fn covers(&self, page: &Listing) -> bool {
-        self.kind == page.kind
-            && self.from <= page.from
-            && (!self.is_full() || self.names.range(page.from.clone()..).nth(page.limit).is_some())
+        if self.kind != page.kind || self.from > page.from {
+            return false;
+        }
+        // A full listing may have dropped the names after its last, so the page must end before that.
+        !self.is_full() || self.names.range(page.from.clone()..).nth(page.limit).is_some()
     }
 
+    /// Records the names in a file's dictionary. It is sorted, so the first name that does not fit ends the read.
     fn record_file(&mut self, reader: &FileReader) -> Result<(), synod_history::Error> {
         let from = self.from.clone();
-        let rows: Box<dyn Iterator<Item = _>> = match self.kind {
-            NameKind::Stream => Box::new(reader.streams(&from).map(|row| {
-                row.map(|row| {
-                    (
-                        row.tag,
-                        LastEntry { index: row.last, time: None, is_tombstone: row.tombstone == row.last },
-                    )
-                })
-            })),
-            NameKind::Type => Box::new(reader.types(&from).map(|row| {
-                row.map(|row| (row.name, LastEntry { index: row.last, time: None, is_tombstone: false }))
-            })),
-        };
-        for row in rows {
-            let (name, last) = row?;
-            if !self.record(&name, last) {
-                break;
+        match self.kind {
+            NameKind::Stream => {
+                for row in reader.streams(&from) {
+                    let row = row?;
+                    let last =
+                        LastEntry { index: row.last, time: None, is_tombstone: row.tombstone == row.last };
+                    if !self.record(&row.tag, last) {
+                        break;
+                    }
+                }
+            }
+            NameKind::Type => {
+                for row in reader.types(&from) {
+                    let row = row?;
+                    if !self.record(&row.name, LastEntry { index: row.last, time: None, is_tombstone: false })
+                    {
+                        break;
+                    }
+                }
             }
         }
         Ok(())
     }
 
-    /// Blocks.
+    /// Records the names of all files and then the unsealed ones, so that the newest entry of each name counts. Does blocking I/O.
     fn fill(mut self, view: &ReadView, unsealed: Vec<(String, LastEntry)>) -> Result<Listing, ReadError> {
         let manifest = &view.history.manifest;
         for file in &manifest.files {
@@ -101,6 +106,7 @@ impl Listing {
         for (name, last) in unsealed {
             self.record(&name, last);
         }
+        // Dictionaries have no times, so they are looked up, and only for the streams that remain in the listing.
         if self.kind == NameKind::Stream {
             for last in self
                 .names
@@ -129,6 +135,7 @@ impl NameCache {
     ) -> Result<Listing, ReadError> {
         let sealed = view.history.manifest.sealed_through;
         let cached = loop {
+            // Checked in each round: new names can push those that the page needs out of a full cache.
             self.0.take_if(|(range, cached)| range.after != sealed || !cached.covers(&page));
             let empty = || {
                 (Range { after: sealed, through: sealed }, Listing { limit: CACHED_NAMES, ..page.clone() })

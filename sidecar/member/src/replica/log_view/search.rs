@@ -34,7 +34,7 @@ static SEARCH_PERMITS: Semaphore = Semaphore::const_new(4);
 /// Where one page comes from.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scan {
-    /// It is applied.
+    /// The indexes to scan, all of which this member has applied.
     pub(crate) range: Range,
     pub(crate) direction: Direction,
     pub(crate) bounds: PageSize,
@@ -51,7 +51,8 @@ impl Scan {
         Scan { range, direction: Direction::Forward, bounds }
     }
 
-    /// `None` if every entry is a candidate. The search advances by one index at least, unless the range is empty.
+    /// Searches the postings for the scan's first candidates; `None` if every entry must be read. The search advances by one index at
+    /// least, unless the range is empty.
     pub(crate) async fn candidates(
         mut self,
         view: &ReadView,
@@ -64,27 +65,27 @@ impl Scan {
         let searcher = Searcher::partial(view.clone(), self.range, deadline).await?;
         if searcher.through < self.range.through {
             // The index cannot grow on this disk. Reads and claims must go on, since they may free space.
-            match self.direction {
-                Direction::Forward if searcher.through > self.range.after => {
-                    self.range.through = searcher.through
-                }
-                _ => return Ok(None),
+            let starts_within_index =
+                self.direction == Direction::Forward && searcher.through > self.range.after;
+            if !starts_within_index {
+                return Ok(None);
             }
+            self.range.through = searcher.through;
         }
         Ok(Some(self.candidates_of(self.search(searcher, terms).await?)))
     }
 
     pub(super) fn candidates_of(self, found: Matches) -> Candidates {
-        let through = found
-            .resume_at
-            .map_or(end(self.range, self.direction), |next| before(Index(next), self.direction));
+        let through = match found.resume_at {
+            Some(next) => before(Index(next), self.direction),
+            None => end(self.range, self.direction),
+        };
         Candidates { indexes: found.indexes.into_iter().map(Index).collect(), through }
     }
 
     async fn search(self, searcher: Searcher, terms: &TermQuery) -> Result<Matches, ReadError> {
-        if searcher.view.files(self.range, self.direction).next().is_none()
-            && searcher.index.is_in_memory(self.range)
-        {
+        // A short search in memory costs less than the handover to a blocking thread, so it is tried here first.
+        if !searcher.view.has_files_in(self.range) && searcher.index.is_in_memory(self.range) {
             let found = searcher.search(terms, self, &mut { INLINE_BUDGET })?;
             if found.resume_at.is_none() || found.indexes.len() == self.bounds.entries {
                 return Ok(found);
@@ -111,15 +112,16 @@ impl Scan {
     }
 }
 
-/// A view with a tag index that continues where its files end. Its searches block.
+/// A view with a tag index that continues where its files end. Its searches do blocking I/O.
 pub(crate) struct Searcher {
     view: ReadView,
     index: IndexView,
+    /// The files and the tag index together cover the log up to this index.
     through: Index,
 }
 
 impl Searcher {
-    /// For searches within `range`, which was applied before the view was taken.
+    /// Waits until the tag index covers `range`, which must have been applied before the view was taken.
     pub(crate) async fn new(view: ReadView, range: Range, deadline: Instant) -> Result<Searcher, ReadError> {
         let searcher = Searcher::partial(view, range, deadline).await?;
         if searcher.through < range.through {
@@ -141,26 +143,22 @@ impl Searcher {
         Ok(Searcher { view, index, through })
     }
 
+    /// Searches the parts of the log one after the other. If the page or the budget ends first, the result says where to resume.
     pub(super) fn search(
         &self,
         query: &TermQuery,
         scan: Scan,
         budget: &mut usize,
     ) -> Result<Matches, ReadError> {
-        let (Scan { range, direction, bounds }, items) = (scan, tag_index::items(query));
-        let files = self.view.files(range, direction).map(|file| {
-            (
-                Range { after: file.after.max(range.after), through: file.through.min(range.through) },
-                Some(file),
-            )
-        });
-        let slots = |when| self.view.unsealed(range).filter(|_| direction == when).map(|range| (range, None));
-        let parts = slots(Direction::Backward).into_iter().chain(files).chain(slots(Direction::Forward));
+        let Scan { range, direction, bounds } = scan;
+        let items = tag_index::items(query);
         let mut indexes = Vec::new();
-        for (number, (part, file)) in parts.enumerate() {
-            let (span, limit) =
-                (Span { first: part.after.next().0, last: part.through.0 }, bounds.entries - indexes.len());
-            if limit == 0 || number > 0 && *budget == 0 {
+        for (number, (part, file)) in self.parts(range, direction).enumerate() {
+            let span = Span { first: part.after.next().0, last: part.through.0 };
+            let limit = bounds.entries - indexes.len();
+            // The first part is searched even without a budget, so that every search advances.
+            let is_exhausted = number > 0 && *budget == 0;
+            if limit == 0 || is_exhausted {
                 let start = if direction == Direction::Forward { span.first } else { span.last };
                 return Ok(Matches { indexes, resume_at: Some(start) });
             }
@@ -168,10 +166,12 @@ impl Searcher {
                 Some(file) => self
                     .view
                     .read_file(file, |reader| reader.search(&items, span, direction, limit, budget))?,
-                None => self
-                    .index
-                    .search(&items, part, direction, limit, budget)
-                    .map_err(|_| Behind { through: self.view.handle.tag_index().current_view().through() })?,
+                None => {
+                    // A damaged tag index is rebuilt, so for the reader it is only behind.
+                    let behind =
+                        |_| Behind { through: self.view.handle.tag_index().current_view().through() };
+                    self.index.search(&items, part, direction, limit, budget).map_err(behind)?
+                }
             };
             indexes.extend(found.indexes);
             if found.resume_at.is_some() {
@@ -179,6 +179,25 @@ impl Searcher {
             }
         }
         Ok(Matches { indexes, resume_at: None })
+    }
+
+    /// Splits a range by where its postings are, in the order of the scan: in a file, or in the tag index for `None`.
+    fn parts(
+        &self,
+        range: Range,
+        direction: Direction,
+    ) -> impl Iterator<Item = (Range, Option<&HistoryFile>)> {
+        let files = self.view.files(range, direction).map(move |file| {
+            let overlap =
+                Range { after: file.after.max(range.after), through: file.through.min(range.through) };
+            (overlap, Some(file))
+        });
+        let unsealed = self.view.unsealed(range).map(|part| (part, None));
+        let (before_files, after_files) = match direction {
+            Direction::Forward => (None, unsealed),
+            Direction::Backward => (unsealed, None),
+        };
+        before_files.into_iter().chain(files).chain(after_files)
     }
 
     /// The last match of each query up to `through`, which is applied; index 0 if there is none. The list ends early where
@@ -195,27 +214,24 @@ impl Searcher {
             return Ok(Vec::new());
         }
         let is_in_memory = view.history.manifest.files.is_empty() && searcher.index.is_in_memory(range);
-        let search = move || {
+        let search = move |searcher: &Searcher| {
             let scan = Scan { range, direction: Direction::Backward, bounds: PageSize::ONE };
             let (mut budget, mut indexes) = (limits::PAGE_CANDIDATES, Vec::new());
             for query in &queries {
                 let found = searcher.search(query, scan, &mut budget)?;
-                match (found.indexes.first(), found.resume_at) {
-                    (None, Some(_)) => break,
-                    (index, _) => indexes.push(Index(index.copied().unwrap_or(0))),
+                match found.indexes.first() {
+                    Some(last) => indexes.push(Index(*last)),
+                    // The budget ended before the search did.
+                    None if found.resume_at.is_some() => break,
+                    None => indexes.push(Index(0)),
                 }
             }
             Ok(indexes)
         };
         if is_in_memory {
-            return search();
+            return search(&searcher);
         }
-        let permit = SEARCH_PERMITS.acquire().await.ok();
-        run_blocking(move || {
-            let _permit = permit;
-            search()
-        })
-        .await
+        searcher.run(search).await
     }
 
     fn first_matches<const N: usize>(
@@ -254,7 +270,8 @@ impl Searcher {
             ResolverSource { searcher: self, recent: RefCell::default(), is_invalid: Cell::default() };
         match search.run(&source) {
             Err(ReadError::Cold(_)) => Some(SearchResult::Unavailable),
-            result => result.ok().filter(|_| !source.is_invalid.get()),
+            Ok(result) if !source.is_invalid.get() => Some(result),
+            Ok(_) | Err(_) => None,
         }
     }
 }
@@ -273,6 +290,7 @@ impl Postings for Searcher {
     }
 }
 
+/// The log as one search of the resolver sees it.
 struct ResolverSource<'a> {
     searcher: &'a Searcher,
     /// The entries that were last read from the slots, and the index of the first.
@@ -296,6 +314,22 @@ impl ResolverSource<'_> {
             None if read.age() < COLD_TIMEOUT => Err(ReadError::Pending),
             _ => Err(ColdError::Busy.into()),
         }
+    }
+
+    fn unsealed_entry(&self, index: Index) -> Result<Option<LogEntry>, ReadError> {
+        let (first, entries) = &mut *self.recent.borrow_mut();
+        let end = first.plus(entries.len() as u64);
+        if (*first..end).contains(&index) {
+            return Ok(Some(entries[(index.0 - first.0) as usize].clone()));
+        }
+        // Read ahead only if this entry closely follows the last read. Most searches need a single entry.
+        let is_sequential = (end..end.plus(READ_AHEAD.entries as u64 / 8)).contains(&index);
+        let bounds = if is_sequential { READ_AHEAD } else { PageSize::ONE };
+        let view = &self.searcher.view;
+        view.check_slots(index)?;
+        *entries = view.slot_result(index, view.handle.blocking_entries(index, self.through(), bounds))?;
+        *first = index;
+        Ok(entries.first().cloned())
     }
 }
 
@@ -354,29 +388,22 @@ impl Source for ResolverSource<'_> {
 
     fn entry(&self, index: Index) -> Result<Option<Entry>, ReadError> {
         let view = &self.searcher.view;
-        if let Some(file) = view.evicted_file(index) {
-            return Ok(self.evicted_entry(file, index)?.map(|logged| logged.entry));
-        }
-        if index <= view.history.manifest.sealed_through {
-            return Ok(view.sealed_entry(index)?.map(|logged| logged.entry));
-        }
-        let (first, entries) = &mut *self.recent.borrow_mut();
-        let offset = index
-            .0
-            .checked_sub(first.0)
-            .and_then(|offset| usize::try_from(offset).ok())
-            .unwrap_or(usize::MAX);
-        if let Some(logged) = entries.get(offset) {
-            return Ok(Some(logged.entry.clone()));
-        }
-        let bounds = if offset < entries.len() + READ_AHEAD.entries / 8 { READ_AHEAD } else { PageSize::ONE };
-        view.check_slots(index)?;
-        (*first, *entries) =
-            (index, view.slot_result(index, view.handle.blocking_entries(index, self.through(), bounds))?);
-        Ok(entries.first().map(|logged| logged.entry.clone()))
+        let logged = if let Some(file) = view.evicted_file(index) {
+            self.evicted_entry(file, index)?
+        } else if index <= view.history.manifest.sealed_through {
+            view.sealed_entry(index)?
+        } else {
+            self.unsealed_entry(index)?
+        };
+        Ok(logged.map(|logged| logged.entry))
     }
 
     fn view(&self, index: Index, entry: Entry) -> Option<Entry> {
-        self.searcher.view.visible(index, entry).inspect_err(|_| self.is_invalid.set(true)).ok()?
+        let Ok(visible) = self.searcher.view.visible(index, entry) else {
+            // This method cannot fail, so `resolve` discards the search's result instead.
+            self.is_invalid.set(true);
+            return None;
+        };
+        visible
     }
 }

@@ -22,9 +22,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 pub(crate) async fn tombstones(handle: &Handle, deadline: Instant) -> Result<Arc<Tombstones>, ReadError> {
     let table = |_| {
         let published = handle.applied_history().read();
-        ready(
-            (published.unloaded == Index(0)).then(|| published.tombstones.clone()).ok_or(ReadError::Pending),
-        )
+        let is_loaded = published.unloaded == Index(0);
+        ready(if is_loaded { Ok(published.tombstones.clone()) } else { Err(ReadError::Pending) })
     };
     with_view(handle, deadline, table).await
 }
@@ -44,7 +43,8 @@ pub(crate) async fn load_tombstones(handle: &Handle) {
     }
 }
 
-/// Newest first, and one file at a time: a tombstone hides only earlier entries, so a missing file delays no read after it.
+/// Loads the newest tombstones that are missing, from the slots or from one file. A tombstone hides only earlier entries, so in
+/// this order a missing file delays no read after it.
 async fn load_page(view: ReadView, deadline: Instant) -> Result<(), ReadError> {
     let through = view.handle.applied_history().read().unloaded;
     if through > view.handle.position().index {
@@ -62,15 +62,22 @@ async fn load_page(view: ReadView, deadline: Instant) -> Result<(), ReadError> {
     Ok(())
 }
 
-/// Reads only the tables of a file. Blocks.
+/// Loads tombstones from the last file in `range`. They are in its tables, so this needs no object storage. Does blocking I/O.
 fn load_sealed_page(view: &ReadView, range: Range) -> Result<(), ReadError> {
-    let (mut from, mut entries) = (range.after.next(), Vec::<(Index, _)>::new());
-    if let Some(file) = view.files(range, Direction::Backward).next() {
-        entries =
-            view.read_file(file, |reader| reader.tombstones(range.through).take(PAGE.entries).collect())?;
-        from = entries.get(PAGE.entries - 1).map_or(file.after.next(), |(index, _)| *index).max(from);
-        entries.retain(|(index, _)| *index >= from);
-    }
-    view.handle.applied_history().load(view.generation, from, &entries);
+    let table = view.handle.applied_history();
+    let Some(file) = view.files(range, Direction::Backward).next() else {
+        table.load(view.generation, range.after.next(), &[]);
+        return Ok(());
+    };
+    let mut newest_first: Vec<(Index, _)> =
+        view.read_file(file, |reader| reader.tombstones(range.through).take(PAGE.entries).collect())?;
+    // After a full page, the file may have older tombstones.
+    let complete_from = match newest_first.get(PAGE.entries - 1) {
+        Some((oldest, _)) => *oldest,
+        None => file.after.next(),
+    };
+    let from = complete_from.max(range.after.next());
+    newest_first.retain(|(index, _)| *index >= from);
+    table.load(view.generation, from, &newest_first);
     Ok(())
 }

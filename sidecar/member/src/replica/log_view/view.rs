@@ -1,4 +1,5 @@
-//! A view pins nothing: if what it refers to is gone, the read fails, and is repeated with a new view.
+//! A view of the log with one manifest. It pins nothing, so that a slow reader delays no trim and no purge. If a file or a slot that
+//! it refers to is gone, the read fails, and [`with_view`] repeats it with a new view.
 
 use super::cold::{ColdError, FetchPlan, FetchedBlocks, file_of};
 use crate::replica::driver::Handle;
@@ -46,15 +47,35 @@ pub(crate) enum ReadError {
     Storage(#[from] StorageError),
 }
 
+impl ReadError {
+    /// Whether another attempt may succeed before the deadline.
+    fn is_worth_retrying(&self, deadline: Instant) -> bool {
+        match self {
+            // Removed entries do not come back.
+            ReadError::Compacted { .. } | ReadError::Incomplete { .. } => false,
+            // Waiting here would defeat the limit on readers that wait.
+            ReadError::Cold(ColdError::Busy) => false,
+            ReadError::Cold(_) => Instant::now() + COLD_ATTEMPT < deadline,
+            // The member catches up, fetches the file or rebuilds its index in the background.
+            ReadError::Pending
+            | ReadError::File(_)
+            | ReadError::Evicted(_)
+            | ReadError::Index(_)
+            | ReadError::Storage(_) => Instant::now() < deadline,
+        }
+    }
+}
+
 /// The log with one manifest.
 #[derive(Clone, Debug)]
 pub(crate) struct ReadView {
     pub(crate) handle: Handle,
     pub(crate) history: Arc<History>,
-    /// Of the table of tombstones.
+    /// The generation of the tombstone table when this view was taken.
     pub(super) generation: u64,
     /// Later deletions are ignored, so that none takes effect in the middle of a page.
-    horizon: Index,
+    deletions_through: Index,
+    /// The evicted blocks that the previous attempt has asked for.
     fetched: Option<Arc<FetchedBlocks>>,
 }
 
@@ -67,7 +88,8 @@ pub(crate) async fn with_view<T, F: Future<Output = Result<T, ReadError>>>(
 ) -> Result<T, ReadError> {
     // Set when the read first needs object storage.
     let cold_deadline = OnceLock::new();
-    let attempt = || async {
+    // Runs the attempt, and once more if it asks for evicted blocks. Damaged rows are the outer error, which `with_repair` handles.
+    let attempt_with_fetch = || async {
         let mut fetched = None;
         loop {
             let is_first = fetched.is_none();
@@ -86,20 +108,14 @@ pub(crate) async fn with_view<T, F: Future<Output = Result<T, ReadError>>>(
     };
     let mut delay = Duration::from_millis(1);
     loop {
-        let result = handle.with_repair(attempt).await?;
-        let is_final = match &result {
-            Ok(_)
-            | Err(
-                ReadError::Compacted { .. } | ReadError::Incomplete { .. } | ReadError::Cold(ColdError::Busy),
-            ) => true,
-            Err(ReadError::Cold(_)) => {
-                Instant::now() + COLD_ATTEMPT >= *cold_deadline.get().unwrap_or(&deadline)
-            }
-            Err(_) => Instant::now() >= *cold_deadline.get().unwrap_or(&deadline),
-        };
-        if is_final
-            || tokio::time::timeout_at(deadline.min(Instant::now() + delay), handle.stopped()).await.is_ok()
-        {
+        let result = handle.with_repair(attempt_with_fetch).await?;
+        let Err(error) = &result else { return result };
+        if !error.is_worth_retrying(*cold_deadline.get().unwrap_or(&deadline)) {
+            return result;
+        }
+        let retry_at = deadline.min(Instant::now() + delay);
+        let has_stopped = tokio::time::timeout_at(retry_at, handle.stopped()).await.is_ok();
+        if has_stopped {
             return result;
         }
         delay = MAX_RETRY_DELAY.min(delay * 2);
@@ -113,7 +129,7 @@ impl ReadView {
         let (history, generation) = (published.history.clone(), published.generation);
         ReadView {
             handle: handle.clone(),
-            horizon: history.deletions.last,
+            deletions_through: history.deletions.last,
             history,
             generation,
             fetched: None,
@@ -122,12 +138,12 @@ impl ReadView {
 
     /// The view without the deletions after a read point.
     pub(crate) fn at(self, read_point: Index) -> ReadView {
-        ReadView { horizon: self.horizon.min(read_point), ..self }
+        ReadView { deletions_through: self.deletions_through.min(read_point), ..self }
     }
 
     /// Whether no entry from this index on is hidden, changed or removed.
     pub(crate) fn is_unchanged_from(&self, index: Index) -> bool {
-        index >= self.horizon && index > self.history.manifest.last_changed
+        index >= self.deletions_through && index > self.history.manifest.last_changed
     }
 
     /// The part of `range` that is read from the slots.
@@ -138,14 +154,20 @@ impl ReadView {
 
     /// The files that overlap `range`, in the order of a scan.
     pub(super) fn files(&self, range: Range, direction: Direction) -> impl Iterator<Item = &HistoryFile> {
-        let mut files =
-            if range.after < range.through { self.history.manifest.files_in(range) } else { &[] }.iter();
-        std::iter::from_fn(
-            move || if direction == Direction::Forward { files.next() } else { files.next_back() },
-        )
+        let overlapping =
+            if range.after < range.through { self.history.manifest.files_in(range) } else { &[] };
+        let mut files = overlapping.iter();
+        std::iter::from_fn(move || match direction {
+            Direction::Forward => files.next(),
+            Direction::Backward => files.next_back(),
+        })
     }
 
-    /// Blocks.
+    pub(super) fn has_files_in(&self, range: Range) -> bool {
+        self.files(range, Direction::Forward).next().is_some()
+    }
+
+    /// Opens a file for `read`, together with the evicted blocks that were fetched for this view. Does blocking I/O.
     pub(super) fn read_file<T>(
         &self,
         file: &HistoryFile,
@@ -170,10 +192,14 @@ impl ReadView {
             return Ok(Some(entry));
         }
         let published = self.handle.applied_history().read();
-        if published.generation != self.generation || index < published.unloaded {
+        // After a purge, the table lacks tombstones that this view's older files still need. After a start, it is loaded from the
+        // newest tombstone backwards. In both cases it could let a deleted entry through.
+        let is_view_outdated = published.generation != self.generation;
+        let may_lack_tombstones = index < published.unloaded;
+        if is_view_outdated || may_lack_tombstones {
             return Err(ReadError::Pending);
         }
-        Ok(published.tombstones.view_at(index, entry, self.horizon))
+        Ok(published.tombstones.view_at(index, entry, self.deletions_through))
     }
 
     /// Stored entries as readers see them.

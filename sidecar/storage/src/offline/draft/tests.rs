@@ -177,3 +177,26 @@ fn a_draft_that_grows_without_a_persist_is_trimmed_and_no_longer_resumable() {
     let persisted = restore.persist();
     assert_eq!(Restore::resume(restore.close()).state, persisted);
 }
+
+#[test]
+fn check_reports_a_state_that_violates_an_invariant() {
+    let damage_with_consumer_at = |position| {
+        let mut restore = Restore::begin();
+        restore.append(&["a"]);
+        restore.state.tamper().consumers.positions.insert("reader".into(), Index(position));
+        restore.draft.finish(&restore.state, Ballot::ZERO, MemberId(9), "new").unwrap();
+        install_draft(restore.dir.path()).unwrap();
+        crate::offline::Offline::open(restore.dir.path(), None)
+            .unwrap()
+            .check(|| ())
+            .unwrap()
+            .damaged
+            .join("\n")
+    };
+    assert_eq!(damage_with_consumer_at(1), "");
+    let damage = damage_with_consumer_at(2);
+    assert!(
+        damage.contains("the system state: an invariant of the consumers is violated: reader"),
+        "{damage}"
+    );
+}

@@ -12,7 +12,7 @@ use synod_proto::v1::{Query, QueryItem, ReadRange, ReadResponse};
 use tokio::time::Instant;
 
 /// Largest number of unfiltered ranges that are read from the disk, one after the other, while the batch holds a page permit.
-const MAX_STORED_RANGES: usize = 16;
+const MAX_DISK_READS: usize = 16;
 
 /// A range that is valid and permitted.
 struct Request {
@@ -53,17 +53,18 @@ impl Batch {
                 .iter()
                 .map(|request| (request.scan, request.selection.terms(&batch.view.handle).clone())),
         );
-        // Before the permit is taken, because it may wait for the tag index.
-        let candidates = match scans.is_empty() {
-            true => Vec::new(),
-            false => {
-                batch.view.search_batch(scans, last, MAX_PAGE.entries, deadline).await.unwrap_or_default()
-            }
+        // The search may wait for the tag index, so it runs before the batch takes one of the few page permits.
+        let candidates = if scans.is_empty() {
+            Vec::new()
+        } else {
+            batch.view.search_batch(scans, last, MAX_PAGE.entries, deadline).await.unwrap_or_default()
         };
         batch.permit = pages::acquire_permit().await;
         let found = batch.view.read_batch(candidates, MAX_PAGE.bytes / 2).await.unwrap_or_default();
         for (request, page) in filtered.iter().zip(found) {
-            if let Some(page) = page.filter(|_| batch.bytes < MAX_PAGE.bytes) {
+            if let Some(page) = page
+                && batch.bytes < MAX_PAGE.bytes
+            {
                 batch.serve(request, page);
             }
         }
@@ -82,26 +83,38 @@ impl Batch {
         Some(Request { position, selection, scan })
     }
 
+    /// Serves ranges without a query, until the response is full. Any number may come from the cache, but only a few from the disk.
     async fn read_unfiltered(&mut self, requests: Vec<Request>) {
-        let mut stored = 0;
+        let mut disk_reads_left = MAX_DISK_READS;
         for request in requests {
-            let Scan { range, direction, bounds } = request.scan;
-            let (from, left) = (range.after.next(), MAX_PAGE.bytes.saturating_sub(self.bytes));
-            let is_stored = from <= self.last
-                && (from <= self.view.history.manifest.sealed_through || !self.view.handle.is_cached(from));
-            stored += usize::from(is_stored);
-            if left == 0 || (is_stored && stored > MAX_STORED_RANGES) {
-                continue;
+            if self.bytes >= MAX_PAGE.bytes {
+                return;
             }
+            let Scan { range, direction, bounds } = request.scan;
+            if self.needs_disk(range.after.next()) {
+                if disk_reads_left == 0 {
+                    continue;
+                }
+                disk_reads_left -= 1;
+            }
+            let bytes_left = MAX_PAGE.bytes - self.bytes;
             let bounds = PageSize {
-                entries: bounds.entries.min(left.div_ceil(ITEM_OVERHEAD)),
-                bytes: bounds.bytes.min(left),
+                entries: bounds.entries.min(bytes_left.div_ceil(ITEM_OVERHEAD)),
+                bytes: bounds.bytes.min(bytes_left),
             };
             match self.view.read_range(range, direction, bounds).await {
                 Ok(page) => self.serve(&request, page),
-                Err(_) => stored = MAX_STORED_RANGES,
+                // Further reads from the disk would probably fail too.
+                Err(_) => disk_reads_left = 0,
             }
         }
+    }
+
+    fn needs_disk(&self, from: Index) -> bool {
+        if from > self.last {
+            return false;
+        }
+        from <= self.view.history.manifest.sealed_through || !self.view.handle.is_cached(from)
     }
 
     fn serve(&mut self, Request { position, selection, .. }: &Request, page: Page) {

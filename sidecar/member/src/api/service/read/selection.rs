@@ -19,11 +19,11 @@ use tokio::time::Instant;
 /// What a reader accepts of removals (docs: socket.md, "Reading after retention").
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::api) enum Mode {
-    /// Those by rules and by deletion.
+    /// Accepts the gaps that rules and deletions leave, because somebody has asked for those, but not those of the default retention.
     Default,
-    /// All.
+    /// Accepts every gap.
     RetainedOnly,
-    /// None, and nothing is hidden from it.
+    /// Accepts no gap, and also gets deleted entries and system entries: a replica must see exactly what was appended.
     Raw,
 }
 
@@ -87,50 +87,62 @@ impl Selection {
         !self.query.matches_all()
     }
 
-    /// The lowest index at which it can start now.
+    /// The lowest index at which this reader can start now.
     pub(in crate::api) fn first_index(&self, handle: &Handle) -> Index {
         let history = handle.applied_history().read().history.clone();
         self.first_in(&history)
     }
 
-    /// The start of a reader that wants all that is retained. It is rejected there if it cannot have what rules have kept.
+    /// Where a reader starts that asks for all retained entries.
     pub(in crate::api) fn first_retained(&self, handle: &Handle) -> Index {
         let history = handle.applied_history().read().history.clone();
         if self.would_skip_kept(&history) {
-            history.manifest.min_reader_position().next()
-        } else {
-            self.first_in(&history)
+            // `check_start` rejects this index. An error is better than silently leaving out entries that rules have kept.
+            return history.manifest.min_reader_position().next();
         }
+        self.first_in(&history)
     }
 
+    /// Whether rules may have kept entries before the first index at which this reader can start.
     fn would_skip_kept(&self, history: &History) -> bool {
-        self.mode == Mode::Default
-            && !history.rules.is_empty()
-            && history.manifest.min_reader_position().next() < self.first_in(history)
+        if self.mode != Mode::Default || history.rules.is_empty() {
+            return false;
+        }
+        history.manifest.min_reader_position().next() < self.first_in(history)
     }
 
+    /// The lowest index from which the log has no gap that this reader does not accept.
+    ///
+    /// Suppose that a rule keeps the category `order` forever, and the default retention has removed other entries up to index 50.
+    /// A read of `order:9` can start at 1. A read of `cart:7` can start only at 51, because it may have lost entries.
     pub(in crate::api) fn first_in(&self, History { manifest, rules, .. }: &History) -> Index {
         match self.mode {
-            Mode::Raw => manifest.last_changed.next(),
-            Mode::Default if !self.is_filtered() && !rules.is_empty() => {
-                manifest.min_reader_position().next()
-            }
-            Mode::Default if manifest.last_expired_by_default > Index(0) && !rules.covers(&self.query) => {
-                manifest.last_expired_by_default.next()
-            }
-            Mode::Default | Mode::RetainedOnly => Index(1),
+            Mode::Raw => return manifest.last_changed.next(),
+            Mode::RetainedOnly => return Index(1),
+            Mode::Default => {}
         }
+        // A log with rules has gaps by design, so a reader of the whole log gets all that remains.
+        if !self.is_filtered() && !rules.is_empty() {
+            return manifest.min_reader_position().next();
+        }
+        let may_have_lost_matches = manifest.last_expired_by_default > Index(0) && !rules.covers(&self.query);
+        if may_have_lost_matches { manifest.last_expired_by_default.next() } else { Index(1) }
     }
 
-    /// Fails if it cannot start at this index.
+    /// Fails if this reader would meet a gap that it does not accept, from this index on.
     pub(in crate::api) fn check_start(&self, view: &ReadView, from: Index) -> Result<(), ReadError> {
-        match (from <= view.history.manifest.last_changed).then(|| self.first_in(&view.history)) {
-            Some(first) if from < first && self.would_skip_kept(&view.history) => {
-                Err(ReadError::Incomplete { first })
-            }
-            Some(first) if from < first => Err(ReadError::Compacted { first }),
-            _ => Ok(()),
+        // The common case of a reader near the tail needs no look at the rules.
+        if from > view.history.manifest.last_changed {
+            return Ok(());
         }
+        let first = self.first_in(&view.history);
+        if from >= first {
+            return Ok(());
+        }
+        if self.would_skip_kept(&view.history) {
+            return Err(ReadError::Incomplete { first });
+        }
+        Err(ReadError::Compacted { first })
     }
 
     /// Returns the first page of a scan, and the permit for its memory. Backwards, it ends at [`Selection::first_in`].
@@ -148,6 +160,7 @@ impl Selection {
         }
         let limit = scan.bounds.entries;
         loop {
+            // The search may wait for the tag index, so it runs before the page takes one of the few permits.
             let candidates = scan.candidates(view, self.terms(&view.handle), deadline).await?;
             let permit = acquire_permit().await;
             let page = scan.read(view, candidates).await?;
@@ -155,11 +168,13 @@ impl Selection {
                 page.within_match_budget(self.query.term_count()).await;
             let is_full = stored.len() >= limit;
             let mut entries = self.select(view, stored)?;
-            // Otherwise a read with a limit of 1 would take a request for each entry of a deleted stream.
+            // If all of a small page was hidden, read it again, once, at the default size. Otherwise a read with a limit of 1
+            // would take a request for each entry of a deleted stream.
             if entries.is_empty() && is_full && scan.bounds.entries < PAGE.entries {
                 scan.bounds.entries = PAGE.entries;
                 continue;
             }
+            // The larger page may have more than the reader has asked for.
             if entries.len() > limit {
                 entries.truncate(limit);
                 through = entries.last().map_or(through, |(index, _)| *index);
@@ -168,7 +183,7 @@ impl Selection {
         }
     }
 
-    /// What it gets of these stored entries.
+    /// What this reader gets of these stored entries. Deletions are applied first, because they can take the tag that matched.
     pub(in crate::api) fn select(
         &self,
         view: &ReadView,
@@ -178,7 +193,7 @@ impl Selection {
         if self.is_filtered() {
             entries.retain(|(_, logged)| self.query.matches(&logged.entry));
         } else if self.mode != Mode::Raw {
-            // They have no tags, so a query matches them only if it names their type.
+            // System entries are only for readers that ask for them, by a query that names their type.
             entries.retain(|(_, logged)| !logged.entry.is_system());
         }
         Ok(entries)

@@ -33,6 +33,7 @@ pub(crate) struct Subscription {
     summary: watch::Receiver<StatusSummary>,
     shared: Arc<Shared>,
     handle: Handle,
+    /// The first index that has not been searched.
     next: Index,
     selection: Selection,
     format: Format,
@@ -67,6 +68,7 @@ pub(crate) struct Message {
 
 /// The next step of the subscription.
 enum Step {
+    /// There may be entries to send, up to this applied index.
     Read(Index),
     /// Time has passed without a match.
     Progress,
@@ -87,11 +89,13 @@ impl Subscription {
     ) -> Result<Subscription> {
         ensure_active(&shared)?;
         let handle = shared.handle();
-        let is_fresh = matches!(request.start, Some(Start::Now(_) | Start::Consumer(_)))
+        // These refer to the log's present state, which a lagging member does not know.
+        let needs_linearizable_read = matches!(request.start, Some(Start::Now(_) | Start::Consumer(_)))
             || matches!(request.end, Some(End::Tail(_)));
-        let mut last = match is_fresh {
-            true => consistency::read_point(&shared, None, deadline).await?.1,
-            false => handle.position().index,
+        let mut last = if needs_linearizable_read {
+            consistency::read_point(&shared, None, deadline).await?.1
+        } else {
+            handle.position().index
         };
         let not_before = match &request.start {
             Some(Start::Time(time)) => Some(parse_time(time)?),
@@ -128,7 +132,7 @@ impl Subscription {
             shared,
             handle,
             next,
-            // The start by time is found among the entries.
+            // Encoded pages are shared between subscribers, so they cannot be filtered by a query or a time.
             format: if not_before.is_some() || selection.is_filtered() { Format::Entries } else { format },
             selection,
             reported: next.previous(),
@@ -186,7 +190,8 @@ impl Subscription {
 
     /// Whether the stream has searched beyond what it has reported.
     fn has_progress(&self) -> bool {
-        (self.selection.is_filtered() || self.not_before.is_none()) && self.next.previous() > self.reported
+        let is_seeking_start_time = self.not_before.is_some() && !self.selection.is_filtered();
+        !is_seeking_start_time && self.next.previous() > self.reported
     }
 
     fn response(&mut self, entries: Vec<Entry>, event: Option<Event>) -> SubscribeResponse {
@@ -216,15 +221,13 @@ impl Subscription {
         self.next = searched.next();
         if let Some(time) = self.not_before {
             entries.retain(|entry| time_search::is_at_or_after(entry, time));
-            self.not_before = self.not_before.filter(|_| entries.is_empty());
         }
-        // A placeholder has no index.
-        let first = entries.first().map(|entry| entry.index.max(from));
-        Ok(first.is_some().then(|| Message {
-            response: self.response(entries, None),
-            first,
-            _permit: permit,
-        }))
+        let Some(first_entry) = entries.first() else { return Ok(None) };
+        // Times never decrease along the log, so all later entries are new enough.
+        self.not_before = None;
+        // The placeholder of an encoded page has the index 0.
+        let first = Some(first_entry.index.max(from));
+        Ok(Some(Message { response: self.response(entries, None), first, _permit: permit }))
     }
 
     /// The first entries of `range`, the index up to which they are complete, and their permit.
@@ -246,12 +249,14 @@ impl Subscription {
         Ok((self.selection.messages(page.entries), page.through, permit))
     }
 
+    /// Waits until there is something to do. With a query, the tag index wakes the subscription only for a possible match.
     async fn next_step(&mut self) -> Step {
         let progress_interval = self.progress_interval();
         let may_progress = self.selection.is_filtered() || self.has_progress();
         let Subscription { handle, next, selection, .. } = self;
         let terms = selection.terms(handle);
         let watch = (!terms.matches_all()).then(|| handle.tag_index().watch(terms, next.previous()));
+        // The end of the subscription, and of its catching up, must be reported even if nothing matches.
         let bound = self.until.into_iter().chain(self.catching_up).min();
         let step = tokio::select! {
             biased;
@@ -267,7 +272,8 @@ impl Subscription {
             () = tokio::time::sleep(progress_interval), if may_progress => Step::Progress,
         };
         if let Some(watch) = watch {
-            // Without this, the removal of entries that do not match would end a subscription that missed nothing.
+            // Skip what the watch has ruled out. Otherwise the removal of entries that do not match would end a
+            // subscription that missed nothing.
             let clear = watch.clear_through();
             *next = self.until.map_or(clear, |until| until.min(clear)).next().max(*next);
         }
