@@ -83,7 +83,7 @@ test-simulation: rust $(NEXTEST) ## Suite: the full fixed seed ranges of both si
 	@$(call suite,simulation)
 
 test-torture: rust $(NEXTEST) ## Suite: short torture, power-cut and fault-pair runs; needs root and Go
-	@tests/history/build > /dev/null
+	@tests/linearizability/build > /dev/null
 	@$(call suite,torture)
 
 # These tests mostly wait for faults to pass, so more of them run at once than there are cores.
@@ -183,7 +183,7 @@ lint: rust
 	@cargo clippy --workspace --all-targets --locked -- --deny warnings
 
 chaos: rust ## Inject random faults into a local Kubernetes under load: make chaos FOR=1h [SEED=7]
-	@tests/history/build > /dev/null
+	@tests/linearizability/build > /dev/null
 	@$(call test_cluster); $(call run,chaos) $(FOR) $(SEED)
 
 bench-operator: rust ## Measure the operator on a local Kubernetes; for its idle cost: BENCH_OPERATOR_ARGS='--many 500'
@@ -246,14 +246,14 @@ TORTURE := cargo test --release --locked --package synod-cli --test process -- -
 RUNS ?= 200
 
 torture: rust ## Kill, pause, stall and fill real members under load: make torture FOR=20m
-	@tests/history/build > /dev/null
+	@tests/linearizability/build > /dev/null
 	@SYNOD_TORTURE='$(FOR)' $(TORTURE) torture::nothing_acknowledged
 
 volumes: rust ## Wipe, roll back and swap the volumes of real members: make volumes RUNS=200
 	@SYNOD_VOLUMES='$(RUNS)' $(TORTURE) torture::volumes
 
 powercut: rust ## Cut the power of all real members at once under load: make powercut RUNS=200
-	@tests/history/build > /dev/null
+	@tests/linearizability/build > /dev/null
 	@SYNOD_POWERCUT='$(RUNS)' $(TORTURE) torture::power_cut torture::a_power_cut
 
 fault-pairs: rust ## Damage each file of a member while another is down; ONLY='wal-0 zero' selects cells

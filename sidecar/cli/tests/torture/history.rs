@@ -40,7 +40,7 @@ impl Recorder {
 #[test]
 #[ignore = "suite: torture"]
 fn the_checker_rejects_doctored_histories() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/history/checker");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/linearizability/checker");
     let output = Command::new("go").arg("test").current_dir(dir).output().expect("this test needs Go");
     assert!(output.status.success(), "{}{}", String::from_utf8_lossy(&output.stdout), stderr(&output));
 }

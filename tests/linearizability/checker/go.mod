@@ -1,4 +1,4 @@
-module synod.dev/tests/history/checker
+module synod.dev/tests/linearizability/checker
 
 go 1.26.0
 

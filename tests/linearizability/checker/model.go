@@ -6,7 +6,7 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// An operation is one line of a history. tests/history/src/lib.rs describes the fields.
+// An operation is one line of a history. tests/linearizability/src/lib.rs describes the fields.
 type operation struct {
 	Line     int      `json:"line"`
 	Op       string   `json:"op"`
