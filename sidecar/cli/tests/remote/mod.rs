@@ -132,10 +132,17 @@ impl SecuredCluster {
 
     /// Writes the access file, and waits until every member has loaded it.
     async fn set_grants(&self, grants: &[Value]) {
+        self.set_grants_at(grants, std::time::SystemTime::now()).await;
+    }
+
+    /// As [`Self::set_grants`], with this modification time.
+    async fn set_grants_at(&self, grants: &[Value], modified: std::time::SystemTime) {
         let version = uuid::Uuid::new_v4().to_string();
         let file =
             json!({"version": version, "audience": AUDIENCE, "issuers": [self.issuer], "grants": grants});
-        self.write("access.json", &file.to_string());
+        self.write("access.next", &file.to_string());
+        std::fs::File::open(self.path("access.next")).unwrap().set_modified(modified).unwrap();
+        std::fs::rename(self.path("access.next"), self.path("access.json")).unwrap();
         for member in &self.cluster.members {
             until("the grants are loaded", || async {
                 let loaded = member.status().await.access_version;

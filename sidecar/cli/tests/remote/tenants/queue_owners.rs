@@ -86,3 +86,26 @@ async fn oldest_query_is_kept_for_jobs_that_the_grant_may_not_read() {
 
     assert_eq!(requeue_and_claim(&shop_with(&secured, &["refund"]).await).await, [1]);
 }
+
+#[tokio::test]
+async fn member_with_an_older_access_file_skips_no_job_of_other_clients() {
+    let before_the_change = std::time::SystemTime::now();
+    let mut secured = SecuredCluster::start(1, &[limited(&["order", "refund"])]).await;
+    let shop = Tenant::connect(&secured, "shop");
+    shop.create_queue(None).await.unwrap();
+    select_type(&shop, "job").await.unwrap();
+    on_socket(&secured).append(tagged(&["refund:1"])).await.unwrap();
+    assert_eq!(claim_indexes(&shop, 9).await, [1]);
+
+    // A restart does not make the older file count as newer.
+    secured.set_grants_at(&[limited(&["order"])], before_the_change).await;
+    secured.cluster.members[0].terminate();
+    secured.cluster.members[0].start();
+    secured.cluster.members[0].ready().await;
+    on_socket(&secured).append(tagged(&["refund:1"])).await.unwrap();
+    on_socket(&secured).append(tagged(&["order:1"])).await.unwrap();
+    assert_eq!(reason(on_socket(&secured).claim(9).await), Reason::Behind);
+
+    let shop = shop_with(&secured, &["order", "refund"]).await;
+    assert_eq!(claim_indexes(&shop, 9).await, [2, 3]);
+}

@@ -1,5 +1,6 @@
 //! The configuration of a queue.
 
+use super::grant_version::GrantVersion;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::Entry;
 use crate::history::stored::Stored;
@@ -15,9 +16,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3_600);
 pub(super) const LEASE_RULE: &str = "a lease must be between 1 s and 24 h";
 
-// The flags in the last byte of an encoded configuration.
+// The flags of an encoded configuration.
 const BLOCKS_ON_DEAD_LETTER: u8 = 1;
 const NEEDS_GRANT: u8 = 2;
+const HAS_GRANT_VERSION: u8 = 4;
 
 pub(super) fn require(holds: bool, rule: &'static str) -> Result<(), CommandError> {
     if holds { Ok(()) } else { Err(CommandError::Queue(rule)) }
@@ -57,6 +59,8 @@ pub struct QueueConfig {
     pub blocks_on_dead_letter: bool,
     /// Whether a grant that is limited to categories has declared the query, which is then too wide without that grant.
     pub needs_grant: bool,
+    /// The newest version of the owner's grant that a member has loaded, if the query depends on it.
+    pub grant_version: Option<GrantVersion>,
 }
 
 impl QueueConfig {
@@ -76,6 +80,7 @@ impl QueueConfig {
             millirate: 0,
             blocks_on_dead_letter: false,
             needs_grant: false,
+            grant_version: None,
         }
     }
 
@@ -116,6 +121,7 @@ impl QueueConfig {
         QueueConfig {
             max_in_flight: self.max_in_flight.max(next.max_in_flight),
             max_dead_letters: self.max_dead_letters.max(next.max_dead_letters),
+            grant_version: next.grant_version.or(self.grant_version),
             ..next
         }
     }
@@ -157,7 +163,12 @@ impl Stored for QueueConfig {
         self.max_leased.write(w);
         self.millirate.write(w);
         let blocks = if self.blocks_on_dead_letter { BLOCKS_ON_DEAD_LETTER } else { 0 };
-        w.u8(blocks | if self.needs_grant { NEEDS_GRANT } else { 0 });
+        let needs_grant = if self.needs_grant { NEEDS_GRANT } else { 0 };
+        let has_version = if self.grant_version.is_some() { HAS_GRANT_VERSION } else { 0 };
+        w.u8(blocks | needs_grant | has_version);
+        if let Some(version) = &self.grant_version {
+            version.write(w);
+        }
     }
 
     fn read(r: &mut Reader) -> Result<QueueConfig, DecodeError> {
@@ -175,13 +186,17 @@ impl Stored for QueueConfig {
             millirate: u32::read(r)?,
             blocks_on_dead_letter: false,
             needs_grant: false,
+            grant_version: None,
         };
         let flags = r.u8()?;
-        if flags & !(BLOCKS_ON_DEAD_LETTER | NEEDS_GRANT) != 0 {
+        if flags & !(BLOCKS_ON_DEAD_LETTER | NEEDS_GRANT | HAS_GRANT_VERSION) != 0 {
             return Err(DecodeError::Unknown { what: "queue flags", found: flags.into() });
         }
         config.blocks_on_dead_letter = flags & BLOCKS_ON_DEAD_LETTER != 0;
         config.needs_grant = flags & NEEDS_GRANT != 0;
+        if flags & HAS_GRANT_VERSION != 0 {
+            config.grant_version = Some(GrantVersion::read(r)?);
+        }
         config.validate().map_err(|_| DecodeError::OutOfBounds { what: "queue", found: 0 })?;
         Ok(config)
     }

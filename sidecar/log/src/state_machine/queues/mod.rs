@@ -22,6 +22,7 @@
 mod admission;
 mod config;
 mod control;
+mod grant_version;
 mod invariants;
 mod jobs;
 mod operation;
@@ -32,6 +33,7 @@ pub use crate::entry::JobPosition;
 pub use crate::jobs::{Backlog, Cursor, JobFilter, Match, QueryVersion};
 pub(super) use admission::LogEnd;
 pub use config::QueueConfig;
+pub use grant_version::{GrantFreshness, GrantVersion};
 pub use jobs::{Job, JobState, Jobs};
 pub use operation::{
     Acknowledgement, JobAction, QueueAction, QueueOperation, QueueUpdate, Scan, Segment, Settlement,

@@ -19,6 +19,12 @@ pub(crate) struct CategoryLimits {
 }
 
 impl CategoryLimits {
+    /// A hash of the categories that the grant may read, which is the same at every member; 0 for the whole log.
+    pub(crate) fn read_hash(&self) -> u64 {
+        let Some(readable) = &self.read else { return 0 };
+        xxhash_rust::xxh3::xxh3_64(readable.patterns().collect::<String>().as_bytes())
+    }
+
     /// Whether the grant may append an entry with these tags.
     pub(crate) fn may_append<'a>(&self, tags: impl Iterator<Item = &'a str>) -> bool {
         let Some(allowed) = &self.append else { return true };

@@ -17,15 +17,18 @@ pub use signer::Signer;
 pub(crate) use token::fuzz as fuzz_token;
 
 use super::audit::{self, Actor, Event};
+use crate::runtime::blocking::run_blocking;
 use keys::KeySet;
 use policy::{AccessFile, Subject};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use std::collections::HashMap;
+use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
+use synod_log::Time;
 use synod_log::state_machine::grants::Share;
 use synod_proto::v1::{Failure, Reason};
 use tokio::sync::watch;
@@ -67,6 +70,7 @@ pub(crate) struct Credential {
 #[derive(Debug, Default)]
 struct Policy {
     version: String,
+    modified: Time,
     audience: String,
     issuers: Vec<Arc<KeySet>>,
     grants: HashMap<Subject, Arc<Grant>>,
@@ -118,10 +122,11 @@ impl Access {
         unique.into_iter().map(|(name, grant)| (name.clone(), grant.clone())).collect()
     }
 
-    /// The grant with this name, unless it is revoked.
-    pub(crate) fn grant_named(&self, name: &str) -> Option<Arc<Grant>> {
+    /// The grant with this name, unless it is revoked, and the modification time of the access file.
+    pub(crate) fn grant_named(&self, name: &str) -> Option<(Arc<Grant>, Time)> {
         let policy = self.policy.borrow();
-        policy.grants.values().chain(&policy.anonymous).find(|grant| grant.name == name).cloned()
+        let grant = policy.grants.values().chain(&policy.anonymous).find(|grant| grant.name == name)?;
+        Some((grant.clone(), policy.modified))
     }
 
     /// The `version` of the access file in use; empty if there is none.
@@ -189,13 +194,14 @@ impl Access {
         actor.record(Event::Denial, request, reason, &failure.message);
     }
 
-    /// Loads `content`, the bytes of the access file; `None`: the file does not exist, and nobody has access.
-    fn load(&self, content: Option<&[u8]>, cache_dir: &Path) -> Result<(), String> {
-        let Some(file) = content.map(AccessFile::parse).transpose()? else {
+    /// Loads the access file; `None`: the file does not exist, and nobody has access.
+    fn load(&self, content: Option<FileContent>, cache_dir: &Path) -> Result<(), String> {
+        let Some(FileContent { bytes, modified }) = content else {
             record_load(audit::OK, "there is no file, so nobody has access");
             self.policy.send_replace(Arc::default());
             return Ok(());
         };
+        let file = AccessFile::parse(&bytes)?;
         let names: Vec<&str> = file.grants.iter().map(|grant| grant.name.as_str()).collect();
         record_load(audit::OK, &format!("version {}, grants: {}", file.version, names.join(" ")));
         for name in names {
@@ -215,6 +221,7 @@ impl Access {
         });
         self.policy.send_replace(Arc::new(Policy {
             version: file.version,
+            modified,
             audience: file.audience,
             issuers: issuers.collect(),
             grants: grants.collect(),
@@ -225,8 +232,9 @@ impl Access {
 
     /// Loads the access file if it differs from `seen`, the previous result of reading it. An invalid file changes nothing.
     pub(crate) async fn reload(self: &Arc<Self>, source: &mut AccessSource) {
-        let content = match tokio::fs::read(&source.file).await {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        let path = source.file.clone();
+        let content = match run_blocking(move || FileContent::read(&path)).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             read => read.map(Some).map_err(|error| error.to_string()),
         };
         if source.seen.as_ref() == Some(&content) {
@@ -234,7 +242,7 @@ impl Access {
         }
         source.seen = Some(content.clone());
         let (access, cache_dir) = (self.clone(), source.cache_dir.clone());
-        let loaded = tokio::task::spawn_blocking(move || access.load(content?.as_deref(), &cache_dir)).await;
+        let loaded = tokio::task::spawn_blocking(move || access.load(content?, &cache_dir)).await;
         if let Ok(Err(error)) = loaded {
             record_load(Reason::Invalid.word(), &error);
             tracing::error!(file = %source.file.display(), error, "cannot load the access file; the previous grants stay in use");
@@ -269,13 +277,30 @@ fn record_load(result: &str, detail: &str) {
     Actor::default().record(Event::Admin, "LoadAccessFile", result, detail);
 }
 
+/// One version of the access file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct FileContent {
+    bytes: Vec<u8>,
+    modified: Time,
+}
+
+impl FileContent {
+    /// Takes the bytes and the time from one open file, since the path may be replaced at any moment. Does blocking I/O.
+    fn read(path: &Path) -> io::Result<FileContent> {
+        let (mut file, mut bytes) = (std::fs::File::open(path)?, Vec::new());
+        file.read_to_end(&mut bytes)?;
+        let since_epoch = file.metadata()?.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+        Ok(FileContent { bytes, modified: Time(u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX)) })
+    }
+}
+
 /// Where the grants come from.
 #[derive(Debug)]
 pub(crate) struct AccessSource {
     file: PathBuf,
     /// Where the issuers' keys are cached, so that a member can restart while an issuer is down.
     cache_dir: PathBuf,
-    seen: Option<Result<Option<Vec<u8>>, String>>,
+    seen: Option<Result<Option<FileContent>, String>>,
 }
 
 impl AccessSource {

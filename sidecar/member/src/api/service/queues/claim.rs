@@ -2,7 +2,7 @@
 
 use super::jobs::JobReader;
 use super::status::QueueState;
-use super::{config, unknown_queue};
+use super::{config, operation, unknown_queue};
 use crate::api::failure::{self, Result, ensure_active, ensure_writable};
 use crate::api::service::read::consistency;
 use crate::api::service::{RequestContext, Service};
@@ -106,6 +106,12 @@ impl Claim<'_> {
                     true => continue,
                     false => return Err(failure.into()),
                 }
+            }
+            if let Some(update) = state.grant_update() {
+                self.handle
+                    .propose_and_wait(operation(self.name, update), Some(self.context.deadline))
+                    .await?;
+                continue;
             }
             let (dispatcher, lease) =
                 (service.dispatchers.get(self.log, state.progress.id), state.config.first_lease());

@@ -51,6 +51,7 @@ pub(in crate::api::service) fn from_proto(
         max_leased: wanted.max_leased.unwrap_or(default.max_leased),
         millirate: wanted.rate.map_or(Ok(default.millirate), millirate)?,
         needs_grant: default.needs_grant,
+        grant_version: default.grant_version,
         blocks_on_dead_letter: match v1::OnDeadLetter::try_from(wanted.on_dead_letter) {
             Ok(v1::OnDeadLetter::Unspecified) => default.blocks_on_dead_letter,
             Ok(policy) => policy == v1::OnDeadLetter::Block,

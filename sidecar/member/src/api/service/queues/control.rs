@@ -191,6 +191,9 @@ impl Service {
         }
         let Some(state) = state else { return Ok(withdrawal) };
         context.check_job_filter(&state.progress.filter)?;
+        if let Some(failure) = state.outdated_failure() {
+            return Err(failure.into());
+        }
         (withdrawal.id, withdrawal.checked) = (state.progress.id, state.progress.end.index);
         // The entry of a job with a row is not read, so that it can be cancelled even if it is unreadable.
         let (name, mut indexes) = (withdrawal.queue.clone(), withdrawal.indexes.clone());

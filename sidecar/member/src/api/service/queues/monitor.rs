@@ -1,10 +1,10 @@
 //! What the leader does for queues without a request: it keeps them from holding back retention, finds the next timer, and
-//! samples their metrics.
+//! samples their metrics. Every member also records a change of their grants.
 
 use super::jobs::look_up;
 use super::operation;
 use super::status::QueueState;
-use crate::api::failure::Result;
+use crate::api::failure::{Result, ensure_active, ensure_writable};
 use crate::replica::log_view::Searcher;
 use crate::replica::shared::Shared;
 use parking_lot::Mutex;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_log::Index;
 use synod_log::resolver::{Lookahead, TimerSearch};
-use synod_log::state_machine::queues::{JobPosition, QueueAction};
+use synod_log::state_machine::queues::{GrantFreshness, JobPosition, QueueAction};
 use synod_log::state_machine::{SystemState, TIMER_STEP};
 use synod_log::value::{ClockOperation, Operation};
 use synod_proto::v1;
@@ -30,6 +30,29 @@ pub(crate) type QueueStats = Arc<Mutex<Vec<v1::Queue>>>;
 
 /// Runs until it is aborted.
 pub(crate) async fn monitor(shared: Arc<Shared>, stats: QueueStats) {
+    tokio::join!(follow_grants(&shared), maintain_queues(shared.clone(), stats));
+}
+
+/// Records a changed grant even if no worker uses this member, so that members with the former file stop skipping its jobs.
+async fn follow_grants(shared: &Shared) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let handle = shared.handle();
+        if ensure_active(shared).is_err() || ensure_writable(shared).is_err() {
+            continue;
+        }
+        for state in QueueState::read_all(shared, &handle).await.unwrap_or_default() {
+            let Some(update) = state.grant_update().filter(|_| state.compacted.is_none()) else { continue };
+            let deadline = Some(Instant::now() + TIMEOUT);
+            if let Err(error) = handle.propose_and_wait(operation(&state.name, update), deadline).await {
+                tracing::debug!(queue = state.name, %error, "the queue's grant was not recorded");
+                break;
+            }
+        }
+    }
+}
+
+async fn maintain_queues(shared: Arc<Shared>, stats: QueueStats) {
     loop {
         let (started, leads) = (Instant::now(), shared.handle().summary().leads);
         let mut sampled = Vec::<v1::Queue>::new();
@@ -45,6 +68,7 @@ pub(crate) async fn monitor(shared: Arc<Shared>, stats: QueueStats) {
             let (state, deadline) = (state.within_grant(&shared), Instant::now() + TIMEOUT);
             if state.compacted.is_none()
                 && !state.is_suspended
+                && state.grant_freshness() == GrantFreshness::Current
                 && let Err(failure) = advance(&shared, &state, point, deadline).await
             {
                 tracing::debug!(queue = state.name, error = failure.message, "the queue was not advanced");

@@ -14,7 +14,9 @@ use synod_log::history::Range;
 use synod_log::resolver::QueueProgress;
 use synod_log::state_machine::SystemState;
 use synod_log::state_machine::grants::Owner;
-use synod_log::state_machine::queues::{JobFilter, Queue, QueueConfig};
+use synod_log::state_machine::queues::{
+    GrantFreshness, GrantVersion, JobFilter, Queue, QueueAction, QueueConfig, QueueUpdate,
+};
 use synod_log::{ApplyError, Index};
 use synod_proto::v1;
 use tokio::time::Instant;
@@ -30,6 +32,8 @@ pub(super) struct QueueState {
     pub(super) declared: Arc<JobFilter>,
     strays: Option<Arc<Strays>>,
     pub(super) owner: Owner,
+    /// This member's version of the owner's grant, if the query depends on it.
+    grant_version: Option<GrantVersion>,
     /// Whether its grant does not say which entries are its jobs. It must then neither take nor skip any.
     pub(super) is_suspended: bool,
     /// The first index of the log, if the queue needs earlier entries.
@@ -54,6 +58,12 @@ fn narrow(filter: &JobFilter, readable: &Categories) -> Option<JobFilter> {
     Some(narrowed)
 }
 
+/// Whether a query of the filter has an item without tags, which [`narrow`] confines to categories.
+fn depends_on_grant(filter: &JobFilter) -> bool {
+    let mut queries = filter.versions.iter().map(|version| &version.query);
+    queries.any(|query| query.matches_all() || query.items.iter().any(|item| item.tags.is_empty()))
+}
+
 impl QueueState {
     pub(super) fn new(name: &str, queue: &Queue, system: &SystemState) -> QueueState {
         let (jobs, progress) = (&queue.jobs, QueueProgress::new(queue, system));
@@ -66,6 +76,7 @@ impl QueueState {
             owner: queue.owner.clone(),
             is_suspended: false,
             strays: None,
+            grant_version: None,
             compacted: match queue.check_retained(system.history().manifest.min_reader_position()) {
                 Err(ApplyError::Compacted { first }) => Some(first),
                 _ => None,
@@ -86,10 +97,14 @@ impl QueueState {
     /// so an entry that was appended after a change of the grant is never judged by the former categories.
     pub(super) fn within_grant(mut self, shared: &Shared) -> QueueState {
         let Some(owner) = &self.owner else { return self };
-        let Some(grant) = shared.access().grant_named(owner) else {
+        let Some((grant, modified)) = shared.access().grant_named(owner) else {
             self.is_suspended = self.config.needs_grant;
             return self;
         };
+        if depends_on_grant(&self.declared) {
+            let categories = grant.categories.read_hash();
+            self.grant_version = shared.cluster().map(|log| GrantVersion { log, categories, modified });
+        }
         if let Some(readable) = &grant.categories.read {
             match narrow(&self.declared, readable) {
                 Some(narrowed) => self.progress.filter = Arc::new(narrowed),
@@ -102,8 +117,40 @@ impl QueueState {
         self
     }
 
-    /// Why no job can be claimed, if the queue is suspended.
+    /// Whether this member may search for jobs by its own version of the grant.
+    pub(super) fn grant_freshness(&self) -> GrantFreshness {
+        match self.grant_version {
+            Some(version) => version.freshness(self.config.grant_version),
+            None => GrantFreshness::Current,
+        }
+    }
+
+    /// The action that records this member's version of the grant, if that is newer than the queue's.
+    pub(super) fn grant_update(&self) -> Option<QueueAction> {
+        if self.grant_freshness() != GrantFreshness::Newer {
+            return None;
+        }
+        Some(QueueAction::Update(QueueUpdate {
+            revision: self.revision,
+            config: QueueConfig { grant_version: self.grant_version, ..self.config.clone() },
+            is_paused: self.is_paused,
+            may_drop_query: false,
+        }))
+    }
+
+    /// The retryable error of a member whose access file is outdated.
+    pub(super) fn outdated_failure(&self) -> Option<v1::Failure> {
+        let message = "another member has loaded a newer access file, in which the queue's grant has other categories: \
+                       retry. If this lasts, write the access file again, so that it has a later modification time";
+        (self.grant_freshness() == GrantFreshness::Outdated)
+            .then(|| failure::rejected(v1::Reason::Behind, message))
+    }
+
+    /// Why no job can be claimed, if the queue is suspended at this member.
     pub(super) fn suspended_failure(&self) -> Option<v1::Failure> {
+        if let Some(failure) = self.outdated_failure() {
+            return Some(failure);
+        }
         let owner = self.owner.as_ref().filter(|_| self.is_suspended)?;
         let message = format!(
             "the queue takes its jobs from the categories of grant {owner}, which is revoked or has none: restore the \

@@ -1,7 +1,7 @@
 //! Stray jobs: entries that a queue's own grant has appended, although this member's access file would not allow that.
 //!
-//! They were appended under another version of the grant. Access files have no order, so that version may be a newer one that
-//! has not arrived here yet. The queue therefore takes them, and a member at which the grant may read them delivers them
+//! They were appended under another version of the grant. That version may be a newer one that has neither arrived here nor
+//! been recorded in the queue yet. The queue therefore takes them, and a member at which the grant may read them delivers them
 //! (docs: decisions/0196).
 
 use crate::net::access::Grant;
