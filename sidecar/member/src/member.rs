@@ -32,10 +32,12 @@ use crate::replica::telemetry::Metrics;
 use crate::runtime::blocking::run_blocking;
 use crate::runtime::descriptors;
 use crate::runtime::space::Space;
+use crate::runtime::task::spawn;
 use crate::storage::{self, Opened, StorageError};
 use crate::transport::{Context, Dialer, PeerService, PeerSource};
 use consensus_thread::ConsensusThread;
 use disk_space::DiskOpener;
+use futures::future::LocalBoxFuture;
 use offload::Offload;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -287,9 +289,11 @@ impl Member {
     ///
     /// # Errors
     /// See [`StartError`]; everything that was opened is closed again.
-    pub async fn start(config: Config) -> Result<Member, StartError> {
+    #[inline(never)]
+    pub fn start(config: Config) -> LocalBoxFuture<'static, Result<Member, StartError>> {
         let span = tracing::info_span!("member", name = config.name);
-        Self::assemble(config).instrument(span).await
+        // An `async fn` would be compiled in the crate that awaits it, with most of the member (docs: decisions/0198).
+        Box::pin(Self::assemble(config).instrument(span))
     }
 
     async fn assemble(config: Config) -> Result<Member, StartError> {
@@ -304,7 +308,7 @@ impl Member {
         if let Some(address) = config.health_listen {
             let (listener, limits) = (listen::listen_tcp(address).await?, listener_limits.health);
             let incoming = Incoming::new(listener, limits, None, KnownPeers::default());
-            tasks.push(tokio::spawn(health::serve(incoming, health.clone())));
+            tasks.push(spawn(health::serve(incoming, health.clone())));
         }
         let peer_listener = listen::listen_tcp(config.peer_listen).await?;
         let peer_address = peer_listener
@@ -354,8 +358,8 @@ impl Member {
         }
         member.start_background_tasks(&context, services, metrics.clone());
         let monitor = api::service::queues::monitor(member.shared.clone(), health.queue_stats.clone());
-        member.tasks.push(tokio::spawn(monitor.in_current_span()));
-        member.tasks.push(tokio::spawn(api::grants::monitor(member.shared.clone()).in_current_span()));
+        member.tasks.push(spawn(monitor.in_current_span()));
+        member.tasks.push(spawn(api::grants::monitor(member.shared.clone()).in_current_span()));
         health.mark_started(&context, &metrics, member.backup.clone());
         Ok(member)
     }
@@ -395,13 +399,12 @@ impl Member {
             let shared = self.shared.clone();
             let stopped = async move { shared.stopped().await };
             let incoming = secured(listen::listen_tcp(address).await?, listener_limits.admin);
-            self.servers.push(tokio::spawn(serve(router, incoming, stopped)));
+            self.servers.push(spawn(serve(router, incoming, stopped)));
         }
         let (reporter, health) = tonic_health::server::health_reporter();
-        self.tasks.push(tokio::spawn(
-            standard_services::report_health(reporter, self.shared.clone()).in_current_span(),
-        ));
-        self.tasks.push(tokio::spawn(service.clone().run_schedules().in_current_span()));
+        self.tasks
+            .push(spawn(standard_services::report_health(reporter, self.shared.clone()).in_current_span()));
+        self.tasks.push(spawn(service.clone().run_schedules().in_current_span()));
         let applications = api::grpc::routes(service, requests).add_service(health);
         let applications = applications.add_service(ExportService::server(checkpoints.clone()));
         // No check by user id: only the sidecar's own user can open the file.
@@ -436,7 +439,7 @@ impl Member {
         self.bound.push(bound);
         let shared = self.shared.clone();
         let incoming = Incoming::new(listener, limits, None, KnownPeers::default());
-        self.servers.push(tokio::spawn(async move {
+        self.servers.push(spawn(async move {
             connections::serve(routes, incoming, options, shared.stopped()).await;
         }));
         Ok(())
@@ -445,28 +448,27 @@ impl Member {
     fn start_background_tasks(&mut self, context: &Context, services: Services, metrics: Arc<Metrics>) {
         let Services { checkpoints, .. } = services;
         let worker = CheckpointWorker::new(checkpoints);
-        self.tasks.push(tokio::spawn(worker.run().in_current_span()));
-        self.tasks.push(tokio::spawn(indexer::run(self.shared.clone()).in_current_span()));
-        self.tasks
-            .push(tokio::spawn(history::run(context.clone(), self.backup.start_tier()).in_current_span()));
+        self.tasks.push(spawn(worker.run().in_current_span()));
+        self.tasks.push(spawn(indexer::run(self.shared.clone()).in_current_span()));
+        self.tasks.push(spawn(history::run(context.clone(), self.backup.start_tier()).in_current_span()));
         let scrubber = Scrubber {
             shared: self.shared.clone(),
             metrics,
             data_dir: self.config.data_dir.clone(),
             options: self.config.scrub,
         };
-        self.tasks.push(tokio::spawn(scrubber.run().in_current_span()));
+        self.tasks.push(spawn(scrubber.run().in_current_span()));
         if let Some(tls) = context.tls.clone() {
             let shared = self.shared.clone();
             let end = async move { shared.closed().await };
-            self.tasks.push(tokio::spawn(tls.watch_files(end).in_current_span()));
+            self.tasks.push(spawn(tls.watch_files(end).in_current_span()));
         }
         let dialer = Dialer::new(context.clone(), self.config.peers.clone(), self.consensus.runtime());
-        self.tasks.push(tokio::spawn(dialer.run().in_current_span()));
+        self.tasks.push(spawn(dialer.run().in_current_span()));
         self.shared.space().refresh();
-        self.tasks.push(tokio::spawn(disk_space::watch(self.shared.clone()).in_current_span()));
+        self.tasks.push(spawn(disk_space::watch(self.shared.clone()).in_current_span()));
         let drafts = disk_space::remove_obsolete_drafts(self.shared.clone(), self.config.data_dir.clone());
-        self.tasks.push(tokio::spawn(drafts.in_current_span()));
+        self.tasks.push(spawn(drafts.in_current_span()));
     }
 
     /// The running core.

@@ -7,6 +7,7 @@ use crate::api::{failure, listen};
 use crate::net::access::AccessSource;
 use crate::net::connections::{self, Budgets, HttpApi, Incoming, ServeOptions};
 use crate::net::tls::Tls;
+use crate::runtime::task::spawn;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use tonic::service::Routes;
@@ -37,7 +38,7 @@ impl Member {
         if let Some(file) = access_file {
             let mut source = AccessSource::new(file, &self.config.data_dir);
             access.reload(&mut source).await;
-            self.tasks.push(tokio::spawn(access.watch(source).in_current_span()));
+            self.tasks.push(spawn(access.watch(source).in_current_span()));
         } else {
             access.allow_anonymous();
         }
@@ -55,7 +56,7 @@ impl Member {
             observer: observer(&services.requests),
             gates: Some(gate_factory(shared.clone(), zone.clone())),
         };
-        self.servers.push(tokio::spawn(async move {
+        self.servers.push(spawn(async move {
             connections::serve(enforce(routes, false), incoming, options, shared.stopped()).await;
         }));
         Ok(())

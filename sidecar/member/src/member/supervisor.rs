@@ -8,6 +8,7 @@ use crate::replica::shared::Shared;
 use crate::replica::telemetry::Metrics;
 use crate::runtime::blocking::run_blocking;
 use crate::runtime::space::prune_former_logs;
+use crate::runtime::task::spawn;
 use crate::storage;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -32,7 +33,7 @@ impl Supervisor {
         mut renewals: mpsc::Receiver<Renewal>,
         mut replacements: mpsc::Receiver<LogReplacement>,
     ) -> Result<(), StartError> {
-        let mut running = tokio::spawn(driver.run().in_current_span());
+        let mut running = spawn(driver.run().in_current_span());
         loop {
             tokio::select! {
                 ended = &mut running => return finish(ended),
@@ -50,7 +51,7 @@ impl Supervisor {
                         return Err(invalid);
                     }
                     let (driver, member) = self.replace_log().await?;
-                    running = tokio::spawn(driver.run().in_current_span());
+                    running = spawn(driver.run().in_current_span());
                     // The caller may be gone; it will retry.
                     let _ = reply.send(member);
                 }
@@ -62,7 +63,7 @@ impl Supervisor {
                     self.shared.begin_replacing();
                     finish((&mut running).await)?;
                     let (driver, fresh) = self.renew(member).await?;
-                    running = tokio::spawn(driver.run().in_current_span());
+                    running = spawn(driver.run().in_current_span());
                     drop(reply.send(Ok(fresh)));
                 }
             }

@@ -6,3 +6,4 @@ pub mod clock;
 pub mod descriptors;
 pub(crate) mod rate_limit;
 pub mod space;
+pub(crate) mod task;

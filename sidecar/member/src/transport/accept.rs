@@ -1,6 +1,7 @@
 //! The incoming side: streams that peers open to this member.
 
 use super::{Contact, Context, GreetingError, MAX_MESSAGE_BYTES, check_greeting, duplicate, wire};
+use crate::runtime::task::spawn;
 use futures::Stream;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -54,7 +55,7 @@ impl PeerService {
                     .contacts
                     .send(Contact { member, addresses: peer_addresses(greeting.address, remote) }),
             );
-            tokio::spawn(receive(self.context.clone(), own.member, member, frames, response));
+            spawn(receive(self.context.clone(), own.member, member, frames, response));
         }
         Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
     }

@@ -9,6 +9,7 @@ use crate::error_chain;
 use crate::net::tls::Tls;
 use crate::replica::driver::{Command, Identity, Link as _};
 use crate::runtime::backoff::Backoff;
+use crate::runtime::task::spawn;
 use futures::{Stream, StreamExt};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
@@ -480,7 +481,7 @@ async fn connect(context: &Context, address: &str, listed: bool) -> Result<(), D
                 handle.send_command(Command::PeerGone(member, incarnation));
             }
         };
-        tokio::spawn(probe.in_current_span());
+        spawn(probe.in_current_span());
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use crate::api::service::scope::Remote;
 use crate::api::{convert, failure};
 use crate::net::connections::REASON_OK;
 use crate::replica::driver::{CommandOutcome, Handle, ReplyChannel};
+use crate::runtime::task::spawn;
 use futures::Stream;
 use futures::future::OptionFuture;
 use std::collections::{BTreeSet, HashMap};
@@ -48,7 +49,7 @@ pub(super) fn serve(
         deadlines: BTreeSet::new(),
         final_status: None,
     };
-    tokio::spawn(worker.run(requests, completions));
+    spawn(worker.run(requests, completions));
     Box::pin(ReceiverStream::new(stream))
 }
 

@@ -32,6 +32,7 @@ use crate::maintenance::checkpoints::Checkpoints;
 use crate::maintenance::recovery::LogReplacement;
 use crate::replica::history::tier::Tier;
 use crate::replica::shared::Shared;
+use crate::runtime::task::spawn;
 use parking_lot::Mutex;
 use state::State;
 use std::path::PathBuf;
@@ -57,10 +58,10 @@ impl Backup {
     /// Starts the tasks, which end when the member closes its connections.
     pub(crate) fn start(checkpoints: Checkpoints, source: ConfigSource) -> Backup {
         let state = Arc::new(State::new(checkpoints));
-        tokio::spawn(control::run(state.clone(), source).in_current_span());
-        tokio::spawn(maintenance::run(state.clone()).in_current_span());
-        tokio::spawn(remote_copies::run(state.clone()).in_current_span());
-        let uploads = tokio::spawn(upload::run(state.clone()).in_current_span());
+        spawn(control::run(state.clone(), source).in_current_span());
+        spawn(maintenance::run(state.clone()).in_current_span());
+        spawn(remote_copies::run(state.clone()).in_current_span());
+        let uploads = spawn(upload::run(state.clone()).in_current_span());
         Backup { state, uploads: Arc::new(Mutex::new(Some(uploads))), restorer: Arc::default() }
     }
 

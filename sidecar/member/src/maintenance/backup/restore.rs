@@ -7,6 +7,7 @@ use super::sink::DraftSink;
 use super::state::{State, run_on_thread};
 use crate::maintenance::recovery::LogReplacement;
 use crate::runtime::backoff::Backoff;
+use crate::runtime::task::spawn;
 use crate::storage;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -101,7 +102,7 @@ impl Restorer {
     ) -> Restorer {
         let (order, status) = (watch::Sender::new(None), parking_lot::Mutex::default());
         let inner = Arc::new(Inner { state, data_dir, name, replacements, order, status });
-        tokio::spawn(inner.clone().run().in_current_span());
+        spawn(inner.clone().run().in_current_span());
         Restorer(inner)
     }
 

@@ -4,6 +4,7 @@
 use super::state::{Job, State};
 use crate::replica::history::tier::Tier;
 use crate::runtime::blocking::run_blocking;
+use crate::runtime::task::spawn;
 use bytes::Bytes;
 use futures::channel::mpsc;
 use futures::future::BoxFuture;
@@ -38,7 +39,7 @@ impl ArchiveTier {
     /// The thread starts with the first request, and ends when the member closes.
     pub(super) fn start(state: Arc<State>) -> ArchiveTier {
         let (sender, mut requests) = mpsc::unbounded();
-        tokio::spawn(async move {
+        spawn(async move {
             let first = tokio::select! {
                 first = requests.next() => first,
                 () = state.shared().closed() => return,

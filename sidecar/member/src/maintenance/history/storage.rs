@@ -5,6 +5,7 @@ use crate::replica::history::cold::{ColdStore, REQUEST_BYTES};
 use crate::replica::shared::Shared;
 use crate::runtime::blocking::run_blocking;
 use crate::runtime::space::Space;
+use crate::runtime::task::spawn;
 use crate::storage::StorageError;
 use std::io;
 use std::sync::{Arc, Weak};
@@ -84,7 +85,7 @@ fn cold_source(cold: Arc<ColdStore>, file: HistoryFile) -> DataSource {
         }
         let deadline = Instant::now() + if cold.is_failing() { FAILING_TIMEOUT } else { COLD_TIMEOUT };
         let (reply, response) = oneshot::channel();
-        tokio::spawn(async move { drop(reply.send(read.get(deadline).await)) });
+        spawn(async move { drop(reply.send(read.get(deadline).await)) });
         response.blocking_recv().ok()?.inspect_err(|error| cold.note_failure(error)).ok()
     })
 }
@@ -97,7 +98,7 @@ impl LocalStorage {
     fn read_slots(&self, Range { after, through }: Range) -> Items<'_, (Index, LogEntry)> {
         let (handle, (sender, mut pages)) = (self.handle.clone(), mpsc::channel(1));
         // A task reads one page ahead. Blocking on the read here instead would panic when the runtime shuts down.
-        tokio::spawn(async move {
+        spawn(async move {
             let mut from = after.next();
             while from <= through
                 && let Ok(permit) = sender.reserve().await

@@ -16,6 +16,7 @@ use crate::maintenance::checkpoints::Checkpoints;
 use crate::maintenance::history;
 use crate::replica::driver::{RequestError, StatusReport};
 use crate::runtime::blocking::run_blocking;
+use crate::runtime::task::spawn;
 use crate::storage::{self, LogReader, StorageError, Survivors};
 use crate::transport::Context;
 use std::collections::{BTreeMap, BTreeSet};
@@ -287,7 +288,7 @@ impl Recovery {
     /// See [`Rejected`].
     pub async fn recover(&self, approval: ApprovedRecovery) -> Result<MemberId, Rejected> {
         let this = self.clone();
-        let task = tokio::spawn(async move { this.execute(approval).await });
+        let task = spawn(async move { this.execute(approval).await });
         task.await.unwrap_or(Err(Rejected::Ended))
     }
 

@@ -2,6 +2,7 @@
 
 use super::policy::Issuer;
 use crate::error_chain;
+use crate::runtime::task::spawn;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::{Request, header};
@@ -98,7 +99,7 @@ impl KeySet {
         }
         let (permit, keys) = (self.waiters.clone().try_acquire_owned().map_err(|_| false)?, self.clone());
         // In a task of its own: a client that cancels its request must not use up the rate limit without a fetch.
-        let refresh = tokio::spawn(async move {
+        let refresh = spawn(async move {
             let _permit = permit;
             keys.refresh(MIN_FETCH_INTERVAL).await
         });

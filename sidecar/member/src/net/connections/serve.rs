@@ -8,6 +8,7 @@ use super::response_body::ResponseBody;
 use super::stall_detector::{PIECE_BYTES, StallDetector};
 use super::{Accept, Caller, Connection, Gate, Incoming, Source};
 use crate::net::audit::Event;
+use crate::runtime::task::spawn;
 use futures::FutureExt;
 use futures::stream::{self, BoxStream, StreamExt};
 use http_body_util::{BodyExt, Limited};
@@ -128,7 +129,7 @@ pub struct ServeOptions {
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for RequestExecutor {
     fn execute(&self, call: F) {
         let token = self.0.lock().take();
-        tokio::spawn(async move {
+        spawn(async move {
             let mut call = pin!(call);
             std::future::poll_fn(|context| match &token {
                 Some(token) if token.poll(context).is_ready() => Poll::Ready(()),

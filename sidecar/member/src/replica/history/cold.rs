@@ -5,6 +5,7 @@
 use super::read_ahead::ReadAhead;
 use super::tier::Tier;
 use crate::replica::telemetry::Metrics;
+use crate::runtime::task::spawn;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -162,7 +163,7 @@ impl ColdStore {
         let (this, file, range) = (self.clone(), file.clone(), bytes.clone());
         let ((sender, response), now) = (watch::channel(None), Instant::now());
         self.metrics.history_cold_requests.inc();
-        tokio::spawn(async move {
+        spawn(async move {
             let result = tokio::select! {
                 result = this.download(&file, range) => result,
                 () = sender.closed() => return,

@@ -5,6 +5,7 @@ use crate::api::failure::{self, Result};
 use crate::api::service::{RequestContext, Service};
 use crate::replica::driver::LockChanges;
 use crate::runtime::clock;
+use crate::runtime::task::spawn;
 use futures::future::OptionFuture;
 use std::sync::Arc;
 use std::time::Duration;
@@ -127,7 +128,7 @@ impl Service {
             acquisition.serve(responder).await;
             drop(permit);
         };
-        tokio::spawn(serve.in_current_span());
+        spawn(serve.in_current_span());
         response.await.map_err(|_| failure::stopping())?
     }
 }

@@ -5,6 +5,7 @@
 //! released, even if its connection stays open.
 
 use crate::api::failure::Result;
+use crate::runtime::task::spawn;
 use futures::{Stream, StreamExt};
 use std::future::ready;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ where
     let reader = demand.clone();
     // Pinning it inside the task would double its memory, and so would unboxed items in the blocks of the channel.
     let mut items = Box::pin(items);
-    tokio::spawn(async move {
+    spawn(async move {
         loop {
             let prefetch = PREFETCH_PERMITS.try_acquire().ok();
             let reservation = async {
