@@ -36,23 +36,43 @@ CLUSTER := $(call run,synod-cluster)
 VERSION = $(if $(KUBERNETES),--kubernetes '$(KUBERNETES)')
 UP = $(CLUSTER) up $(VERSION)
 
-help: ## List the targets
-	@echo 'make TARGET, where TARGET is one of'
-	@sed -nE 's/^([a-z0-9-]+):[^#]*## (.*)/\1\t\2/p' $(MAKEFILE_LIST) \
-	  | while IFS=$$'\t' read -r target text; do printf '  %-16s %s\n' "$$target" "$$text"; done
+# Prints each `##@` line as a heading, and each target that has a `##` comment, in the order of this file.
+help:
+	@echo 'Usage: make TARGET. CONTRIBUTING.md leads through a first change.'
+	@awk '/^##@ / { printf "\n%s\n", substr($$0, 5) } \
+	  /^[a-z0-9-]+:.* ## / { printf "  %-19s %s\n", substr($$1, 1, length($$1) - 1), substr($$0, index($$0, " ## ") + 4) }' $(MAKEFILE_LIST)
 
-try: rust ## Try Synod on this machine, without root or Kubernetes: append while the leader is killed
+##@ Every day
+
+try: rust ## Build target/bin/synod, and append while the leader is killed; needs no root or Kubernetes
 	@cargo build --locked --profile try --package synod-cli --bin synod
 	@tests/try/run $(TARGET)/try
 
-try-arm64: rust ## Cross-compile for ARM64, and run the job of `make try` under qemu-user
-	@tests/try/arm64 $(TARGET)/arm64
+# The test tools that `make test` does not compile; `make test-tools` runs their own tests.
+TOOLS := synod-bench synod-demo synod-e2e synod-mutants synod-search
 
-demo: rust ## Run the demo on a real three-node Kubernetes; leaves it running
-	@$(call run,synod-demo) $(VERSION)
+test: rust ## Run the tests for every change; needs Rust and a C compiler, and no root
+	@cargo test --locked --workspace $(TOOLS:%=--exclude %) --no-fail-fast
 
-demo-down: rust ## Remove the demo's cluster and everything that belongs to it
-	@$(CLUSTER) down --name demo
+fix: rust ## Format the code and regenerate the generated files
+	@cargo fmt --all
+	@$(call run,crdgen)
+	@SYNOD_WRITE=1 cargo test --locked --workspace --test proto > /dev/null
+	@SYNOD_WRITE=1 cargo test --locked --workspace --test process --test operator -- --include-ignored _exports_what_ > /dev/null
+
+verify: tools lint ## Check without changing: format, clippy, bans, licences, sources, generated files, suites
+	@$(DENY) --log-level warn check bans licenses sources
+	@$(call run,crdgen) --check
+	@$(SUITE) check
+
+docs: rust $(MDBOOK) $(LYCHEE) ## Build the documentation site in target/docs/site, and check its links; needs Go, Python and Node
+	@cargo build --locked --workspace --bin synod --bin kubectl-synod
+	@docs/site/build '$(MDBOOK)' '$(LYCHEE)' $(BIN)
+
+##@ Run on Kubernetes
+
+install: rust ## Build and push the images, and install the operator with kubectl: make install REGISTRY=HOST/PATH
+	@release/install '$(REGISTRY)'
 
 cluster: rust ## Start a local Kubernetes named dev, with the operator installed; needs root and Go
 	@$(UP) --name dev > /dev/null
@@ -62,32 +82,34 @@ cluster: rust ## Start a local Kubernetes named dev, with the operator installed
 cluster-down: rust ## Remove the cluster that `make cluster` started
 	@$(CLUSTER) down --name dev
 
-# The test tools that `make test` does not compile; `make test-tools` runs their own tests.
-TOOLS := synod-bench synod-demo synod-e2e synod-mutants synod-search
+demo: rust ## Run the demo on a real three-node Kubernetes; leaves it running
+	@$(call run,synod-demo) $(VERSION)
 
-test: rust ## The tests for every change; needs Rust and a C compiler, and no root
-	@cargo test --locked --workspace $(TOOLS:%=--exclude %) --no-fail-fast
+demo-down: rust ## Remove the demo's cluster and everything that belongs to it
+	@$(CLUSTER) down --name demo
 
-# The named suites: CONTRIBUTING.md says what each needs. ONLY=TEXT runs the tests whose name contains TEXT.
+##@ Test suites (ONLY=TEXT selects tests by name; docs/testing.md says when to run which)
+
+# The named suites: docs/testing.md says what each needs. ONLY=TEXT runs the tests whose name contains TEXT.
 # Each target first installs what its tests use, because tests have a timeout and downloads must not count towards it.
 SUITE := export SYNOD_NEXTEST='$(NEXTEST)'; $(call run,synod-suites)
 suite = $(SUITE) run $(1) $(if $(ONLY),--only '$(ONLY)')
 
-test-process: rust $(NEXTEST) ## Suite: the other tests of real processes; needs root and Python
+test-process: rust $(NEXTEST) ## The tests of real processes that `make test` leaves out; needs root and Python
 	@sdk/python/install > /dev/null
 	@tests/tools/prometheus > /dev/null
 	@sidecar/member/tests/instructions/valgrind > /dev/null
 	@$(call suite,process) -- --test-threads 3
 
-test-simulation: rust $(NEXTEST) ## Suite: the full fixed seed ranges of both simulators, and exhaustive storage faults
+test-simulation: rust $(NEXTEST) ## The full fixed seed ranges of both simulators, and exhaustive storage faults
 	@$(call suite,simulation)
 
-test-torture: rust $(NEXTEST) ## Suite: short torture, power-cut and fault-pair runs; needs root and Go
+test-torture: rust $(NEXTEST) ## Short torture, power-cut and fault-pair runs; needs root and Go
 	@tests/linearizability/build > /dev/null
 	@$(call suite,torture)
 
 # These tests mostly wait for faults to pass, so more of them run at once than there are cores.
-test-sdk: sdks $(NEXTEST) ## Suite: conformance of the four SDKs; needs Go, Python and Node
+test-sdk: sdks $(NEXTEST) ## Conformance of the four SDKs; needs Go, Python and Node
 	@$(call suite,sdk) -- --test-threads 5
 
 # Starts the cluster `test` with Synod's images, built with the flags $(1), until the recipe's line ends.
@@ -97,13 +119,13 @@ test_cluster = unset SYNOD_TEST_KUBECONFIG; \
 # These tests wait for Kubernetes far more than they compute, so more of them run at once than there are cores.
 WAITING := -- --test-threads 3
 
-test-kubernetes: rust $(NEXTEST) ## Suite: the demo's job and a fixed set of end-to-end tests; needs root and Go
+test-kubernetes: rust $(NEXTEST) ## The demo's job and a fixed set of end-to-end tests; needs root and Go
 	@cargo build --locked --workspace --bin synod-cluster --bin synod-demo
 	@$(if $(ONLY),,trap '$(BIN)/synod-cluster down --quiet --name test' EXIT; $(BIN)/synod-demo --name test $(VERSION))
 	@$(call test_cluster); $(call suite,kubernetes) $(WAITING)
 
 test-e2e: KUBERNETES ?= 1.36
-test-e2e: sdks $(NEXTEST) ## Suite: all end-to-end tests, on Kubernetes 1.36 or KUBERNETES=1.33; needs root and Go
+test-e2e: sdks $(NEXTEST) ## All end-to-end tests, on Kubernetes 1.36 or KUBERNETES=1.33; needs root and Go
 	@$(CLUSTER) programs $(VERSION) > /dev/null
 	@sdk/rust/install > /dev/null
 	@for program in krew olm; do "tests/e2e/tools/$$program" > /dev/null; done
@@ -127,15 +149,15 @@ external-suite: rust $(NEXTEST) $(if $(ONLY),,sdks)
 	@$(CLUSTER) images
 	@$(call suite,kubernetes e2e) --external $(WAITING)
 
-test-mutants: rust $(NEXTEST) ## Suite: every mutant of the core, the operator, remote access and the tag index must be killed
+test-mutants: rust $(NEXTEST) ## Every mutant of the core, the operator, remote access and the tag index must be killed
 	@$(call run,synod-mutants) --build
 	@cargo build --locked --workspace --bin synod-search-mutants --features synod-search/mutants
 	@$(call suite,mutants) -- --no-capture
 
-test-search: rust $(NEXTEST) ## Suite: exhaustive search of small clusters
+test-search: rust $(NEXTEST) ## Exhaustive search of small clusters
 	@$(call suite,search)
 
-test-interop: sdks $(NEXTEST) ## Suite: stock clients, collector, OpenAPI tester, examples, guides; needs Java too
+test-interop: sdks $(NEXTEST) ## Stock clients, collector, OpenAPI tester, examples, guides; needs Java too
 	@sdk/rust/install > /dev/null
 	@for program in tracing/build http/schemathesis stock/go stock/node; do \
 	  "sidecar/cli/tests/$$program" > /dev/null; \
@@ -147,24 +169,24 @@ test-interop: sdks $(NEXTEST) ## Suite: stock clients, collector, OpenAPI tester
 	  sidecar/cli/tests/stock/grpc-java "$$folder/java" > /dev/null
 	@$(call suite,interop)
 
-test-upgrade: rust $(NEXTEST) ## Suite: a rolling upgrade from the last release, and back
+test-upgrade: rust $(NEXTEST) ## A rolling upgrade from the last release, and back
 	@sidecar/cli/tests/upgrade/baseline > /dev/null
 	@$(call suite,upgrade)
 
-test-backup: rust $(NEXTEST) ## Suite: backup and restore with two S3 servers and failing stores; needs root, Go and micromamba
+test-backup: rust $(NEXTEST) ## Backup and restore with two S3 servers and failing stores; needs root, Go and micromamba
 	@for server in gofakes3 seaweedfs; do tests/tools/s3 "$$server" > /dev/null; done
 	@$(call suite,backup)
 
-test-streams: rust $(NEXTEST) ## Suite: conditions, keys and queues under faults, Porcupine, an outside DCB suite; needs root and Go
+test-streams: rust $(NEXTEST) ## Conditions, keys and queues under faults, Porcupine, an outside DCB suite; needs root and Go
 	@tests/dcb/run --no-run
 	@$(call suite,streams)
 
-test-ui: rust $(NEXTEST) ## Suite: the web UI in a headless Chromium, with screenshots in target/ui; needs Node
+test-ui: rust $(NEXTEST) ## The web UI in a headless Chromium, with screenshots in target/ui; needs Node
 	@tests/tools/browser > /dev/null
 	@cargo build --locked --workspace --bin kubectl-synod
 	@$(call suite,ui)
 
-test-tools: rust $(NEXTEST) ## Suite: the tests of the benchmarks, the demo and the other test tools
+test-tools: rust $(NEXTEST) ## The tests of the benchmarks, the demo and the other test tools
 	@$(SUITE) check --all
 	@$(call suite,tools)
 	@go test -C tests/bench/applications ./...
@@ -175,35 +197,7 @@ test-all: ## verify, test, every suite, then sim, opsim, fuzz and chaos for FOR 
 suites: rust $(NEXTEST) ## List every test with its suite
 	@$(SUITE) list
 
-sdks: rust
-	@for language in go python typescript; do "sdk/$$language/install" > /dev/null; done
-
-lint: rust
-	@cargo fmt --all --check
-	@cargo clippy --workspace --all-targets --locked -- --deny warnings
-
-chaos: rust ## Inject random faults into a local Kubernetes under load: make chaos FOR=1h [SEED=7]
-	@tests/linearizability/build > /dev/null
-	@$(call test_cluster); $(call run,chaos) $(FOR) $(SEED)
-
-bench-operator: rust ## Measure the operator on a local Kubernetes; for its idle cost: BENCH_OPERATOR_ARGS='--many 500'
-	@$(call test_cluster,--release); $(call run,bench-operator) $(BENCH_OPERATOR_ARGS)
-
-verify: tools lint ## Check without changing: format, clippy, bans, licences, sources, generated files, suites
-	@$(DENY) --log-level warn check bans licenses sources
-	@$(call run,crdgen) --check
-	@$(SUITE) check
-
-advisories: rust $(DENY) ## Check the lock files against the current RustSec database; needs the internet
-	@failed=0; for manifest in Cargo.toml fuzz/Cargo.toml examples/kv-rust/Cargo.toml; do \
-	  $(DENY) --locked --manifest-path "$$manifest" check --config deny.toml advisories || failed=1; \
-	done; exit "$$failed"
-
-fix: rust ## Format the code and regenerate the generated files
-	@cargo fmt --all
-	@$(call run,crdgen)
-	@SYNOD_WRITE=1 cargo test --locked --workspace --test proto > /dev/null
-	@SYNOD_WRITE=1 cargo test --locked --workspace --test process --test operator -- --include-ignored _exports_what_ > /dev/null
+##@ Search for bugs: simulation, model checking and fault injection
 
 # How long `make sim` and `make torture` run, and `make fuzz` each target: 90s, 10m, 1h.
 FOR ?= 1m
@@ -259,13 +253,16 @@ powercut: rust ## Cut the power of all real members at once under load: make pow
 fault-pairs: rust ## Damage each file of a member while another is down; ONLY='wal-0 zero' selects cells
 	@SYNOD_FAULT_PAIRS='$(ONLY)' cargo test --locked --workspace --test process -- --nocapture --ignored torture::pairs
 
+chaos: rust ## Inject random faults into a local Kubernetes under load: make chaos FOR=1h [SEED=7]
+	@tests/linearizability/build > /dev/null
+	@$(call test_cluster); $(call run,chaos) $(FOR) $(SEED)
+
 cover: rust $(TARPAULIN) ## Line coverage of sidecar/log and sidecar/paxos by their tests and some simulator seeds
 	@'$(TARPAULIN)' tarpaulin --packages synod-log synod-paxos synod-sim --tests --engine llvm --skip-clean --locked \
 	  --target-dir target/cover --output-dir target/cover --out Lcov --include-files 'sidecar/log/src/*' 'sidecar/paxos/src/*' \
 	  --timeout 1800
 
-# The default measures README.md, etcd-nats.md and scale.md of docs/benchmarks; BENCH_ARGS selects other benchmarks.
-bench: BENCH_ARGS ?= all $(if $(QUICK),--short --report target/bench/short.json)
+##@ Benchmarks
 
 bench: rust ## Compare with etcd, NATS, PostgreSQL and Kafka on this machine: make bench, QUICK=1, or BENCH_ARGS='--help' for more
 	@cargo build --release --locked --package synod-cli --package synod-bench
@@ -295,9 +292,10 @@ bench-backup: rust ## Measure backup and restore, beside PostgreSQL's WAL replay
 	@cargo build --release --locked --package synod-cli --package synod-bench
 	@SYNOD_BENCH_S3="$$(tests/tools/s3 gofakes3)" SYNOD_BENCH_PROGRAM=target/release/synod target/release/synod-bench backup
 
-docs: rust $(MDBOOK) $(LYCHEE) ## Build the documentation site in target/docs/site, and check its links; needs Go, Python and Node
-	@cargo build --locked --workspace --bin synod --bin kubectl-synod
-	@docs/site/build '$(MDBOOK)' '$(LYCHEE)' $(BIN)
+bench-operator: rust ## Measure the operator on a local Kubernetes; for its idle cost: BENCH_OPERATOR_ARGS='--many 500'
+	@$(call test_cluster,--release); $(call run,bench-operator) $(BENCH_OPERATOR_ARGS)
+
+##@ Releases and dependencies
 
 release: rust ## Build images, install.yaml, chart, archives, SDK packages and SBOMs in target/dist; REGISTRY=HOST/PATH also pushes
 	@release/programs
@@ -312,13 +310,27 @@ dist: sbom
 	@cd target/dist && find . -maxdepth 1 -type f ! -name SHA256SUMS -printf '%P\n' | LC_ALL=C sort | xargs sha256sum | tee SHA256SUMS
 	@$(if $(REGISTRY),release/push target/dist)
 
-install: rust ## Build and push the images, and install the operator with kubectl: make install REGISTRY=HOST/PATH
-	@release/install '$(REGISTRY)'
-
 sbom: rust $(CYCLONEDX) ## Write the SBOMs (CycloneDX) of the sidecar and the operator to target/sbom; needs Node
 	@tests/supply/sbom '$(CYCLONEDX)' $(SBOM_ARGS)
 
+advisories: rust $(DENY) ## Check the lock files against the current RustSec database; needs the internet
+	@failed=0; for manifest in Cargo.toml fuzz/Cargo.toml examples/kv-rust/Cargo.toml; do \
+	  $(DENY) --locked --manifest-path "$$manifest" check --config deny.toml advisories || failed=1; \
+	done; exit "$$failed"
+
+try-arm64: rust ## Cross-compile for ARM64, and run the job of `make try` under qemu-user
+	@tests/try/arm64 $(TARGET)/arm64
+
 tools: rust $(NEXTEST) $(DENY) ## Install the test runner and the dependency checker, once
+
+# Prerequisites of the targets above.
+
+sdks: rust
+	@for language in go python typescript; do "sdk/$$language/install" > /dev/null; done
+
+lint: rust
+	@cargo fmt --all --check
+	@cargo clippy --workspace --all-targets --locked -- --deny warnings
 
 $(NEXTEST) $(DENY) $(FUZZ) $(TARPAULIN) $(CYCLONEDX) $(MDBOOK) $(LYCHEE): | rust
 	@tests/tools/install '$(patsubst %/bin/,%,$(dir $@))'
