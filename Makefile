@@ -3,7 +3,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-SUITES := test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade test-backup test-streams test-ui test-tools
+SUITES := test-workspace test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade test-backup test-streams test-ui test-tools
 .PHONY: help try demo demo-down cluster cluster-down test $(SUITES) test-all suites lint verify advisories fix tools rust
 .PHONY: sdks chaos bench-operator bench bench-applications bench-page bench-backup bench-history bench-jobs bench-tiering sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
 .PHONY: spec fault-pairs try-arm64 test-external external-suite
@@ -45,14 +45,15 @@ help:
 ##@ Every day
 
 try: rust ## Build target/bin/synod, and append while the leader is killed; needs no root or Kubernetes
-	@cargo build --locked --profile try --package synod-cli --bin synod
-	@tests/try/run $(TARGET)/try
+	@cargo build --locked --profile try --workspace --bin synod
+	@mkdir -p target/bin && ln -sfr $(TARGET)/try/synod target/bin/synod
+	@tests/try/run target/bin
 
-# The test tools that `make test` does not compile; `make test-tools` runs their own tests.
-TOOLS := synod-bench synod-demo synod-e2e synod-mutants synod-search
+# It reuses the build of `make try`; with TEST_PROFILE=dev, that of the suites, which is incremental.
+TEST_PROFILE ?= try
 
-test: rust ## Run the tests for every change; needs Rust and a C compiler, and no root
-	@cargo test --locked --workspace $(TOOLS:%=--exclude %) --no-fail-fast
+test: rust ## Test the core, the storage, real processes and the operator; needs Rust and a C compiler, and no root
+	@tests/suites/run-default $(TEST_PROFILE)
 
 fix: rust ## Format the code and regenerate the generated files
 	@cargo fmt --all
@@ -90,12 +91,19 @@ demo-down: rust ## Remove the demo's cluster and everything that belongs to it
 
 ##@ Test suites (ONLY=TEXT selects tests by name; docs/testing.md says when to run which)
 
+# The test tools, which only the suites that use them compile; `make test-tools` runs their own tests.
+TOOLS := synod-bench synod-demo synod-e2e synod-mutants synod-search
+
 # The named suites: docs/testing.md says what each needs. ONLY=TEXT runs the tests whose name contains TEXT.
 # Each target first installs what its tests use, because tests have a timeout and downloads must not count towards it.
 SUITE := export SYNOD_NEXTEST='$(NEXTEST)'; $(call run,synod-suites)
 suite = $(SUITE) run $(1) $(if $(ONLY),--only '$(ONLY)')
 
-test-process: rust $(NEXTEST) ## The tests of real processes that `make test` leaves out; needs root and Python
+test-workspace: rust $(NEXTEST) ## The other fast tests of all crates: unit tests, both simulators, doctests; needs no root
+	@$(call suite,workspace)
+	@cargo test --locked --workspace $(TOOLS:%=--exclude %) --doc
+
+test-process: rust $(NEXTEST) ## The slower tests of real processes; needs root and Python
 	@sdk/python/install > /dev/null
 	@tests/tools/prometheus > /dev/null
 	@sidecar/member/tests/instructions/valgrind > /dev/null

@@ -18,6 +18,7 @@ jobs:
       matrix:
         make:
           - advisories
+          - try test
           - test-simulation
           - test-tools
           - test-e2e

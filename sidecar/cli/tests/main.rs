@@ -1,14 +1,12 @@
-//! Tests that start the program `synod` as real processes.
+//! Tests that start the program `synod` as real processes. Those that `make test` compiles are in `smoke/`.
 #![allow(clippy::unwrap_used)]
 
 mod amnesia;
 mod backup;
 mod bad_input;
-mod catch_up;
 mod checkpoints;
 mod cli_misuse;
 mod client;
-mod cluster;
 mod commands;
 mod common;
 mod connections;
@@ -18,7 +16,6 @@ mod damaged_rows;
 mod deletion;
 mod dialling;
 mod duplicate_identity;
-mod exactly_once;
 mod full_disk;
 mod guides;
 mod history;

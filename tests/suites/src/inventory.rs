@@ -72,7 +72,7 @@ pub(crate) fn list(program: &Path, tools: &[&str]) -> Result<Vec<Test>> {
     let mut tests = Vec::new();
     for (id, binary) in listing.rust_suites {
         let suites = declared_suites(&binary)?;
-        let usual = if TOOLS.contains(&binary.package_name.as_str()) { Suite::Tools } else { Suite::Default };
+        let usual = Suite::of_executable(&binary.package_name, &id);
         for (name, case) in binary.testcases {
             let declared = suites.get(&name);
             let needs = declared.and_then(|declared| declared.needs);

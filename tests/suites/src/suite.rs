@@ -8,12 +8,19 @@ use std::fmt;
 pub(crate) const TOOLS: [&str; 5] =
     ["synod-bench", "synod-demo", "synod-e2e", "synod-mutants", "synod-search"];
 
+/// The executables of [`Suite::Default`], by nextest's ids.
+fn default_executables() -> impl Iterator<Item = &'static str> {
+    include_str!("../default.txt").lines().filter(|line| !line.starts_with('#'))
+}
+
 /// A named set of tests. `make test-NAME` installs what the suite needs and runs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Suite {
-    /// Every test that is not ignored, except those of the test tools: `make test`
+    /// The core, the storage, a cluster of processes and the operator's decisions: `make test`
     Default,
+    /// Every other test that is not ignored, except those of the test tools
+    Workspace,
     /// Real processes, beyond those of the default suite
     Process,
     /// The full fixed seed ranges of both simulators, and exhaustive storage faults
@@ -67,6 +74,17 @@ impl Declaration {
 }
 
 impl Suite {
+    /// The suite of an executable's tests that are not ignored.
+    pub(crate) fn of_executable(package: &str, executable: &str) -> Suite {
+        if TOOLS.contains(&package) {
+            Suite::Tools
+        } else if default_executables().any(|listed| listed == executable) {
+            Suite::Default
+        } else {
+            Suite::Workspace
+        }
+    }
+
     /// The suite that the reason of an `#[ignore]` attribute names, if it names one.
     fn from_reason(reason: &str) -> Option<Suite> {
         let suite = Suite::from_str(reason.strip_prefix("suite: ")?, false).ok()?;
@@ -112,8 +130,46 @@ mod tests {
     }
 
     #[test]
-    fn make_test_leaves_out_exactly_the_tools() {
+    fn the_makefile_lists_the_same_tools() {
         assert!(include_str!("../../../Makefile").contains(&format!("\nTOOLS := {}\n", TOOLS.join(" "))));
+    }
+
+    /// The libraries that a selection of packages links, each with its features.
+    fn libraries(selection: &[String], edges: &str) -> std::collections::BTreeSet<String> {
+        let mut command = std::process::Command::new("cargo");
+        command.args([
+            "tree",
+            "--locked",
+            "--prefix=none",
+            "--format={p} [{f}]",
+            "--edges=no-proc-macro",
+            "--edges",
+            edges,
+        ]);
+        let tree = crate::inventory::output(command.args(selection)).unwrap();
+        tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+    }
+
+    /// One feature more or less in a library would compile most of the product a second time.
+    #[test]
+    fn make_test_selects_the_features_that_make_try_has_built() {
+        let name = |library: &str| library.split(" [").next().unwrap().to_owned();
+        let workspace = ["--workspace".to_owned()];
+        let product = libraries(&["--package=synod-cli".to_owned()], "normal");
+        let built = libraries(&workspace, "normal");
+        let unit: Vec<_> = default_executables()
+            .filter(|id| !id.contains("::"))
+            .map(|id| format!("--package={id}"))
+            .collect();
+        for selection in [&workspace[..], &unit] {
+            for library in libraries(selection, "normal,dev").difference(&built) {
+                let is_in_product = product.iter().any(|used| name(used) == name(library));
+                assert!(
+                    !is_in_product,
+                    "{library} has other features than in `make try`: see sidecar/cli/Cargo.toml"
+                );
+            }
+        }
     }
 
     /// A suite that no command runs would drop its tests silently.
