@@ -1,6 +1,6 @@
 """Prints how much a second an asyncio client gets done at the leader of three members on this machine, in a table.
 
-SYNOD=target/debug/synod sdk/python/python sdk/python/rates.py [SECONDS]
+sdk/python/python sdk/python/rates.py [SECONDS]
 
 In brackets is how much it gets done in a second of its own processor time: this does not depend on what else runs.
 """

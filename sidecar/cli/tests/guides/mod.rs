@@ -27,6 +27,11 @@ fn works(name: &str) -> TempDir {
     for profile in ["target/debug", "target/try"] {
         symlink(Path::new(env!("CARGO_BIN_EXE_synod")).parent().unwrap(), folder.join(profile)).unwrap();
     }
+    // A page that runs `make try` must get its program from that. The others say that the reader has run it.
+    if !fs::read_to_string(root.join(name)).unwrap().contains("\nmake try\n") {
+        fs::create_dir(folder.join("target/bin")).unwrap();
+        symlink(env!("CARGO_BIN_EXE_synod"), folder.join("target/bin/synod")).unwrap();
+    }
     fs::create_dir(&tools).unwrap();
     for (tool, script) in TOOL_STUBS {
         fs::write(tools.join(tool), script).unwrap();
@@ -49,6 +54,12 @@ fn readme() {
 #[ignore = "suite: interop"]
 fn start() {
     works("docs/guides/start.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn concepts() {
+    works("docs/guides/concepts.md");
 }
 
 #[test]

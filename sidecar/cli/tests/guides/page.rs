@@ -31,6 +31,7 @@ const END: &str = "-- end of block --";
 pub(crate) const PAGES: &[&str] = &[
     "README.md",
     "docs/guides/start.md",
+    "docs/guides/concepts.md",
     "docs/guides/typescript.md",
     "docs/guides/deploy.md",
     "docs/guides/remote.md",
