@@ -174,7 +174,7 @@ func (r report) cloudEvidence() table {
 // summary is the table of the project's README.
 func (r report) summary() table {
 	t := table{append([]string{"a second"}, published...)}
-	for _, work := range []workload{loneCommands, manyCommands, loneAppends, manyAppends} {
+	for _, work := range []workload{loneCommands, manyCommands, loneAppends, manyAppends, conditional} {
 		row := []string{work.name}
 		for _, system := range published {
 			row = append(row, r.sample(local, work, system).rates().cell())

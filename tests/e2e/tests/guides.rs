@@ -6,10 +6,13 @@ mod page;
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use page::{On, PAGES, Shell, follow, runbooks_of};
 use synod_e2e::Test;
 use synod_e2e::s3::S3Server;
+
+const README: &str = "README.md";
 
 /// The operator is installed once for all tests. The manifests that a page installs are rendered and
 /// validated by the API server, but not kept.
@@ -45,17 +48,6 @@ fn guides_work_on_kubernetes() {
     let test = Test::new("guides");
     test.install_operator();
     let root = synod_e2e::root();
-    let (kubectl, helm) = (test.cluster.kubectl(), test.cluster.helm());
-    let folder_of = |program: &std::ffi::OsStr| Path::new(program).parent().unwrap().display().to_string();
-    let path = [
-        folder_of(kubectl.get_program()),
-        folder_of(helm.get_program()),
-        root.join("target/debug").display().to_string(),
-        std::env::var("PATH").unwrap(),
-    ];
-    let config = test.local().kubeconfig().display().to_string();
-    let environment =
-        [("PATH", path.join(":")), ("KUBECONFIG", config), ("NAMESPACE", test.namespace.clone())];
     let journal = test.image("journal");
     // The program that docs/guides/state-machines.md builds.
     let kv = test.example_image("kv-go");
@@ -72,22 +64,54 @@ fn guides_work_on_kubernetes() {
             .replace("/namespaces/default/pods/", &pods)
     };
     // Objects that one page creates are there for the next one.
-    for page in PAGES.iter().map(ToString::to_string).chain(runbooks_of(&root)) {
-        let folder = root.join("target/e2e/guides").join(&page);
-        let _ = fs::remove_dir_all(&folder);
-        fs::create_dir_all(&folder).unwrap();
-        let mut shell = Shell::start(&root, &folder, &environment);
-        let (output, code) = shell.run(&folder, SETUP, true);
-        assert_eq!(code, "0", "{output}");
-        follow(&root, &page, On::Cluster, &folder, &mut shell, known);
-        // Including the files for Prometheus.
-        for file in fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path()) {
-            if file.extension().is_some_and(|ending| ending == "yaml") {
-                let text = fs::read_to_string(&file).unwrap();
-                for document in serde_yaml::Deserializer::from_str(&text) {
-                    let value: Result<serde_yaml::Value, _> = serde::Deserialize::deserialize(document);
-                    assert!(value.is_ok(), "{}: {value:?}", file.display());
-                }
+    let guides = PAGES.iter().filter(|page| **page != README).map(ToString::to_string);
+    for page in guides.chain(runbooks_of(&root)) {
+        follow_on_cluster(&test, &page, known);
+    }
+}
+
+#[test]
+#[ignore = "suite: e2e, needs: the local cluster"]
+fn readme_works_on_kubernetes() {
+    let test = Test::new("readme");
+    test.install_operator();
+    // The nodes pull no images, so this machine's curl stands in for the public image.
+    let root = synod_e2e::root();
+    let mut build = Command::new(root.join("target/debug/synod-cluster"));
+    build.arg("--root").arg(&root).args(["image", "--name", &test.local().layout().name, "curl:1"]);
+    build.args(["--add", "/usr/bin/curl:/bin/curl", "--add", "/bin/sleep:/bin/sleep", "--", "/bin/curl"]);
+    assert!(build.status().unwrap().success(), "{build:?}");
+    follow_on_cluster(&test, README, |text| text.replace("curlimages/curl", "localhost/curl:1"));
+}
+
+/// Runs a page's commands in the test's namespace. `known` replaces the page's placeholders.
+fn follow_on_cluster(test: &Test, page: &str, known: impl Fn(&str) -> String) {
+    let root = synod_e2e::root();
+    let (kubectl, helm) = (test.cluster.kubectl(), test.cluster.helm());
+    let folder_of = |program: &std::ffi::OsStr| Path::new(program).parent().unwrap().display().to_string();
+    let path = [
+        folder_of(kubectl.get_program()),
+        folder_of(helm.get_program()),
+        root.join("target/debug").display().to_string(),
+        std::env::var("PATH").unwrap(),
+    ];
+    let config = test.local().kubeconfig().display().to_string();
+    let environment =
+        [("PATH", path.join(":")), ("KUBECONFIG", config), ("NAMESPACE", test.namespace.clone())];
+    let folder = root.join("target/e2e/guides").join(page);
+    let _ = fs::remove_dir_all(&folder);
+    fs::create_dir_all(&folder).unwrap();
+    let mut shell = Shell::start(&root, &folder, &environment);
+    let (output, code) = shell.run(&folder, SETUP, true);
+    assert_eq!(code, "0", "{output}");
+    follow(&root, page, On::Cluster, &folder, &mut shell, known);
+    // Including the files for Prometheus.
+    for file in fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path()) {
+        if file.extension().is_some_and(|ending| ending == "yaml") {
+            let text = fs::read_to_string(&file).unwrap();
+            for document in serde_yaml::Deserializer::from_str(&text) {
+                let value: Result<serde_yaml::Value, _> = serde::Deserialize::deserialize(document);
+                assert!(value.is_ok(), "{}: {value:?}", file.display());
             }
         }
     }
