@@ -4,6 +4,8 @@ mod architecture;
 mod citations;
 mod decisions;
 mod documentation;
+mod figures;
+mod guides;
 mod images;
 mod imports;
 mod release;
