@@ -88,14 +88,18 @@ fn page_response<T>(page: Page<T>) -> Response<T> {
     response
 }
 
-/// Implements a service trait: its unary RPCs by the named methods of [`Service`], the others as written.
+/// Implements a service trait. A line `rpc(Request) -> Response = method;` implements an RPC by that method of [`Service`],
+/// and `= method, convert;` also names the function that makes a response of its result. Other items follow as written.
 macro_rules! adapt {
-    ($service:ident { $($rpc:ident($request:ty) -> $response:ty = $method:ident;)* } $($others:tt)*) => {
+    (@convert) => { Response::new };
+    (@convert $convert:ident) => { $convert };
+    ($service:ident { $($rpc:ident($request:ty) -> $response:ty = $method:ident $(, $convert:ident)?;)* } $($others:tt)*) => {
         #[tonic::async_trait]
         impl $service for Adapter {
             $(async fn $rpc(&self, request: Request<$request>) -> RpcResult<$response> {
                 let (context, request) = split_request(request);
-                Ok(Response::new(self.service.$method(&context, request).await?))
+                let convert = adapt!(@convert $($convert)?);
+                Ok(convert(self.service.$method(&context, request).await?))
             })*
             $($others)*
         }
@@ -110,6 +114,9 @@ adapt! {
         tail(TailRequest) -> TailResponse = tail;
         list_types(ListTypesRequest) -> ListTypesResponse = list_types;
         list_streams(ListStreamsRequest) -> ListStreamsResponse = list_streams;
+        read(ReadRequest) -> ReadResponse = read, page_response;
+        read_batch(ReadBatchRequest) -> ReadBatchResponse = read_batch, page_response;
+        subscribe(SubscribeRequest) -> RpcStream<SubscribeResponse> = subscribe_encoded, streaming_response;
     }
     type AppendStreamStream = append_stream::Responses;
     type SubscribeStream = RpcStream<SubscribeResponse>;
@@ -121,21 +128,6 @@ adapt! {
         }
         let (context, requests) = split_request(request);
         Ok(Response::new(append_stream::serve(self.clone(), context, requests)))
-    }
-
-    async fn read(&self, request: Request<ReadRequest>) -> RpcResult<ReadResponse> {
-        let (context, request) = split_request(request);
-        Ok(page_response(self.service.read(&context, request).await?))
-    }
-
-    async fn read_batch(&self, request: Request<ReadBatchRequest>) -> RpcResult<ReadBatchResponse> {
-        let (context, request) = split_request(request);
-        Ok(page_response(self.service.read_batch(&context, request).await?))
-    }
-
-    async fn subscribe(&self, request: Request<SubscribeRequest>) -> RpcResult<Self::SubscribeStream> {
-        let (context, request) = split_request(request);
-        Ok(streaming_response(self.service.subscribe_encoded(&context, request).await?))
     }
 }
 
@@ -176,33 +168,18 @@ adapt! {
         release(ReleaseLockRequest) -> ReleaseLockResponse = release_lock;
         get(GetLockRequest) -> GetLockResponse = get_lock;
         list(ListLocksRequest) -> ListLocksResponse = list_locks;
+        watch(WatchLockRequest) -> RpcStream<WatchLockResponse> = watch_lock, streaming_response;
     }
     type WatchStream = RpcStream<WatchLockResponse>;
-
-    async fn watch(&self, request: Request<WatchLockRequest>) -> RpcResult<Self::WatchStream> {
-        let (context, request) = split_request(request);
-        Ok(streaming_response(self.service.watch_lock(&context, request).await?))
-    }
 }
 
 adapt! {
-    Tables {}
+    Tables {
+        get(GetRowsRequest) -> GetRowsResponse = get_rows, page_response;
+        list(ListRowsRequest) -> ListRowsResponse = list_rows, page_response;
+        watch(WatchTableRequest) -> RpcStream<WatchTableResponse> = watch_table, streaming_response;
+    }
     type WatchStream = RpcStream<WatchTableResponse>;
-
-    async fn get(&self, request: Request<GetRowsRequest>) -> RpcResult<GetRowsResponse> {
-        let (context, request) = split_request(request);
-        Ok(page_response(self.service.get_rows(&context, request).await?))
-    }
-
-    async fn list(&self, request: Request<ListRowsRequest>) -> RpcResult<ListRowsResponse> {
-        let (context, request) = split_request(request);
-        Ok(page_response(self.service.list_rows(&context, request).await?))
-    }
-
-    async fn watch(&self, request: Request<WatchTableRequest>) -> RpcResult<Self::WatchStream> {
-        let (context, request) = split_request(request);
-        Ok(streaming_response(self.service.watch_table(&context, request).await?))
-    }
 }
 
 adapt! {
@@ -219,17 +196,13 @@ adapt! {
         resume(ResumeRequest) -> ResumeResponse = resume_checkpoint;
         list(ListCheckpointsRequest) -> ListCheckpointsResponse = list_checkpoints;
         delete(DeleteCheckpointsRequest) -> DeleteCheckpointsResponse = delete_checkpoints;
+        fetch(FetchCheckpointRequest) -> RpcStream<FetchCheckpointResponse> = fetch_checkpoint, streaming_response;
     }
     type FetchStream = RpcStream<FetchCheckpointResponse>;
 
     async fn save(&self, request: Request<Streaming<SaveCheckpointRequest>>) -> RpcResult<SaveCheckpointResponse> {
         let (context, parts) = split_request(request);
         checkpoint_upload::receive(&self.service, &context, parts).await.map(Response::new)
-    }
-
-    async fn fetch(&self, request: Request<FetchCheckpointRequest>) -> RpcResult<Self::FetchStream> {
-        let (context, request) = split_request(request);
-        Ok(streaming_response(self.service.fetch_checkpoint(&context, request).await?))
     }
 }
 
@@ -239,11 +212,7 @@ adapt! {
         history(HistoryRequest) -> HistoryResponse = history;
         members(MembersRequest) -> MembersResponse = members;
         server_info(ServerInfoRequest) -> ServerInfoResponse = server_info;
+        watch_role(WatchRoleRequest) -> RpcStream<WatchRoleResponse> = watch_role, streaming_response;
     }
     type WatchRoleStream = RpcStream<WatchRoleResponse>;
-
-    async fn watch_role(&self, request: Request<WatchRoleRequest>) -> RpcResult<Self::WatchRoleStream> {
-        let (context, request) = split_request(request);
-        Ok(streaming_response(self.service.watch_role(&context, request).await?))
-    }
 }
