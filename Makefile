@@ -177,7 +177,7 @@ test-interop: sdks $(NEXTEST) ## Stock clients, collector, OpenAPI tester, examp
 	  sidecar/cli/tests/stock/grpc-java "$$folder/java" > /dev/null
 	@$(call suite,interop)
 
-test-upgrade: rust $(NEXTEST) ## A rolling upgrade from the last release, and back
+test-upgrade: rust $(NEXTEST) ## A rolling upgrade within one minor version, and back
 	@sidecar/cli/tests/upgrade/baseline > /dev/null
 	@$(call suite,upgrade)
 
