@@ -67,7 +67,7 @@ impl TermHash {
     }
 }
 
-/// The secret with which a log hashes names. Whoever knows it can search for names that collide.
+/// The secret with which a log hashes names. Anyone who knows it can search for names that collide.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct TermKey(pub [u8; 16]);
 

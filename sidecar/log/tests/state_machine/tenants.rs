@@ -116,3 +116,22 @@ fn requests_count_for_retention_neither_alone_nor_beside_an_append() {
     command(&mut state, append(Identity::None, None, &"x".repeat(200))).0.unwrap();
     assert!(state.exceeds_retention(&point, 1));
 }
+
+#[test]
+fn versions_of_a_grant_have_one_order() {
+    use synod_log::state_machine::queues::GrantFreshness::{Current, Newer, Outdated};
+    use synod_log::state_machine::queues::GrantVersion;
+    use synod_log::{ClusterId, Time};
+
+    let version =
+        |categories, time| GrantVersion { log: ClusterId([1; 16]), categories, modified: Time(time) };
+    let freshness = |own: GrantVersion, recorded| own.freshness(Some(recorded), Time(100));
+    assert_eq!(freshness(version(1, 10), version(2, 20)), Outdated);
+    assert_eq!(freshness(version(2, 10), version(2, 20)), Current);
+    assert_eq!(freshness(version(2, 30), version(2, 20)), Newer, "a change was reverted");
+    assert_eq!(freshness(version(1, 20), version(2, 20)), Outdated, "a tie has one winner");
+    assert_eq!(freshness(version(2, 20), version(1, 20)), Newer);
+    assert_eq!(freshness(version(1, 10), version(2, u64::MAX)), Newer, "a clock was far ahead");
+    let of_source = GrantVersion { log: ClusterId([2; 16]), ..version(2, 20) };
+    assert_eq!(freshness(version(1, 10), of_source), Newer, "the log was restored");
+}

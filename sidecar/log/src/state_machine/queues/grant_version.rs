@@ -7,6 +7,9 @@
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::types::{ClusterId, Time};
 
+/// A recorded time that is further in the future is disregarded, or it would stop the queue until then.
+const MAX_CLOCK_SKEW_MICROS: u64 = 10 * 60 * 1_000_000;
+
 /// Identifies the categories that a grant may read according to one access file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GrantVersion {
@@ -30,16 +33,21 @@ pub enum GrantFreshness {
 }
 
 impl GrantVersion {
-    /// Compares a member's version with the `recorded` one.
-    pub fn freshness(self, recorded: Option<GrantVersion>) -> GrantFreshness {
+    /// Compares a member's version with the `recorded` one, at the member's wall-clock time `now`.
+    pub fn freshness(self, recorded: Option<GrantVersion>, now: Time) -> GrantFreshness {
         let Some(recorded) = recorded.filter(|recorded| recorded.log == self.log) else {
             return GrantFreshness::Newer;
         };
-        if recorded.categories == self.categories {
+        // The hash breaks a tie, or two members would overwrite each other. A later file counts even with the same categories:
+        // after a change and its revert, a member that still has the change must not win.
+        if (self.modified, self.categories) > (recorded.modified, recorded.categories) {
+            return GrantFreshness::Newer;
+        }
+        if self.categories == recorded.categories {
             return GrantFreshness::Current;
         }
-        // Some tools give every file the same time. A tie must not stop the queue permanently.
-        if self.modified >= recorded.modified { GrantFreshness::Newer } else { GrantFreshness::Outdated }
+        let is_from_wrong_clock = recorded.modified.0 > now.0 + MAX_CLOCK_SKEW_MICROS;
+        if is_from_wrong_clock { GrantFreshness::Newer } else { GrantFreshness::Outdated }
     }
 
     pub(super) fn write(&self, w: &mut Writer) {

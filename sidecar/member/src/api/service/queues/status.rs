@@ -9,6 +9,7 @@ use crate::net::access::Categories;
 use crate::replica::driver::Handle;
 use crate::replica::log_view::ReadView;
 use crate::replica::shared::Shared;
+use crate::runtime::clock;
 use std::sync::Arc;
 use synod_log::history::Range;
 use synod_log::resolver::QueueProgress;
@@ -120,7 +121,7 @@ impl QueueState {
     /// Whether this member may search for jobs by its own version of the grant.
     pub(super) fn grant_freshness(&self) -> GrantFreshness {
         match self.grant_version {
-            Some(version) => version.freshness(self.config.grant_version),
+            Some(version) => version.freshness(self.config.grant_version, clock::system_time()),
             None => GrantFreshness::Current,
         }
     }
