@@ -168,8 +168,8 @@ impl Node {
     fn halt_as_diverged(&mut self, at: ChainPoint) {
         self.shared.emit_notice(Notice::Diverged { slot: at.slot });
         self.lifecycle = MemberState::Halted(format!(
-            "the members' states differ at slot {} and no quorum agrees: no member serves requests; keep all volumes and \
-             compare the members' exports",
+            "the members' states differ at slot {} and no quorum agrees: this member has stopped serving; do not restart it, \
+             keep all volumes, check whether the others serve, and compare the members' exports",
             at.slot
         ));
         self.deactivate("the members' states differ");
