@@ -388,12 +388,21 @@ pub(super) fn fsck(options: &InspectOptions) -> anyhow::Result<()> {
     if healthy {
         return Ok(());
     }
-    let found = format!(
+    Err(AlreadyReported(advice(&damaged)).into())
+}
+
+/// What to do about the findings of `fsck`.
+fn advice(findings: &[String]) -> String {
+    // Every member computes the same state, so a new volume would not help, and would cost a copy of the log.
+    if findings.iter().any(|finding| finding.contains(synod_log::Violation::PREFIX)) {
+        return "the replicated state is inconsistent, which is a bug in Synod and may affect every member: keep all \
+                volumes, take a backup, and report it".to_owned();
+    }
+    format!(
         "{} of this disk are damaged: start the member, it fetches what others have; or remove it and give it an \
          empty volume",
-        damaged.len()
-    );
-    Err(AlreadyReported(found).into())
+        findings.len()
+    )
 }
 
 /// The last index if every value that the disk has accepted without a gap is chosen; `None` if there is no retained entry

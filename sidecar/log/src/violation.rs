@@ -4,12 +4,17 @@ use alloc::string::String;
 
 /// An invariant that does not hold. It is a value and not a panic, so that `synod fsck` can report it and continue.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("an invariant of the {part} is violated: {rule}")]
+#[error("{prefix} {part} is violated: {rule}", prefix = Violation::PREFIX)]
 pub struct Violation {
     /// The part of the state, such as `manifest` or `queues`.
     pub part: &'static str,
     /// What is wrong, with the values that were found.
     pub rule: String,
+}
+
+impl Violation {
+    /// The beginning of each message.
+    pub const PREFIX: &str = "an invariant of the";
 }
 
 /// Returns a [`Violation`] with a formatted message, unless the condition holds.
