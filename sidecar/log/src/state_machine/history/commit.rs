@@ -19,7 +19,7 @@ use sha2::{Digest as _, Sha256};
 enum CommitConflict {
     /// The log has a new archive, which lacks a file that the task replaces.
     InputNotArchived,
-    /// The retention rules or the settings have changed.
+    /// The rules have a new version: they or the settings have changed, a grace period has ended, or timers were released.
     RulesChanged,
     /// A consumer or checkpoint was created or moved back, to before a removed entry.
     ReaderNeedsEntry,
@@ -213,7 +213,7 @@ impl SystemState {
         self.history.end_task();
     }
 
-    /// Why the outcome must not be committed; `None` if all that it removes may still be removed.
+    /// Why the outcome must not be committed; `None` if its inputs are archived, and all that it removes may still be removed.
     fn commit_conflict(&self, task: &Task, outcome: &Outcome) -> Option<CommitConflict> {
         if !self.are_archived(self.history.manifest.files_in(task.range)) {
             return Some(CommitConflict::InputNotArchived);

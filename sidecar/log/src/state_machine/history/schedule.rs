@@ -28,13 +28,13 @@ pub(super) enum RewriteReason {
     /// It was last examined by other rules, or never.
     RulesChanged,
     /// Entries with a deadline have reached it: a `maxAge`, the deduplication window, or the due time of a timer.
-    MaxAge,
+    Deadline,
     /// The default retention has passed enough of its entries.
     DefaultRetention,
     /// Consumers and checkpoints have passed expired entries that they held.
     ReadersAdvanced,
     /// Queues may have finished expired jobs that they held.
-    JobsFinished,
+    JobsRecheck,
 }
 
 fn within_volume(bytes: u64, volume: u64) -> u64 {
@@ -208,7 +208,8 @@ impl SystemState {
         None
     }
 
-    /// Why the file with this summary is due for a rewrite; `None` if it is not. Readers hold the entries after `reader_hold`.
+    /// Why the file with this summary is due for a rewrite because entries have expired. Readers hold the entries after
+    /// `reader_hold`. Purges, merges and the rules `keepLast` and `maxIdle` are scheduled separately.
     ///
     /// A rewrite copies the whole file, so it waits until it frees about half of what may expire. Deadlines keep the last few
     /// entries from staying forever. This only schedules the work: the task decides on each entry.
@@ -216,10 +217,10 @@ impl SystemState {
         if expiry.rules_version != Some(self.history.rules.version) {
             return Some(RewriteReason::RulesChanged);
         }
-        let is_past_max_age = expiry.due_at.is_some_and(|due| due <= self.log_time);
-        inject!(SealedEntriesNeverExpire, is_past_max_age = false);
-        if is_past_max_age {
-            return Some(RewriteReason::MaxAge);
+        let is_past_deadline = expiry.due_at.is_some_and(|due| due <= self.log_time);
+        inject!(SealedEntriesNeverExpire, is_past_deadline = false);
+        if is_past_deadline {
+            return Some(RewriteReason::Deadline);
         }
         if let Some(kept) = expiry.kept_by_default {
             let is_half_expired = kept.is_half_passed_by(self.default_cutoff(1));
@@ -240,7 +241,7 @@ impl SystemState {
         if let Some(jobs) = expiry.held_by_queues
             && (has_waited_long || self.are_half_finished(jobs, expiry))
         {
-            return Some(RewriteReason::JobsFinished);
+            return Some(RewriteReason::JobsRecheck);
         }
         None
     }

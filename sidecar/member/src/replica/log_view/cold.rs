@@ -156,7 +156,7 @@ impl FetchPlan {
         }
     }
 
-    /// Adds a block, and returns whether there is room for more.
+    /// Adds a block, to the last run if that is near.
     fn add(&mut self, file: &HistoryFile, block: Range<u64>) {
         // Fetching a small gap costs less than another request. The block may be on either side of the run.
         if let Some(run) = self.runs.last_mut()
