@@ -47,6 +47,8 @@ pub(super) struct Filter<'a> {
     expiry: Expiry,
     /// The log time at which the last of the entries with a deadline expires.
     last_expiry: Duration,
+    /// The wall-clock time of the current entry.
+    entry_time: Time,
     /// The number and the size of the remaining entries.
     entries: u64,
     entry_bytes: u64,
@@ -70,6 +72,7 @@ impl<'a> Filter<'a> {
             outcome: Outcome::default(),
             expiry: Expiry { rules_version: Some(rules.version), examined_at: *now, ..Expiry::default() },
             last_expiry: Duration::ZERO,
+            entry_time: Time(0),
             entries: 0,
             entry_bytes: 0,
         })
@@ -91,6 +94,7 @@ impl<'a> Filter<'a> {
         index: Index,
         LogEntry { time, mut entry }: LogEntry,
     ) -> Option<(Index, LogEntry)> {
+        self.entry_time = time.unwrap_or_default();
         self.streams.advance(&entry);
         if entry.system_kind() == Some(SystemEntryKind::KeyOnly) {
             // An earlier task has removed the entry. Readers do not see its stub, so dropping that is no change for them.
@@ -263,7 +267,9 @@ impl<'a> Filter<'a> {
     /// exponential backoff.
     fn recheck_after_tick(&mut self, index: Index, tick: u64) {
         let due_time = due::tick_time(tick);
-        let clock = self.task.due_clock.unwrap_or(Time::LATEST);
+        // The due clock stands still while no timer is due, so it may be decades behind. Counted from the entry's own time, the
+        // wait is no longer than the timer's delay.
+        let clock = self.task.due_clock.unwrap_or(Time::LATEST).max(self.entry_time);
         let distance = Duration::from_micros(due_time.0.abs_diff(clock.0)) + MIN_TIMER_RECHECK;
         let wait = if due_time > clock { distance } else { distance.min(MAX_TIMER_RECHECK) };
         let expiry = log_time_after(self.task.liveness.now, wait);
