@@ -6,7 +6,7 @@ SHELL := /bin/bash
 SUITES := test-workspace test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade test-backup test-streams test-ui test-tools
 .PHONY: help try demo demo-down cluster cluster-down test $(SUITES) test-all suites lint verify advisories fix tools rust
 .PHONY: sdks chaos bench-operator bench bench-applications bench-page bench-backup bench-history bench-jobs bench-tiering sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
-.PHONY: spec fault-pairs try-arm64 test-external external-suite
+.PHONY: archive-sim spec fault-pairs try-arm64 test-external external-suite
 .PHONY: cover docs sbom release dist install
 # Targets share target/ and the local Kubernetes.
 .NOTPARALLEL:
@@ -200,7 +200,7 @@ test-tools: rust $(NEXTEST) ## The tests of the benchmarks, the demo and the oth
 	@go test -C tests/bench/applications ./...
 
 test-all: ## verify, test, every suite, then sim, opsim, fuzz and chaos for FOR each; takes hours
-	@$(MAKE) --no-print-directory --keep-going test verify $(SUITES) spec sim opsim fuzz chaos
+	@$(MAKE) --no-print-directory --keep-going test verify $(SUITES) spec sim opsim archive-sim fuzz chaos
 
 suites: rust $(NEXTEST) ## List every test with its suite
 	@$(SUITE) list
@@ -231,7 +231,12 @@ opsim: rust ## Simulate the operator with fresh seeds: make opsim FOR=10m, or SE
 opsim-explain: rust ## Explain how a seed violates a rule of the operator: make opsim-explain SEED=7
 	@$(OPSIM) explain $(SEED) $(OPSIM_ARGS)
 
-mutants: rust ## Search again for a seed or test that kills each mutant of the core
+archive-sim: rust $(NEXTEST) ## Simulate restores, takeovers and tiering with fresh seeds
+	@echo 'Seeds from FIRST=$(FIRST)'
+	@export SYNOD_ARCHIVE_SEED=$(FIRST); for simulation in simulation lifecycle tiering; do \
+		$(SUITE) run backup --only "archive::$$simulation::" || exit; done
+
+mutants: rust ## Search again for a sweep or test that kills each mutant of the core
 	@$(call run,synod-mutants) $(MUTANTS_ARGS)
 
 spec: ## Model-check the specification of the protocol with Spin; ONLY=TEXT selects cases

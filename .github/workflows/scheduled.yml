@@ -33,6 +33,7 @@ jobs:
           - test-ui
           - sim FOR=1h
           - opsim FOR=1h
+          - archive-sim
           - search
           - fuzz FOR=10m
           - torture FOR=30m

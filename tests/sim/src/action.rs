@@ -47,6 +47,15 @@ pub enum Action {
         /// The member.
         member: u64,
     },
+    /// An actor of the workloads acts at a member.
+    Turn {
+        /// The member.
+        member: u64,
+        /// The actor.
+        actor: Actor,
+        /// Random number that determines what it does, given the member's state.
+        chance: u64,
+    },
     /// A process dies.
     Crash {
         /// The member.
@@ -261,6 +270,22 @@ pub enum Action {
     },
 }
 
+/// Who acts in an [`Action::Turn`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Actor {
+    /// A client makes a request of one of the workloads.
+    Client,
+    /// The member does its background work.
+    Maintenance,
+    /// The member's wall clock jumps.
+    WrongClock,
+    /// The true time jumps forward.
+    Outage,
+    /// An administrator brings the workloads to their end.
+    Cleanup,
+}
+
 /// A client's operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
@@ -339,6 +364,18 @@ pub struct RequestedSettings {
     /// Settings of runs with streams; `None` for their defaults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub streams: Option<StreamSettings>,
+    /// Settings of runs with workloads; `None` for their defaults.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<HistorySettings>,
+}
+
+/// The settings by which entries are sealed and expire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistorySettings {
+    /// The default retention's age, in nanoseconds.
+    pub age: Option<u64>,
+    /// The distance between two seals, in bytes.
+    pub seal_bytes: u64,
 }
 
 /// The settings of runs with streams.
@@ -366,6 +403,10 @@ impl RequestedSettings {
             session_rows: settings.limits.session_rows,
             session_idle: nanos(settings.limits.session_idle),
             format_level: settings.format_level,
+            history: (settings.seal_bytes != Settings::default().seal_bytes).then(|| HistorySettings {
+                age: settings.retention.age.map(nanos),
+                seal_bytes: settings.seal_bytes,
+            }),
             streams: (settings.conflict_window != Settings::default().conflict_window).then(|| {
                 StreamSettings {
                     conflict_window: settings.conflict_window,
@@ -388,6 +429,10 @@ impl RequestedSettings {
             ..Settings::default()
         };
         settings.retention.entries = self.retention;
+        if let Some(history) = self.history {
+            settings.retention.age = history.age.map(Duration::from_nanos);
+            settings.seal_bytes = history.seal_bytes;
+        }
         settings.limits.session_rows = self.session_rows;
         settings.limits.session_idle = Duration::from_nanos(self.session_idle);
         // Every run has keys, and the defaults would keep them from being trimmed for as long as it lasts.

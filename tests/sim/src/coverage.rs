@@ -1,4 +1,4 @@
-//! Counts every kind of fault, message and rule that occurred in a run. A simulator that never reaches a
+//! Counts every kind of fault, message, rule, operation and outcome that occurred in a run. A simulator that never reaches a
 //! state proves nothing about it (docs: reliability.md, "Layers of testing", 2).
 //!
 //! Rules are recognised from the core's messages and notices; the core has no counters for this.
@@ -6,6 +6,7 @@
 use crate::disk_faults::DiskFault;
 use crate::faults::{AnyFault, Fault};
 use crate::kinds::kinds;
+use crate::operation_kinds;
 use std::collections::BTreeMap;
 use synod_paxos::Message;
 
@@ -249,6 +250,41 @@ kinds! {
     }
 }
 
+kinds! {
+    /// A situation that the workloads must reach, and that no single operation or outcome shows.
+    #[allow(missing_docs)]
+    Case {
+        Seal = "seal",
+        Rewrite = "rewrite",
+        Merge = "merge",
+        AbandonedTask = "abandoned_task",
+        Purge = "purge",
+        NewMemberFetches = "new_member_fetches",
+        RetirementAwaitsHistory = "retirement_awaits_history",
+        RemovalAfterSearch = "removal_after_search",
+        TombstoneAfterSearch = "tombstone_after_search",
+        RulesAfterSearch = "rules_after_search",
+        RowSwapped = "row_swapped",
+        DeletedJob = "deleted_job",
+        Backlog = "backlog",
+        TimerInBacklog = "timer_in_backlog",
+        ExpeditedTimer = "expedited_timer",
+        CancelledWhileRunning = "cancelled_while_running",
+        SecondQuery = "second_query",
+        Tick = "tick",
+        DroppedTick = "dropped_tick",
+        LockHandover = "lock_handover",
+        LockExpired = "lock_expired",
+        LockAbandoned = "lock_abandoned",
+        LockRestored = "lock_restored",
+        AppendUnderLock = "append_under_lock",
+        AppendWithOldToken = "append_with_old_token",
+        ReaderOverrun = "reader_overrun",
+        QueueOverrun = "queue_overrun",
+        ArchivedTrim = "archived_trim",
+    }
+}
+
 /// Counts of one run or of several.
 #[derive(Clone, Debug)]
 pub struct Coverage {
@@ -256,6 +292,9 @@ pub struct Coverage {
     disk: [u64; DiskFault::ALL.len()],
     messages: [u64; MessageKind::ALL.len()],
     rules: [u64; Rule::ALL.len()],
+    cases: [u64; Case::ALL.len()],
+    /// By the names of [`operation_kinds`].
+    kinds: BTreeMap<&'static str, u64>,
 }
 
 impl Default for Coverage {
@@ -265,6 +304,8 @@ impl Default for Coverage {
             disk: [0; DiskFault::ALL.len()],
             messages: [0; MessageKind::ALL.len()],
             rules: [0; Rule::ALL.len()],
+            cases: [0; Case::ALL.len()],
+            kinds: operation_kinds::NAMES.iter().map(|name| (*name, 0)).collect(),
         }
     }
 }
@@ -288,6 +329,18 @@ impl Coverage {
         self.rules[rule as usize] += 1;
     }
 
+    pub(crate) fn count_case(&mut self, case: Case) {
+        self.count_case_if(true, case);
+    }
+
+    pub(crate) fn count_case_if(&mut self, is_reached: bool, case: Case) {
+        self.cases[case as usize] += u64::from(is_reached);
+    }
+
+    pub(crate) fn count_kind(&mut self, name: &'static str) {
+        *self.kinds.entry(name).or_default() += 1;
+    }
+
     /// Total number of faults.
     pub fn total_faults(&self) -> u64 {
         self.faults.iter().chain(&self.disk).sum()
@@ -300,6 +353,10 @@ impl Coverage {
         add(&mut self.disk, &other.disk);
         add(&mut self.messages, &other.messages);
         add(&mut self.rules, &other.rules);
+        add(&mut self.cases, &other.cases);
+        for (name, count) in &other.kinds {
+            *self.kinds.entry(name).or_default() += count;
+        }
     }
 
     /// All counts by name.
@@ -309,6 +366,8 @@ impl Coverage {
         let messages =
             MessageKind::ALL.iter().zip(self.messages).map(|(k, n)| (format!("message.{}", k.name()), n));
         let rules = Rule::ALL.iter().zip(self.rules).map(|(k, n)| (format!("rule.{}", k.name()), n));
-        faults.chain(disk).chain(messages).chain(rules).collect()
+        let cases = Case::ALL.iter().zip(self.cases).map(|(k, n)| (format!("case.{}", k.name()), n));
+        let kinds = self.kinds.iter().map(|(name, count)| ((*name).to_owned(), *count));
+        faults.chain(disk).chain(messages).chain(rules).chain(cases).chain(kinds).collect()
     }
 }

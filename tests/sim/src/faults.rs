@@ -95,6 +95,14 @@ kinds! {
         TransferLeader = "transfer_leader",
         /// 39: a client gave up waiting.
         ClientTimeout = "client_timeout",
+        /// A request reached the core long after its member had resolved it.
+        LateProposal = "late_proposal",
+        /// One member's wall clock jumped by up to ten years, in either direction.
+        WrongWallClock = "wrong_wall_clock",
+        /// More than a minute passed in which no member ran.
+        Outage = "outage",
+        /// A member lost its copy of a history file.
+        LostHistoryFile = "lost_history_file",
     }
 }
 

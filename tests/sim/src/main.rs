@@ -6,15 +6,16 @@ use indicatif::ProgressBar;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use synod_sim::action::Step;
-use synod_sim::director::REAL_STORAGE_ONE_IN;
-use synod_sim::director::space::SMALL_VOLUMES_ONE_IN;
 use synod_sim::explain;
+use synod_sim::operation_kinds::EXEMPT;
 use synod_sim::progress::Progress;
 use synod_sim::replay::{read_events, replay, write_events};
 use synod_sim::run::{Effort, Keep, Outcome, run};
 use synod_sim::setup::Setup;
 use synod_sim::shrink::{Failure, find_shorter_run, shrink};
-use synod_sim::sweep::{Report, Seeds, parse_time, sweep};
+use synod_sim::sweep::{
+    Filter, Report, SEEDS_FOR_ALL_KINDS, SEEDS_FOR_ALL_OPERATIONS, Seeds, is_feature_kind, parse_time, sweep,
+};
 use synod_sim::topologies::{Distribution, Topology, measure};
 use synod_sim::violation::Violation;
 
@@ -89,12 +90,11 @@ struct Sweep {
     /// Run for this time instead of a number of seeds: 90s, 10m, 1h.
     #[arg(long = "for", value_name = "TIME", value_parser = parse_time)]
     for_time: Option<Duration>,
-    /// Run only seeds whose members use the real storage engine: one of twenty.
+    #[command(flatten)]
+    filter: Filter,
+    /// Continue after a violation, to see how many seeds have one.
     #[arg(long)]
-    files: bool,
-    /// Run only seeds whose volumes may fill: one of seven.
-    #[arg(long)]
-    small_volumes: bool,
+    keep_going: bool,
     /// Minimum number of client operations per seed.
     #[arg(long, default_value_t = Effort::default().operations)]
     operations: u64,
@@ -120,11 +120,10 @@ pub(crate) fn main() -> anyhow::Result<()> {
 
 fn sweep_seeds(arguments: &Sweep) -> anyhow::Result<()> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let step = if arguments.files { REAL_STORAGE_ONE_IN } else { 1 };
-    let step = if arguments.small_volumes { step * SMALL_VOLUMES_ONE_IN } else { step };
     let seeds = Seeds {
-        first: arguments.first.next_multiple_of(step),
-        step,
+        first: arguments.first,
+        filter: arguments.filter.clone(),
+        keep_going: arguments.keep_going,
         count: if arguments.for_time.is_some() { u64::MAX / 4 } else { arguments.seeds },
         end: arguments.for_time.map(|time| Instant::now() + time),
         threads: arguments.threads.unwrap_or(cores),
@@ -134,6 +133,7 @@ fn sweep_seeds(arguments: &Sweep) -> anyhow::Result<()> {
     let totals = sweep(seeds, effort, &|outcome| progress.note(outcome));
     progress.finish();
     let report = totals.report();
+    print_counts(&report);
     for (seed, violation) in &totals.failed {
         println!("seed {seed}: {}: {}", violation.property, violation.evidence);
     }
@@ -143,13 +143,29 @@ fn sweep_seeds(arguments: &Sweep) -> anyhow::Result<()> {
     );
     if !report.unreached.is_empty() {
         println!("never reached: {}", report.unreached.join(", "));
+        println!(
+            "(an operation or outcome is required from {SEEDS_FOR_ALL_OPERATIONS} unfiltered seeds on, a fault or rule from {SEEDS_FOR_ALL_KINDS})"
+        );
     }
     if let Some(path) = &arguments.report {
         write_report(path, &report)?;
     }
     match totals.failed.first_key_value() {
         Some((seed, _)) => bail!("seed {seed} failed; see it with: make sim-explain SEED={seed}"),
+        None if arguments.filter == Filter::default() && !report.missing().is_empty() => bail!(
+            "no seed has reached {}: add a request that does to tests/sim/src/workloads",
+            report.missing().join(", ")
+        ),
         None => Ok(()),
+    }
+}
+
+fn print_counts(report: &Report) {
+    for (name, count) in report.coverage.iter().filter(|(name, _)| is_feature_kind(name)) {
+        match EXEMPT.iter().find(|(exempt, _)| exempt == name) {
+            Some((_, reason)) => println!("{name:<40} {count:>10}  exempt: {reason}"),
+            None => println!("{name:<40} {count:>10}"),
+        }
     }
 }
 
@@ -179,6 +195,9 @@ fn run_one_seed(
     silence_panics();
     let keep = Keep { trace, steps: events.is_some(), history: history.is_some(), log: false };
     let outcome = run(seed, Effort::default(), keep);
+    if trace {
+        println!("{:?}", outcome.setup);
+    }
     outcome.trace.iter().for_each(|line| println!("{line}"));
     if let (Some(path), Some(setup)) = (events, &outcome.setup) {
         write(&path, &write_events(setup, &outcome.steps)?)?;

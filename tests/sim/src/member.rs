@@ -1,6 +1,8 @@
 //! A simulated member: a disk, and the core while its process runs.
 
 use crate::disk::SimDisk;
+use crate::files::Files;
+use crate::maintenance::HistoryWorker;
 use crate::resolver::ResolverState;
 use std::collections::{BTreeSet, VecDeque};
 use synod_paxos::messages::ViewId;
@@ -66,6 +68,10 @@ pub struct Member {
     pub node: Option<Node>,
     /// The resolver of the process.
     pub(crate) resolver: ResolverState,
+    /// The history worker of the process.
+    pub(crate) history: HistoryWorker,
+    /// The history files on its volume.
+    pub(crate) files: Files,
     /// Number of the process; events that were scheduled for an earlier one are dropped.
     pub boot: u64,
     /// The clock of this process.
@@ -96,6 +102,8 @@ impl Member {
             disk,
             node: None,
             resolver: ResolverState::default(),
+            history: HistoryWorker::default(),
+            files: Files::new(),
             boot: 0,
             clock: Clock::default(),
             tick_at: None,

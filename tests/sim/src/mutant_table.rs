@@ -6,8 +6,13 @@ pub const TABLE: &str = include_str!("../mutants.txt");
 /// How a mutant is detected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Detector {
-    /// A seed of the simulator has a violation.
-    Seed(u64),
+    /// A sweep of the simulator finds a violation. No seed is named, since every change of a schedule produces other runs.
+    Sweep {
+        /// The most seeds that it may need.
+        budget: u64,
+        /// Its options, which select the kind of runs.
+        filter: Vec<String>,
+    },
     /// A test of `sidecar/paxos/tests` fails.
     Test {
         /// The test program.
@@ -18,11 +23,17 @@ pub enum Detector {
 }
 
 impl Detector {
-    /// Parses an entry of the table: `seed 7`, or `protocol rules::already_chosen_is_no_vote`.
+    /// Parses an entry of the table: `sweep 400 --files`, or `protocol rules::already_chosen_is_no_vote`.
     fn read(words: &str) -> Option<Detector> {
         let (kind, which) = words.split_once(' ')?;
         Some(match kind {
-            "seed" => Detector::Seed(which.parse().ok()?),
+            "sweep" => {
+                let mut words = which.split_whitespace();
+                Detector::Sweep {
+                    budget: words.next()?.parse().ok()?,
+                    filter: words.map(String::from).collect(),
+                }
+            }
             program => Detector::Test { program: program.to_owned(), name: which.to_owned() },
         })
     }
@@ -31,7 +42,10 @@ impl Detector {
 impl std::fmt::Display for Detector {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Detector::Seed(seed) => write!(out, "seed {seed}"),
+            Detector::Sweep { budget, filter } => {
+                write!(out, "sweep {budget}")?;
+                filter.iter().try_for_each(|option| write!(out, " {option}"))
+            }
             Detector::Test { program, name } => write!(out, "{program} {name}"),
         }
     }
@@ -51,8 +65,7 @@ pub fn detector(bug: &str) -> Option<Detector> {
     table().find(|(name, _)| *name == bug).map(|(_, detector)| detector)
 }
 
-/// A seed in the table detects its bug until the core or the simulator changes. After that, one of this many
-/// seeds should.
+/// The budget of a mutant that is new in the table.
 pub const SEEDS: u64 = 4_000;
 
 #[cfg(test)]

@@ -121,7 +121,9 @@ impl Oracle {
                     format!("{index:?} is of {time:?}, the entry in front of it of {before:?}"),
                 );
             }
-            if let Some(other) = self.indexes.get(payload) {
+            // Tombstones and ticks have no payloads of their own. The models check that none is repeated.
+            let is_unique = || entry.system_kind().is_none() && !entry.headers().contains_key("tick");
+            if let Some(other) = self.indexes.get(payload).filter(|_| is_unique()) {
                 return violation("no duplicates", format!("{payload:?} at {other:?} and at {index:?}"));
             }
             if self.rejected.contains(payload) {

@@ -39,6 +39,11 @@ impl Random {
         Duration::from_nanos(low + self.below(high.saturating_sub(low)))
     }
 
+    /// Returns one of `items`, of which there must be at least one.
+    pub fn one_of<T: Copy>(&mut self, items: &[T]) -> T {
+        *self.pick(items).expect("the list has items")
+    }
+
     /// Returns one of `items`; `None` if there are none.
     pub fn pick<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
         if items.is_empty() {

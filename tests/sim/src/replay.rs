@@ -73,10 +73,7 @@ fn perform_step(world: &mut World, pool: &mut Pool, action: &Action) -> Result<b
         }
         Action::Deliver { from, to, kind, nth, again } => {
             let waiting = pool.entry((*from, *to, *kind)).or_default();
-            let message = match again {
-                true => waiting.get(*nth).cloned(),
-                false => waiting.remove(*nth),
-            };
+            let message = if *again { waiting.get(*nth).cloned() } else { waiting.remove(*nth) };
             match message {
                 Some(message) => world.deliver(message).map(|()| true),
                 None => Ok(false),
@@ -87,6 +84,7 @@ fn perform_step(world: &mut World, pool: &mut Pool, action: &Action) -> Result<b
         }
         Action::Tick { member } => world.tick(id(member)),
         Action::Search { member } => world.finish_searches(id(member)),
+        Action::Turn { member, actor, chance } => world.take_turn(id(member), *actor, *chance),
         Action::Synced { member } => world.complete_sync(id(member)),
         Action::Read { member, rows } => world.read_rows(id(member), *rows),
         Action::Call { client, member, request, operation } => {

@@ -1,17 +1,19 @@
-//! What a simulated process holds for the real resolver, and the tag index that it searches: a scan of the log.
+//! What a simulated process holds for the real resolver, and its searches for jobs.
 
-use crate::streams::requests::matches;
-use crate::terms::HASHER;
+use crate::files::LogView;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
-use synod_log::history::Manifest;
-use synod_log::query::{TermHasher, TermQuery};
-use synod_log::resolver::{FirstMatch, Lookahead, QueueProgress, Resolver, Search, Source};
-use synod_log::value::Entry;
+use synod_log::history::Range;
+use synod_log::resolver::{
+    JobPage, JobSearch, Lookahead, Postings, QueueProgress, Resolver, Search, skip_timers,
+};
+use synod_log::state_machine::queues::{JobPosition, Match, QueueAction, QueueOperation};
+use synod_log::value::{Entry, Operation};
 use synod_log::{Index, RequestId, Time};
 
-/// What each entry takes from the budget of a condition's first search, so that some searches need a second one.
-const FIRST_SEARCH_COST: usize = 64;
+/// The distance between the ids of a request's attempts; the ids that clients use are far below it.
+pub(crate) const ATTEMPT_STEP: u64 = 1 << 40;
+/// The requests of workloads have the ids after this one.
+pub(crate) const FIRST_WORKLOAD_REQUEST: u64 = 1_000_000_000;
 
 /// Every entry that any member has applied, with its time.
 pub(crate) type Log = BTreeMap<Index, (Entry, Option<Time>)>;
@@ -25,6 +27,39 @@ pub(crate) struct ResolverState {
     /// The claims that have read their queue, and wait for the next batch to end.
     pub(crate) claims: Vec<PendingClaim>,
     pub(crate) batch: Option<Batch>,
+    /// The requests of workloads and of maintenance that have no response yet.
+    pub(crate) in_flight: BTreeMap<RequestId, InFlight>,
+    /// A workload's claim that has read the queue with this name, and has not searched yet.
+    pub(crate) slow_claim: Option<(String, QueueProgress)>,
+}
+
+impl ResolverState {
+    pub(crate) fn is_waiting(&self, sender: Sender) -> bool {
+        self.in_flight.values().any(|request| request.sender == sender)
+    }
+}
+
+/// Who waits for a response: a client, or one of the member's own loops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sender {
+    Client,
+    HistoryWorker,
+    IdleStreams,
+    Ticker,
+    QueueMonitor,
+    Uploader,
+}
+
+/// A request without a response. Times are simulated nanoseconds.
+#[derive(Debug)]
+pub(crate) struct InFlight {
+    pub(crate) sender: Sender,
+    /// The name of the queue that it works on.
+    pub(crate) queue: Option<String>,
+    /// Its first attempt is `held` between the resolver and the core until this time.
+    pub(crate) propose_at: u64,
+    pub(crate) held: Option<Operation>,
+    pub(crate) deadline: u64,
 }
 
 /// A claim that is not proposed yet.
@@ -51,61 +86,33 @@ pub(crate) fn entries(log: &Log, after: Index, through: Index) -> impl Iterator<
     later.take_while(move |(index, _)| *index <= through)
 }
 
-/// The entries of a member that has no history files, for one search.
-pub(crate) struct Scan<'a> {
-    pub(crate) log: &'a Log,
-    pub(crate) manifest: &'a Manifest,
-    pub(crate) through: Index,
-    pub(crate) is_expensive: bool,
+/// The id under which the request of this attempt was submitted.
+pub(crate) fn original_request(attempt: RequestId) -> RequestId {
+    RequestId(attempt.0 % ATTEMPT_STEP)
 }
 
-impl Source for Scan<'_> {
-    type Error = Infallible;
+pub(crate) fn on_queue(name: &str, action: QueueAction) -> Operation {
+    Operation::Queue(Box::new(QueueOperation { name: name.into(), action }))
+}
 
-    fn hasher(&self) -> TermHasher {
-        HASHER
-    }
+/// The entry as a job of the queue, unless it is none, or is deleted or withdrawn.
+pub(crate) fn find_job(log: &LogView<'_>, queue: &QueueProgress, index: Index) -> Option<Match> {
+    let job = queue.job(index, &log.visible(index)?)?;
+    let Ok(is_withdrawn) = queue.markers.is_withdrawn(log, index);
+    (!is_withdrawn).then_some(job)
+}
 
-    fn through(&self) -> Index {
-        self.through
-    }
-
-    fn change_count(&self) -> u64 {
-        self.manifest.change_count
-    }
-
-    fn entry(&self, index: Index) -> Result<Option<Entry>, Infallible> {
-        Ok(self
-            .log
-            .get(&index)
-            .filter(|_| index > self.manifest.sealed_through)
-            .map(|(entry, _)| entry.clone()))
-    }
-
-    fn view(&self, _: Index, entry: Entry) -> Option<Entry> {
-        Some(entry)
-    }
-
-    fn first_match(
-        &self,
-        query: &TermQuery,
-        after: Index,
-        budget: &mut usize,
-    ) -> Result<FirstMatch, Infallible> {
-        let key = query.items.first().and_then(|item| item.tags.first());
-        for (index, entry) in entries(self.log, self.manifest.sealed_through.max(after), self.through) {
-            let has_key =
-                entry.key_record().is_some_and(|record| key == Some(&self.hasher().key(record.key)));
-            if has_key || matches(query, entry) {
-                return Ok(FirstMatch::Found(index));
-            }
-            if !self.is_expensive && entry.tags().next().is_some() {
-                let Some(rest) = budget.checked_sub(FIRST_SEARCH_COST) else {
-                    return Ok(FirstMatch::Exhausted);
-                };
-                *budget = rest;
-            }
-        }
-        Ok(FirstMatch::Clear)
-    }
+/// Examines up to `limit` candidates for a claim.
+pub(crate) fn job_page(log: &LogView<'_>, queue: &QueueProgress, search: JobSearch, limit: usize) -> JobPage {
+    let (candidates, through): (Vec<Index>, _) = if let Some(timers) = search.timers(queue) {
+        let Ok(page) = timers.page(log, limit);
+        (page.timers.iter().map(|timer| timer.index).collect(), page.through)
+    } else {
+        let (range, terms) = (search.range(), search.terms(queue, search.range()));
+        let Ok(after) = skip_timers(log, &terms, range);
+        let Ok((found, index)) = log.find(&terms, Range { after, ..range }, limit);
+        (found, JobPosition { tick: 0, index })
+    };
+    let job = |index| Some((find_job(log, queue, index)?, log.time_of(index).unwrap_or_default()));
+    JobPage { jobs: candidates.into_iter().filter_map(job).collect(), through }
 }

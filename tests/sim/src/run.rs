@@ -85,12 +85,29 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs one seed. A failed assertion of the core counts as a violation.
 pub fn run(seed: u64, effort: Effort, keep: Keep) -> Outcome {
+    let (swarm, random) = draw_swarm(seed);
+    run_kind(seed, swarm, random, effort, keep)
+}
+
+/// Runs a seed without the workloads that it may select, so that its log needs no history files.
+pub fn run_without_workloads(seed: u64, effort: Effort, keep: Keep) -> Outcome {
+    let (swarm, random) = draw_core_swarm(seed);
+    run_kind(seed, swarm, random, effort, keep)
+}
+
+/// The kind of run that a seed produces, and the generator with which it continues.
+pub fn draw_swarm(seed: u64) -> (Swarm, Random) {
+    let (swarm, random) = draw_core_swarm(seed);
+    (swarm.with_random_workloads(seed), random)
+}
+
+fn draw_core_swarm(seed: u64) -> (Swarm, Random) {
     let mut random = Random::new(seed);
     let swarm = Swarm::draw(&mut random)
         .with_random_amnesia(seed)
         .with_random_volumes(seed)
         .with_random_streams(seed);
-    run_kind(seed, swarm, random, effort, keep)
+    (swarm, random)
 }
 
 /// Runs a simulation of the given kind with the caller's random generator; `seed` only names it. A failed
@@ -106,9 +123,7 @@ pub fn run_kind(seed: u64, swarm: Swarm, random: Random, effort: Effort, keep: K
     if keep.history {
         director.world.history = Some(Vec::new());
     }
-    if keep.log {
-        director.world.chosen.values.get_or_insert_default();
-    }
+
     let ended = catch_unwind(AssertUnwindSafe(|| drive(&mut director, effort)));
     let violation = match ended {
         Ok(result) => result.err(),
@@ -161,6 +176,10 @@ fn drive(director: &mut FaultScheduler, effort: Effort) -> Result<(), Violation>
     // Few operations succeed while every leader is hit, and elections among seven members are expensive.
     let longest = if director.swarm.leader_faults > 0 { effort.longest / 2 } else { effort.longest };
     let enough = |world: &World| {
+        if world.workloads.is_some() {
+            // Rules, leases and timers need time, however many requests there were.
+            return Duration::from_nanos(world.now) > effort.longest / 2;
+        }
         world.oracle.checked >= effort.operations && world.coverage.total_faults() >= effort.faults
             || Duration::from_nanos(world.now) > longest
     };
@@ -180,6 +199,7 @@ fn drive(director: &mut FaultScheduler, effort: Effort) -> Result<(), Violation>
 fn heal_and_converge(director: &mut FaultScheduler) -> Result<(), Violation> {
     director.heal()?;
     director.check_space_liveness()?;
+    director.check_workload_liveness()?;
     let until = director.world.now + u64::try_from(LIVENESS_TIMEOUT.as_nanos()).unwrap_or(u64::MAX);
     while !director.has_converged() {
         if director.world.now > until {

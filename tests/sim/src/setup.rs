@@ -1,6 +1,7 @@
 //! The initial conditions of a run.
 
 use crate::action::RequestedSettings;
+use crate::mix::Mix;
 use serde::{Deserialize, Serialize};
 use synod_log::{ClusterId, Genesis, MemberId};
 
@@ -30,6 +31,9 @@ pub struct Setup {
     /// Whether the members use the real storage engine, on in-memory files.
     #[serde(default)]
     pub files: bool,
+    /// The workloads, if the run has any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mix: Option<Mix>,
 }
 
 fn one() -> usize {

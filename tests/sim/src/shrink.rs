@@ -6,7 +6,7 @@ use crate::coverage::MessageKind;
 use crate::director::swarm::{InjectedFault, Swarm};
 use crate::random::Random;
 use crate::replay::replay;
-use crate::run::{Effort, Keep, run_kind};
+use crate::run::{Effort, Keep, draw_swarm, run_kind};
 use crate::setup::Setup;
 use crate::violation::Violation;
 use std::collections::BTreeSet;
@@ -35,8 +35,8 @@ struct Kind {
 /// after a minute often also occurs within a second, and steps that were never made need not be removed.
 /// Returns `None` if no such run is found, or if the run fails before it begins.
 pub fn find_shorter_run(seed: u64, property: &str, end: Instant, progress: &dyn Fn(u64)) -> Option<Failure> {
-    let mut chance = Random::new(seed);
-    let mut best = Kind { swarm: Swarm::draw(&mut chance), random: chance.clone() };
+    let (swarm, mut chance) = draw_swarm(seed);
+    let mut best = Kind { swarm, random: chance.clone() };
     let mut events = u64::MAX;
     while Instant::now() < end {
         let mut swarm = best.swarm.clone();
@@ -65,6 +65,9 @@ fn simplify(swarm: &mut Swarm, chance: &mut Random) {
     }
     if chance.chance(200) {
         swarm.operator = None;
+    }
+    if let Some(mix) = &mut swarm.mix {
+        mix.workloads.retain(|_| chance.chance(800));
     }
     if chance.chance(200) {
         (swarm.several, swarm.conditions) = (0, 0);
@@ -226,6 +229,7 @@ impl StepGroup {
             | Action::Synced { member }
             | Action::Read { member, .. }
             | Action::Search { member }
+            | Action::Turn { member, .. }
             | Action::Destroy { member } => vec![StepGroup::Member(*member)],
             _ => Vec::new(),
         }

@@ -1,28 +1,87 @@
 //! Runs many seeds on several threads, and sums up the results.
 
 use crate::coverage::Coverage;
+use crate::director::REAL_STORAGE_ONE_IN;
+use crate::mix::Workload;
+use crate::operation_kinds::EXEMPT;
 use crate::panics::SilentPanics;
-use crate::run::{Effort, Keep, Outcome, run};
+use crate::run::{Effort, Keep, Outcome, draw_swarm, run};
 use crate::violation::Violation;
+use parking_lot::Mutex;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use synod_paxos::types::parse_duration;
 
+/// An unfiltered sweep of this many seeds must reach every kind of value, operation, outcome, entry and case.
+pub const SEEDS_FOR_ALL_OPERATIONS: u64 = 1_000;
+/// One of this many must also reach every kind of fault, message and rule, of which some are far rarer.
+pub const SEEDS_FOR_ALL_KINDS: u64 = 4_000;
+
+/// Selects seeds by the kind of their runs. It changes no run, so a seed that fails also does so without the filter.
+#[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
+pub struct Filter {
+    /// Run only seeds whose members use the real storage engine: one of twenty.
+    #[arg(long)]
+    pub files: bool,
+    /// Run only the other seeds, each of which takes a tenth of the time.
+    #[arg(long, conflicts_with = "files")]
+    pub no_files: bool,
+    /// Run only seeds whose volumes may fill: one of seven.
+    #[arg(long)]
+    pub small_volumes: bool,
+    /// Run only seeds that compare conditions and queues with a full scan, in a log without history.
+    #[arg(long, conflicts_with_all = ["files", "small_volumes", "workloads"])]
+    pub streams: bool,
+    /// Run only seeds that select all of these workloads, such as history,jobs.
+    #[arg(long, value_delimiter = ',', value_parser = parse_workload)]
+    pub workloads: Vec<Workload>,
+    /// Run only seeds without workloads.
+    #[arg(long, conflicts_with = "workloads")]
+    pub no_workloads: bool,
+}
+
+impl Filter {
+    fn accepts(&self, seed: u64) -> bool {
+        let ((swarm, _), has_files) = (draw_swarm(seed), seed.is_multiple_of(REAL_STORAGE_ONE_IN));
+        let demands = [
+            (self.files, has_files),
+            (self.no_files, !has_files),
+            (self.small_volumes, swarm.space.is_some()),
+            (self.streams, swarm.streams.is_some()),
+            (self.no_workloads, swarm.mix.is_none()),
+        ];
+        let is_selected = |workload: &Workload| swarm.mix.as_ref().is_some_and(|mix| mix.has(*workload));
+        demands.iter().all(|(is_demanded, holds)| !is_demanded || *holds)
+            && self.workloads.iter().all(is_selected)
+    }
+}
+
+fn parse_workload(name: &str) -> Result<Workload, String> {
+    let names = || Vec::from_iter(Workload::ALL.iter().map(|workload| workload.name())).join(", ");
+    Workload::ALL
+        .iter()
+        .copied()
+        .find(|workload| workload.name() == name)
+        .ok_or_else(|| format!("give one of {}", names()))
+}
+
 /// The seeds to run.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Seeds {
     /// The first seed.
     pub first: u64,
     /// Maximum number of seeds.
     pub count: u64,
-    /// Difference between consecutive seeds.
-    pub step: u64,
+    /// Other seeds are skipped, and do not count.
+    pub filter: Filter,
     /// No new run starts after this time.
     pub end: Option<Instant>,
     /// Number of threads.
     pub threads: usize,
+    /// Whether the sweep continues after a violation.
+    pub keep_going: bool,
 }
 
 /// The combined results of several runs.
@@ -57,10 +116,24 @@ pub struct Report {
     pub inconclusive: u64,
     /// Number of runs with a violation.
     pub violations: u64,
-    /// How often each kind of fault, message and rule occurred.
+    /// How often each kind of fault, message, rule, operation and outcome occurred.
     pub coverage: BTreeMap<String, u64>,
-    /// Kinds that never occurred.
+    /// Kinds that never occurred, without those that are [`EXEMPT`].
     pub unreached: Vec<String>,
+}
+
+/// Whether a kind counts what the log contains, as opposed to a fault, a message or a rule of the protocol.
+pub fn is_feature_kind(name: &str) -> bool {
+    !["fault.", "disk.", "message.", "rule."].iter().any(|prefix| name.starts_with(prefix))
+}
+
+impl Report {
+    /// The unreached kinds that an unfiltered sweep of this length must reach.
+    pub fn missing(&self) -> Vec<&str> {
+        let needed =
+            |name: &str| if is_feature_kind(name) { SEEDS_FOR_ALL_OPERATIONS } else { SEEDS_FOR_ALL_KINDS };
+        self.unreached.iter().map(String::as_str).filter(|name| self.seeds >= needed(name)).collect()
+    }
 }
 
 impl Totals {
@@ -94,7 +167,7 @@ impl Totals {
             operations_checked: self.operations,
             inconclusive: 0,
             violations: self.failed.len() as u64,
-            unreached: unreached.collect(),
+            unreached: unreached.filter(|name| EXEMPT.iter().all(|(exempt, _)| exempt != name)).collect(),
             coverage,
         }
     }
@@ -103,20 +176,17 @@ impl Totals {
 /// Runs seeds until all are finished or one fails. The result does not depend on which thread ran which seed.
 /// Assertions of the core are caught and reported as violations.
 pub fn sweep(seeds: Seeds, effort: Effort, progress: &(dyn Fn(&Outcome) + Sync)) -> Totals {
-    let next = AtomicU64::new(seeds.first);
-    let last = seeds.first.saturating_add(seeds.count.saturating_mul(seeds.step));
+    let selected = (seeds.first..).filter(|seed| seeds.filter.accepts(*seed));
+    let (remaining, has_failed) = (Mutex::new(selected.take(seeds.count as usize)), AtomicBool::new(false));
     let work = || {
         let _silent = SilentPanics::begin();
         let mut totals = Totals::default();
-        while seeds.end.is_none_or(|end| Instant::now() < end) {
-            let seed = next.fetch_add(seeds.step, Ordering::Relaxed);
-            if seed >= last {
-                break;
-            }
+        while !has_failed.load(Ordering::Relaxed) && seeds.end.is_none_or(|end| Instant::now() < end) {
+            let Some(seed) = remaining.lock().next() else { break };
             let outcome = run_and_sample(seed, effort);
             progress(&outcome);
-            if outcome.violation.is_some() {
-                next.store(last, Ordering::Relaxed);
+            if outcome.violation.is_some() && !seeds.keep_going {
+                has_failed.store(true, Ordering::Relaxed);
             }
             totals.add(outcome);
         }

@@ -20,3 +20,14 @@ pub fn from_failed_assertion(panic: &(dyn std::any::Any + Send)) -> Violation {
     let message = message.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
     Violation { property: "the core's own assertions", evidence: message.unwrap_or_default() }
 }
+
+/// Returns the violation of a property from the calling function, unless the condition holds. The evidence is a format string.
+macro_rules! ensure {
+    ($condition:expr, $property:expr, $($evidence:tt)+) => {{
+        let holds: bool = $condition;
+        if !holds {
+            return $crate::violation::violation($property, format!($($evidence)+));
+        }
+    }};
+}
+pub(crate) use ensure;

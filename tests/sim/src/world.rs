@@ -7,12 +7,15 @@
 mod amnesia;
 mod clients;
 mod disks;
+mod maintenance;
 pub(crate) mod outputs;
 mod resolver;
 mod space;
+mod workloads;
 
 use crate::action::{self, Command};
 use crate::client::Client;
+use crate::clocks::Clocks;
 use crate::coverage::{Coverage, MessageKind, Rule};
 use crate::disk::SimDisk;
 use crate::disk_faults::DiskFault;
@@ -34,8 +37,8 @@ use crate::invariants::stickiness::LeaderStickiness;
 use crate::invariants::trims::Trims;
 use crate::member::{Clock, Member};
 use crate::oracle::{Oracle, Outcome};
+use crate::reference::Reference;
 use crate::setup::Setup;
-use crate::streams::StreamsOracle;
 use crate::terms::TERM_KEY;
 use crate::trace::Trace;
 use crate::violation::{Violation, violation};
@@ -110,8 +113,11 @@ pub struct World {
     pub(crate) volumes: space::Volumes,
     pub(crate) agreement: Agreement,
     pub(crate) chosen: Chosen,
-    /// Set in a run with streams.
-    pub(crate) streams: Option<StreamsOracle>,
+    pub(crate) reference: Reference,
+    /// Set in a run with workloads.
+    pub(crate) workloads: Option<workloads::Workloads>,
+    /// See [`World::clocks`], which adds the simulated time.
+    clocks: Clocks,
     pub(crate) counters: Counters,
     pub(crate) lost_tails: LostTails,
     pub(crate) rollbacks: Rollbacks,
@@ -150,8 +156,10 @@ impl World {
             files: setup.files,
             volumes: space::Volumes::new(setup.volume),
             agreement: Agreement::default(),
-            chosen: Chosen::new(setup.settings.streams.is_some()),
-            streams: setup.settings.streams.map(|_| StreamsOracle::new(&setup.genesis())),
+            chosen: Chosen::default(),
+            reference: Reference::new(setup),
+            workloads: setup.mix.as_ref().map(workloads::Workloads::new),
+            clocks: Clocks::default(),
             counters: Counters::default(),
             lost_tails: LostTails::default(),
             rollbacks: Rollbacks::default(),
@@ -161,7 +169,7 @@ impl World {
             recovery: Recovery::default(),
             retirement: Retirement::default(),
             names: RequestIds::default(),
-            trims: Trims::default(),
+            trims: Trims::new(setup.volume),
             stickiness: LeaderStickiness::default(),
             snapshots: Snapshots::default(),
             planned: BTreeMap::new(),
@@ -269,6 +277,7 @@ impl World {
         self.counters.on_crash(id);
         member.reads.clear();
         member.resolver = Default::default();
+        member.history = Default::default();
         let syncing = member.disk.syncing.len();
         let lied = member.disk.rollback_state().is_some();
         let lost = member.disk.crash(kept, torn)?;
@@ -407,6 +416,7 @@ impl World {
     pub fn jump_clock(&mut self, id: MemberId, by: u64) -> Result<bool, Violation> {
         let Some(member) = self.members.get_mut(&id).filter(|m| m.node.is_some()) else { return Ok(false) };
         member.clock.offset += by;
+        self.clocks.jumped += std::time::Duration::from_nanos(by);
         member.tick_at = None;
         self.coverage.count_fault(Fault::ClockJump);
         self.trace.step(self.now, 9, id.0, by);
@@ -459,9 +469,13 @@ impl World {
     /// # Errors
     /// Returns the first violation.
     pub fn input(&mut self, id: MemberId, input: Input) -> Result<(), Violation> {
+        let wall = self.exact_wall_time(id);
         let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
         let local = member.clock.local_time(self.now);
         let Some(node) = member.node.as_mut() else { return Ok(()) };
+        if let Some(wall) = wall {
+            node.set_wall_clock(wall);
+        }
         node.handle(local, input);
         self.drain_outputs(id)
     }

@@ -2,9 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod archive;
-mod coordination;
-mod history;
-mod jobs;
+mod directed;
 #[path = "../../../sidecar/paxos/tests/common/mutants.rs"]
 mod mutant_switch;
 mod mutants;

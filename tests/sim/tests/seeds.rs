@@ -1,17 +1,18 @@
 //! Fixed ranges of seeds, every kind of fault, and replay.
 
-use synod_sim::mutant_table::{Detector, table};
 use synod_sim::replay::{read_events, replay, write_events};
 use synod_sim::run::{Effort, Keep, run};
-use synod_sim::sweep::{Report, Seeds, sweep};
+use synod_sim::sweep::{Filter, Report, SEEDS_FOR_ALL_OPERATIONS, Seeds, Totals, sweep};
 
 /// Properties: those of `synod_sim::invariants` and of the oracle (docs: reliability.md, "Layers of testing", 2).
-/// The range ends with the highest seed that a mutant needs.
 #[test]
-fn seeds_that_kill_the_mutants_pass() {
-    let seeds = table()
-        .filter_map(|(_, detector)| if let Detector::Seed(seed) = detector { Some(seed) } else { None });
-    let coverage = sweep_from_first_seed(seeds.max().expect("the table has seeds")).coverage;
+fn first_64_seeds_pass() {
+    let coverage = sweep_from_first_seed(64).coverage;
+    for case in
+        ["seal", "rewrite", "purge", "backlog", "tick", "lock_handover", "row_swapped", "archived_trim"]
+    {
+        assert!(coverage[&format!("case.{case}")] > 0, "the workloads never reached {case}");
+    }
     for rule in
         ["resubmitted_after_recheck", "stale_claim", "expensive_search", "key_found", "version_unknown"]
     {
@@ -19,7 +20,18 @@ fn seeds_that_kill_the_mutants_pass() {
     }
 }
 
-/// The same over enough seeds to reach every kind of fault.
+#[test]
+fn a_long_sweep_must_reach_every_operation_that_is_not_exempt() {
+    let report = |seeds| Totals { seeds, ..Totals::default() }.report();
+    assert!(report(SEEDS_FOR_ALL_OPERATIONS - 1).missing().is_empty());
+    let long = report(SEEDS_FOR_ALL_OPERATIONS);
+    assert!(
+        long.missing().contains(&"operation.lock.renew") && long.missing().contains(&"outcome.stale_tick")
+    );
+    assert!(!long.missing().contains(&"operation.test_only"));
+}
+
+/// Enough seeds to reach every kind of fault, operation and outcome.
 #[test]
 #[ignore = "suite: simulation"]
 fn first_4000_seeds_pass() {
@@ -30,7 +42,11 @@ fn first_4000_seeds_pass() {
 /// Runs `count` seeds on two threads. Every 64th seed is run twice, with equal hashes.
 fn sweep_from_first_seed(count: u64) -> Report {
     let effort = Effort::default();
-    let checksums = sweep(Seeds { first: 1, count, step: 1, end: None, threads: 2 }, effort, &|_| {});
+    let checksums = sweep(
+        Seeds { first: 1, count, filter: Filter::default(), keep_going: false, end: None, threads: 2 },
+        effort,
+        &|_| {},
+    );
     let report = checksums.report();
     println!("{}", serde_json::to_string_pretty(&report).unwrap());
     if let Some((seed, violation)) = checksums.failed.first_key_value() {
@@ -45,6 +61,7 @@ fn sweep_from_first_seed(count: u64) -> Report {
 
 /// Property: a run is a function of its seed (docs: reliability.md, "Layers of testing", 2).
 #[test]
+#[ignore = "suite: simulation"]
 fn a_seed_replays_to_the_same_trace() {
     for seed in [1, 2, 5, 6, 7, 77, 439, 3_542, 4_272] {
         let (first, second) =

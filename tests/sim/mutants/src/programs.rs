@@ -16,9 +16,7 @@ const TESTS: &[(&str, &str)] = &[
     ("scripts", "paxos"),
     ("wal", "sim"),
     ("archive", "sim"),
-    ("history", "sim"),
-    ("jobs", "sim"),
-    ("coordination", "sim"),
+    ("directed", "sim"),
 ];
 /// Number of seeds that must pass without a bug.
 const BASELINE_SEEDS: &str = "200";
@@ -26,9 +24,9 @@ const BASELINE_SEEDS: &str = "200";
 /// How a bug was detected.
 #[derive(Debug)]
 pub(crate) struct Detection {
-    /// The simulator's seed, or the test's name.
+    /// The simulator's sweep, or the test's name.
     pub(crate) by: Detector,
-    /// The violated property of the simulator.
+    /// The number of seeds until the first violation, and its seed and property.
     pub(crate) property: String,
     /// How long the successful attempt took, in seconds on one core, without earlier unsuccessful ones.
     pub(crate) seconds: f64,
@@ -115,26 +113,19 @@ impl Programs {
     /// Looks for the bug with the simulator for `timeout` seconds, and then with the core's tests. Returns
     /// `None` if nothing detects it.
     pub(crate) fn try_mutant(&self, bug: &str, timeout: u64) -> anyhow::Result<Option<Detection>> {
-        let limit = format!("{timeout}s");
-        let detection = self.simulate(bug, &[&["--for", &limit][..], sweep_options(bug)].concat())?;
+        let (budget, filter) = match detector(bug) {
+            Some(Detector::Sweep { budget, filter }) => (budget, filter),
+            _ => (SEEDS, Vec::new()),
+        };
+        let detection = self.simulate(bug, budget, filter, &["--for", &format!("{timeout}s")])?;
         if detection.is_some() { Ok(detection) } else { self.test(bug) }
     }
 
-    /// Checks that what the table lists still detects the bug. A seed may not, since every change of the core
-    /// or the simulator produces other runs; then another seed must.
+    /// Checks that what the table lists still detects the bug.
     pub(crate) fn verify(&self, bug: &str) -> anyhow::Result<Option<Detection>> {
         match detector(bug) {
-            Some(Detector::Seed(seed)) => {
-                let one = ["--first", &seed.to_string(), "--seeds", "1"];
-                let detection = self.simulate(bug, &one)?;
-                // A seed that also fails without the bug shows nothing.
-                if detection.is_some() && self.sweep(&one)?.status.success() {
-                    return Ok(detection);
-                }
-                let files = sweep_options(bug);
-                // One of twenty seeds uses them, and takes as long as ten others.
-                let seeds = if files.is_empty() { SEEDS } else { SEEDS / 10 };
-                self.simulate(bug, &[&["--seeds", &seeds.to_string()][..], files].concat())
+            Some(Detector::Sweep { budget, filter }) => {
+                self.simulate(bug, budget, filter, &["--seeds", &budget.to_string()])
             }
             Some(Detector::Test { program, name }) => {
                 let program = self.tests.iter().find(|(test, _)| *test == program);
@@ -144,7 +135,7 @@ impl Programs {
                 let sound = run_test(&program.0, &program.1, None, &only)?.is_none();
                 Ok(run_test(&program.0, &program.1, Some(bug), &only)?.filter(|_| sound))
             }
-            None => bail!("tests/sim/mutants.txt lists no seed or test for {bug}: `make mutants` finds one"),
+            None => bail!("tests/sim/mutants.txt lists no sweep or test for {bug}: `make mutants` finds one"),
         }
     }
 
@@ -152,18 +143,33 @@ impl Programs {
         Command::new(&self.simulator).args(["sweep", "--threads", "1"]).args(arguments).output()
     }
 
-    fn simulate(&self, bug: &str, limit: &[&str]) -> anyhow::Result<Option<Detection>> {
+    fn simulate(
+        &self,
+        bug: &str,
+        budget: u64,
+        filter: Vec<String>,
+        limit: &[&str],
+    ) -> anyhow::Result<Option<Detection>> {
         let began = Instant::now();
-        let swept = self.sweep(&[&["--mutant", bug][..], limit].concat())?;
-        let text = String::from_utf8_lossy(&swept.stdout);
-        // If a run failed for another reason than a violation, no seed is printed.
-        let named = text.lines().find(|line| line.starts_with("seed ")).filter(|_| !swept.status.success());
-        Ok(named.and_then(|line| {
-            let (seed, text) = line.strip_prefix("seed ")?.split_once(": ")?;
-            let property = text.split(": ").next().unwrap_or_default().to_owned();
-            let by = Detector::Seed(seed.parse().ok()?);
-            Some(Detection { by, property, seconds: began.elapsed().as_secs_f64() })
-        }))
+        let options: Vec<&str> = filter.iter().map(String::as_str).collect();
+        let swept = self.sweep(&[&["--mutant", bug][..], limit, &options].concat())?;
+        let (text, seconds) = (String::from_utf8_lossy(&swept.stdout), began.elapsed().as_secs_f64());
+        // If a sweep failed for another reason than a violation, no seed is printed.
+        let Some((seed, violation)) =
+            text.lines().find_map(|line| line.strip_prefix("seed ")?.split_once(": "))
+        else {
+            return Ok(None);
+        };
+        if !self.sweep(&["--first", seed, "--seeds", "1"])?.status.success() {
+            bail!("seed {seed} also fails without a mutant; see it with: make sim-explain SEED={seed}");
+        }
+        let count = text
+            .lines()
+            .find_map(|line| line.split_once(" seeds, ").filter(|_| line.contains("simulated hours")));
+        let (count, _) = count.context("the sweep does not say how many seeds it has run")?;
+        let property =
+            format!("after {count}, seed {seed}: {}", violation.split(": ").next().unwrap_or_default());
+        Ok(Some(Detection { by: Detector::Sweep { budget, filter }, property, seconds }))
     }
 
     fn test(&self, bug: &str) -> anyhow::Result<Option<Detection>> {
@@ -180,11 +186,6 @@ impl Programs {
         }
         Ok(None)
     }
-}
-
-/// Options for seeds that can show a bug: a bug of the WAL needs members with the real storage engine.
-fn sweep_options(bug: &str) -> &'static [&'static str] {
-    if bug.split('-').any(|word| word == "wal") { &["--files"] } else { &[] }
 }
 
 /// Returns the first test of a program that fails with the bug.

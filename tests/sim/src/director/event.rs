@@ -34,6 +34,8 @@ pub(crate) enum Event {
     CopyVolume(MemberId),
     Crash(MemberId, u64, bool),
     NextFault,
+    /// The actors of the workloads take their turns.
+    Turns,
     HealLinks(Vec<Link>),
     ClearFaultRates,
     DiskRecovered(MemberId),

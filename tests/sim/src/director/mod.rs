@@ -4,6 +4,7 @@
 //! It can record everything that it does to the world as typed steps ([`crate::action`]).
 
 mod amnesia;
+mod clients;
 mod disks;
 mod duels;
 mod event;
@@ -16,7 +17,7 @@ mod recorder;
 pub mod space;
 mod streams;
 pub mod swarm;
-mod workload;
+mod turns;
 
 use crate::action::{Action, Command, RequestedSettings, Step};
 use crate::faults::Fault;
@@ -25,6 +26,7 @@ use crate::random::{Random, nanos};
 use crate::setup::Setup;
 use crate::violation::Violation;
 use crate::world::{Effect, World};
+use clients::DeduplicationMode;
 use duels::Duels;
 pub(crate) use event::Event;
 use event::Scheduled;
@@ -36,7 +38,6 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::time::Duration;
 use swarm::Swarm;
 use synod_paxos::{Incoming, MemberId, RequestId};
-use workload::DeduplicationMode;
 
 /// Faults of a member's machine.
 #[derive(Clone, Copy, Debug, Default)]
@@ -93,6 +94,40 @@ pub const REAL_STORAGE_ONE_IN: u64 = 20;
 /// In runs with padded entries, a kilobyte represents a megabyte.
 const BOUNDS_DIVISOR: usize = 1_024;
 
+fn draw_setup(seed: u64, swarm: &Swarm, random: &mut Random) -> Setup {
+    let mut bootstrap_members: Vec<u64> = Vec::new();
+    while bootstrap_members.len() < swarm.bootstrap_members {
+        let id = 1 + random.below(99);
+        if !bootstrap_members.contains(&id) {
+            bootstrap_members.push(id);
+        }
+    }
+    let (streams, history) = swarm.mix.as_ref().map(|_| turns::draw_small_bounds(random)).unzip();
+    Setup {
+        seed,
+        bootstrap_members,
+        alpha: swarm.alpha,
+        settings: RequestedSettings {
+            heartbeat: nanos(swarm.heartbeat),
+            timeout: nanos(swarm.timeout),
+            leases: swarm.leases,
+            retention: swarm.retention,
+            chain_interval: swarm.chain_interval,
+            session_rows: swarm.session_rows,
+            session_idle: nanos(swarm.session_idle),
+            format_level: synod_log::Settings::FORMAT_LEVEL,
+            streams: streams.or(swarm.streams.map(|streams| streams.settings)),
+            history,
+        },
+        clients: swarm.clients + swarm.watchers,
+        padding: swarm.padding,
+        volume: swarm.space.map(|space| space.size),
+        divisor: if swarm.padding > 0 { BOUNDS_DIVISOR } else { 1 },
+        files: seed.is_multiple_of(REAL_STORAGE_ONE_IN),
+        mix: swarm.mix.clone(),
+    }
+}
+
 impl FaultScheduler {
     /// Creates the bootstrap members with empty volumes, starts them, and tells them to form a cluster.
     ///
@@ -105,34 +140,7 @@ impl FaultScheduler {
         keep_trace: bool,
         record: bool,
     ) -> Result<FaultScheduler, Violation> {
-        let mut bootstrap_members: Vec<u64> = Vec::new();
-        while bootstrap_members.len() < swarm.bootstrap_members {
-            let id = 1 + random.below(99);
-            if !bootstrap_members.contains(&id) {
-                bootstrap_members.push(id);
-            }
-        }
-        let setup = Setup {
-            seed,
-            bootstrap_members,
-            alpha: swarm.alpha,
-            settings: RequestedSettings {
-                heartbeat: nanos(swarm.heartbeat),
-                timeout: nanos(swarm.timeout),
-                leases: swarm.leases,
-                retention: swarm.retention,
-                chain_interval: swarm.chain_interval,
-                session_rows: swarm.session_rows,
-                session_idle: nanos(swarm.session_idle),
-                format_level: synod_log::Settings::FORMAT_LEVEL,
-                streams: swarm.streams.map(|streams| streams.settings),
-            },
-            clients: swarm.clients + swarm.watchers,
-            padding: swarm.padding,
-            volume: swarm.space.map(|space| space.size),
-            divisor: if swarm.padding > 0 { BOUNDS_DIVISOR } else { 1 },
-            files: seed.is_multiple_of(REAL_STORAGE_ONE_IN),
-        };
+        let setup = draw_setup(seed, &swarm, &mut random);
         let mut director = FaultScheduler {
             world: World::new(&setup, keep_trace),
             begun: vec![0; setup.clients],
@@ -157,6 +165,9 @@ impl FaultScheduler {
             rotten: None,
         };
         director.draw_deduplication_modes();
+        if director.swarm.mix.is_some() {
+            director.schedule(Duration::ZERO, Event::Turns);
+        }
         if director.swarm.space.is_some() {
             director.schedule(Duration::ZERO, Event::Space(event::SpaceEvent::Measure));
         }
@@ -331,6 +342,7 @@ impl FaultScheduler {
                 self.provoke_suspicion(member);
                 Ok(())
             }
+            Event::Turns => self.give_turns(),
             Event::RivalChange => self.submit_rival_change(),
             Event::EndContest => {
                 self.end_contest();

@@ -179,8 +179,7 @@ impl FaultScheduler {
         let others: Vec<MemberId> = voters.iter().copied().filter(|v| *v != leader).collect();
         let to = self.random.pick(&others).map(|m| m.0);
         self.world.count_fault(Fault::TransferLeader);
-        // A quarter of the requests goes to the member that shall lead. The clock decides, so that no number is drawn
-        // and the seeds of mutants stay as they are.
+        // A quarter of the requests goes to the member that shall lead.
         let receiver = to.map(MemberId).filter(|_| self.world.now.is_multiple_of(4)).unwrap_or(leader);
         self.admin(receiver, Command::Transfer { to })
     }

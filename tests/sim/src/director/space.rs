@@ -71,7 +71,7 @@ impl FaultScheduler {
         self.apply_space_action(leader, action(request.0))
     }
 
-    fn is_paused(&self, id: MemberId) -> bool {
+    pub(super) fn is_paused(&self, id: MemberId) -> bool {
         self.conditions.get(&id).is_some_and(|condition| condition.paused_until > self.world.now)
     }
 
@@ -121,6 +121,10 @@ impl FaultScheduler {
     /// Returns the first violation.
     pub(crate) fn check_space_liveness(&mut self) -> Result<(), Violation> {
         let Some(options) = self.swarm.space else { return Ok(()) };
+        if self.swarm.mix.is_some() {
+            // History files take no space here, so the properties would not be those of a real volume.
+            return self.apply_to_all_volumes(&SpaceAction::Grow);
+        }
         self.require_progress("all up")?;
         self.require_progress_without_a_voter()?;
         self.release_retained_space()?;

@@ -5,6 +5,7 @@
 
 use crate::action::StreamSettings;
 use crate::kinds::kinds;
+use crate::mix::Mix;
 use crate::random::Random;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -133,6 +134,8 @@ pub struct Swarm {
     pub space: Option<SpaceOptions>,
     /// How clients use streams and queues; `None` if they do not.
     pub streams: Option<StreamOptions>,
+    /// The workloads; `None` in a run of the core alone.
+    pub mix: Option<Mix>,
     /// Bytes of values that a link carries per second, until everything is repaired; `None` for no limit.
     pub rate: Option<u64>,
     /// Whether clients try to raise the format level to the test level, which a bootstrap member reads only after a restart.
@@ -149,10 +152,6 @@ pub struct Swarm {
     pub leader_faults: u64,
     /// The weight of each fault, by its number; 0 if it never occurs in this run.
     pub weights: [u64; InjectedFault::ALL.len()],
-}
-
-fn one_of<T: Copy>(random: &mut Random, items: &[T]) -> T {
-    *random.pick(items).expect("every list here has items")
 }
 
 const fn ms(n: u64) -> Duration {
@@ -174,12 +173,12 @@ fn draw_weights(random: &mut Random) -> [u64; InjectedFault::ALL.len()] {
 impl Swarm {
     /// Returns random parameters.
     pub fn draw(random: &mut Random) -> Swarm {
-        let heartbeat = ms(one_of(random, &[100, 100, 100, 20, 50]));
+        let heartbeat = ms(random.one_of(&[100, 100, 100, 20, 50]));
         let timeout = heartbeat * 10;
         let mut weights = draw_weights(random);
         let leases = random.chance(600);
-        let retention = one_of(random, &[None, None, Some(8), Some(40)]);
-        let chain_interval = one_of(random, &[4, 16, 1_024]);
+        let retention = random.one_of(&[None, None, Some(8), Some(40)]);
+        let chain_interval = random.one_of(&[4, 16, 1_024]);
         if leases {
             weights[InjectedFault::Jump as usize] = 0;
         }
@@ -189,54 +188,55 @@ impl Swarm {
         }
         // Entries of up to a megabyte and links of at least a megabyte per second, with a kilobyte for each
         // megabyte.
-        let padding = if random.chance(150) { one_of(random, &[60, 400, 1_000]) } else { 0 };
+        let padding = if random.chance(150) { random.one_of(&[60, 400, 1_000]) } else { 0 };
         let rate =
-            if padding > 0 { one_of(random, &[None, Some(1_000), Some(4_000), Some(16_000)]) } else { None };
+            if padding > 0 { random.one_of(&[None, Some(1_000), Some(4_000), Some(16_000)]) } else { None };
         // Every burst of faults ends eventually, and none is shorter than about a heartbeat interval.
-        let fault_interval = one_of(random, &[(1, 10), (1, 15), (5, 40)]);
-        let upgrades = one_of(random, &[false, false, true]);
+        let fault_interval = random.one_of(&[(1, 10), (1, 15), (5, 40)]);
+        let upgrades = random.one_of(&[false, false, true]);
         let swarm = Swarm {
             mode: if random.chance(700) { Mode::Bounded } else { Mode::Unbounded },
-            bootstrap_members: one_of(random, &[3, 3, 3, 3, 4, 5, 5, 7]),
+            bootstrap_members: random.one_of(&[3, 3, 3, 3, 4, 5, 5, 7]),
             voters: 3..=7,
             recovery_faults: 0,
-            clients: one_of(random, &[3, 4, 6]),
-            alpha: one_of(random, &[1, 2, 3, 4, 8, 64]),
+            clients: random.one_of(&[3, 4, 6]),
+            alpha: random.one_of(&[1, 2, 3, 4, 8, 64]),
             heartbeat,
             timeout,
-            near: one_of(random, &[ms(1), Duration::from_micros(1_500), ms(6)]),
-            late: one_of(random, &[timeout / 4, timeout * 2, timeout * 2, timeout * 8]),
-            sync: one_of(random, &[Duration::from_micros(300), Duration::from_micros(2_500), ms(12)]),
-            rows: one_of(random, &[1, 4, 1_000]),
+            near: random.one_of(&[ms(1), Duration::from_micros(1_500), ms(6)]),
+            late: random.one_of(&[timeout / 4, timeout * 2, timeout * 2, timeout * 8]),
+            sync: random.one_of(&[Duration::from_micros(300), Duration::from_micros(2_500), ms(12)]),
+            rows: random.one_of(&[1, 4, 1_000]),
             fault_interval: (timeout * fault_interval.0 / 10, timeout * fault_interval.1 / 10),
-            lasting: one_of(random, &[timeout, timeout * 3, timeout * 6]),
-            think: one_of(random, &[ms(8), ms(150), ms(300), ms(500)]),
+            lasting: random.one_of(&[timeout, timeout * 3, timeout * 6]),
+            think: random.one_of(&[ms(8), ms(150), ms(300), ms(500)]),
             client_timeouts: (timeout / 3, timeout * 4),
-            reads: one_of(random, &[100, 200, 500]),
-            conditions: one_of(random, &[0, 100, 300]),
-            several: one_of(random, &[0, 150, 400]),
-            operator: one_of(random, &[None, Some(timeout / 2), Some(timeout), Some(timeout / 8)]),
+            reads: random.one_of(&[100, 200, 500]),
+            conditions: random.one_of(&[0, 100, 300]),
+            several: random.one_of(&[0, 150, 400]),
+            operator: random.one_of(&[None, Some(timeout / 2), Some(timeout), Some(timeout / 8)]),
             leases,
             retention,
             chain_interval,
-            session_rows: one_of(random, &[16, 200, 100_000]),
-            session_idle: one_of(random, &[ms(1_000), ms(5_000), ms(3_600_000)]),
-            identities: one_of(random, &[0, 500, 1_000]),
-            watchers: one_of(random, &[0, 1, 2]),
-            bound: one_of(random, &[0, 500, 1_000]),
-            transition_faults: one_of(random, &[0, 0, 20, 60]),
-            releases: one_of(random, &[0, 300, 700]),
-            settings: one_of(random, if upgrades { &[20, 40] } else { &[0, 0, 6, 20] }),
-            checkpoints: one_of(random, &[0, 0, 20]),
-            deletes: one_of(random, &[700, 700, 100]),
+            session_rows: random.one_of(&[16, 200, 100_000]),
+            session_idle: random.one_of(&[ms(1_000), ms(5_000), ms(3_600_000)]),
+            identities: random.one_of(&[0, 500, 1_000]),
+            watchers: random.one_of(&[0, 1, 2]),
+            bound: random.one_of(&[0, 500, 1_000]),
+            transition_faults: random.one_of(&[0, 0, 20, 60]),
+            releases: random.one_of(&[0, 300, 700]),
+            settings: random.one_of(if upgrades { &[20, 40] } else { &[0, 0, 6, 20] }),
+            checkpoints: random.one_of(&[0, 0, 20]),
+            deletes: random.one_of(&[700, 700, 100]),
             padding,
             space: None,
             streams: None,
+            mix: None,
             rate,
             upgrades,
             drift: random.chance(500),
-            refusals: one_of(random, &[0, 0, 100, 400]),
-            duels: if leases { 0 } else { one_of(random, &[0, 0, 200]) },
+            refusals: random.one_of(&[0, 0, 100, 400]),
+            duels: if leases { 0 } else { random.one_of(&[0, 0, 200]) },
             leader_faults: 0,
             weights,
         };
@@ -247,10 +247,10 @@ impl Swarm {
     /// leader keep a follower while a quorum elects another.
     fn with_leader_faults(self, random: &mut Random) -> Swarm {
         Swarm {
-            leader_faults: one_of(random, &[600, 800, 900]),
-            bootstrap_members: one_of(random, &[3, 5, 5, 5, 7, 7]),
+            leader_faults: random.one_of(&[600, 800, 900]),
+            bootstrap_members: random.one_of(&[3, 5, 5, 5, 7, 7]),
             // With more heartbeats per election timeout, a stale leader does more before it steps down.
-            heartbeat: self.heartbeat.min(self.timeout / one_of(random, &[10, 25])).max(ms(20)),
+            heartbeat: self.heartbeat.min(self.timeout / random.one_of(&[10, 25])).max(ms(20)),
             duels: 0,
             ..self
         }
@@ -296,6 +296,7 @@ impl Swarm {
             padding: 0,
             space: None,
             streams: None,
+            mix: None,
             rate: None,
             upgrades: false,
             drift: false,

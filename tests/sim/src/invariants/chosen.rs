@@ -20,16 +20,11 @@ pub struct Chosen {
     votes: BTreeMap<Slot, Votes>,
     /// The hash of the value, and the lowest ballot under which a quorum had it.
     chosen: BTreeMap<Slot, (u64, Ballot)>,
-    /// Every value that got a vote, by hash; `None` unless the log is recorded.
-    pub values: Option<BTreeMap<u64, Bytes>>,
+    /// Every value that got a vote, by hash.
+    values: BTreeMap<u64, Bytes>,
 }
 
 impl Chosen {
-    /// Returns the checker of an empty log, which records the values if `keeps_values` is set.
-    pub fn new(keeps_values: bool) -> Chosen {
-        Chosen { values: keeps_values.then(BTreeMap::new), ..Chosen::default() }
-    }
-
     /// Records a row that became durable at `member`. Learnt rows are not votes.
     ///
     /// # Errors
@@ -40,9 +35,7 @@ impl Chosen {
             return self.check_row(member, row);
         }
         let value = xxh3_64(&row.value);
-        if let Some(values) = &mut self.values {
-            values.insert(value, row.value.clone());
-        }
+        self.values.insert(value, row.value.clone());
         match self.chosen.get(&row.slot) {
             None => {
                 let votes = self.votes.entry(row.slot).or_default();
@@ -65,14 +58,14 @@ impl Chosen {
         tally.zip(configuration).is_some_and(|(tally, configuration)| configuration.has_quorum(tally))
     }
 
-    /// The chosen values from the first slot on, if they were recorded.
+    /// The chosen values from the first slot on.
     pub fn log(&self) -> Vec<Bytes> {
-        self.chosen.values().map_while(|(hash, _)| self.values.as_ref()?.get(hash).cloned()).collect()
+        self.chosen.values().map_while(|(hash, _)| self.values.get(hash).cloned()).collect()
     }
 
-    /// The value chosen in `slot`, if a member has applied it and values are recorded.
+    /// The value chosen in `slot`, if a member has applied it.
     pub fn recorded_value(&self, slot: Slot) -> Option<&Bytes> {
-        self.values.as_ref()?.get(&self.value(slot)?)
+        self.values.get(&self.value(slot)?)
     }
 
     /// The hash of the value chosen in `slot`, if a member has applied it.

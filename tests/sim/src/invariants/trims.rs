@@ -2,8 +2,11 @@
 //! member that is catching up, until the log exceeds twice its retention.
 
 use crate::member::Member;
+use crate::random::nanos;
 use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
+use synod_log::SystemState;
+use synod_log::state_machine::SnapshotPoint;
 use synod_log::value::Value;
 use synod_paxos::messages::HeartbeatReply;
 use synod_paxos::{Ballot, MemberId, Message, Row, Slot};
@@ -20,15 +23,27 @@ pub struct Trims {
     connected: BTreeSet<(MemberId, MemberId)>,
     /// The end of the checked trims, by ballot.
     seen: BTreeMap<Ballot, Slot>,
+    /// The size of each volume in bytes, or 0. A small one is sealed more often.
+    volume: u64,
 }
 
 impl Trims {
+    /// Returns the checker for members with volumes of this size.
+    pub fn new(volume: Option<u64>) -> Trims {
+        Trims { volume: volume.unwrap_or(0), ..Trims::default() }
+    }
+
     /// Records that one end of a connection sees it open or break.
     pub fn connection(&mut self, at: MemberId, peer: MemberId, is_up: bool) {
         match is_up {
             true => self.connected.insert((at, peer)),
             false => self.connected.remove(&(at, peer)),
         };
+    }
+
+    /// The members to which this one has a connection.
+    pub(crate) fn peers_of(&self, member: MemberId) -> impl Iterator<Item = MemberId> {
+        self.connected.range((member, MemberId(0))..=(member, MemberId(u64::MAX))).map(|(_, peer)| *peer)
     }
 
     /// Records the start of a process, which has no connections yet.
@@ -89,8 +104,7 @@ impl Trims {
             let evidence = format!("{leader:?} trims to {through:?}, only {holding:?} have a snapshot there");
             return violation("trims rest on a quorum's snapshots", evidence);
         }
-        let retention = system.settings().retention.entries.unwrap_or(u64::MAX);
-        if system.last_index().0 - point.index.0 >= retention.saturating_mul(MAX_RETENTION_FACTOR) {
+        if has_waited_long_enough(system, &point, self.volume) {
             return Ok(());
         }
         let lags = |id: &&MemberId| {
@@ -107,4 +121,18 @@ impl Trims {
             None => Ok(()),
         }
     }
+}
+
+/// Whether the log after `point` is so long that a trim no longer waits for a lagging member.
+fn has_waited_long_enough(system: &SystemState, point: &SnapshotPoint, volume: u64) -> bool {
+    let settings = system.settings();
+    let exceeds =
+        |found: u64, limit: Option<u64>| limit.is_some_and(|limit| found / MAX_RETENTION_FACTOR >= limit);
+    let is_sealed = point.slot <= system.history().sealed_point.slot;
+    exceeds(system.last_index().0 - point.index.0, settings.retention.entries)
+        || exceeds(nanos(system.log_time() - point.log_time), settings.retention.age.map(nanos))
+        || exceeds(
+            system.stored_bytes() - point.stored_bytes,
+            is_sealed.then_some(system.seal_distance(volume)),
+        )
 }

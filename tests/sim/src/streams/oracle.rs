@@ -4,53 +4,45 @@ use super::queue_model::QueueModel;
 use super::requests::matches;
 use crate::coverage::{Coverage, Rule};
 use crate::violation::{Violation, violation};
-use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::state_machine::Effect;
 use synod_log::state_machine::queues::{QueueAction, QueueOperation, QueueReply};
 use synod_log::value::{Append, Condition, Entry, Operation, Preconditions, Stub, Value};
-use synod_log::{ApplyError, Genesis, Index, Reply, Slot, SystemState};
+use synod_log::{ApplyError, Index, Reply, SystemState};
 
-/// A replica that applies each slot once it is chosen, and a model of the log that forgets nothing.
-#[derive(Debug)]
+/// A model of a log without history, which forgets nothing.
+#[derive(Debug, Default)]
 pub struct StreamsOracle {
-    replica: SystemState,
+    /// The trim point and the log time after the last slot.
+    trimmed: Index,
+    now: Duration,
     /// Every entry since the first, with its log time.
     log: Vec<(Entry, Duration)>,
     queues: BTreeMap<String, QueueModel>,
 }
 
 impl StreamsOracle {
-    /// Returns the oracle of an empty log.
-    pub fn new(genesis: &Genesis) -> StreamsOracle {
-        StreamsOracle { replica: SystemState::new(genesis), log: Vec::new(), queues: BTreeMap::new() }
-    }
-
-    /// The slot that must be checked next.
-    pub fn next_slot(&self) -> Slot {
-        self.replica.applied().next()
-    }
-
     fn entries_after(&self, after: Index) -> impl Iterator<Item = (Index, &Entry)> {
         (1..).map(Index).zip(&self.log).skip(after.0 as usize).map(|(index, (entry, _))| (index, entry))
     }
 
-    /// Checks the chosen value of the next slot.
+    /// Checks the chosen value of the next slot, which has led to `state`.
     ///
     /// # Errors
     /// Returns a violation if the state machine decides otherwise than the model.
-    pub fn check_slot(&mut self, value: &Bytes, coverage: &mut Coverage) -> Result<(), Violation> {
-        let (slot, trimmed) = (self.next_slot(), self.replica.trimming().base.index);
-        let decoded = Value::decode(value.clone());
-        if let Ok(Value::Batch { commands, .. }) = &decoded
-            && commands.iter().any(|command| self.is_stale_claim(&command.operation))
-        {
-            coverage.count_rule(Rule::StaleClaim);
-        }
-        match (self.replica.apply(slot, value), decoded) {
-            (Ok(Effect::Batch { commands: outcomes, .. }), Ok(Value::Batch { commands, .. })) => {
-                self.queues.values_mut().for_each(|queue| queue.expire(self.replica.log_time()));
+    pub fn check_slot(
+        &mut self,
+        state: &SystemState,
+        value: Value,
+        effect: Effect,
+        coverage: &mut Coverage,
+    ) -> Result<(), Violation> {
+        let trimmed = std::mem::replace(&mut self.trimmed, state.trimming().base.index);
+        self.now = state.log_time();
+        match (effect, value) {
+            (Effect::Batch { commands: outcomes, .. }, Value::Batch { commands, .. }) => {
+                self.queues.values_mut().for_each(|queue| queue.expire(self.now));
                 for (command, outcome) in commands.into_iter().zip(outcomes) {
                     count_outcome(&command.operation, &outcome.result, coverage);
                     match (command.operation, outcome.result) {
@@ -62,19 +54,28 @@ impl StreamsOracle {
                     }
                 }
             }
-            (Ok(Effect::Trim(point)), _) => self.check_trim(trimmed, point.index)?,
+            (Effect::Trim(point), _) => {
+                self.check_trim(trimmed, point.index, state.settings().deduplication_window)?
+            }
             _ => {}
         }
-        self.queues
-            .iter_mut()
-            .try_for_each(|(name, model)| model.compare(self.replica.queues().all().get(name)))
+        self.queues.iter_mut().try_for_each(|(name, model)| model.compare(state.queues().all().get(name)))
+    }
+
+    /// Counts a batch with a stale claim, before it is applied to `state`.
+    pub fn count_stale_claims(state: &SystemState, value: &Value, coverage: &mut Coverage) {
+        if let Value::Batch { commands, .. } = value
+            && commands.iter().any(|command| Self::is_stale_claim(state, &command.operation))
+        {
+            coverage.count_rule(Rule::StaleClaim);
+        }
     }
 
     /// Whether this is a claim with a match that an earlier claim has brought to its queue.
-    fn is_stale_claim(&self, operation: &Operation) -> bool {
+    fn is_stale_claim(state: &SystemState, operation: &Operation) -> bool {
         let Operation::Queue(operation) = operation else { return false };
         let QueueAction::Claim { scan, .. } = &operation.action else { return false };
-        let queue = self.replica.queues().all().get(&operation.name).filter(|queue| queue.id == scan.queue);
+        let queue = state.queues().all().get(&operation.name).filter(|queue| queue.id == scan.queue);
         queue.zip(scan.main.matches.first()).is_some_and(|(queue, first)| first.index <= queue.scanned.index)
     }
 
@@ -82,7 +83,7 @@ impl StreamsOracle {
     fn has_valid_version(&self, condition: &Condition) -> bool {
         let entry = self.entries_after(condition.after.previous()).next();
         !condition.exact
-            || condition.after <= self.replica.trimming().base.index
+            || condition.after <= self.trimmed
             || entry.is_some_and(|(_, entry)| matches(&condition.fail_if, entry))
     }
 
@@ -112,9 +113,9 @@ impl StreamsOracle {
                 let mut later = self.entries_after(condition.after);
                 later.any(|(index, entry)| index == *conflict && matches(&condition.fail_if, entry))
             }),
-            Err(ApplyError::Compacted { .. }) => append.condition().is_some_and(|condition| {
-                !condition.retained_only && condition.after < self.replica.trimming().base.index
-            }),
+            Err(ApplyError::Compacted { .. }) => append
+                .condition()
+                .is_some_and(|condition| !condition.retained_only && condition.after < self.trimmed),
             Err(ApplyError::LeaseLost { .. }) => !is_ack_valid,
             _ => true,
         };
@@ -137,13 +138,13 @@ impl StreamsOracle {
         for entry in append.entries {
             let index = Index(self.log.len() as u64 + 1);
             self.queues.values_mut().for_each(|queue| queue.offer(index, &entry));
-            self.log.push((entry, self.replica.log_time()));
+            self.log.push((entry, self.now));
         }
         Ok(())
     }
 
     fn holds(&self, condition: &Condition) -> bool {
-        let trimmed = self.replica.trimming().base.index;
+        let trimmed = self.trimmed;
         (condition.retained_only || condition.after >= trimmed)
             && condition.after.0 <= self.log.len() as u64
             && self.has_valid_version(condition)
@@ -157,19 +158,19 @@ impl StreamsOracle {
         match (action, self.queues.get_mut(&name)) {
             (QueueAction::Create { config, after }, None) => {
                 let mut queue = QueueModel::new(config);
-                let jobs = self.entries_after(after.unwrap_or(self.replica.trimming().base.index));
+                let jobs = self.entries_after(after.unwrap_or(self.trimmed));
                 jobs.for_each(|(index, entry)| queue.offer(index, entry));
                 self.queues.insert(name, queue);
             }
             (QueueAction::Delete, _) => drop(self.queues.remove(&name)),
-            (action, Some(queue)) => queue.check(&action, reply, self.replica.log_time())?,
+            (action, Some(queue)) => queue.check(&action, reply, self.now)?,
             (action, None) => return violation("queues exist", format!("{action:?} on {name}: {reply:?}")),
         }
         Ok(())
     }
 
-    fn check_trim(&self, after: Index, through: Index) -> Result<(), Violation> {
-        let (now, window) = (self.replica.log_time(), self.replica.settings().deduplication_window);
+    fn check_trim(&self, after: Index, through: Index, window: Duration) -> Result<(), Violation> {
+        let now = self.now;
         let removed = &self.log[after.0 as usize..through.0 as usize];
         if removed.iter().any(|(entry, time)| entry.key_record().is_some() && now - *time < window) {
             return violation("keys block the trim", format!("trimmed to {through:?} at {now:?}"));

@@ -17,7 +17,9 @@ use synod_paxos::{Index, Input, MemberId, Rejection, RequestId};
 /// Whether the response decides the outcome of an append with an identity.
 fn is_definite_outcome(outcome: &Outcome) -> bool {
     match outcome {
-        Outcome::Rejected(Rejection::State(error)) => *error != ApplyError::Recheck,
+        Outcome::Rejected(Rejection::State(error)) => {
+            !matches!(error, ApplyError::Recheck | ApplyError::Demoted(_))
+        }
         Outcome::Rejected(rejection) => {
             matches!(rejection, Rejection::Identity(_) | Rejection::Invalid(_))
         }

@@ -18,10 +18,11 @@ impl World {
     pub(crate) fn drain_outputs(&mut self, id: MemberId) -> Result<(), Violation> {
         self.check_amnesia(id)?;
         let mut applied = false;
+        let exact_wall = self.exact_wall_time(id);
         loop {
             let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
             let local = member.clock.local_time(self.now);
-            let wall = member.clock.wall_time(self.now);
+            let wall = exact_wall.unwrap_or_else(|| member.clock.wall_time(self.now));
             let output = member.node.as_mut().and_then(|node| {
                 node.set_wall_clock(wall);
                 node.poll_output(local)
@@ -32,7 +33,8 @@ impl World {
         }
         self.schedule_tick(id);
         self.start_searches(id);
-        self.check(id, applied)
+        self.check(id, applied)?;
+        if applied { self.advance_reference() } else { Ok(()) }
     }
 
     fn check(&mut self, id: MemberId, applied: bool) -> Result<(), Violation> {
@@ -53,11 +55,7 @@ impl World {
                 self.chosen.check(node, system.applied())?;
                 self.oracle.check_dense(system.applied())?;
             }
-            while let Some(streams) = &mut self.streams
-                && let Some(value) = self.chosen.recorded_value(streams.next_slot())
-            {
-                streams.check_slot(value, &mut self.coverage)?;
-            }
+
             self.oracle.check_acknowledged()?;
             let rests = node.next_deadline().is_none() && !removed_at_start;
             if rests && node.status(local).state == MemberState::Removed {
@@ -174,6 +172,10 @@ impl World {
     fn handle_trimmed(&mut self, id: MemberId, slot: Slot, index: Index) -> Result<(), Violation> {
         self.trace.line(self.now, || format!("{id:?} trims to {slot:?}, {index:?}"));
         self.coverage.count_rule(Rule::Trimmed);
+        if self.workloads.is_some() {
+            // Readers do not hold the slots of sealed entries. `models::holds` checks that they hold the entries.
+            return self.check_trim_source(id, slot).map(drop);
+        }
         let newest = self.node(id).and_then(|n| {
             n.system()?.checkpoints().by_name().filter_map(|(_, listed)| listed.last()).min().copied()
         });

@@ -3,7 +3,8 @@
 use super::{Effect, World};
 use crate::action;
 use crate::coverage::Rule;
-use crate::resolver::{self, Batch, PendingClaim, entries};
+use crate::files::LogView;
+use crate::resolver::{ATTEMPT_STEP, Batch, PendingClaim, entries};
 use crate::streams::requests::{QueueRequest, queue_config, queue_name};
 use crate::violation::{Violation, violation};
 use std::collections::BTreeMap;
@@ -15,8 +16,6 @@ use synod_log::value::Operation;
 use synod_log::{ApplyError, Reply, Time};
 use synod_paxos::{Index, Input, MemberId, Node, Rejection, RequestId};
 
-/// The distance between the ids of a request's attempts; the ids that clients use are far below it.
-const ATTEMPT_STEP: u64 = 1 << 40;
 /// Number of entries that one page of a claim's search examines.
 const CLAIM_PAGE: u64 = 32;
 
@@ -32,7 +31,7 @@ impl World {
         let state = member.node.as_ref().and_then(Node::system);
         let step = member.resolver.appends.submit(request, operation, state);
         // Each client has one request in flight.
-        if member.resolver.appends.pending() > self.clients.len() {
+        if member.resolver.appends.pending() > self.clients.len() + member.resolver.in_flight.len() {
             return violation(
                 "the resolver forgets finished requests",
                 format!("{:?}", member.resolver.appends),
@@ -78,7 +77,10 @@ impl World {
         let is_undecided = outcome == Err(Rejection::State(ApplyError::Recheck));
         match member.resolver.appends.complete(attempt, is_undecided, || RequestId(attempt.0 + ATTEMPT_STEP))
         {
-            Completion::Respond(request) => self.respond(id, request, &outcome.into()),
+            Completion::Respond(request) => {
+                self.finish_request(id, request, &outcome);
+                self.respond(id, request, &outcome.into())
+            }
             Completion::Recheck => Ok(()),
         }
     }
@@ -107,13 +109,15 @@ impl World {
         let state = member.node.as_ref().and_then(Node::system);
         let manifest = &state.map(|state| state.history().manifest.clone()).unwrap_or_default();
         let mut results = BTreeMap::new();
+        let mut log = LogView::new(&self.reference.slots, &member.files, manifest, through);
         for search in searches {
-            let Ok(result) = search.run(&resolver::Scan {
-                log: &self.oracle.log,
-                manifest,
-                through,
-                is_expensive: search.is_expensive,
-            });
+            let Some(log) = &mut log else {
+                // The member has yet to fetch a file.
+                results.insert(search.request, SearchResult::Unavailable);
+                continue;
+            };
+            log.is_first_search = !search.is_expensive;
+            let Ok(result) = search.run(log);
             if search.is_expensive {
                 self.coverage.count_rule(Rule::ExpensiveSearch);
             }
@@ -174,9 +178,10 @@ impl World {
                 if request.0 >= ATTEMPT_STEP {
                     self.coverage.count_rule(Rule::Resubmitted);
                 }
-                self.input(id, Input::Command { request, operation })
+                self.propose(id, request, operation)
             }
             Step::Reply { request, outcome } => {
+                self.finish_request_locally(id, request, &outcome)?;
                 self.respond(id, request, &outcome.map_err(Rejection::from).into())
             }
         }

@@ -11,7 +11,7 @@ use synod_log::value::{Append, Checkpoint, CheckpointOperation, Command, Fields,
 use synod_log::{
     Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, Slot, SystemState, Time,
 };
-use synod_sim::run::{Effort, Keep, run};
+use synod_sim::run::{Effort, Keep, run_without_workloads};
 
 /// A second in the unit of [`Time`].
 pub(super) const SECOND: u64 = 1_000_000;
@@ -74,7 +74,7 @@ impl Log {
 
     /// What the simulator chooses with this seed, under its faults. Its checkpoints get the digests of real contents.
     pub(super) fn simulated(seed: u64) -> Log {
-        let outcome = run(seed, Effort::default(), Keep { log: true, ..Keep::default() });
+        let outcome = run_without_workloads(seed, Effort::default(), Keep { log: true, ..Keep::default() });
         assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
         let mut log = Log::of(outcome.setup.unwrap().genesis());
         for mut value in outcome.log.into_iter().take(MAX_SLOTS).map(|bytes| Value::decode(bytes).unwrap()) {

@@ -192,7 +192,7 @@ fn simulate(seed: u64, coverage: &mut Coverage) {
 /// Runs seeds until this many restores have equalled their sources.
 fn sweep(restores: u64) -> Coverage {
     let mut coverage = Coverage::default();
-    for seed in 1..=restores {
+    for seed in seed_range(restores) {
         if coverage.exact < restores {
             simulate(seed, &mut coverage);
         }
@@ -203,6 +203,7 @@ fn sweep(restores: u64) -> Coverage {
 }
 
 #[test]
+#[ignore = "suite: simulation"]
 fn random_restores_equal_the_source() {
     sweep(150);
 }

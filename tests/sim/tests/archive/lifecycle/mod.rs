@@ -226,17 +226,16 @@ fn simulate(seed: u64, coverage: &mut Coverage) {
     world.check_promises_are_restorable();
 }
 
-/// `SYNOD_ARCHIVE_SEED=N` begins with another seed than 1.
 fn sweep(seeds: u64) -> Coverage {
-    let first = std::env::var("SYNOD_ARCHIVE_SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut coverage = Coverage::new();
-    (first..first + seeds).for_each(|seed| simulate(seed, &mut coverage));
+    seed_range(seeds).for_each(|seed| simulate(seed, &mut coverage));
     println!("{coverage:?}");
     coverage
 }
 
 /// As many seeds as kill the mutants.
 #[test]
+#[ignore = "suite: simulation"]
 fn no_restore_loses_what_was_archived() {
     assert!(sweep(30).contains_key("takeover"));
 }

@@ -304,7 +304,7 @@ impl World {
 
 fn simulate(seeds: u64) {
     let mut reached = BTreeMap::<&str, u64>::new();
-    for seed in 1..=seeds {
+    for seed in seed_range(seeds) {
         let Ok(coverage) = std::panic::catch_unwind(|| World::new(seed).run()) else {
             panic!("seed {seed} fails")
         };
@@ -315,6 +315,7 @@ fn simulate(seeds: u64) {
 }
 
 #[test]
+#[ignore = "suite: simulation"]
 fn no_evicted_file_is_lost() {
     simulate(60);
 }

@@ -79,7 +79,8 @@ impl FaultScheduler {
             return request;
         }
         let seen = self.world.last_seen_index(client);
-        if self.swarm.retention.is_some() && self.random.chance(60) {
+        // In a mix, a workload has the consumers. These move so rarely that nothing would expire.
+        if self.swarm.retention.is_some() && self.swarm.mix.is_none() && self.random.chance(60) {
             return Operation::SetConsumer { index: seen };
         }
         if self.random.chance(self.swarm.checkpoints) {

@@ -1,0 +1,139 @@
+//! The background work of a member's process. The decisions are the real ones of `synod-log`; this is the loop around them.
+
+use crate::files::{Files, LogView, Segment, TaskStorage};
+use crate::models::schedules::Periodic;
+use crate::random::Random;
+use crate::resolver::{job_page, on_queue};
+use crate::terms::HASHER;
+use std::sync::Arc;
+use synod_log::SystemState;
+use synod_log::history::{HistoryFile, LocalCopy, Manifest, Outcome, Task, Tombstones, idle_streams};
+use synod_log::resolver::{Lookahead, QueueProgress, TimerSearch, next_tick, tick_clock};
+use synod_log::state_machine::ArchiveHold;
+use synod_log::state_machine::history::{Local, RemoteCheck, Step, Worker};
+use synod_log::state_machine::queues::QueueAction;
+use synod_log::value::{Append, ArchiveOperation, ClockOperation, HistoryOperation, Operation};
+
+/// The real history worker of one process, and the task that it runs.
+#[derive(Debug, Default)]
+pub struct HistoryWorker {
+    worker: Worker,
+    running: Option<(Arc<Task>, Arc<Manifest>)>,
+}
+
+/// What goes wrong with a seal or a rewrite.
+#[derive(Clone, Copy, Debug)]
+pub enum TaskFault {
+    /// The disk fails.
+    Error,
+    /// The file gets this number in place of its payloads.
+    WrongFile(u64),
+}
+
+impl HistoryWorker {
+    /// Completes the task that the last step has begun, if there is one. Returns the file that it has written.
+    pub fn finish_task(
+        &mut self,
+        slots: &Segment,
+        files: &Files,
+        state: &SystemState,
+        local: &Local,
+        fault: Option<TaskFault>,
+    ) -> Files {
+        let Some((task, manifest)) = self.running.take() else { return Files::new() };
+        let mut storage = TaskStorage::new(slots, files, state);
+        if let Some(TaskFault::WrongFile(number)) = fault {
+            storage.wrong_payload = Some(number.to_string().into());
+        }
+        let run = |tombstones: &Tombstones| -> Option<Outcome> {
+            task.run(&manifest, tombstones, HASHER, &storage).ok()
+        };
+        let outcome = match fault {
+            Some(TaskFault::Error) => None,
+            _ if task.purge.0 == 0 => run(&Tombstones::default()),
+            _ => LogView::of(slots, files, state).and_then(|log| run(log.tombstones())),
+        };
+        self.worker.finish(task.id, outcome, local.now);
+        storage.into_written()
+    }
+
+    /// Takes the worker's next step. Returns what it proposes.
+    pub fn step(&mut self, files: &Files, state: &SystemState, local: &Local) -> Option<Operation> {
+        let copy_of = |file: &HistoryFile| match files.contains_key(&file.digest) {
+            true => LocalCopy::Whole,
+            false => LocalCopy::Missing,
+        };
+        match self.worker.next(state, local, copy_of)? {
+            Step::Propose(operation) => return Some(operation.into()),
+            Step::Run(task) => self.running = Some((task, state.history().manifest.clone())),
+            Step::Evict(file) => panic!("{file:?} is evicted from a volume with enough space"),
+        }
+        None
+    }
+}
+
+/// The tombstones of some streams that have exceeded their `maxIdle`.
+pub(crate) fn idle_markers(storage: &TaskStorage<'_>, state: &SystemState) -> Vec<Operation> {
+    let mut markers = Vec::new();
+    for (category, cutoff) in state.idle_cutoffs() {
+        let idle = idle_streams(storage, &state.history().manifest, category, cutoff, "", 10);
+        for (tag, version) in idle.unwrap_or_default() {
+            markers.extend(Append::idle_marker(&tag, version, HASHER).map(Operation::Append));
+        }
+    }
+    markers
+}
+
+/// The next tick of each schedule that is due.
+pub fn ticks(state: &SystemState) -> Vec<Operation> {
+    let schedules = state.schedules().all().iter();
+    schedules.filter_map(|(name, schedule)| next_tick(name, schedule, tick_clock(state), &Periodic)).collect()
+}
+
+/// The report that lets the due clock rest until the next timer, if the state does not know that.
+pub(crate) fn next_timer_report(log: &LogView<'_>, state: &SystemState) -> Option<Operation> {
+    let (now, checked) = (state.due_end().timer, state.timers().last_index);
+    if state.timers().next_tick? >= now.tick {
+        return None;
+    }
+    let Ok(until) = TimerSearch::all(now, checked).first_tick(log);
+    Some(Operation::Clock(ClockOperation::Sleep { until, checked }))
+}
+
+/// The claims that move each queue over the entries that are no jobs, so that it does not hold them.
+pub(crate) fn empty_claims(log: &LogView<'_>, state: &SystemState) -> Vec<Operation> {
+    let mut claims = Vec::new();
+    for (name, queue) in state.queues().all() {
+        let (progress, mut lookahead) = (QueueProgress::new(queue, state), Lookahead::default());
+        while let Some(search) = lookahead.search_first_jobs(&progress) {
+            lookahead.record(&progress, search, job_page(log, &progress, search, 1));
+        }
+        let scan = lookahead.empty_scan(&progress);
+        if scan.main.through != queue.scanned {
+            claims.push(on_queue(name, QueueAction::Claim { max: 0, scan, worker: String::new() }));
+        }
+    }
+    claims
+}
+
+/// What an uploader reports after it has stored all slots and files of `state`.
+pub(crate) fn upload_reports(state: &SystemState, hold: ArchiveHold, random: &mut Random) -> Vec<Operation> {
+    let (history, destination) = (state.history(), hold.destination);
+    let mut reports = Vec::new();
+    if history.archived < history.manifest.version {
+        reports.push(HistoryOperation::Archived { destination, version: history.manifest.version }.into());
+    }
+    if state.trimming().points.last().is_some_and(|point| point.slot > hold.archived) {
+        let hold = ArchiveHold { destination, archived: state.applied() };
+        reports.push(Operation::Archive(ArchiveOperation::Advance(hold)));
+    }
+    if history.deletions.archive_purged < history.deletions.trimmed {
+        reports
+            .push(HistoryOperation::ArchivePurged { destination, through: history.deletions.trimmed }.into());
+    }
+    if let Some(file) = state.unverified_files().next() {
+        let check = RemoteCheck { destination, version: file.version, is_intact: random.chance(900) };
+        reports.push(HistoryOperation::Checked(check).into());
+    }
+    reports
+}

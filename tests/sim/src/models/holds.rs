@@ -1,0 +1,109 @@
+//! Consumers and checkpoints keep the entries after them. Those of a grant do so only within its limit, and go when it is released.
+
+use super::removal::Change;
+use super::transition::Transition;
+use crate::coverage::{Case, Coverage};
+use crate::violation::{Violation, ensure};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use synod_log::state_machine::grants::{GrantName, Owner};
+use synod_log::value::{GrantOperation, Operation};
+use synod_log::{Index, SystemState};
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Reader {
+    Consumer(String),
+    Checkpoint(String),
+}
+
+/// The last index that each reader no longer needs.
+fn positions(state: &SystemState) -> BTreeMap<Reader, Index> {
+    let mut all = BTreeMap::new();
+    for (name, index) in &state.consumers().positions {
+        all.insert(Reader::Consumer(name.clone()), *index);
+    }
+    for (name, listed) in state.checkpoints().by_name() {
+        all.extend(listed.last().map(|newest| (Reader::Checkpoint(name.to_string()), newest.index)));
+    }
+    all
+}
+
+#[derive(Debug, Default)]
+pub(super) struct HoldModel {
+    /// Who has created each reader.
+    owners: BTreeMap<Reader, Owner>,
+    /// The shortest limit that each grant has had. A task in progress keeps the limits with which it began.
+    limits: BTreeMap<GrantName, Duration>,
+}
+
+impl HoldModel {
+    /// Whether `owner` may have held an entry of this age for as long as its limit allows.
+    pub(super) fn may_be_overdue(&self, owner: &Owner, age: Duration) -> bool {
+        owner.as_ref().and_then(|grant| self.limits.get(grant)).is_some_and(|limit| age >= *limit)
+    }
+
+    pub(super) fn check(
+        &mut self,
+        step: &Transition<'_>,
+        changes: &[Change],
+        coverage: &mut Coverage,
+    ) -> Result<(), Violation> {
+        match step.accepted() {
+            Some((Operation::Consumer(_) | Operation::Checkpoint(_), _)) => {
+                let existing = positions(step.before);
+                let created =
+                    positions(step.after).into_keys().filter(|reader| !existing.contains_key(reader));
+                self.owners.extend(created.map(|reader| (reader, step.owner())));
+            }
+            Some((Operation::Grants(GrantOperation::SetHoldLimits(limits)), _)) => {
+                for (grant, limit) in limits {
+                    let shortest = self.limits.entry(grant.clone()).or_insert(*limit);
+                    *shortest = (*shortest).min(*limit);
+                }
+            }
+            Some((Operation::Grants(GrantOperation::Release(grant)), _)) => {
+                let mut expected = positions(step.before);
+                expected.retain(|reader, _| !step.releases(&self.owners[reader]));
+                let found = positions(step.after);
+                ensure!(
+                    found == expected,
+                    "a release removes the readers of its grant",
+                    "{grant}: {found:?}"
+                );
+            }
+            _ => {}
+        }
+        // The newest entry is the one that is held by most readers, and for the shortest time.
+        changes.last().map_or(Ok(()), |newest| self.check_change(step, newest, coverage))
+    }
+
+    fn check_change(
+        &self,
+        step: &Transition<'_>,
+        change: &Change,
+        coverage: &mut Coverage,
+    ) -> Result<(), Violation> {
+        for (reader, position) in positions(step.before).into_iter().filter(|(_, at)| *at < change.index) {
+            let owner = &self.owners[&reader];
+            let cannot_continue =
+                owner.is_some() && position < step.before.history().manifest.min_reader_position();
+            let may_lose = cannot_continue || self.may_be_overdue(owner, change.age);
+            ensure!(
+                may_lose,
+                "readers hold their entries",
+                "{reader:?} of {owner:?} at {position:?}: {change:?}"
+            );
+            coverage.count_case(Case::ReaderOverrun);
+            if let Reader::Consumer(name) = &reader {
+                let gets_error = position < step.after.history().manifest.last_expired_by_default
+                    || step.after.consumers().check_intact(name).is_err();
+                ensure!(
+                    gets_error,
+                    "a consumer learns what it has missed",
+                    "{name} at {position:?}: {change:?}"
+                );
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,402 @@
+//! Each queue as a list of all its unfinished jobs, without bounds, cursors or markers (docs: protocol.md, "Work queues").
+
+use super::holds::HoldModel;
+use super::removal::{Change, Record, RemovalModel};
+use super::timers::MAX_LATENESS;
+use super::transition::{Intent, Transition};
+use crate::coverage::{Case, Coverage};
+use crate::terms::HASHER;
+use crate::violation::{Violation, ensure, violation};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use synod_log::state_machine::grants::Owner;
+use synod_log::state_machine::queues::{
+    JobAction, Match, Queue, QueueAction, QueueConfig, QueueOperation, QueueReply, Receipt, Settlement,
+};
+use synod_log::value::{Append, Entry, Operation};
+use synod_log::{ApplyError, Index, Reply, SystemState, Time};
+
+#[derive(Debug)]
+struct Job {
+    /// Its group, and its place in the queue's scan.
+    place: Match,
+    due: Time,
+    is_expedited: bool,
+    /// The ordinary jobs of its group up to this index come first.
+    behind: Index,
+    has_started: bool,
+    /// Whether its group may continue without it.
+    was_passed: bool,
+}
+
+impl Job {
+    fn must_start_before(&self, other: &Job) -> bool {
+        if !is_same_group(&self.place, &other.place) || self.was_passed || self.is_expedited {
+            return false;
+        }
+        match self.place.tick {
+            0 => self.place.index <= other.behind,
+            _ => !other.is_expedited && self.place.position() < other.place.position(),
+        }
+    }
+}
+
+fn is_same_group(one: &Match, other: &Match) -> bool {
+    one.group.is_some() && one.group == other.group
+}
+
+#[derive(Debug)]
+struct QueueModel {
+    config: QueueConfig,
+    owner: Owner,
+    is_paused: bool,
+    jobs: BTreeMap<Index, Job>,
+    /// Former jobs that have lost their entry or their group. Whether one still runs depends on when the queue has scanned it.
+    undefined: BTreeSet<Index>,
+    /// What workers run, cancelled or not, each with the end of its lease.
+    running: BTreeMap<Receipt, (Match, Duration)>,
+    /// Whether it has exceeded its grant's hold. Claims then fail, and nothing is kept for it.
+    is_overrun: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct JobModel {
+    queues: BTreeMap<String, QueueModel>,
+}
+
+impl JobModel {
+    /// The unfinished jobs of a queue, each with its due time.
+    pub(crate) fn unfinished(&self, queue: &str) -> Vec<(Index, Time)> {
+        let Some(queue) = self.queues.get(queue) else { return Vec::new() };
+        queue.jobs.iter().map(|(index, job)| (*index, job.due)).collect()
+    }
+
+    pub(super) fn check(
+        &mut self,
+        step: &Transition<'_>,
+        intent: &Intent,
+        log: &RemovalModel,
+        coverage: &mut Coverage,
+    ) -> Result<(), Violation> {
+        match step.outcome() {
+            Some((Operation::Queue(operation), Ok(Reply::Queue(reply)))) => {
+                self.check_operation(step, intent, operation, reply, log)?;
+            }
+            Some((Operation::Append(append), Ok(_))) => self.check_append(step, append, log)?,
+            Some((Operation::Append(append), Err(ApplyError::LeaseLost { index }))) => {
+                let Some(ack) = append.ack() else {
+                    return violation("only a worker loses a lease", format!("{append:?}"));
+                };
+                let queue = self.queues.get(&ack.queue);
+                let is_held =
+                    queue.is_some_and(|queue| queue.is_leased(ack.receipts[0], step.after.log_time()));
+                ensure!(!is_held, "a receipt is valid during its lease", "{append:?}");
+                coverage.count_case_if(!log.record(*index).has_payload(), Case::DeletedJob);
+            }
+            _ => {}
+        }
+        self.queues.retain(|_, queue| !step.releases(&queue.owner));
+        for queue in self.queues.values_mut() {
+            for (index, _) in step.appended() {
+                queue.offer(log.record(index));
+            }
+            if step.entries.iter().any(Entry::is_tombstone) || step.changes_manifest() {
+                let is_lost = |index: &Index| step.abandons(*index) || !queue.is_intact(log.record(*index));
+                let known =
+                    queue.jobs.keys().copied().chain(queue.running.keys().map(|receipt| receipt.index));
+                for index in Vec::from_iter(known.filter(is_lost)) {
+                    queue.give_up(index);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn queue(&mut self, name: &str) -> Result<&mut QueueModel, Violation> {
+        self.queues.get_mut(name).map_or_else(|| violation("queues exist", name), Ok)
+    }
+
+    fn check_operation(
+        &mut self,
+        step: &Transition<'_>,
+        intent: &Intent,
+        QueueOperation { name, action }: &QueueOperation,
+        reply: &QueueReply,
+        log: &RemovalModel,
+    ) -> Result<(), Violation> {
+        match (action, reply) {
+            (QueueAction::Create { config, after }, QueueReply::Created(true)) => {
+                let mut queue = QueueModel::new(config.clone(), step.owner());
+                log.stored_after(after.unwrap_or_default()).for_each(|record| queue.offer(record));
+                self.queues.insert(name.clone(), queue);
+            }
+            (QueueAction::Delete, _) => drop(self.queues.remove(name)),
+            (QueueAction::Update(update), QueueReply::Count(1)) => {
+                let queue = self.queue(name)?;
+                (queue.config, queue.is_paused) = (update.config.clone(), update.is_paused);
+            }
+            (QueueAction::Claim { .. }, QueueReply::Claimed(leases, _)) => {
+                for lease in leases {
+                    self.queue(name)?.lease(lease.receipt, step)?;
+                }
+            }
+            (QueueAction::Settle(receipts, settlement), QueueReply::Settled(lost)) => {
+                for receipt in receipts {
+                    self.queue(name)?.settle(*receipt, settlement, !lost.contains(receipt), step)?;
+                }
+            }
+            (QueueAction::Jobs(action, indexes), _) => {
+                // A request that was resolved for a deleted queue finds only the rows of its successor.
+                let real = &step.before.queues().all()[name];
+                let is_found = |index: &Index| intent.queue == Some(real.id) || has_row(real, *index);
+                let indexes = Vec::from_iter(indexes.iter().copied().filter(is_found));
+                self.queue(name)?.withdraw(step, name, *action, &indexes)?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn check_append(
+        &mut self,
+        step: &Transition<'_>,
+        append: &Append,
+        log: &RemovalModel,
+    ) -> Result<(), Violation> {
+        if let Some(ack) = append.ack() {
+            for receipt in &ack.receipts {
+                let record = log.record(receipt.index);
+                ensure!(record.has_payload(), "a deleted job appends no result", "{record:?}");
+                self.queue(&ack.queue)?.settle(*receipt, &Settlement::Ack, true, step)?;
+            }
+        }
+        let Some(jobs) = append.withdrawal() else { return Ok(()) };
+        self.queue(&jobs.queue)?.withdraw(step, &jobs.queue, jobs.action, &jobs.indexes)
+    }
+
+    /// Checks that retention has taken no unfinished job, except from a grant that has exceeded its hold.
+    pub(super) fn check_removals(
+        &mut self,
+        step: &Transition<'_>,
+        changes: &[Change],
+        holds: &HoldModel,
+        coverage: &mut Coverage,
+    ) -> Result<(), Violation> {
+        for (name, queue) in &mut self.queues {
+            let Some(real) = step.after.queues().all().get(name) else {
+                return violation("queues exist", name);
+            };
+            let claims_fail =
+                real.check_retained(step.after.history().manifest.min_reader_position()).is_err();
+            for change in changes.iter().filter(|change| change.is_expiry) {
+                let may_lose = holds.may_be_overdue(&queue.owner, change.age);
+                if let Some(job) = queue.jobs.get(&change.index) {
+                    ensure!(may_lose, "an unfinished job does not expire", "{name}: {job:?}");
+                    // Dead letters are discarded, so that the rest of the queue continues.
+                    let was_dead = step.before.queues().all()[name].dead_letters.contains_key(&change.index);
+                    ensure!(claims_fail || was_dead, "workers learn of expired jobs", "{job:?} of {real:?}");
+                }
+                if may_lose {
+                    queue.give_up(change.index);
+                }
+            }
+            if claims_fail && !queue.is_overrun {
+                let has_limit = holds.may_be_overdue(&queue.owner, step.after.log_time());
+                ensure!(has_limit, "only a limited hold is overrun", "{real:?}");
+                coverage.count_case(Case::QueueOverrun);
+                queue.is_overrun = true;
+                queue.running.clear();
+                queue.undefined.extend(std::mem::take(&mut queue.jobs).into_keys());
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares the real queues with the lists.
+    pub(super) fn compare(&self, step: &Transition<'_>, coverage: &mut Coverage) -> Result<(), Violation> {
+        for (name, real) in step.after.queues().all() {
+            let Some(queue) = self.queues.get(name) else {
+                return violation("deleted queues are gone", name);
+            };
+            if step.before.queues().all().get(name) != Some(real)
+                || step.before.due_clock() != step.after.due_clock()
+            {
+                queue.compare(real, step.after)?;
+                count_cases(real, coverage);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn has_row(queue: &Queue, index: Index) -> bool {
+    queue.row(index).is_some() || queue.expedited.contains_key(&index)
+}
+
+fn count_cases(queue: &Queue, coverage: &mut Coverage) {
+    let mut backlogs = queue.jobs.backlogs().values();
+    let has_blocked_timer = backlogs.any(|backlog| backlog.through.timer.index > backlog.after.timer.index);
+    coverage.count_case_if(has_blocked_timer, Case::TimerInBacklog);
+    coverage.count_case_if(queue.jobs.blocked() > 1, Case::Backlog);
+    coverage.count_case_if(!queue.expedited.is_empty(), Case::ExpeditedTimer);
+    coverage.count_case_if(queue.jobs.cancelled() > 0, Case::CancelledWhileRunning);
+    coverage.count_case_if(queue.filter.versions.len() > 1, Case::SecondQuery);
+}
+
+impl QueueModel {
+    fn new(config: QueueConfig, owner: Owner) -> QueueModel {
+        let (jobs, undefined, running) = Default::default();
+        QueueModel { config, owner, is_paused: false, jobs, undefined, running, is_overrun: false }
+    }
+
+    fn is_intact(&self, record: &Record) -> bool {
+        record.has_payload()
+            && self.config.group_tag(&record.original).is_none_or(|tag| record.is_in_stream(tag))
+    }
+
+    fn is_leased(&self, receipt: Receipt, now: Duration) -> bool {
+        self.jobs.contains_key(&receipt.index)
+            && self.running.get(&receipt).is_some_and(|(_, until)| now < *until)
+    }
+
+    /// Makes the entry a job if it matches.
+    fn offer(&mut self, record: &Record) {
+        let (index, entry) = (record.index, &record.original);
+        if entry.system_kind().is_some() || !self.config.query.matches(entry) {
+            return;
+        }
+        if self.is_overrun || !self.is_intact(record) {
+            return self.give_up(index);
+        }
+        let group = self.config.group_tag(entry).map(|tag| HASHER.tag(tag));
+        let job = Job {
+            place: Match { index, tick: entry.due_tick(), group, bytes: 0 },
+            due: entry.due_time().unwrap_or_default(),
+            is_expedited: false,
+            behind: index.previous(),
+            has_started: false,
+            was_passed: false,
+        };
+        self.jobs.insert(index, job);
+    }
+
+    fn give_up(&mut self, index: Index) {
+        self.jobs.remove(&index);
+        self.running.retain(|receipt, _| receipt.index != index);
+        self.undefined.insert(index);
+    }
+
+    fn lease(&mut self, receipt: Receipt, step: &Transition<'_>) -> Result<(), Violation> {
+        let (index, now) = (receipt.index, step.after.log_time());
+        ensure!(!self.is_paused, "a paused queue leases nothing", "{receipt:?}");
+        if self.undefined.contains(&index) {
+            return Ok(());
+        }
+        let Some(job) = self.jobs.get(&index) else {
+            return violation("only unfinished jobs are leased", format!("{receipt:?}"));
+        };
+        ensure!(
+            job.due <= step.clocks.true_time(),
+            "no job is early",
+            "{job:?} at {:?}",
+            step.clocks.true_time()
+        );
+        self.running.retain(|_, (_, until)| now < *until);
+        let rival =
+            self.running.values().find(|(other, _)| other.index == index || is_same_group(other, &job.place));
+        ensure!(rival.is_none(), "the jobs of a group do not overlap", "{job:?} beside {rival:?}");
+        let limit = self.config.max_leased as usize;
+        ensure!(
+            limit == 0 || self.running.len() < limit,
+            "`max_leased` holds",
+            "{job:?} beside {:?}",
+            self.running
+        );
+        if !job.has_started {
+            let overtaken = self.jobs.values().find(|other| other.must_start_before(job));
+            ensure!(overtaken.is_none(), "a group runs in order", "{job:?} overtakes {overtaken:?}");
+        }
+        self.running.insert(receipt, (job.place, now + self.config.lease));
+        self.jobs.entry(index).and_modify(|job| job.has_started = true);
+        Ok(())
+    }
+
+    fn settle(
+        &mut self,
+        receipt: Receipt,
+        settlement: &Settlement,
+        is_accepted: bool,
+        step: &Transition<'_>,
+    ) -> Result<(), Violation> {
+        let now = step.after.log_time();
+        ensure!(
+            is_accepted || !self.is_leased(receipt, now),
+            "a receipt is valid during its lease",
+            "{receipt:?}"
+        );
+        self.running.remove(&receipt);
+        if !is_accepted || self.undefined.contains(&receipt.index) {
+            return Ok(());
+        }
+        let Some(job) = self.jobs.get_mut(&receipt.index) else {
+            return violation("a cancelled or finished job gets no result", format!("{receipt:?}"));
+        };
+        match settlement {
+            Settlement::Ack => _ = self.jobs.remove(&receipt.index),
+            Settlement::DeadLetter(_) => job.was_passed = !self.config.blocks_on_dead_letter,
+            Settlement::Extend(lease) => {
+                self.running.insert(receipt, (job.place, now + lease.unwrap_or(self.config.lease)));
+            }
+            Settlement::Retry { .. } | Settlement::Release => {}
+        }
+        Ok(())
+    }
+
+    /// Cancels jobs, or retries a single one now.
+    fn withdraw(
+        &mut self,
+        step: &Transition<'_>,
+        name: &str,
+        action: JobAction,
+        indexes: &[Index],
+    ) -> Result<(), Violation> {
+        let reported = match step.accepted() {
+            Some((_, Reply::Queue(QueueReply::Count(count)))) => Some(*count as usize),
+            _ => None,
+        };
+        let undefined = indexes.iter().filter(|index| self.undefined.contains(index)).count();
+        if action == JobAction::Cancel {
+            let unfinished = indexes.iter().filter_map(|index| self.jobs.remove(index)).count();
+            let total = |state: &SystemState| state.queues().all()[name].cancelled as usize;
+            let counted = total(step.after) - total(step.before);
+            let is_right = (unfinished..=unfinished + undefined).contains(&counted)
+                && reported.is_none_or(|reported| reported == counted);
+            ensure!(is_right, "a job is cancelled once", "{unfinished} were unfinished: {:?}", step.command);
+        } else if reported == Some(1) && undefined == 0 {
+            let Some(job) = self.jobs.get_mut(&indexes[0]) else {
+                return violation("only an unfinished job is retried", format!("{:?}", step.command));
+            };
+            if !job.has_started {
+                (job.due, job.is_expedited, job.behind) = (Time(0), true, step.after.last_index());
+            }
+        }
+        Ok(())
+    }
+
+    fn compare(&self, real: &Queue, state: &SystemState) -> Result<(), Violation> {
+        let rows = (real.jobs.rows().len() + real.dead_letters.len()).max(real.jobs.backlogs().len());
+        let quota = (self.config.max_in_flight + self.config.max_dead_letters) as usize;
+        ensure!(rows <= quota, "a queue's state is bounded", "{real:?}");
+        let due_end = state.due_end().timer;
+        for (index, job) in self.jobs.iter().filter(|(index, _)| !has_row(real, **index)) {
+            ensure!(real.is_pending(&job.place), "no job is lost", "{job:?} in {real:?}");
+            let is_overdue = job.due.0 + MAX_LATENESS <= state.due_clock().0;
+            ensure!(
+                !is_overdue || job.place.position() <= due_end,
+                "no job is late",
+                "{index:?} at {due_end:?}"
+            );
+        }
+        Ok(())
+    }
+}

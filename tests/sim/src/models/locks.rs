@@ -1,0 +1,209 @@
+//! One lock as a list of contenders (docs: decisions/0168). Tokens grow, a client keeps the lock for as long as it may believe so
+//! and no longer than its TTL, waiters are served in order, and no append passes with an old token.
+
+use super::transition::{Intent, Transition};
+use crate::clocks::Clocks;
+use crate::coverage::{Case, Coverage};
+use crate::violation::{Violation, ensure};
+use std::time::Duration;
+use synod_log::state_machine::grants::Owner;
+use synod_log::state_machine::locks::{LockAction, LockRequest};
+use synod_log::value::{DemotionOperation, Fields, Operation, Value};
+use synod_log::{ApplyError, MemberId, SystemState};
+
+/// A backup of the state is restored, and another one taken, once in this many slots.
+const RESTORE_INTERVAL: u64 = 128;
+
+#[derive(Debug)]
+struct Contender {
+    holder: String,
+    owner: Owner,
+    ttl: Duration,
+    /// The log time of its last renewal, and the clocks when its client sent that.
+    renewed: (Duration, Clocks),
+    /// The RPCs that have reached the log, of which one may have told it that it holds the lock.
+    nonces: Vec<u64>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct LockModel {
+    name: String,
+    /// The holder first.
+    contenders: Vec<Contender>,
+    /// The holder's token.
+    token: Option<u64>,
+    /// Every token so far.
+    pub(crate) tokens: Vec<u64>,
+    backup: Option<SystemState>,
+}
+
+impl LockModel {
+    pub(super) fn check(
+        &mut self,
+        step: &Transition<'_>,
+        intent: &Intent,
+        coverage: &mut Coverage,
+    ) -> Result<(), Violation> {
+        let had_waiters = self.contenders.len() > 1;
+        self.expire(step, coverage)?;
+        self.remove(&|_, contender| step.releases(&contender.owner));
+        match step.outcome() {
+            Some((_, Err(ApplyError::Demoted(_) | ApplyError::Recheck))) | None => {}
+            Some((Operation::Lock(operation), result)) => {
+                self.name.clone_from(&operation.name);
+                let expected = self.apply(step, intent, &operation.action, coverage).err();
+                ensure!(
+                    result.as_ref().err() == expected.as_ref(),
+                    "only the holder renews a lock",
+                    "{:?}",
+                    step.command
+                );
+            }
+            Some((operation, result)) => {
+                if let Some(lock) =
+                    operation.as_append().and_then(|append| append.preconditions.as_ref()?.lock.as_ref())
+                {
+                    let expected = match self.token == Some(lock.token) {
+                        true => (None, 1),
+                        false => (Some(&ApplyError::LockLost), 0),
+                    };
+                    let found = (result.as_ref().err(), step.entries.len());
+                    ensure!(found == expected, "only the current token appends", "{lock:?}: {result:?}");
+                    coverage.count_case(if result.is_ok() {
+                        Case::AppendUnderLock
+                    } else {
+                        Case::AppendWithOldToken
+                    });
+                }
+            }
+        }
+        coverage.count_case_if(
+            had_waiters && self.token.is_none() && !self.contenders.is_empty(),
+            Case::LockHandover,
+        );
+        self.compare(step.after)?;
+        if step.command.is_none()
+            && step.after.applied().0.is_multiple_of(RESTORE_INTERVAL)
+            && let Some(backup) = self.backup.replace(step.after.clone())
+        {
+            self.check_restore(backup, coverage)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the contenders that `is_removed` selects, given their positions.
+    fn remove(&mut self, is_removed: &dyn Fn(usize, &Contender) -> bool) {
+        for position in (0..self.contenders.len()).rev() {
+            if is_removed(position, &self.contenders[position]) {
+                self.contenders.remove(position);
+                self.token.take_if(|_| position == 0);
+            }
+        }
+    }
+
+    fn expire(&mut self, step: &Transition<'_>, coverage: &mut Coverage) -> Result<(), Violation> {
+        let is_expired = |contender: &Contender| contender.renewed.0 + contender.ttl <= step.after.log_time();
+        for contender in self.contenders.iter().filter(|contender| is_expired(contender)) {
+            // This holds only if no change of the leader counts any time twice.
+            let waited = step.clocks.longest_span_since(&contender.renewed.1);
+            ensure!(
+                waited >= contender.ttl,
+                "a lock lasts its TTL in real time",
+                "{contender:?} after {waited:?}"
+            );
+            coverage.count_case(Case::LockExpired);
+        }
+        self.remove(&|_, contender| is_expired(contender));
+        Ok(())
+    }
+
+    fn apply(
+        &mut self,
+        step: &Transition<'_>,
+        intent: &Intent,
+        action: &LockAction,
+        coverage: &mut Coverage,
+    ) -> Result<(), ApplyError> {
+        let (renewed, current) = ((step.after.log_time(), intent.sent), self.token);
+        match action {
+            LockAction::Acquire { request: LockRequest { holder, nonce, ttl, .. }, waits } => {
+                if let Some(known) = self.contenders.iter_mut().find(|known| known.holder == *holder) {
+                    known.renewed = renewed;
+                    known.nonces.push(*nonce);
+                } else {
+                    let (holder, owner) = (holder.clone(), step.owner());
+                    self.contenders.push(Contender {
+                        holder,
+                        owner,
+                        ttl: *ttl,
+                        renewed,
+                        nonces: vec![*nonce],
+                    });
+                }
+                self.remove(&|position, other| position > 0 && !waits && other.holder == *holder);
+            }
+            LockAction::Renew(token) if current == Some(*token) => self.contenders[0].renewed = renewed,
+            LockAction::Renew(_) => return Err(ApplyError::LockLost),
+            LockAction::Release(token) => {
+                self.remove(&|position, _| position == 0 && current == Some(*token))
+            }
+            LockAction::Leave(holder) => self.remove(&|_, other| other.holder == *holder),
+            LockAction::Abandon(nonce) => {
+                self.remove(&|position, other| match position {
+                    0 => other.nonces.iter().all(|own| own == nonce),
+                    _ => other.nonces.last() == Some(nonce),
+                });
+                coverage.count_case_if(self.token != current, Case::LockAbandoned);
+            }
+        }
+        Ok(())
+    }
+
+    fn compare(&mut self, state: &SystemState) -> Result<(), Violation> {
+        let status = state.locks().status(&self.name);
+        if !self.contenders.is_empty() && self.token.is_none() {
+            ensure!(
+                Some(&status.token) > self.tokens.last(),
+                "lock tokens grow",
+                "{status:?} after {:?}",
+                self.tokens
+            );
+            self.token = Some(status.token);
+            self.tokens.push(status.token);
+        }
+        let expected = match &self.contenders[..] {
+            [] => ("", 0, Some(0)),
+            [first, waiters @ ..] => (first.holder.as_str(), waiters.len(), self.token),
+        };
+        let found = (status.holder.as_str(), status.waiters as usize, Some(status.token));
+        ensure!(found == expected, "the first contender holds the lock", "{found:?}, not {expected:?}");
+        Ok(())
+    }
+
+    /// Restores an earlier state beside the run. Its holder blocks the lock for one more TTL, under a token that nobody has had.
+    fn check_restore(&self, mut state: SystemState, coverage: &mut Coverage) -> Result<(), Violation> {
+        let (held, ballot) = (state.locks().status(&self.name), state.highest_ballot());
+        if held.holder.is_empty() {
+            return Ok(());
+        }
+        let mut apply = |value: Value| {
+            state.apply_decoded(state.applied().next(), &value.encode(), value);
+            state.locks().status(&self.name)
+        };
+        let wait = |advance| Value::Batch { ballot, advance, fields: Fields::NONE, commands: Vec::new() };
+        apply(Value::internal_batch(ballot, [Operation::Demotion(DemotionOperation::Reset)]));
+        apply(Value::Recovered { members: [(MemberId(20_000), "restored".to_owned())].into() });
+        let instant = Duration::from_nanos(1);
+        let (restored, expired) = (apply(wait(held.ttl - instant)), apply(wait(instant)));
+        let blocks_once =
+            restored.holder == held.holder && restored.waiters == 0 && expired.holder.is_empty();
+        ensure!(blocks_once, "a restored lock lasts one TTL", "{held:?}, {restored:?}, {expired:?}");
+        ensure!(
+            Some(&restored.token) > self.tokens.last(),
+            "lock tokens grow across a restore",
+            "{restored:?}"
+        );
+        coverage.count_case(Case::LockRestored);
+        Ok(())
+    }
+}

@@ -1,0 +1,97 @@
+//! What the models are shown: one change of the replicated state.
+
+use crate::clocks::Clocks;
+use crate::files::LogView;
+use crate::resolver::original_request;
+use synod_log::due::Due;
+use synod_log::query::QueryItem;
+use synod_log::state_machine::CommandOutcome;
+use synod_log::state_machine::grants::Owner;
+use synod_log::value::{Command, Condition, Entry, GrantOperation, HistoryOperation, Operation};
+use synod_log::{ApplyError, Index, Reply, RequestId, SystemState};
+
+/// What a client meant by a request, as far as the chosen command no longer says it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Intent {
+    /// The clocks when it made the request.
+    pub(crate) sent: Clocks,
+    /// Its condition, and the names of which that has only hashes.
+    pub(crate) condition: Option<(QueryItem, Condition)>,
+    /// The due time that it requested.
+    pub(crate) due: Option<Due>,
+    /// The id of the queue whose jobs it cancels or retries.
+    pub(crate) queue: Option<u64>,
+}
+
+/// A chosen command with its outcome.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AppliedCommand<'a> {
+    pub(crate) request: RequestId,
+    pub(crate) operation: &'a Operation,
+    pub(crate) result: &'a Result<Reply, ApplyError>,
+}
+
+impl<'a> AppliedCommand<'a> {
+    pub(crate) fn new(command: &'a Command, outcome: &'a CommandOutcome) -> AppliedCommand<'a> {
+        let request = original_request(command.origin.request);
+        AppliedCommand { request, operation: &command.operation, result: &outcome.result }
+    }
+}
+
+/// One command, the log time that a batch adds before its commands, or a value that is no batch.
+#[derive(Debug)]
+pub(crate) struct Transition<'a> {
+    pub(crate) before: &'a SystemState,
+    pub(crate) after: &'a SystemState,
+    pub(crate) command: Option<AppliedCommand<'a>>,
+    /// The entries that the command has appended.
+    pub(crate) entries: &'a [Entry],
+    /// What is stored afterwards.
+    pub(crate) log: &'a LogView<'a>,
+    /// The clocks when the first member applied it.
+    pub(crate) clocks: Clocks,
+}
+
+impl Transition<'_> {
+    /// The command's operation without its grant, and its result.
+    pub(super) fn outcome(&self) -> Option<(&Operation, &Result<Reply, ApplyError>)> {
+        self.command.map(|command| (command.operation.split().1, command.result))
+    }
+
+    /// The same, unless it was rejected.
+    pub(super) fn accepted(&self) -> Option<(&Operation, &Reply)> {
+        let (operation, result) = self.outcome()?;
+        Some((operation, result.as_ref().ok()?))
+    }
+
+    pub(super) fn history_operation(&self) -> Option<&HistoryOperation> {
+        let (Operation::History(operation), _) = self.accepted()? else { return None };
+        Some(operation)
+    }
+
+    /// The owner of the rows that the command adds.
+    pub(super) fn owner(&self) -> Owner {
+        Some(self.command?.operation.split().0?.grant.clone())
+    }
+
+    /// Whether the command releases all that this owner has.
+    pub(super) fn releases(&self, owner: &Owner) -> bool {
+        let Some((Operation::Grants(GrantOperation::Release(grant)), _)) = self.accepted() else {
+            return false;
+        };
+        owner.as_ref() == Some(grant)
+    }
+
+    pub(super) fn appended(&self) -> impl Iterator<Item = (Index, &Entry)> {
+        (self.before.last_index().next().0..).map(Index).zip(self.entries)
+    }
+
+    pub(super) fn changes_manifest(&self) -> bool {
+        self.before.history().manifest != self.after.history().manifest
+    }
+
+    /// Whether an administrator has given up this entry with its file.
+    pub(super) fn abandons(&self, index: Index) -> bool {
+        matches!(self.history_operation(), Some(HistoryOperation::Abandon(range)) if range.contains(index))
+    }
+}

@@ -1,0 +1,120 @@
+//! What a workload knows when it makes a request.
+
+use crate::clocks::Clocks;
+use crate::files::LogView;
+use crate::mix::Mix;
+use crate::models::{Intent, Models};
+use crate::random::Random;
+use crate::resolver::ResolverState;
+use crate::terms::HASHER;
+use bytes::Bytes;
+use synod_log::query::{Query, QueryItem};
+use synod_log::state_machine::queues::Receipt;
+use synod_log::value::{Append, Condition, Entry, Operation};
+use synod_log::{Index, MemberId, SystemState};
+
+/// All workloads share few names, so that a job is also in a stream, expires by a rule, and conflicts with a condition.
+pub(super) const CATEGORIES: [&str; 3] = ["a", "b", "c"];
+pub(super) const TYPES: [&str; 3] = ["job", "x", "y"];
+/// The category of the ordered groups of jobs, and their number.
+pub(super) const GROUP: &str = "group";
+const GROUPS: u64 = 3;
+
+/// A request of a workload, or of a member's own maintenance.
+#[derive(Clone, Debug)]
+pub(crate) struct Request {
+    pub(crate) operation: Operation,
+    pub(crate) intent: Intent,
+}
+
+impl From<Operation> for Request {
+    fn from(operation: Operation) -> Request {
+        Request { operation, intent: Intent::default() }
+    }
+}
+
+impl Request {
+    /// The append of an entry, unless an entry after `after` matches the item.
+    pub(super) fn conditional(
+        entry: Entry,
+        item: QueryItem,
+        after: Index,
+        exact: bool,
+        retained_only: bool,
+    ) -> Request {
+        let query = Query::new(vec![item.clone()]).expect("a query within its bounds");
+        let condition = Condition { exact, retained_only, ..Condition::new(&query, after, HASHER) };
+        Request {
+            operation: Operation::Append(append_of(entry).with_condition(Some(condition.clone()))),
+            intent: Intent { condition: Some((item, condition)), ..Intent::default() },
+        }
+    }
+
+    /// The append of an entry, if a stream has this version.
+    pub(super) fn at_version(entry: Entry, tag: String, version: Index) -> Request {
+        Request::conditional(entry, QueryItem { types: Vec::new(), tags: vec![tag] }, version, true, false)
+    }
+}
+
+pub(super) fn append_of(entry: Entry) -> Append {
+    Append { entries: vec![entry], ..Append::plain(Vec::new()) }
+}
+
+/// Makes one kind of request; `None` if that is not possible now.
+pub(super) type Generator = fn(&mut Client<'_>) -> Option<Request>;
+
+/// The kinds of requests of a workload, each with its usual weight.
+pub(super) type Requests = &'static [(u64, Generator)];
+
+/// What the clients remember between their requests.
+#[derive(Debug, Default)]
+pub(crate) struct Memory {
+    /// The jobs that workers have claimed, each with the name of its queue.
+    pub(crate) receipts: Vec<(String, Receipt)>,
+    /// The requests that may be retried.
+    pub(super) keyed: Vec<Request>,
+    pub(super) last_withdrawal: Option<Request>,
+}
+
+/// A client at one member, whose state may be far behind.
+#[derive(Debug)]
+pub(crate) struct Client<'a> {
+    pub(crate) random: &'a mut Random,
+    pub(crate) mix: &'a Mix,
+    pub(crate) clocks: Clocks,
+    pub(crate) member: MemberId,
+    pub(crate) state: &'a SystemState,
+    /// `None` while the member lacks a history file.
+    pub(crate) log: Option<&'a LogView<'a>>,
+    pub(crate) resolver: &'a mut ResolverState,
+    pub(crate) memory: &'a mut Memory,
+    /// Stands for what the client has learnt from other members.
+    pub(crate) models: &'a Models,
+}
+
+impl Client<'_> {
+    pub(super) fn name(&mut self, names: &[&str]) -> String {
+        self.random.one_of(names).into()
+    }
+
+    pub(super) fn stream(&mut self) -> String {
+        format!("{}:{}", self.name(&CATEGORIES), self.random.below(self.mix.streams))
+    }
+
+    pub(super) fn group(&mut self) -> String {
+        format!("{GROUP}:{}", self.random.below(GROUPS))
+    }
+
+    /// Any index of the log, and more often a recent one.
+    pub(super) fn index(&mut self) -> Index {
+        let last = self.state.last_index().0;
+        let range = if self.random.chance(500) { last } else { last.min(30) };
+        Index(last - self.random.below(range + 1))
+    }
+
+    /// An entry with a unique payload.
+    pub(super) fn entry(&mut self, event_type: &str, tags: &[String]) -> Entry {
+        let payload = Bytes::from(format!("{:x}", self.random.bits()));
+        Entry::from(payload).with_tags(event_type, tags).expect("tags within their bounds")
+    }
+}

@@ -1,0 +1,231 @@
+//! Producers, workers and administrators of queues.
+
+use super::client::{Client, GROUP, Request, Requests, append_of};
+use crate::clocks::SPANS;
+use crate::models::Intent;
+use crate::random::Random;
+use crate::resolver::{find_job, job_page, on_queue};
+use std::time::Duration;
+use synod_log::due::Due;
+use synod_log::query::{Query, QueryItem};
+use synod_log::resolver::{ClaimDemand, ClaimStep, QueueProgress};
+use synod_log::state_machine::queues::{
+    Acknowledgement, JobAction, Queue, QueueAction, QueueConfig, QueueUpdate, Settlement, Withdrawal,
+};
+use synod_log::value::{Entry, Operation};
+use synod_log::{Index, Time, limits};
+
+/// No claim needs as many searches, unless they make no progress.
+const MAX_SEARCHES: usize = 2_000;
+
+pub(super) const JOBS: Requests = &[
+    (30, enqueue),
+    (40, claim_or_create),
+    (10, claim_after_earlier_read),
+    (30, settle),
+    (12, append_result),
+    (8, cancel),
+    (3, replace),
+    (6, retry_now),
+    (4, repeat_withdrawal),
+    (3, requeue),
+    (2, update),
+    (2, create),
+    (1, delete),
+];
+
+pub(super) const TIMERS: Requests = &[(20, enqueue_with_delay), (15, enqueue_for_a_time)];
+
+fn queue_name(client: &mut Client<'_>) -> String {
+    format!("queue-{}", client.random.below(client.mix.queues))
+}
+
+fn any_queue<'a>(client: &mut Client<'a>) -> Option<(&'a String, &'a Queue)> {
+    let name = queue_name(client);
+    client.state.queues().all().get_key_value(&name)
+}
+
+fn query(second_type: &str) -> Query {
+    Query { items: vec![QueryItem { types: vec!["job".into(), second_type.into()], tags: Vec::new() }] }
+}
+
+fn create(client: &mut Client<'_>) -> Option<Request> {
+    // A queue has the same bounds for the whole run.
+    let number = client.random.below(client.mix.queues);
+    let mut fixed = Random::new(client.mix.seed ^ (number + 1));
+    let config = QueueConfig {
+        order_by: if fixed.chance(800) { format!("{GROUP}:") } else { String::new() },
+        lease: Duration::from_secs(2),
+        max_attempts: 1_000,
+        backoff: Duration::from_millis(200),
+        max_backoff: Duration::from_secs(2),
+        max_in_flight: 1 + fixed.below(8) as u32,
+        max_dead_letters: 3,
+        max_leased: fixed.one_of(&[0, 0, 2]),
+        blocks_on_dead_letter: fixed.chance(500),
+        ..QueueConfig::new(query("mail"))
+    };
+    if !client.state.queues().all().is_empty() && client.random.chance(100) {
+        let config = QueueConfig { max_in_flight: limits::QUEUE_ROWS as u32, ..config };
+        return Some(on_queue("too-large", QueueAction::Create { config, after: None }).into());
+    }
+    let after = client.random.chance(200).then(|| client.index());
+    Some(on_queue(&format!("queue-{number}"), QueueAction::Create { config, after }).into())
+}
+
+fn delete(client: &mut Client<'_>) -> Option<Request> {
+    Some(on_queue(&queue_name(client), QueueAction::Delete).into())
+}
+
+fn update(client: &mut Client<'_>) -> Option<Request> {
+    let (name, queue) = any_queue(client)?;
+    let config = QueueConfig { query: query(client.random.one_of(&["mail", "x"])), ..queue.config.clone() };
+    let is_paused = !queue.is_paused && client.random.chance(100);
+    let update = QueueUpdate { revision: queue.revision, config, is_paused, may_drop_query: false };
+    Some(on_queue(name, QueueAction::Update(update)).into())
+}
+
+fn requeue(client: &mut Client<'_>) -> Option<Request> {
+    Some(on_queue(&queue_name(client), QueueAction::Requeue(None)).into())
+}
+
+fn job(client: &mut Client<'_>) -> Entry {
+    let mut tags = Vec::new();
+    tags.extend(client.random.chance(800).then(|| client.group()));
+    tags.extend(client.random.chance(200).then(|| client.stream()));
+    let event_type = client.name(&["job", "job", "job", "mail", "x"]);
+    client.entry(&event_type, &tags)
+}
+
+fn enqueue(client: &mut Client<'_>) -> Option<Request> {
+    Some(Operation::Append(append_of(job(client))).into())
+}
+
+fn span(client: &mut Client<'_>) -> u64 {
+    let range = client.random.one_of(&SPANS);
+    client.random.below(range)
+}
+
+fn timer(client: &mut Client<'_>, due: Due) -> Request {
+    let operation = Operation::Append(append_of(job(client).with_due(due)));
+    Request { operation, intent: Intent { due: Some(due), ..Intent::default() } }
+}
+
+fn enqueue_with_delay(client: &mut Client<'_>) -> Option<Request> {
+    let delay = Duration::from_micros(1 + span(client));
+    Some(timer(client, Due::After(delay)))
+}
+
+fn enqueue_for_a_time(client: &mut Client<'_>) -> Option<Request> {
+    // Whole seconds, so that timers share ticks. Some are in the past.
+    let seconds = (client.clocks.true_time().0 + span(client)) / 1_000_000;
+    Some(timer(client, Due::At(Time(seconds * 1_000_000))))
+}
+
+fn claim_or_create(client: &mut Client<'_>) -> Option<Request> {
+    let Some((name, queue)) = any_queue(client) else { return create(client) };
+    claim(client, name, &QueueProgress::new(queue, client.state))
+}
+
+/// Reads a queue for the next claim of this kind, and continues the last one, whose read is out of date by now.
+fn claim_after_earlier_read(client: &mut Client<'_>) -> Option<Request> {
+    let (name, queue) = any_queue(client)?;
+    let read = (name.clone(), QueueProgress::new(queue, client.state));
+    let (name, progress) = client.resolver.slow_claim.replace(read)?;
+    claim(client, &name, &progress)
+}
+
+/// Runs the member's real lookahead for a claim. Returns `None` if that finds no job.
+pub(super) fn claim(client: &mut Client<'_>, name: &str, queue: &QueueProgress) -> Option<Request> {
+    let (log, max) = (client.log?, 1 + client.random.below(3) as u32);
+    let lookahead = client.resolver.lookaheads.entry(queue.id).or_default();
+    for searches in 0..MAX_SEARCHES {
+        match lookahead.resolve(queue, searches > 0, ClaimDemand { max: max as usize, reserved: 0 }) {
+            ClaimStep::Search(search) => {
+                let limit = 1 + client.random.below(5) as usize;
+                lookahead.record(queue, search, job_page(log, queue, search, limit));
+            }
+            ClaimStep::Propose(scan) => {
+                return Some(
+                    on_queue(name, QueueAction::Claim { max, scan, worker: "worker".into() }).into(),
+                );
+            }
+            ClaimStep::NoJob => return None,
+        }
+    }
+    panic!("the search of a claim makes no progress: {queue:?}")
+}
+
+fn settle(client: &mut Client<'_>) -> Option<Request> {
+    let (name, receipt) = client.random.pick(&client.memory.receipts)?.clone();
+    let settlement = match client.random.below(12) {
+        0 => Settlement::Release,
+        1 => Settlement::DeadLetter("rejected".into()),
+        2 => Settlement::Retry { delay: None, error: "failed".into() },
+        3 => Settlement::Extend(None),
+        _ => Settlement::Ack,
+    };
+    if settlement != Settlement::Extend(None) {
+        client.memory.receipts.retain(|(_, held)| *held != receipt);
+    }
+    Some(on_queue(&name, QueueAction::Settle(vec![receipt], settlement)).into())
+}
+
+/// Finishes a job by an append. The worker keeps the receipt, and may use it again.
+fn append_result(client: &mut Client<'_>) -> Option<Request> {
+    let (queue, receipt) = client.random.pick(&client.memory.receipts)?.clone();
+    let stream = client.stream();
+    let mut append = append_of(client.entry("y", &[stream]));
+    append.preconditions.get_or_insert_default().ack =
+        Some(Acknowledgement { queue, receipts: vec![receipt] });
+    Some(Operation::Append(append).into())
+}
+
+/// Chooses jobs that wait, that run, or that are none, and finds out which of them need a marker, as a member does.
+fn withdrawal(client: &mut Client<'_>, action: JobAction) -> Option<Withdrawal> {
+    let ((name, queue), log) = (any_queue(client)?, client.log?);
+    let count = if action == JobAction::Cancel { 1 + client.random.below(2) } else { 1 };
+    let mut indexes = Vec::new();
+    for _ in 0..count {
+        indexes.push(match client.random.below(5) {
+            0 => client.index(),
+            1 => client.random.pick(&client.memory.receipts)?.1.index,
+            _ => client.random.pick(&client.models.jobs.unfinished(name))?.0,
+        });
+    }
+    // A member waits until it has the entries.
+    if !indexes.iter().all(|index| (Index(1)..=client.state.last_index()).contains(index)) {
+        return None;
+    }
+    let (request, progress) =
+        (Withdrawal::new(name.clone(), action, indexes), QueueProgress::new(queue, client.state));
+    let without_row = request.indexes.iter().filter(|index| queue.row(**index).is_none());
+    let jobs = without_row.filter_map(|index| find_job(log, &progress, *index));
+    let pending = jobs.filter(|job| queue.needs_marker(action, job, progress.end)).collect();
+    Some(Withdrawal { id: queue.id, pending, checked: progress.end.index, ..request })
+}
+
+fn withdraw(client: &mut Client<'_>, action: JobAction) -> Option<Request> {
+    let withdrawal = withdrawal(client, action)?;
+    let intent = Intent { queue: Some(withdrawal.id), ..Intent::default() };
+    Some(client.memory.last_withdrawal.insert(Request { operation: withdrawal.into(), intent }).clone())
+}
+
+fn cancel(client: &mut Client<'_>) -> Option<Request> {
+    withdraw(client, JobAction::Cancel)
+}
+
+fn retry_now(client: &mut Client<'_>) -> Option<Request> {
+    withdraw(client, JobAction::RetryNow)
+}
+
+fn repeat_withdrawal(client: &mut Client<'_>) -> Option<Request> {
+    client.memory.last_withdrawal.take()
+}
+
+/// Appends a job, and cancels others with it.
+fn replace(client: &mut Client<'_>) -> Option<Request> {
+    let mut append = append_of(job(client));
+    append.set_withdrawal(withdrawal(client, JobAction::Cancel)?);
+    Some(Operation::Append(append).into())
+}
