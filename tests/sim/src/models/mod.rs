@@ -116,11 +116,19 @@ impl Models {
 fn check_dry_run(step: &Transition<'_>) -> Result<(), Violation> {
     let Some(command) = step.command else { return Ok(()) };
     let Some(predicted) = step.before.no_op_outcome(command.operation) else { return Ok(()) };
+    // A checkpoint may be over the quota and outside the log at once, and either error is true.
+    let has_two_errors = matches!(
+        (&predicted, command.result),
+        (
+            Err(ApplyError::TooManyCheckpoints),
+            Err(ApplyError::Compacted { .. } | ApplyError::BeyondTail { .. })
+        )
+    );
     let is_unchanged = step.before.locks() == step.after.locks()
         && step.before.schedules() == step.after.schedules()
         && step.before.consumers() == step.after.consumers();
     ensure!(
-        predicted == *command.result && is_unchanged,
+        (predicted == *command.result || has_two_errors) && is_unchanged,
         "a dry run is right",
         "{predicted:?} for {command:?}"
     );
