@@ -62,6 +62,7 @@ fn check_each_version(versions: impl Fn(&Path, &[u8]) -> Vec<Option<Vec<u8>>>) {
 }
 
 #[test]
+#[ignore = "suite: workspace"]
 fn flipped_bit_in_any_byte_is_detected() {
     check_each_version(|_, bytes| {
         let flip = |at: usize| [&bytes[..at], &[bytes[at] ^ (1 << (at % 8))], &bytes[at + 1..]].concat();

@@ -169,6 +169,7 @@ proptest! {
 
     /// Rows are compared and chained by their bytes.
     #[test]
+    #[ignore = "suite: workspace"]
     fn compact_batch_has_one_encoding(value in compact_batch()) {
         let bytes = value.encode();
         prop_assert_eq!(Value::decode(bytes.clone()), Ok(value));

@@ -202,6 +202,7 @@ fn acknowledged_commits_survive_every_power_cut_with_late_background_work() {
 /// panic; and the next start finds what was acknowledged (docs: protocol.md, "Integrity": nothing is retried
 /// on the same handle).
 #[test]
+#[ignore = "suite: workspace"]
 fn every_error_is_returned_and_loses_no_acknowledged_commit() {
     let whole = run_script(&Disk::default(), 1);
     assert!(whole.failed.is_none());

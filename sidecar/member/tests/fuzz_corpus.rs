@@ -23,6 +23,7 @@ fn files(name: &str) -> Vec<(PathBuf, Vec<u8>)> {
 /// Property: no file of the corpus, truncated anywhere or with any single bit flipped, makes a decoder panic,
 /// and encoding what a decoder accepted gives the same bytes again.
 #[test]
+#[ignore = "suite: workspace"]
 fn no_mutation_of_the_corpus_makes_a_decoder_panic() {
     for (name, decode) in DECODERS {
         let files = files(name);

@@ -216,6 +216,7 @@ impl BitFlipper {
 /// Property: whichever bit of a row's header is flipped, no accepted value appears as chosen, and no
 /// row with another ballot.
 #[test]
+#[ignore = "suite: workspace"]
 fn every_flipped_bit_of_a_row_header_is_detected() {
     let mut flips = BitFlipper::of(40, End::Closed);
     let ballot = [1_u64.to_le_bytes(), 1_u64.to_le_bytes()].concat();
@@ -310,6 +311,7 @@ fn every_page_flipped_after_a_kill_is_detected_or_harmless() {
 /// Property: a member starts with a sector that cannot be read exactly if it starts with a damaged one, whether the sector was
 /// lost before or while it ran.
 #[test]
+#[ignore = "suite: workspace"]
 fn a_sector_that_cannot_be_read_is_like_a_damaged_one() {
     let silent = SilentPanics::begin();
     let image = member_image(SLOTS, End::Closed);

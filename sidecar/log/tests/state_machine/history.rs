@@ -29,6 +29,7 @@ fn timeline_underestimates_an_age_by_at_most_a_quarter() {
 }
 
 #[test]
+#[ignore = "suite: workspace"]
 fn pending_deletions_start_a_purge_and_are_bounded_without_growing_the_state() {
     let mut state = SystemState::new(&Genesis::new(ClusterId([1; 16]), [(MemberId(1), "a".into())].into()));
     let entries = vec![Entry::tombstone("user:1", SystemEntryKind::Erase).unwrap(); limits::BATCH_ENTRIES];
