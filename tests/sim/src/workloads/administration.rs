@@ -20,14 +20,25 @@ pub(super) const GRANTS: Requests = &[(3, set_hold_limits), (1, release_grant)];
 pub(super) const ARCHIVE: Requests = &[(3, change_hold), (1, set_tiering)];
 pub(super) const DEMOTION: Requests = &[(3, change_demotion)];
 
+/// Some runs have more consumers than the smallest share allows. In the others, the log is often without one.
+fn has_many_consumers(client: &Client<'_>) -> bool {
+    client.mix.has(Workload::Grants) && client.mix.streams > 2
+}
+
 fn consumer_name(client: &mut Client<'_>) -> String {
-    // Some runs have more consumers than the smallest share allows. In the others, the log is often without one.
-    let count = if client.mix.has(Workload::Grants) && client.mix.streams > 2 { 100 } else { 1 };
+    let count = if has_many_consumers(client) { 100 } else { 1 };
     format!("consumer-{}", client.random.below(count))
 }
 
 fn move_consumer(client: &mut Client<'_>) -> Option<Request> {
     let (name, index) = (consumer_name(client), client.index());
+    if has_many_consumers(client) && client.random.chance(600) {
+        // Spread over all owners, the consumers of one run would hardly ever fill a share.
+        let (grant, percent) = SHARES[0];
+        let smallest = Share { grant: grant.to_owned().into(), percent };
+        let register = ConsumerOperation::Set { name, index: client.state.last_index() };
+        return Some(Operation::Consumer(register).with_grant(Some(smallest)).into());
+    }
     let operation = match client.random.below(6) {
         0 => ConsumerOperation::Advance { name, index },
         1 => ConsumerOperation::Seek { name, index },
@@ -59,7 +70,7 @@ pub(super) fn share(client: &mut Client<'_>) -> Share {
     Share { grant: grant.to_owned().into(), percent }
 }
 
-/// Usually sets the same limit again, since a new one begins to count anew.
+/// Usually sets the same limit again, since a new one restarts the count.
 fn set_hold_limits(client: &mut Client<'_>) -> Option<Request> {
     let mut limits = BTreeMap::new();
     if client.random.chance(900) {
