@@ -1,6 +1,6 @@
 //! The life of a task: its beginning, the members' reports, and its commit (docs: history.md, "Tasks").
 //!
-//! A task takes a while, and the log goes on meanwhile. So it works from a copy of the state at its beginning, and the commit
+//! A task takes a while, and the log continues meanwhile. So it works from a copy of the state at its beginning, and the commit
 //! validates its outcome against the current state, as in optimistic concurrency control.
 
 use super::operation::{Report, Work};

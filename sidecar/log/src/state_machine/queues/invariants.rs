@@ -61,7 +61,7 @@ impl Queue {
         ensure_le!(PART, rows, max_in_flight + self.config.max_dead_letters as usize);
         ensure_le!(PART, self.expedited.len(), max_in_flight.min(limits::JOBS_PER_REQUEST));
 
-        // A member that starts from a snapshot derives the table's indexes anew, and must lease the same jobs as the others.
+        // A member that starts from a snapshot rebuilds the table's indexes, and must lease the same jobs as the others.
         let mut rebuilt = Jobs::default();
         let mut running_groups = BTreeSet::new();
         for (group, backlog) in self.jobs.backlogs() {
