@@ -3,7 +3,7 @@
 //! A queue reads two *lanes*: ordinary jobs by index, and timers by tick and index. A *timer* is a job with a due time, and its
 //! *tick* is that time in units of about 65 ms. Ordinary jobs have the tick 0.
 
-use crate::entry::{Entry, JobPosition};
+use crate::entry::{Entry, JobPosition, SystemEntryKind};
 use crate::query::{Query, TermHash, TermHasher, TermQuery};
 use crate::types::Index;
 use alloc::string::String;
@@ -108,6 +108,11 @@ pub struct JobFilter {
     pub versions: Vec<QueryVersion>,
     /// The tag prefix of its groups; empty for none.
     pub order_by: String,
+    /// Whether an entry is still a job after an erasure has redacted it.
+    pub runs_redacted: bool,
+    /// The last deletion before the queue's creation, if its follow-up was unfinished then; otherwise 0. The queue never had the
+    /// jobs that such deletions take.
+    pub earlier_deletions: Index,
 }
 
 impl JobFilter {
@@ -121,7 +126,12 @@ impl JobFilter {
         // An entry is judged by the query that was in force when it was appended.
         let version = self.versions.iter().rfind(|version| version.after < index);
         inject!(NewQueryForOldEntries, version = self.versions.last());
-        if entry.system_kind().is_some() || !version?.query.matches(entry) {
+        let can_run = match entry.system_kind() {
+            None => true,
+            Some(SystemEntryKind::Redacted) => self.runs_redacted,
+            Some(_) => false,
+        };
+        if !can_run || !version?.query.matches(entry) {
             return None;
         }
         let group = entry.tags().find(|tag| !self.order_by.is_empty() && tag.starts_with(&self.order_by));
@@ -131,6 +141,21 @@ impl JobFilter {
             group: group.map(|name| hasher.tag(name)),
             bytes: u32::try_from(entry.size()).unwrap_or(u32::MAX),
         })
+    }
+
+    /// Whether deletions that turn the entry `before` into `after` cancel its job: the entry is gone or redacted, or has lost a tag
+    /// that the query or its group needs.
+    pub fn is_cancelled_by(
+        &self,
+        index: Index,
+        before: &Entry,
+        after: Option<&Entry>,
+        hasher: TermHasher,
+    ) -> bool {
+        let Some(job) = self.job(index, before, hasher) else { return false };
+        let remaining = after.and_then(|entry| self.job(index, entry, hasher));
+        inject!(JobOutlivesItsGroup, return remaining.is_none());
+        remaining.is_none_or(|remaining| remaining.group != job.group)
     }
 
     /// A query that matches at least the jobs after this index.

@@ -111,6 +111,10 @@ pub const HISTORY: usize = 4_096;
 pub const HISTORY_FILES: usize = 1_024;
 /// Maximum number of snapshot points by which the age of entries is known.
 pub const TIMELINE_POINTS: usize = 256;
+/// Maximum number of types and categories that have a rule in force, or entries that have expired by a former one.
+pub const FLOORS: usize = 4_096;
+/// Number of types and categories without a rule whose removals are told apart. Further ones share a row.
+pub const GAP_NAMES: usize = 1_024;
 /// Maximum number of sets of rules in their grace period.
 pub const FORMER_RULES: usize = 16;
 /// Maximum number of deletions that await their purge. Each member has them in memory.

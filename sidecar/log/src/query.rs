@@ -77,6 +77,16 @@ impl<T> Query<T> {
 }
 
 impl QueryItem {
+    /// The tags that name one stream each.
+    pub(crate) fn streams(&self) -> impl Iterator<Item = &str> {
+        self.tags.iter().map(String::as_str).filter(|tag| wildcard_category(tag).is_none())
+    }
+
+    /// The stream, if the item selects all of one stream. Only such an item has a version.
+    pub(crate) fn whole_stream(&self) -> Option<&str> {
+        self.streams().next().filter(|_| self.types.is_empty() && self.tags.len() == 1)
+    }
+
     /// See [`Query::matches`].
     pub(crate) fn matches(&self, entry: &Entry) -> bool {
         if entry.is_tombstone() {
@@ -109,6 +119,17 @@ impl Query {
     /// Whether the entry matches. A tombstone matches each item that names its stream or category, whatever else it names.
     pub fn matches(&self, entry: &Entry) -> bool {
         self.matches_all() || self.items.iter().any(|item| item.matches(entry))
+    }
+
+    /// Whether the entry tells a projection of this query that its copy is out of date, beyond what [`Query::matches`] gives it.
+    /// The matches of an item without tags can be in any stream.
+    pub fn matches_notice(&self, entry: &Entry) -> bool {
+        let has_any_stream = self.matches_all() || self.items.iter().any(|item| item.tags.is_empty());
+        let Some(stream) = entry.redacted_stream() else { return has_any_stream && entry.is_tombstone() };
+        let is_named = |tag: &String| {
+            tag == stream || wildcard_category(tag).is_some_and(|name| category_of(stream) == Some(name))
+        };
+        has_any_stream || self.items.iter().flat_map(|item| &item.tags).any(is_named)
     }
 
     /// The same query over hashes.
@@ -155,6 +176,32 @@ impl TermQuery {
         inject!(TombstoneNeedsType, is_needed = false);
         let tombstones = is_needed.then_some(QueryItem { types, tags: Vec::new() });
         Query { items: self.items.iter().cloned().chain(tombstones).collect() }
+    }
+
+    /// As [`TermQuery::with_tombstones`], and also for the entries of [`Query::matches_notice`].
+    #[must_use]
+    pub fn with_notices(&self) -> TermQuery {
+        let mut query = self.clone();
+        if !self.matches_all() {
+            query.items.extend(self.hiding_tombstones().items);
+            query.items.extend(self.redaction_markers().items);
+        }
+        query
+    }
+
+    /// The query for the markers of redactions that may concern a match of this one, which has at least one item.
+    pub(crate) fn redaction_markers(&self) -> TermQuery {
+        let any = self.items.iter().any(|item| item.tags.is_empty()).then_some(TermHash::REDACTION);
+        TermQuery::any_of(self.items.iter().flat_map(|item| &item.tags).map(|tag| tag.redaction()).chain(any))
+    }
+
+    /// Whether an entry with these terms matches.
+    pub fn matches_terms(&self, terms: &[TermHash]) -> bool {
+        let has = |term: &TermHash| terms.contains(term);
+        let matches = |item: &QueryItem<TermHash>| {
+            item.tags.iter().all(has) && (item.types.is_empty() || item.types.iter().any(has))
+        };
+        self.matches_all() || self.items.iter().any(matches)
     }
 
     /// The query for the tombstones that may hide a match of this one, which has at least one item.

@@ -43,6 +43,9 @@ impl TermHash {
     /// The term that every tombstone has.
     pub const TOMBSTONE: TermHash = TermHash(0x9e37_79b9_7f4a_7c15);
 
+    /// The term that every redaction marker has.
+    pub const REDACTION: TermHash = TermHash(0xc2b2_ae3d_27d4_eb4f);
+
     fn unreserved(hash: u64) -> TermHash {
         TermHash(if hash & RESERVED == RESERVED { hash & !RESERVED } else { hash })
     }
@@ -58,6 +61,12 @@ impl TermHash {
     /// The term of the timers in a bucket of the timing wheel.
     pub(crate) fn timers(level: u32, bucket: u64) -> TermHash {
         TermHash::unreserved(xxh3_64_with_seed(&(bucket << 8 | u64::from(level)).to_le_bytes(), 7))
+    }
+
+    /// The term of the redaction markers of this tag or category.
+    #[must_use]
+    pub fn redaction(self) -> TermHash {
+        TermHash::unreserved(xxh3_64_with_seed(&self.0.to_le_bytes(), 8))
     }
 
     /// The term of the tombstones of this tag or category.
@@ -94,6 +103,7 @@ enum Domain {
     Type = 2,
     Key = 3,
     Category = 4,
+    FormerTag = 9,
 }
 
 impl TermHasher {
@@ -120,6 +130,11 @@ impl TermHasher {
     /// The term of a type.
     pub fn event_type(self, event_type: impl AsRef<[u8]>) -> TermHash {
         self.hash(Domain::Type, event_type.as_ref())
+    }
+
+    /// The term of the entries from which a purge has taken the tag with this digest.
+    pub(crate) fn former_tag(self, digest: &NameDigest) -> TermHash {
+        self.hash(Domain::FormerTag, digest)
     }
 
     /// The term of an idempotency key.

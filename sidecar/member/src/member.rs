@@ -359,6 +359,7 @@ impl Member {
         member.start_background_tasks(&context, services, metrics.clone());
         let monitor = api::service::queues::monitor(member.shared.clone(), health.queue_stats.clone());
         member.tasks.push(spawn(monitor.in_current_span()));
+        member.tasks.push(spawn(api::service::follow_up::run(member.shared.clone()).in_current_span()));
         member.tasks.push(spawn(api::grants::monitor(member.shared.clone()).in_current_span()));
         health.mark_started(&context, &metrics, member.backup.clone());
         Ok(member)

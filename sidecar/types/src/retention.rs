@@ -12,6 +12,9 @@ pub const SELECTORS: usize = 256;
 /// Maximum length of a type or a category, in bytes.
 pub const NAME_BYTES: usize = 255;
 
+/// The largest `keepLast`. Each read of such a stream counts its entries.
+pub const MAX_KEEP_LAST: u64 = 10_000;
+
 /// The entries that a rule governs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Selector {
@@ -21,7 +24,7 @@ pub enum Selector {
     Category(String),
 }
 
-/// How long a rule keeps its entries, at least. Durations are in log time, from 1 s to 100 years.
+/// How long a rule keeps its entries. Durations are in log time, from 1 s to 100 years.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lifetime {
     /// Until they are deleted.
@@ -195,6 +198,15 @@ impl Policy {
         }
         policy.grace_period = grace_period_ms.map_or(policy.grace_period, Duration::from_millis);
         policy.purge_within = purge_within_ms.map_or(policy.purge_within, Duration::from_millis);
+        // Checked only in a request, because the slots of version 0.2 may have larger counts.
+        for (position, rule) in policy.rules.iter().enumerate() {
+            let is_too_many = matches!(rule.lifetime, Lifetime::KeepLast(count) if count > MAX_KEEP_LAST);
+            require(
+                !is_too_many,
+                &format!("rules[{position}].keepLast"),
+                "give at most 10,000, or use maxAge",
+            )?;
+        }
         policy.validate().map(|()| policy)
     }
 

@@ -1,9 +1,9 @@
 //! Tombstones, and what remains of an entry after its deletion (docs: history.md, "Deletion").
 
 use super::tags::KeyRecord;
-use super::{Entry, FORMER_TAGS, HEADERS, KEY, MARKER, TAGS};
+use super::{Entry, FORMER_TAGS, HEADERS, KEY, MARKER, REDACTED_STREAM, TAGS};
 use crate::codec::DecodeError;
-use crate::terms::{NameDigest, QueryError, TermHash, TermHasher, name_digest};
+use crate::terms::{NameDigest, QueryError, TermHash, TermHasher, category_of, name_digest};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -14,7 +14,7 @@ pub enum SystemEntryKind {
     Delete = 1,
     /// As `Delete`, and those that remain in other streams are redacted.
     Erase = 2,
-    /// The tombstone of a stream that has exceeded its `maxIdle`. It hides nothing, but the stream is new again.
+    /// An expiry marker: the tombstone of a stream that has expired. Feeds may still deliver its entries, but the stream is new again.
     Idle = 3,
     /// An erased entry that remains in other streams, without payload and headers.
     Redacted = 4,
@@ -22,6 +22,8 @@ pub enum SystemEntryKind {
     KeyOnly = 5,
     /// The record of an operation on jobs that their queue has no rows for. It is no job itself.
     Withdrawal = 6,
+    /// A redaction marker: an erasure has redacted entries of a stream. It is in no stream itself.
+    Redaction = 7,
 }
 
 impl SystemEntryKind {
@@ -33,6 +35,7 @@ impl SystemEntryKind {
             SystemEntryKind::Redacted,
             SystemEntryKind::KeyOnly,
             SystemEntryKind::Withdrawal,
+            SystemEntryKind::Redaction,
         ];
         all.into_iter().find(|marker| bytes == [*marker as u8])
     }
@@ -65,6 +68,34 @@ impl Entry {
         Ok(Entry::default().with_tags("", &[tag.into()])?.with_system_kind(marker))
     }
 
+    /// Returns the redaction marker of a stream.
+    pub(crate) fn redaction_marker(tag: &str) -> Entry {
+        let marker = Entry::default().with_system_kind(SystemEntryKind::Redaction);
+        Entry { fields: marker.fields.with(REDACTED_STREAM, Some(tag.as_bytes())), ..marker }
+    }
+
+    /// The stream that has lost payloads, if this is a redaction marker.
+    pub fn redacted_stream(&self) -> Option<&str> {
+        str::from_utf8(self.fields.find(REDACTED_STREAM)?).ok()
+    }
+
+    /// Whether a deletion has taken the entry from one of its streams.
+    pub fn has_left_a_stream(&self) -> bool {
+        !self.former_tags().is_empty() || self.system_kind() == Some(SystemEntryKind::Redacted)
+    }
+
+    /// Adds the terms of a redaction marker, and those by which an erasure finds the entries that a purge took from its stream.
+    pub(super) fn add_removal_terms(&self, hasher: TermHasher, terms: &mut Vec<TermHash>) {
+        if let Some(tag) = self.redacted_stream() {
+            terms.extend([TermHash::REDACTION, hasher.tag(tag).redaction()]);
+            terms.extend(category_of(tag).map(|name| hasher.category(name).redaction()));
+        }
+        // The files of version 0.2 lack these terms, and the postings of a file must follow from its entries.
+        if hasher != TermHasher::Unkeyed {
+            terms.extend(self.former_tags().iter().map(|digest| hasher.former_tag(digest)));
+        }
+    }
+
     /// The entry's marker; `None` for an application's data.
     pub fn system_kind(&self) -> Option<SystemEntryKind> {
         SystemEntryKind::parse(self.fields.find(MARKER)?)
@@ -78,7 +109,8 @@ impl Entry {
     /// Whether the log has appended it for itself. Applications get it only if they ask for it.
     #[inline]
     pub fn is_system(&self) -> bool {
-        self.has_fields() && self.system_kind() == Some(SystemEntryKind::Withdrawal)
+        self.has_fields()
+            && matches!(self.system_kind(), Some(SystemEntryKind::Withdrawal | SystemEntryKind::Redaction))
     }
 
     pub(super) fn check_marker(&self) -> Result<(), DecodeError> {

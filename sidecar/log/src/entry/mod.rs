@@ -30,6 +30,8 @@ const FORMER_TAGS: u8 = 6;
 /// Tags of an entry's due time, and of the jobs that it withdraws.
 const DUE: u8 = 7;
 const WITHDRAWN: u8 = 8;
+/// Tag of the stream that a redaction marker is about.
+const REDACTED_STREAM: u8 = 9;
 /// Tag of a batch's time.
 const TIME_TAG: u8 = 1;
 /// Tag of the empty field that selects the compact encoding of a batch's commands.

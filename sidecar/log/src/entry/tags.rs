@@ -1,6 +1,6 @@
 //! The indexed fields of an entry: its type, its tags, and the idempotency key of its request.
 
-use super::{Entry, KEY, TAGS, TYPE};
+use super::{Entry, KEY, REDACTED_STREAM, TAGS, TYPE};
 use crate::codec::{DecodeError, Writer};
 use crate::limits;
 use crate::terms::{self, QueryError, TermHash, TermHasher};
@@ -120,7 +120,9 @@ impl Entry {
         let tombstone =
             self.is_tombstone().then(|| streams().map(TermHash::tombstone).chain([TermHash::TOMBSTONE]));
         let named = event_type.into_iter().chain(streams()).chain(self.key_term(hasher));
-        named.chain(tombstone.into_iter().flatten()).chain(self.job_terms())
+        let mut rare = self.job_terms();
+        self.add_removal_terms(hasher, &mut rare);
+        named.chain(tombstone.into_iter().flatten()).chain(rare)
     }
 
     /// The number of [`Entry::terms`], at most.
@@ -129,6 +131,7 @@ impl Entry {
         let streams = self.tag_bytes().count() + self.categories().count();
         has(TYPE)
             + has(KEY)
+            + 3 * has(REDACTED_STREAM)
             + self.job_term_count()
             + streams
             + if self.is_tombstone() { streams + 1 } else { 0 }

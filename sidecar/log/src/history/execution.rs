@@ -1,9 +1,10 @@
 //! Runs a seal or a rewrite. Its outcome is a function of the task and the log's entries, so members can compare theirs.
 
 use super::filter::Filter;
+use super::garbage::is_worth_rewriting;
 use super::manifest::{Content, HistoryFile, Layout, Manifest, RemoteCopy};
 use super::storage::{Source, Storage};
-use super::task::{Outcome, Task};
+use super::task::{Outcome, Removed, Task};
 use super::tombstones::Tombstones;
 use crate::terms::{TermHasher, name_digest};
 use crate::types::Index;
@@ -78,6 +79,7 @@ impl Task {
                 last_changed: file.through,
                 last_expired_by_default: file.through,
                 dropped_key: file.expiry.last_key,
+                removed: Removed { last_released: file.through, ..Removed::default() },
                 ..Outcome::default()
             }));
         }
@@ -89,24 +91,35 @@ impl Task {
         // A stream that was deleted and purged may be erased later. Only the entries themselves still tell that they were in it.
         let may_redact = self.purge > file.after && file.expiry.has_former_tags;
         inject!(ErasureMissesDeletedStream, may_redact = false);
-        let may_change = self.is_expiry_due || may_redact || filter.may_shorten_streams();
-        if !may_change {
-            return Ok(Some(self.keep_unread(file, manifest)));
+        let is_only_for_space = !self.is_expiry_due && !may_redact;
+        if is_only_for_space && !filter.may_free_enough(file) {
+            return Ok(Some(self.keep_unchanged(file, manifest)));
         }
 
+        let mut freed = 0;
         for read in storage.entries(Source::File(file)) {
             let (index, logged) = read?;
+            let bytes = logged.entry.size().max(1) as u64;
             let is_removed = filter.apply(index, logged).is_none();
             if is_removed || filter.last_changed() == index {
-                return Ok(None);
+                freed += bytes;
+                if !is_only_for_space || is_worth_rewriting(freed, file.entry_bytes) {
+                    return Ok(None);
+                }
             }
+        }
+        if freed > 0 {
+            // The estimate was too high. The same entries must not make the file worth reading again.
+            let mut file = file.clone();
+            file.expiry.estimate.read_through = manifest.sealed_through;
+            return Ok(Some(self.keep_unchanged(&file, manifest)));
         }
         // The bytes stay, but the file gets a new `Expiry`, so that it is not due again at once.
         Ok(Some(filter.finish(Some((file.content(), file.layout)))))
     }
 
     /// The outcome that keeps a file, and only records that its streams were examined.
-    fn keep_unread(&self, file: &HistoryFile, manifest: &Manifest) -> Outcome {
+    fn keep_unchanged(&self, file: &HistoryFile, manifest: &Manifest) -> Outcome {
         // `remote` may change during the task, and members must report the same outcome. The commit restores it.
         let mut file = HistoryFile { remote: RemoteCopy::None, ..file.clone() };
         if file.expiry.streams_through.is_some() {

@@ -7,7 +7,9 @@
 //!
 //! The filter also records why entries stay, in the file's [`Expiry`], from which the next rewrite is scheduled.
 
-use super::liveness::{Decision, Liveness, stream_rule};
+use super::gaps::Gap;
+use super::garbage::{self, GarbageEstimate, SizeHistogram};
+use super::liveness::{Decision, Liveness};
 use super::manifest::{Content, Expiry, HistoryFile, Layout, Manifest, Range};
 use super::storage::Storage;
 use super::streams::Streams;
@@ -16,7 +18,7 @@ use super::tombstones::Tombstones;
 use crate::arithmetic::log_time_after;
 use crate::due;
 use crate::entry::{Entry, LogEntry, SystemEntryKind};
-use crate::terms::TermHasher;
+use crate::terms::{TermHasher, category_of};
 use crate::types::retention::Lifetime;
 use crate::types::{Index, Time};
 use core::time::Duration;
@@ -47,6 +49,9 @@ pub(super) struct Filter<'a> {
     expiry: Expiry,
     /// The log time at which the last of the entries with a deadline expires.
     last_expiry: Duration,
+    /// The entries that later ones may make obsolete, and how long the file may stay unread for them.
+    replaceable: SizeHistogram,
+    max_wait: Duration,
     /// The wall-clock time of the current entry.
     entry_time: Time,
     /// The number and the size of the remaining entries.
@@ -67,20 +72,23 @@ impl<'a> Filter<'a> {
             task,
             tombstones,
             hasher,
-            streams: Streams::load(storage, manifest, &rules.policy.rules, task.range)?,
+            streams: Streams::load(storage, manifest, task)?,
             sealed_through: manifest.sealed_through,
             outcome: Outcome::default(),
             expiry: Expiry { rules_version: Some(rules.version), examined_at: *now, ..Expiry::default() },
             last_expiry: Duration::ZERO,
+            replaceable: SizeHistogram::default(),
+            max_wait: garbage::MAX_WAIT,
             entry_time: Time(0),
             entries: 0,
             entry_bytes: 0,
         })
     }
 
-    /// Whether `keepLast` or `maxIdle` may remove an entry in the task's range.
-    pub(super) fn may_shorten_streams(&self) -> bool {
-        !self.streams.is_empty()
+    /// Whether later entries of its streams may have made enough of the file obsolete to read it.
+    pub(super) fn may_free_enough(&self, file: &HistoryFile) -> bool {
+        let has_candidates = file.expiry.streams_through.is_some() && !self.streams.is_empty();
+        has_candidates && self.streams.newly_obsolete >= file.expiry.estimate.threshold
     }
 
     /// The highest index that was removed or changed so far.
@@ -116,32 +124,66 @@ impl<'a> Filter<'a> {
             return true;
         }
         let Some(mut visible) = self.tombstones.view_at(index, entry.clone(), self.task.purge) else {
+            self.note_gap(entry, Gap::changed(index));
             return false;
         };
-        // A purge goes from the oldest entry to the newest, so nothing that this tombstone hides is left.
-        if visible.system_kind().is_some_and(SystemEntryKind::is_deletion) {
-            return false;
-        }
         if visible.system_kind() == Some(SystemEntryKind::Redacted) {
             // A retry of the append must not bring the erased payload back.
             visible.keep_hashed_key(entry, self.hasher);
         }
-        let is_newly_redacted = visible.system_kind() != entry.system_kind();
-        if is_newly_redacted {
-            // Without its payload it cannot run as a job.
-            self.note_removed(index);
-        } else if visible.fields() != entry.fields() {
+        if visible.fields() != entry.fields() {
             self.outcome.last_changed = index;
+            let mut gap = Gap::changed(index);
+            // A log of version 0.2 has no postings for former tags, so the leader has appended no marker for this redaction.
+            let is_newly_redacted = visible.system_kind() != entry.system_kind();
+            if is_newly_redacted && self.hasher == TermHasher::Unkeyed && !entry.former_tags().is_empty() {
+                gap.redaction_marker = self.task.purge;
+            }
+            self.note_gap(entry, gap);
         }
         *entry = visible;
         true
     }
 
+    /// Returns whether the tombstone of a deletion stays.
+    fn retain_tombstone(&mut self, index: Index, tombstone: &Entry) -> bool {
+        // A purge goes from the oldest entry to the newest. Until it is here, the entries that this hides would come back.
+        let hides_entries = index > self.task.purge.max(self.task.hidden.swept_through);
+        inject!(TombstoneExpires, hides_entries = false);
+        if hides_entries {
+            return true;
+        }
+        let liveness = &self.task.liveness;
+        if index <= self.task.reader_hold {
+            self.outcome.removed.last_released = index;
+        } else if let Some(Decision::KeptUntil { expiry, .. }) =
+            liveness.keep_for(index, liveness.rules.policy.purge_within)
+        {
+            // A consumer has yet to learn of the deletion. The tombstone names the stream, so it cannot wait forever.
+            self.note_kept(index, Decision::KeptUntil { expiry, age: Duration::ZERO });
+            self.note_held(index, Hold::Reader);
+            return true;
+        } else {
+            self.outcome.removed.last_overdue = index;
+        }
+        inject!(DroppedTombstoneUnreported, return false);
+        self.note_gap(tombstone, Gap { tombstone: index, ..Gap::default() });
+        false
+    }
+
     /// Returns whether the entry stays, because it has not expired or is held, and records why.
     fn apply_retention(&mut self, index: Index, entry: &Entry) -> bool {
+        if entry.system_kind().is_some_and(SystemEntryKind::is_deletion) {
+            return self.retain_tombstone(index, entry);
+        }
         let decision = self.decide(index, entry);
         if !decision.is_expired() {
             self.note_kept(index, decision);
+            self.outcome.removed.has_kept_by_rule |=
+                decision != Decision::KeptByDefault && !entry.is_system();
+            if matches!(decision, Decision::KeptByStream | Decision::KeptAsHead) {
+                self.note_replaceable(index, entry, decision);
+            }
             return true;
         }
         if let Some(hold) = self.find_hold(index, entry) {
@@ -154,6 +196,8 @@ impl<'a> Filter<'a> {
                 self.outcome.overrun.insert(queue.id, index);
             }
         }
+        self.outcome.removed.last_released = index;
+        self.note_expired(index, entry, decision);
         inject!(CompactionUnreported, return false);
         if decision == Decision::ExpiredByDefault {
             self.outcome.last_expired_by_default = index;
@@ -162,34 +206,85 @@ impl<'a> Filter<'a> {
     }
 
     fn decide(&self, index: Index, entry: &Entry) -> Decision {
-        let by_rules = || self.task.liveness.decide(index, entry, &|tag| self.streams.tail(tag, index));
+        let (liveness, floors) = (&self.task.liveness, &self.task.hidden.floors);
         match entry.system_kind() {
-            // Only a purge drops a deletion. If it expired, the entries that it hides would come back.
-            Some(SystemEntryKind::Delete | SystemEntryKind::Erase) => {
-                inject!(TombstoneExpires, return by_rules());
-                Decision::Kept
-            }
             Some(SystemEntryKind::Idle) => {
-                self.decide_idle_marker(index, entry.tags().next().unwrap_or_default())
+                self.decide_expiry_marker(index, entry.tags().next().unwrap_or_default())
             }
-            _ => by_rules(),
+            Some(SystemEntryKind::Redaction) => {
+                let lifetime = liveness.rules.policy.purge_within.max(self.task.deduplication_window);
+                liveness.keep_for(index, lifetime).unwrap_or(Decision::ExpiredWithStream)
+            }
+            _ => liveness.decide(floors, index, entry, &|tag| self.streams.tail(floors, tag, index)),
         }
     }
 
-    /// The marker separates a stream from what remains of its predecessor with the same tag, so it stays as long as that does.
-    fn decide_idle_marker(&self, index: Index, tag: &str) -> Decision {
+    fn decide_expiry_marker(&self, index: Index, tag: &str) -> Decision {
+        // A reader may be as far behind for a marker as for the stream's entries.
+        let lifetime = match self.task.hidden.floors.stream_rule(tag) {
+            Some(Lifetime::MaxAge(age) | Lifetime::MaxIdle(age)) => age,
+            _ => self.task.liveness.rules.shortest_age().unwrap_or_default(),
+        };
+        if let Some(kept) = self.task.liveness.keep_for(index, lifetime.max(self.task.deduplication_window)) {
+            return kept;
+        }
+        // The marker separates a stream from what remains of its predecessor with the same tag, so it stays as long as that does.
+        if self.streams.may_have_earlier(tag) { Decision::KeptByStream } else { Decision::ExpiredWithStream }
+    }
+
+    /// Records an entry that stays until its stream changes. A stream that may end soon shortens the file's deadline, with an
+    /// exponential backoff by the entry's age.
+    fn note_replaceable(&mut self, index: Index, entry: &Entry, decision: Decision) {
+        self.replaceable.add(entry.size());
         let liveness = &self.task.liveness;
-        let rules = &liveness.rules.policy.rules;
-        // If the `maxIdle` rule is gone, nothing tracks whether earlier entries remain.
-        let Some(rule) = stream_rule(rules, tag) else { return Decision::Kept };
-        if !matches!(rules[rule].lifetime, Lifetime::MaxIdle(_)) {
-            return Decision::Kept;
+        let max_idle = entry.tags().find_map(|tag| match self.task.hidden.floors.stream_rule(tag) {
+            Some(Lifetime::MaxIdle(idle)) => Some(idle),
+            _ => None,
+        });
+        if max_idle.is_some() || decision == Decision::KeptAsHead {
+            let age = liveness.now.saturating_sub(liveness.timeline.time_of(index).unwrap_or(liveness.now));
+            let wait = (2 * max_idle.unwrap_or_default()).max(4 * age).max(MIN_TIMER_RECHECK);
+            self.max_wait = self.max_wait.min(wait);
         }
-        if self.streams.may_have_earlier(tag) {
-            return Decision::KeptByStream;
+    }
+
+    /// Records which readers miss an expired entry.
+    fn note_expired(&mut self, index: Index, entry: &Entry, decision: Decision) {
+        if let Some(tag) = entry.redacted_stream() {
+            return self.note_stream_gap(tag, Gap { redaction_marker: index, ..Gap::default() });
         }
-        // Subscribers and conditions in flight must get to see it.
-        liveness.keep_for(index, self.task.deduplication_window).unwrap_or(Decision::ExpiredByRule(rule))
+        if entry.is_tombstone() {
+            inject!(DroppedMarkerUnreported, return);
+            return self.note_gap(entry, Gap { expiry_marker: index, ..Gap::default() });
+        }
+        let gap = |is_missed: bool| {
+            inject!(ExpiryUnreported, is_missed = false);
+            Gap { expired: if is_missed { index } else { Index(0) }, ..Gap::changed(index) }
+        };
+        self.note_type_gap(entry, gap(decision != Decision::Superseded));
+        let (liveness, floors) = (&self.task.liveness, &self.task.hidden.floors);
+        for tag in entry.tags() {
+            let in_stream =
+                liveness.decide_in_stream(floors, index, entry, tag, self.streams.tail(floors, tag, index));
+            self.note_stream_gap(tag, gap(in_stream == Decision::ExpiredWithStream));
+        }
+    }
+
+    fn note_gap(&mut self, entry: &Entry, gap: Gap) {
+        self.note_type_gap(entry, gap);
+        entry.tags().for_each(|tag| self.note_stream_gap(tag, gap));
+    }
+
+    fn note_type_gap(&mut self, entry: &Entry, gap: Gap) {
+        let Some(name) = entry.event_type() else { return };
+        let has_rule = self.task.hidden.floors.types.contains_key(name);
+        self.outcome.removed.gaps.add(self.hasher.event_type(name), has_rule, gap);
+    }
+
+    fn note_stream_gap(&mut self, tag: &str, gap: Gap) {
+        let has_rule = self.task.hidden.floors.of_stream(tag).is_some();
+        let category = self.hasher.category(category_of(tag).unwrap_or_default());
+        self.outcome.removed.gaps.add_category(category, has_rule, gap);
     }
 
     /// What still needs an expired entry, if anything does.
@@ -198,7 +293,7 @@ impl<'a> Filter<'a> {
             return Some(Hold::Reader);
         }
         let tick = entry.due_tick();
-        let is_timer = tick > 0 && entry.system_kind().is_none();
+        let is_timer = tick > 0;
         if is_timer && self.is_waiting_timer(index, entry) {
             return Some(Hold::Timer { tick });
         }
@@ -280,13 +375,21 @@ impl<'a> Filter<'a> {
         match decision {
             Decision::KeptByDefault => Range::extend(&mut self.expiry.kept_by_default, index),
             Decision::KeptByStream => self.expiry.streams_through = Some(self.sealed_through),
+            Decision::KeptAsHead => {
+                self.note_kept(index, Decision::KeptByDefault);
+                self.note_kept(index, Decision::KeptByStream);
+            }
             Decision::KeptUntil { expiry, age } => {
                 // With `maxAge: 8d`, an expired entry waits for up to 4 days, so that one rewrite removes many.
                 let deadline = expiry.saturating_add(age / 2);
                 self.expiry.due_at = Some(self.expiry.due_at.map_or(deadline, |due| due.min(deadline)));
                 self.last_expiry = self.last_expiry.max(expiry);
             }
-            Decision::Kept | Decision::ExpiredByDefault | Decision::ExpiredByRule(_) => {}
+            Decision::Kept
+            | Decision::ExpiredByDefault
+            | Decision::ExpiredWithStream
+            | Decision::ExpiredByType
+            | Decision::Superseded => {}
         }
     }
 
@@ -305,9 +408,7 @@ impl<'a> Filter<'a> {
     /// Records that the entry's payload is gone, so that the commit drops its rows in queues.
     fn note_removed(&mut self, index: Index) {
         self.outcome.last_changed = index;
-        // One task can first redact an entry, and then find it expired.
-        let is_listed = self.outcome.dropped_jobs.last() == Some(&index);
-        if !is_listed && self.task.queues.iter().any(|queue| queue.has_row(index)) {
+        if self.task.queues.iter().any(|queue| queue.has_row(index)) {
             self.outcome.dropped_jobs.push(index);
         }
     }
@@ -316,7 +417,7 @@ impl<'a> Filter<'a> {
         if entry.key_record().is_some() {
             self.expiry.last_key = index;
         }
-        self.expiry.has_former_tags |= !entry.former_tags().is_empty();
+        self.expiry.has_former_tags |= !entry.former_tags().is_empty() || entry.redacted_stream().is_some();
         self.streams.note_kept(entry);
         self.entries += 1;
         self.entry_bytes += entry.size() as u64;
@@ -328,6 +429,17 @@ impl<'a> Filter<'a> {
         let Filter { entries, entry_bytes, mut expiry, .. } = self;
         // Once the last entry with a deadline has expired, waiting longer would free no more.
         expiry.due_at = expiry.due_at.map(|due| due.min(self.last_expiry));
+        if expiry.streams_through.is_some() && entry_bytes > garbage::SMALL_FILE_BYTES {
+            let deadline = log_time_after(self.task.liveness.now, self.max_wait);
+            expiry.due_at = Some(expiry.due_at.map_or(deadline, |due| due.min(deadline)));
+            match self.replaceable.threshold(entry_bytes) {
+                Some(threshold) => {
+                    expiry.estimate = GarbageEstimate { threshold, read_through: self.sealed_through }
+                }
+                // Nothing that happens to its streams can make the file worth reading before the deadline.
+                None => expiry.streams_through = None,
+            }
+        }
         let file = HistoryFile {
             entries,
             entry_bytes,

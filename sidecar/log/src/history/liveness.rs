@@ -1,12 +1,14 @@
-//! Whether retention keeps an entry (docs: history.md, "Retention").
+//! Whether a file must keep an entry (docs: history.md, "Expiry").
+//!
+//! An entry stays while a state read can return it. Ages do not decide that, only the floors and the markers in the log do.
 
+use super::floors::Floors;
 use super::rules::Rules;
 use super::stored::stored;
 use super::timeline::Timeline;
-use crate::entry::Entry;
-use crate::terms::category_of;
+use crate::entry::{Entry, JobPosition};
 use crate::types::Index;
-use crate::types::retention::{Lifetime, Rule, Selector};
+use crate::types::retention::Lifetime;
 use alloc::sync::Arc;
 use core::time::Duration;
 
@@ -26,11 +28,18 @@ stored!(Liveness: now, timeline, rules, default_cutoff);
 /// decisions, so it expires only if it has expired in all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Decision {
-    /// Expired by the rule at this position.
-    ExpiredByRule(usize),
+    /// Later entries have replaced it under `keepLast`.
+    Superseded,
+    /// It has expired by its type, and its stream continues.
+    ExpiredByType,
+    /// It is below its category's floor, or its stream has ended.
+    ExpiredWithStream,
     ExpiredByDefault,
     /// Kept until its stream has more entries, or a tombstone.
     KeptByStream,
+    /// As `KeptByStream`, or until the default retention passes it: it has expired by its type, but is the head of a stream without
+    /// a rule.
+    KeptAsHead,
     /// Kept until the log time `expiry`, at which it reaches this age.
     KeptUntil {
         expiry: Duration,
@@ -52,23 +61,10 @@ impl Decision {
 pub(super) struct StreamTail {
     /// The number of later entries, at least.
     pub(super) later: u64,
-    /// Whether the stream has ended since.
+    /// The number of those that no type's floor hides, at least.
+    pub(super) later_visible: u64,
+    /// Whether the stream has expired since.
     pub(super) has_ended: bool,
-}
-
-/// The position of the rule for a stream.
-pub(super) fn stream_rule(rules: &[Rule], tag: &str) -> Option<usize> {
-    let category = category_of(tag)?;
-    rules.iter().position(|rule| matches!(&rule.selector, Selector::Category(name) if name == category))
-}
-
-/// The position of the rule for an event type.
-fn type_rule(rules: &[Rule], event_type: &str) -> Option<usize> {
-    inject!(TypeRuleIgnored, return None);
-    rules.iter().position(|rule| match &rule.selector {
-        Selector::Types(types) => types.iter().any(|name| name == event_type),
-        Selector::Category(_) => false,
-    })
 }
 
 impl Liveness {
@@ -80,60 +76,79 @@ impl Liveness {
         (expiry > self.now).then_some(Decision::KeptUntil { expiry, age })
     }
 
-    /// Decides by all rules in force. `tail` tells what follows the entry in the stream with a given tag.
-    pub(super) fn decide(&self, index: Index, entry: &Entry, tail: &impl Fn(&str) -> StreamTail) -> Decision {
-        let current = self.decide_by(&self.rules.policy.rules, index, entry, tail);
-        if !current.is_expired() {
-            return current;
-        }
-        inject!(NoGracePeriod, return current);
-        // Replaced rules still protect entries during their grace period, so that a mistake can be undone.
-        let mut longest = current;
-        for former in &self.rules.former {
-            let decision = self.decide_by(&former.rules, index, entry, tail);
-            if !decision.is_expired() {
-                longest = longest.max(decision);
-            }
-        }
-        longest
+    /// Keeps an entry that is above its floor. If the floor is late, the file is due again as soon as the floor has risen.
+    fn keep_until_floor(&self, index: Index, age: Duration) -> Decision {
+        inject!(FileDropsByAge, return self.keep_for(index, age).unwrap_or(Decision::ExpiredWithStream));
+        self.keep_for(index, age).unwrap_or(Decision::KeptUntil { expiry: self.now, age: Duration::ZERO })
     }
 
-    /// Decides by one set of rules. A rule for the entry's type decides alone. Otherwise the entry lives as long as the
-    /// longest-lived of its streams: one with the tags `cart:7` (`maxAge: 1d`) and `order:9` (`forever`) never expires. A stream
-    /// without a rule, and an entry without tags, have the default retention.
-    fn decide_by(
+    fn by_default(&self, index: Index) -> Decision {
+        if index > self.default_cutoff { Decision::KeptByDefault } else { Decision::ExpiredByDefault }
+    }
+
+    /// Decides on an entry. `tail` tells what follows it in the stream with a given tag.
+    ///
+    /// It stays as long as the rule for its type says, and as long as any of its streams has it. So one with the tags `cart:7`
+    /// (`maxAge: 1d`) and `order:9` (`forever`) leaves the cart after a day, but never the log.
+    pub(super) fn decide(
         &self,
-        rules: &[Rule],
+        floors: &Floors,
         index: Index,
         entry: &Entry,
         tail: &impl Fn(&str) -> StreamTail,
     ) -> Decision {
-        let by_default =
-            if index > self.default_cutoff { Decision::KeptByDefault } else { Decision::ExpiredByDefault };
-        if rules.is_empty() {
-            return by_default;
+        let of_type = entry.event_type().and_then(|name| floors.types.get(name));
+        inject!(TypeRuleIgnored, of_type = of_type.filter(|_| false));
+        let is_type_expired = of_type.is_some_and(|floor| index <= floor.index);
+        match of_type.and_then(|floor| floor.rule).filter(|_| !is_type_expired) {
+            Some(Lifetime::MaxAge(age)) => return self.keep_until_floor(index, age),
+            Some(_) => return Decision::Kept,
+            None => {}
         }
-        let by_rule = |position: usize, tag: &str| {
-            let expired = Decision::ExpiredByRule(position);
-            match rules[position].lifetime {
-                Lifetime::Forever => Decision::Kept,
-                Lifetime::MaxAge(age) => self.keep_for(index, age).unwrap_or(expired),
-                Lifetime::MaxIdle(_) if tail(tag).has_ended => expired,
-                Lifetime::KeepLast(count) if tail(tag).later >= count => expired,
-                Lifetime::MaxIdle(_) | Lifetime::KeepLast(_) => Decision::KeptByStream,
-            }
-        };
-        if let Some(event_type) = entry.event_type()
-            && let Some(position) = type_rule(rules, event_type)
-        {
-            // A rule for types has neither `maxIdle` nor `keepLast`, so it needs no tag.
-            return by_rule(position, "");
-        }
-        let by_stream = entry.tags().map(|tag| match stream_rule(rules, tag) {
-            Some(position) => by_rule(position, tag),
-            None => by_default,
-        });
-        inject!(ShortestStreamDecides, return by_stream.min().unwrap_or(by_default));
-        by_stream.max().unwrap_or(by_default)
+        let without_streams = if is_type_expired { Decision::ExpiredByType } else { self.by_default(index) };
+        let by_stream = entry.tags().map(|tag| self.decide_in_stream(floors, index, entry, tag, tail(tag)));
+        inject!(ShortestStreamDecides, return by_stream.min().unwrap_or(without_streams));
+        by_stream.max().unwrap_or(without_streams)
     }
+
+    /// Decides for one of the entry's streams.
+    pub(super) fn decide_in_stream(
+        &self,
+        floors: &Floors,
+        index: Index,
+        entry: &Entry,
+        tag: &str,
+        tail: StreamTail,
+    ) -> Decision {
+        let rule = floors.stream_rule(tag);
+        if matches!(rule, Some(Lifetime::KeepLast(count)) if tail.later_visible >= count) {
+            return Decision::Superseded;
+        }
+        let is_type_expired = entry.event_type().is_some_and(|name| index <= floors.type_floor_in(tag, name));
+        if tail.has_ended || index <= floors.stream_floor(tag) {
+            return if is_type_expired { Decision::ExpiredByType } else { Decision::ExpiredWithStream };
+        }
+        // Without its head, the stream's version would return to an earlier entry.
+        let may_be_head = tail.later == 0;
+        inject!(FileDropsExpiredHead, may_be_head = false);
+        if is_type_expired && !may_be_head && !delays_idle_stream(floors, index, entry, tag) {
+            return Decision::ExpiredByType;
+        }
+        match rule {
+            Some(Lifetime::MaxAge(age)) => self.keep_until_floor(index, age),
+            Some(Lifetime::Forever) if !is_type_expired => Decision::Kept,
+            Some(_) => Decision::KeptByStream,
+            None if is_type_expired && index > self.default_cutoff => Decision::KeptAsHead,
+            None => self.by_default(index),
+        }
+    }
+}
+
+/// Whether the entry is a timer whose release has yet to bring the leader back to its stream.
+fn delays_idle_stream(floors: &Floors, index: Index, entry: &Entry, tag: &str) -> bool {
+    let Some(floor) = floors.of_stream(tag) else { return false };
+    let tick = entry.due_tick();
+    tick > 0
+        && matches!(floor.rule, Some(Lifetime::MaxIdle(_)))
+        && JobPosition { tick, index } > floor.timers.scanned
 }

@@ -1,5 +1,6 @@
 //! The manifest: the files that hold the sealed entries.
 
+use super::garbage::GarbageEstimate;
 use super::stored::{Stored, stored};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
@@ -168,10 +169,11 @@ pub struct Expiry {
     /// The last entry with the record of an idempotency key; 0 if there is none.
     pub(crate) last_key: Index,
     /// Whether a deletion has taken a tag from an entry. The file's dictionary no longer lists the entry for that stream, but a
-    /// later erasure of the stream must still redact it.
+    /// later erasure of the stream must still redact it. A redaction marker sets this too: it names a stream without being in it.
     pub(crate) has_former_tags: bool,
+    pub(super) estimate: GarbageEstimate,
 }
-stored!(Expiry: rules_version, examined_at, due_at, kept_by_default, held_by_readers, held_by_queues, job_count, queues, streams_through, last_key, has_former_tags);
+stored!(Expiry: rules_version, examined_at, due_at, kept_by_default, held_by_readers, held_by_queues, job_count, queues, streams_through, last_key; has_former_tags + estimate;);
 
 impl Expiry {
     /// Whether the file is examined again and again, because no deadline tells when its entries can go.

@@ -13,15 +13,21 @@
 //! | seal, rewrite | the two kinds of [`Task`]: from slots to a file, and from adjacent files to at most one |
 //! | examine | to decide on a file's entries in a task, which need not change the file |
 //! | expired | no longer kept by a retention rule, or by the default retention where no rule applies |
+//! | floor | the index up to which a type or a category has expired |
+//! | head | the last entry of a stream, whose index is its version |
 //! | held | expired, but still needed by a *reader* (a consumer or checkpoint) or by a queue |
-//! | tombstone | a system entry that ends a stream: a *deletion* (delete or erase), or the marker of an idle stream |
+//! | tombstone | a system entry that ends a stream: a *deletion* (delete or erase), or an *expiry marker* |
 //! | purge | one sweep of tasks over all files, which removes the bytes that deletions hide |
 //! | log time | the replicated clock of ages and leases; timers use wall-clock *ticks* instead |
 //!
 //! The operations that begin and commit tasks are in [`crate::state_machine::history`].
 
+mod ages;
 mod execution;
 mod filter;
+mod floors;
+mod gaps;
+mod garbage;
 mod liveness;
 mod manifest;
 mod plan;
@@ -34,12 +40,17 @@ mod timeline;
 mod tombstones;
 
 pub use crate::types::retention::{Lifetime, Policy, PolicyError, Rule, Selector};
+pub(crate) use ages::Ages;
+pub use floors::{Floor, Floors};
+pub(crate) use floors::{TimerRelease, TypeFloors};
+pub(crate) use gaps::GapTable;
+pub use gaps::{Footprint, Gaps};
 pub use liveness::Liveness;
 pub use manifest::{Content, Expiry, FileKey, HistoryFile, Layout, LocalCopy, Manifest, Range, RemoteCopy};
 pub use plan::{Count, Plan, Preview, plan};
 pub use rules::{FormerRules, Rules};
 pub use storage::{Source, Storage, StreamSummary};
-pub use streams::idle_streams;
+pub(crate) use task::Hidden;
 pub use task::{Outcome, QueueHold, Task};
 pub use timeline::{SnapshotPoint, Timeline};
 pub use tombstones::Tombstones;

@@ -1,16 +1,13 @@
 //! What a set of rules would remove now, without a grace period and if nothing held any entry.
 //!
-//! Ages are by the entries' own times here. The timeline may not know yet how old they are, and a plan must not understate.
+//! Ages are by the entries' own times here. The timeline may not know yet how old they are, and a plan must not understate. It
+//! can overstate: it counts an entry that has expired by its type even if that stays as the head of a stream.
 
-use super::liveness::{Decision, Liveness, StreamTail, stream_rule};
-use super::rules::Rules;
-use super::timeline::{SnapshotPoint, Timeline};
-use crate::entry::{LogEntry, SystemEntryKind};
-use crate::terms::{NameDigest, name_digest};
-use crate::types::retention::{Lifetime, Policy};
+use crate::entry::{Entry, LogEntry, SystemEntryKind};
+use crate::terms::{NameDigest, category_of, name_digest};
+use crate::types::retention::{Lifetime, Policy, Selector};
 use crate::types::{Index, Time};
 use alloc::collections::BTreeMap;
-use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -58,17 +55,35 @@ impl Preview {
 
     /// The rule of a stream, if it depends on the stream's later entries.
     fn stream_lifetime(&self, tag: &str) -> Option<Lifetime> {
-        let lifetime = self.policy.rules[stream_rule(&self.policy.rules, tag)?].lifetime;
+        let lifetime = self.policy.rules[self.stream_rule(tag)?].lifetime;
         depends_on_stream(lifetime).then_some(lifetime)
     }
 
-    /// A state in which every entry is from log time 0, so that `now` is an entry's age.
-    fn liveness(&self) -> Liveness {
-        let mut timeline = Timeline::default();
-        timeline.add(SnapshotPoint { index: Index(u64::MAX), ..SnapshotPoint::default() });
-        let rules = Arc::new(Rules { policy: self.policy.clone(), ..Rules::default() });
-        Liveness { now: Duration::ZERO, timeline, rules, default_cutoff: self.default_cutoff }
+    /// The position of the rule for a stream.
+    fn stream_rule(&self, tag: &str) -> Option<usize> {
+        let category = category_of(tag)?;
+        self.policy
+            .rules
+            .iter()
+            .position(|rule| matches!(&rule.selector, Selector::Category(name) if name == category))
     }
+
+    /// The position of the rule for a type.
+    fn type_rule(&self, event_type: &str) -> Option<usize> {
+        self.policy.rules.iter().position(|rule| match &rule.selector {
+            Selector::Types(types) => types.iter().any(|name| name == event_type),
+            Selector::Category(_) => false,
+        })
+    }
+}
+
+/// What would happen to an entry. One in several streams gets the greatest of their verdicts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Verdict {
+    /// Removed by the rule at this position.
+    RemovedByRule(usize),
+    RemovedByDefault,
+    Kept,
 }
 
 /// What the first pass has found of one stream.
@@ -86,7 +101,7 @@ fn depends_on_stream(lifetime: Lifetime) -> bool {
 
 struct Planner<'a> {
     preview: &'a Preview,
-    liveness: Liveness,
+    default_cutoff: Index,
     /// The streams with `keepLast` or `maxIdle`.
     streams: BTreeMap<NameDigest, Stream>,
     plan: Plan,
@@ -128,35 +143,50 @@ impl Planner<'_> {
             }
         }
         let age = self.preview.age_of(*time);
-        self.liveness.now = age;
         if self.preview.age.is_some_and(|max_age| age >= max_age) {
-            self.liveness.default_cutoff = self.liveness.default_cutoff.max(index);
+            self.default_cutoff = self.default_cutoff.max(index);
         }
         let is_waiting_timer = entry.due_time() > Some(self.preview.now);
-        let decision = if is_waiting_timer {
-            Decision::Kept
-        } else {
-            self.liveness.decide(index, entry, &|tag| self.tail(tag, index))
-        };
-        let count = match decision {
-            Decision::ExpiredByRule(position) => &mut self.plan.by_rule[position],
-            Decision::ExpiredByDefault => &mut self.plan.by_default,
-            _ => &mut self.plan.kept,
+        let verdict = if is_waiting_timer { Verdict::Kept } else { self.decide(index, entry, age) };
+        let count = match verdict {
+            Verdict::RemovedByRule(position) => &mut self.plan.by_rule[position],
+            Verdict::RemovedByDefault => &mut self.plan.by_default,
+            Verdict::Kept => &mut self.plan.kept,
         };
         count.entries += 1;
         count.bytes += entry.size() as u64;
     }
 
-    fn tail(&self, tag: &str, index: Index) -> StreamTail {
-        let Some(stream) = self.streams.get(&name_digest(tag.as_bytes())) else {
-            return StreamTail::default();
+    fn decide(&self, index: Index, entry: &Entry, age: Duration) -> Verdict {
+        let by_default = if index > self.default_cutoff { Verdict::Kept } else { Verdict::RemovedByDefault };
+        let by_stream = |tag| {
+            self.preview.stream_rule(tag).map_or(by_default, |rule| self.apply_rule(rule, tag, index, age))
         };
-        // The rule is not in force yet, so no marker has ended an idle stream.
-        let is_idle = match self.preview.stream_lifetime(tag) {
-            Some(Lifetime::MaxIdle(idle)) => self.preview.age_of(Some(stream.last_time)) >= idle,
-            _ => false,
+        let Some(rule) = entry.event_type().and_then(|name| self.preview.type_rule(name)) else {
+            return entry.tags().map(by_stream).max().unwrap_or(by_default);
         };
-        StreamTail { later: stream.remaining, has_ended: is_idle || stream.last_tombstone > index }
+        // A type's rule does not shorten a stream with `keepLast`.
+        let keeps_last =
+            |tag: &&str| matches!(self.preview.stream_lifetime(tag), Some(Lifetime::KeepLast(_)));
+        entry
+            .tags()
+            .filter(keeps_last)
+            .map(by_stream)
+            .fold(self.apply_rule(rule, "", index, age), Verdict::max)
+    }
+
+    fn apply_rule(&self, rule: usize, tag: &str, index: Index, age: Duration) -> Verdict {
+        let stream = || self.streams.get(&name_digest(tag.as_bytes()));
+        let is_removed = match self.preview.policy.rules[rule].lifetime {
+            Lifetime::Forever => false,
+            Lifetime::MaxAge(max_age) => age >= max_age,
+            // The rule may not be in force yet, so an idle stream may have no marker.
+            Lifetime::MaxIdle(idle) => stream().is_some_and(|stream| {
+                stream.last_tombstone > index || self.preview.age_of(Some(stream.last_time)) >= idle
+            }),
+            Lifetime::KeepLast(count) => stream().is_some_and(|stream| stream.remaining >= count),
+        };
+        if is_removed { Verdict::RemovedByRule(rule) } else { Verdict::Kept }
     }
 }
 
@@ -172,7 +202,8 @@ pub fn plan<E>(
 ) -> Result<Plan, E> {
     let rules = &preview.policy.rules;
     let plan = Plan { by_rule: vec![Count::default(); rules.len()], ..Plan::default() };
-    let mut planner = Planner { preview, liveness: preview.liveness(), streams: BTreeMap::new(), plan };
+    let mut planner =
+        Planner { preview, default_cutoff: preview.default_cutoff, streams: BTreeMap::new(), plan };
     if rules.iter().any(|rule| depends_on_stream(rule.lifetime)) {
         scan(&mut |index, logged| planner.measure_streams(index, logged))?;
     }

@@ -3,12 +3,9 @@
 use super::stored::stored;
 use crate::arithmetic::Minus;
 use crate::limits;
-use crate::query::{Query, QueryItem, TermHash, TermHasher, TermQuery, category_of};
 use crate::settings::Retention;
-use crate::types::retention::{Lifetime, Policy, Rule, Selector};
+use crate::types::retention::{Lifetime, Policy, Rule};
 use crate::violation::{Violation, ensure, ensure_le};
-use alloc::collections::BTreeSet;
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -60,66 +57,6 @@ impl Rules {
             Lifetime::Forever => None,
         };
         self.policy.rules.iter().filter_map(age).min()
-    }
-
-    /// Each category that has a `maxIdle` in all rules in force, with the longest.
-    pub(crate) fn idle_limits(&self) -> impl Iterator<Item = (&String, Duration)> {
-        self.policy.rules.iter().filter_map(|rule| self.idle_limit(rule))
-    }
-
-    fn idle_limit<'a>(&self, rule: &'a Rule) -> Option<(&'a String, Duration)> {
-        let Selector::Category(category) = &rule.selector else { return None };
-        let Lifetime::MaxIdle(mut longest) = rule.lifetime else { return None };
-        // The end of a stream cannot be undone, so the rules in their grace period must agree to it.
-        for former in &self.former {
-            let former_rule = former.rules.iter().find(|other| other.selector == rule.selector)?;
-            let Lifetime::MaxIdle(idle) = former_rule.lifetime else { return None };
-            longest = longest.max(idle);
-        }
-        Some((category, longest))
-    }
-
-    /// Whether a rule governs every entry that the query can match, so that the default retention does not concern it.
-    pub fn covers(&self, query: &Query) -> bool {
-        let (mut types, mut categories) = (BTreeSet::new(), BTreeSet::new());
-        for rule in self.sets().flatten() {
-            match &rule.selector {
-                Selector::Types(names) => types.extend(names),
-                Selector::Category(name) => categories.extend([name.as_str()]),
-            }
-        }
-        let is_covered = |item: &QueryItem| {
-            // A match has one of the item's types and all of its tags. So every type needs a rule, but one tag with a rule is enough.
-            let by_type = !item.types.is_empty() && item.types.iter().all(|name| types.contains(name));
-            by_type
-                || item.tags.iter().filter_map(|tag| category_of(tag)).any(|name| categories.contains(name))
-        };
-        !query.matches_all() && query.items.iter().all(is_covered)
-    }
-
-    /// As [`Rules::covers`], for a condition. The hash of a tag does not tell its category, so `categories` has those of each item.
-    pub(crate) fn covers_terms(
-        &self,
-        query: &TermQuery,
-        categories: &[Vec<TermHash>],
-        hasher: TermHasher,
-    ) -> bool {
-        let mut ruled = Vec::new();
-        for rule in self.sets().flatten() {
-            match &rule.selector {
-                Selector::Types(types) => ruled.extend(types.iter().map(|name| hasher.event_type(name))),
-                Selector::Category(category) => ruled.push(hasher.category(category)),
-            }
-        }
-        let has_rule = |term: &TermHash| ruled.contains(term);
-        for (position, item) in query.items.iter().enumerate() {
-            let by_type = !item.types.is_empty() && item.types.iter().all(has_rule);
-            let by_category = categories.get(position).is_some_and(|of_item| of_item.iter().any(has_rule));
-            if !by_type && !by_category {
-                return false;
-            }
-        }
-        !query.matches_all()
     }
 
     /// Starts the grace period of the current rules and this default retention.

@@ -22,8 +22,46 @@ pub(crate) trait Stored: Sized {
     fn read(r: &mut Reader) -> Result<Self, DecodeError>;
 }
 
-/// Implements [`Stored`] for a struct by its fields.
+/// Writes a flag and an extension. Without the extension, these are the bytes of the flag alone, as version 0.2 wrote them.
+pub(crate) fn write_extended<T: Stored + Default + PartialEq>(flag: bool, extension: &T, w: &mut Writer) {
+    let is_extended = *extension != T::default();
+    w.u8(u8::from(flag) | u8::from(is_extended) << 1);
+    if is_extended {
+        extension.write(w);
+    }
+}
+
+/// Decodes the output of [`write_extended`].
+pub(crate) fn read_extended<T: Stored + Default + PartialEq>(
+    r: &mut Reader,
+) -> Result<(bool, T), DecodeError> {
+    let flags = r.u8()?;
+    let is_extended = flags & 2 != 0;
+    let extension = if is_extended { T::read(r)? } else { T::default() };
+    if flags > 3 || is_extended == (extension == T::default()) {
+        return Err(DecodeError::Unknown { what: "flags", found: flags.into() });
+    }
+    Ok((flags & 1 != 0, extension))
+}
+
+/// Implements [`Stored`] for a struct by its fields. `flag + extension` stands for [`write_extended`].
 macro_rules! stored {
+    ($name:ident: $($first:ident),+; $flag:ident + $extension:ident; $($last:ident),*) => {
+        impl $crate::history::stored::Stored for $name {
+            fn write(&self, w: &mut $crate::codec::Writer) {
+                $($crate::history::stored::Stored::write(&self.$first, w);)+
+                $crate::history::stored::write_extended(self.$flag, &self.$extension, w);
+                $($crate::history::stored::Stored::write(&self.$last, w);)*
+            }
+
+            fn read(r: &mut $crate::codec::Reader) -> Result<Self, $crate::codec::DecodeError> {
+                $(let $first = $crate::history::stored::Stored::read(r)?;)+
+                let ($flag, $extension) = $crate::history::stored::read_extended(r)?;
+                $(let $last = $crate::history::stored::Stored::read(r)?;)*
+                Ok($name { $($first,)+ $flag, $extension, $($last),* })
+            }
+        }
+    };
     ($name:ident: $($field:ident),+) => {
         impl $crate::history::stored::Stored for $name {
             fn write(&self, w: &mut $crate::codec::Writer) {
@@ -144,12 +182,34 @@ impl Stored for Lifetime {
     }
 }
 
+/// A filter has at least one version, so an empty list can announce the fields that version 0.2 did not have.
+impl Stored for JobFilter {
+    fn write(&self, w: &mut Writer) {
+        if self.runs_redacted || self.earlier_deletions > Index(0) {
+            Vec::<QueryVersion>::new().write(w);
+            self.runs_redacted.write(w);
+            self.earlier_deletions.write(w);
+        }
+        self.versions.write(w);
+        self.order_by.write(w);
+    }
+
+    fn read(r: &mut Reader) -> Result<Self, DecodeError> {
+        let mut versions = Vec::read(r)?;
+        let (mut runs_redacted, mut earlier_deletions) = (false, Index(0));
+        if versions.is_empty() {
+            (runs_redacted, earlier_deletions) = (r.bool()?, Index::read(r)?);
+            versions = Vec::read(r)?;
+        }
+        Ok(JobFilter { versions, order_by: String::read(r)?, runs_redacted, earlier_deletions })
+    }
+}
+
 stored!(JobPosition: tick, index);
 stored!(Match: index, tick, group, bytes);
 stored!(Cursor: index, timer);
 stored!(Backlog: after, through, jobs);
 stored!(QueryVersion: after, query);
-stored!(JobFilter: versions, order_by);
 stored!(Rule: selector, lifetime);
 stored!(Policy: rules, grace_period, purge_within);
 stored!(Retention: entries, bytes, age);

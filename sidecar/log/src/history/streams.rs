@@ -1,148 +1,216 @@
-//! What `keepLast` and `maxIdle` must know of whole streams: a merge of the files' sorted dictionaries.
+//! What a task must know of whole streams: which entries are heads, which are superseded, and which streams have ended.
+//!
+//! A rewrite joins the sorted dictionaries of the files, so it needs no object storage for this. It knows only sealed entries, and
+//! what it does not know keeps an entry.
 
+use super::floors::Floors;
 use super::liveness::StreamTail;
 use super::manifest::{HistoryFile, Manifest, Range};
-use super::storage::{Storage, StreamSummary};
+use super::storage::{Source, Storage, StreamSummary};
+use super::task::Task;
 use crate::entry::Entry;
-use crate::terms::{NameDigest, category_of, name_digest};
+use crate::terms::{NameDigest, name_digest};
 use crate::types::Index;
-use crate::types::retention::{Lifetime, Rule, Selector};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// Visits each stream of a category from the tag `from` on, with its summary in each file, until `visit` returns false.
-fn merge<S: Storage>(
-    storage: &S,
-    files: &[HistoryFile],
-    category: &str,
-    from: &str,
-    mut visit: impl FnMut(String, &[StreamSummary]) -> bool,
-) -> Result<(), S::Error> {
-    let from = format!("{category}:").max(from.into());
-    let mut cursors: Vec<_> = files.iter().map(|file| storage.streams(file, &from)).collect();
-    // A k-way merge. `heads` has the next stream of each file, by tag: the positions of the files, and their summaries.
-    let mut heads = BTreeMap::<String, (Vec<usize>, Vec<StreamSummary>)>::new();
-    let mut consumed: Vec<usize> = (0..cursors.len()).collect();
-    loop {
-        for position in consumed {
-            let next = cursors[position].next().transpose()?;
-            if let Some(mut summary) = next.filter(|next| category_of(&next.tag) == Some(category)) {
-                let (positions, summaries) = heads.entry(core::mem::take(&mut summary.tag)).or_default();
-                positions.push(position);
-                summaries.push(summary);
-            }
-        }
-        let Some((tag, (positions, summaries))) = heads.pop_first() else { return Ok(()) };
-        if !visit(tag, &summaries) {
-            return Ok(());
-        }
-        consumed = positions;
-    }
-}
+/// The number of streams whose names are in memory at once.
+const CHUNK: usize = 16_384;
+/// The number of rows that a join passes over before it seeks instead.
+const MAX_SKIPPED: usize = 128;
 
-/// Returns up to `limit` streams of a category, after the tag `after`, whose last sealed entry is at `cutoff` or before and
-/// is no tombstone; each with that entry's index.
-///
-/// # Errors
-/// The first error of the storage.
-pub fn idle_streams<S: Storage>(
-    storage: &S,
-    manifest: &Manifest,
-    category: &str,
-    cutoff: Index,
-    after: &str,
-    limit: usize,
-) -> Result<Vec<(String, Index)>, S::Error> {
-    let mut found = Vec::new();
-    merge(storage, &manifest.files, category, after, |tag, summaries| {
-        if let Some(newest) = summaries.iter().max_by_key(|summary| summary.last) {
-            let has_ended = newest.last == newest.tombstone;
-            if newest.last <= cutoff && !has_ended && tag != after {
-                found.push((tag, newest.last));
-            }
-        }
-        found.len() < limit
-    })?;
-    Ok(found)
-}
-
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Stream {
-    /// The number of sealed entries that the rewrite has not reached.
+    /// The number of sealed entries that the task has not reached.
     remaining: u64,
+    /// The number of entries in files that begin after [`last_hole`].
+    after_holes: u64,
     /// The last tombstone; 0 if there is none.
     tombstone: Index,
-    /// Whether an entry before the rewrite's position remains.
+    /// Whether an entry before the task's position remains.
     has_earlier: bool,
 }
 
-impl Stream {
-    /// The stream as a rewrite of `range` finds it at its start. A range consists of whole files, so `last` tells on which side
-    /// of the start a summary's file is.
-    fn at_start_of(range: Range, summaries: &[StreamSummary]) -> Stream {
-        let mut stream = Stream { remaining: 0, tombstone: Index(0), has_earlier: false };
-        for summary in summaries {
-            stream.tombstone = stream.tombstone.max(summary.tombstone);
-            if summary.last > range.after {
-                stream.remaining += summary.entries;
-            } else {
-                stream.has_earlier = true;
-                inject!(KeepLastCountsEarlier, stream.remaining += summary.entries);
-            }
+/// A stream with `keepLast` has no entry after this index that a type's floor hides.
+fn last_hole(floors: &Floors, tag: &str) -> Index {
+    let frozen = floors.of_stream(tag).and_then(|floor| floor.frozen.as_ref());
+    frozen.and_then(|frozen| frozen.values().max().copied()).unwrap_or_default()
+}
+
+/// One stream of an input file, while the dictionaries are joined.
+struct JoinedStream {
+    in_input: StreamSummary,
+    whole: Stream,
+    /// The number of its entries that may have been sealed since the input was last read.
+    new_entries: u64,
+}
+
+impl JoinedStream {
+    /// Adds what `file` has of the stream.
+    fn add(&mut self, task: &Task, input: &HistoryFile, file: &HistoryFile, row: &StreamSummary) {
+        self.whole.tombstone = self.whole.tombstone.max(row.tombstone);
+        if file.through <= task.range.after {
+            self.whole.has_earlier = true;
+            inject!(KeepLastCountsEarlier, self.whole.remaining += row.entries);
+            return;
         }
-        stream
+        self.whole.remaining += row.entries;
+        if file.after >= last_hole(&task.hidden.floors, &row.tag) {
+            self.whole.after_holes += row.entries;
+        }
+        if row.last > input.expiry.estimate.read_through {
+            self.new_entries += row.entries;
+        }
+    }
+
+    /// How many of its entries later ones may have made obsolete, by `keepLast` or as heads that have expired by their type.
+    fn replaceable(&self, task: &Task) -> u64 {
+        let floors = &task.hidden.floors;
+        let keep_last = floors.of_stream(&self.in_input.tag).and_then(|floor| floor.keep_last());
+        let superseded = keep_last.map_or(0, |count| self.whole.remaining.saturating_sub(count));
+        let may_have_holes = self.whole.remaining > 1 && floors.highest_type_floor() > task.range.after;
+        superseded.max(may_have_holes.into())
+    }
+
+    /// How many of its entries in the input may have become obsolete since that was last read.
+    fn newly_obsolete(&self, task: &Task, input: &HistoryFile) -> u64 {
+        let has_only_marker = self.in_input.entries == 0;
+        if has_only_marker {
+            return (!self.whole.has_earlier).into();
+        }
+        if self.whole.tombstone > input.expiry.estimate.read_through {
+            return self.in_input.entries;
+        }
+        self.replaceable(task).min(self.new_entries).min(self.in_input.entries)
     }
 }
 
-fn has_category<S: Storage>(storage: &S, files: &[HistoryFile], category: &str) -> Result<bool, S::Error> {
-    let mut has_stream = false;
-    merge(storage, files, category, "", |_, _| {
-        has_stream = true;
-        false
-    })?;
-    Ok(has_stream)
+/// Visits the rows that `file` has for these streams, which are sorted by tag.
+fn join<S: Storage>(
+    storage: &S,
+    file: &HistoryFile,
+    streams: &mut [JoinedStream],
+    mut visit: impl FnMut(&mut JoinedStream, &StreamSummary),
+) -> Result<(), S::Error> {
+    let mut next = 0;
+    while let Some(first) = streams.get(next) {
+        let from = first.in_input.tag.clone();
+        let (mut rows, mut skipped) = (storage.streams(file, &from), 0);
+        while skipped < MAX_SKIPPED && next < streams.len() {
+            let Some(row) = rows.next().transpose()? else { return Ok(()) };
+            next += streams[next..].partition_point(|stream| stream.in_input.tag < row.tag);
+            skipped += 1;
+            if let Some(stream) = streams.get_mut(next).filter(|stream| stream.in_input.tag == row.tag) {
+                visit(stream, &row);
+                (next, skipped) = (next + 1, 0);
+            }
+        }
+    }
+    Ok(())
 }
 
-/// The streams of a rewrite's range that may lose entries, as the rewrite advances through it.
+/// The prefixes of the tags whose streams may lose entries in `range` because of later ones.
+fn prefixes(floors: &Floors, range: Range) -> Vec<String> {
+    if floors.highest_type_floor().max(floors.last_other_marker) > range.after {
+        return Vec::from([String::new()]);
+    }
+    let mut prefixes = Vec::new();
+    for (category, floor) in &floors.categories {
+        if floor.keep_last().is_some() || floor.last_marker > range.after {
+            prefixes.push(format!("{category}:"));
+        }
+    }
+    prefixes
+}
+
+/// The streams of a task's range that may lose entries, as the task advances through it.
 #[derive(Debug, Default)]
-pub(super) struct Streams(BTreeMap<NameDigest, Stream>);
+pub(super) struct Streams {
+    by_name: BTreeMap<NameDigest, Stream>,
+    /// How many entries may have become obsolete since the inputs were last read.
+    pub(super) newly_obsolete: u64,
+}
 
 impl Streams {
-    /// Reads the dictionaries of the files. It finds no stream for a seal, whose range is in no file yet.
     pub(super) fn load<S: Storage>(
         storage: &S,
         manifest: &Manifest,
-        rules: &[Rule],
-        range: Range,
+        task: &Task,
     ) -> Result<Streams, S::Error> {
-        let mut streams = BTreeMap::new();
-        for rule in rules {
-            let (category, max_entries) = match (&rule.selector, rule.lifetime) {
-                (Selector::Category(category), Lifetime::KeepLast(count)) => (category, count),
-                (Selector::Category(category), Lifetime::MaxIdle(_)) => (category, u64::MAX),
-                _ => continue,
-            };
-            // The merge below reads from every file of the log, so first check that it can matter.
-            if !has_category(storage, manifest.files_in(range), category)? {
+        let mut streams = Streams::default();
+        if task.seal.is_some() {
+            streams.count_unsealed(storage, task)?;
+            return Ok(streams);
+        }
+        for input in manifest.files_in(task.range) {
+            // The join reads from every file of the log, so first check that it can matter.
+            if !task.is_expiry_due
+                && input.expiry.due_at.is_none()
+                && !input.expiry.is_examined_periodically()
+            {
                 continue;
             }
-            merge(storage, &manifest.files, category, "", |tag, summaries| {
-                let stream = Stream::at_start_of(range, summaries);
-                let is_in_range = summaries.iter().any(|summary| range.contains(summary.last));
-                let may_lose_entries = stream.remaining > max_entries || stream.tombstone > range.after;
-                if is_in_range && may_lose_entries {
-                    streams.insert(name_digest(tag.as_bytes()), stream);
+            for prefix in prefixes(&task.hidden.floors, task.range) {
+                let has_prefix =
+                    |row: &Result<StreamSummary, _>| row.iter().all(|row| row.tag.starts_with(&prefix));
+                let mut rows = storage.streams(input, &prefix).take_while(has_prefix).peekable();
+                while rows.peek().is_some() {
+                    let chunk = rows.by_ref().take(CHUNK).collect::<Result<_, _>>()?;
+                    streams.add_chunk(storage, manifest, task, input, chunk)?;
                 }
-                true
-            })?;
+            }
         }
-        Ok(Streams(streams))
+        Ok(streams)
+    }
+
+    fn add_chunk<S: Storage>(
+        &mut self,
+        storage: &S,
+        manifest: &Manifest,
+        task: &Task,
+        input: &HistoryFile,
+        rows: Vec<StreamSummary>,
+    ) -> Result<(), S::Error> {
+        let begin = |in_input| JoinedStream { in_input, whole: Stream::default(), new_entries: 0 };
+        let mut streams = Vec::from_iter(rows.into_iter().map(begin));
+        for file in &manifest.files {
+            join(storage, file, &mut streams, |stream, row| stream.add(task, input, file, row))?;
+        }
+        for stream in streams {
+            if stream.replaceable(task) > 0 || stream.whole.tombstone > task.range.after {
+                self.newly_obsolete += stream.newly_obsolete(task, input);
+                self.by_name.insert(name_digest(stream.in_input.tag.as_bytes()), stream.whole);
+            }
+        }
+        Ok(())
+    }
+
+    /// Slots have no dictionary. If some of their entries have expired by their type, a seal reads them twice to find the heads, so
+    /// that it need not write the others.
+    fn count_unsealed<S: Storage>(&mut self, storage: &S, task: &Task) -> Result<(), S::Error> {
+        if task.hidden.floors.highest_type_floor().min(task.range.through) <= task.range.after {
+            return Ok(());
+        }
+        for read in storage.entries(Source::Slots(task.range)) {
+            let (index, logged) = read?;
+            for tag in logged.entry.tag_bytes() {
+                let stream = self.by_name.entry(name_digest(tag)).or_default();
+                // The files were not searched.
+                stream.has_earlier = true;
+                if logged.entry.is_tombstone() {
+                    stream.tombstone = index;
+                } else {
+                    stream.remaining += 1;
+                }
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_name.is_empty()
     }
 
     fn update(&mut self, entry: &Entry, change: impl Fn(&mut Stream)) {
@@ -151,14 +219,14 @@ impl Streams {
             return;
         }
         for tag in entry.tag_bytes() {
-            if let Some(stream) = self.0.get_mut(&name_digest(tag)) {
+            if let Some(stream) = self.by_name.get_mut(&name_digest(tag)) {
                 change(stream);
             }
         }
     }
 
     fn get(&self, tag: &str) -> Option<&Stream> {
-        if self.is_empty() { None } else { self.0.get(&name_digest(tag.as_bytes())) }
+        if self.is_empty() { None } else { self.by_name.get(&name_digest(tag.as_bytes())) }
     }
 
     /// Moves past the next stored entry.
@@ -176,9 +244,15 @@ impl Streams {
     }
 
     /// What follows the current entry in a stream. For a stream that is not followed, the answer keeps the entry.
-    pub(super) fn tail(&self, tag: &str, index: Index) -> StreamTail {
+    pub(super) fn tail(&self, floors: &Floors, tag: &str, index: Index) -> StreamTail {
         let Some(stream) = self.get(tag) else { return StreamTail::default() };
-        StreamTail { later: stream.remaining, has_ended: stream.tombstone > index }
+        let later = stream.remaining;
+        // Dictionaries do not know types. Where later entries may be hidden, only the head and those after all holes count.
+        let later_visible =
+            if index >= last_hole(floors, tag) { later } else { stream.after_holes.max(later.min(1)) };
+        // A tombstone after the last marker is a deletion, whose entries are left to the purge.
+        let has_ended = index < stream.tombstone && stream.tombstone <= floors.last_marker(tag);
+        StreamTail { later, later_visible, has_ended }
     }
 
     /// Whether an entry of the stream may remain before the current one.

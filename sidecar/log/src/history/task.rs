@@ -1,9 +1,12 @@
 //! The replicated description of a seal or a rewrite, and of its result. `execution` runs it.
 
+use super::floors::Floors;
+use super::gaps::GapTable;
 use super::liveness::Liveness;
 use super::manifest::{HistoryFile, Range};
-use super::stored::stored;
+use super::stored::{Stored, read_extended, stored, write_extended};
 use super::timeline::SnapshotPoint;
+use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::Entry;
 use crate::jobs::{Backlog, Cursor, JobFilter};
 use crate::terms::{TermHash, TermHasher};
@@ -40,8 +43,7 @@ impl QueueHold {
 
     /// Whether the entry is an unfinished job of this queue.
     pub(super) fn needs(&self, index: Index, entry: &Entry, hasher: TermHasher) -> bool {
-        // A redacted entry may still have a row, but it is no job any more.
-        let has_row = entry.system_kind().is_none() && self.has_row(index);
+        let has_row = self.has_row(index);
         inject!(JobExpires, has_row = false);
         if has_row {
             return true;
@@ -58,6 +60,15 @@ impl QueueHold {
     }
 }
 
+/// What readers no longer see when a task begins.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Hidden {
+    pub(crate) floors: Arc<Floors>,
+    /// The tombstones of deletions up to this index have nothing left to hide.
+    pub(crate) swept_through: Index,
+}
+stored!(Hidden: floors, swept_through);
+
 /// The replacement of a range of slots or files by at most one file, with all that it needs of the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Task {
@@ -70,6 +81,7 @@ pub struct Task {
     /// It applies the deletions up to this index, and drops their tombstones; 0 unless it is part of a purge.
     pub purge: Index,
     pub(crate) liveness: Liveness,
+    pub(crate) hidden: Hidden,
     /// Consumers and checkpoints hold the entries after this index.
     pub(crate) reader_hold: Index,
     pub(crate) queues: Vec<QueueHold>,
@@ -84,7 +96,20 @@ pub struct Task {
     pub(crate) settings_version: u64,
     pub(crate) newest_queue: u64,
 }
-stored!(Task: id, range, seal, purge, liveness, reader_hold, queues, due_clock, released_timers, deduplication_window, is_expiry_due, settings_version, newest_queue);
+stored!(Task: id, range, seal, purge, liveness, reader_hold, queues, due_clock, released_timers, deduplication_window; is_expiry_due + hidden; settings_version, newest_queue);
+
+/// What readers must learn of a task's removals.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Removed {
+    pub(crate) gaps: GapTable,
+    /// The highest index that was removed because no consumer needed it.
+    pub(crate) last_released: Index,
+    /// The highest tombstone that was dropped at its deadline, although a consumer needed it.
+    pub(crate) last_overdue: Index,
+    /// See [`Gaps::has_kept_by_rule`](super::Gaps::has_kept_by_rule).
+    pub(crate) has_kept_by_rule: bool,
+}
+stored!(Removed: gaps, last_released, last_overdue, has_kept_by_rule);
 
 /// The result of a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -97,12 +122,37 @@ pub struct Outcome {
     pub(crate) last_expired_by_default: Index,
     /// The highest index whose key record was dropped.
     pub(crate) dropped_key: Index,
-    /// The rows of queues whose entries are gone or redacted.
+    /// The rows of queues whose entries are gone.
     pub(crate) dropped_jobs: Vec<Index>,
     /// By the id of its queue, the last unfinished job that has expired because its grant's hold was overdue.
     pub(crate) overrun: BTreeMap<u64, Index>,
+    pub(crate) removed: Removed,
 }
-stored!(Outcome: file, last_changed, last_expired_by_default, dropped_key, dropped_jobs, overrun);
+
+impl Stored for Outcome {
+    fn write(&self, w: &mut Writer) {
+        write_extended(self.file.is_some(), &self.removed, w);
+        self.file.iter().for_each(|file| file.write(w));
+        self.last_changed.write(w);
+        self.last_expired_by_default.write(w);
+        self.dropped_key.write(w);
+        self.dropped_jobs.write(w);
+        self.overrun.write(w);
+    }
+
+    fn read(r: &mut Reader) -> Result<Self, DecodeError> {
+        let (has_file, removed) = read_extended(r)?;
+        Ok(Outcome {
+            file: if has_file { Some(Stored::read(r)?) } else { None },
+            last_changed: Stored::read(r)?,
+            last_expired_by_default: Stored::read(r)?,
+            dropped_key: Stored::read(r)?,
+            dropped_jobs: Stored::read(r)?,
+            overrun: Stored::read(r)?,
+            removed,
+        })
+    }
+}
 
 impl Outcome {
     /// Whether every entry and every idempotency key remains as it was.

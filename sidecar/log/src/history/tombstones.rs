@@ -74,6 +74,10 @@ impl Tombstones {
             return Some(entry);
         }
         let has_ended = |stream: &NameDigest| self.ends(stream, index, through);
+        // The marker names its stream, and the tombstone tells readers more than it did.
+        if entry.redacted_stream().is_some_and(|tag| has_ended(&name_digest(tag.as_bytes()))) {
+            return None;
+        }
         if entry.tag_bytes().any(|tag| has_ended(&name_digest(tag))) {
             inject!(DeletionTakesOtherStreams, return None);
             entry = entry.retain_tags(|stream| !has_ended(stream))?;

@@ -162,7 +162,16 @@ impl Attempt {
                 append.set_check(check);
                 append.preconditions.get_or_insert_default().jobs = jobs;
             }
-            SearchResult::KeyFound { index, entry } => match append.retry_of(index, &entry) {
+            // The key of a deleted entry ends with the deduplication window, whether or not a purge has dropped it yet.
+            SearchResult::KeyFound { index, is_gone: true, .. }
+                if state.is_some_and(|state| state.is_past_deduplication(index)) =>
+            {
+                if append.key_origins().any(|origin| origin < index) {
+                    return Some(Err(IdentityRejected::KeyExpired.into()));
+                }
+                self.collision = index;
+            }
+            SearchResult::KeyFound { index, entry, .. } => match append.retry_of(index, &entry) {
                 Some(Ok(Reply::Appended { first, last, .. }))
                     if append
                         .ack()

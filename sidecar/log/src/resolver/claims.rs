@@ -41,6 +41,9 @@ pub struct QueueProgress {
     pub markers: Markers,
     /// The log's hash function.
     pub hasher: TermHasher,
+    /// A scan sees the entries with the deletions up to this index. It takes the jobs of later ones, so that their follow-up finds
+    /// and counts each job, wherever the queue's cursor is.
+    pub deletions_through: Index,
     /// See [`Queue::free_leases`].
     free_leases: usize,
     /// Number of expedited timers that a claim would bring closer to running.
@@ -66,6 +69,7 @@ impl QueueProgress {
             end: state.due_end(),
             timers: state.timers(),
             hasher: state.hasher(),
+            deletions_through: state.history().removals.followed.through.max(queue.filter.earlier_deletions),
             markers: Markers { queue: queue.id, last: queue.last_marker },
             free_leases: queue.free_leases(),
             expedited: queue.expedited_offers(),

@@ -14,16 +14,26 @@
 //!     +---------------------------------------+
 //! ```
 //!
-//! [`Resolver`] handles appends, and [`Lookahead`] claims.
+//! [`Resolver`] handles appends, and [`Lookahead`] claims. The other searches that decide something are here too:
+//! [`StateFilter`] for state reads, [`ResumeToken`] for readers that are behind, and the leader's follow-up of expiry and deletions.
 
 mod appends;
 mod claims;
+mod copies;
+mod deletions;
+mod expiry;
 mod job_index;
 mod search;
+mod source;
+mod stream_state;
 mod ticks;
 
 pub use appends::{Cancellation, Completion, Resolver, Step};
 pub use claims::{ClaimDemand, ClaimStep, JobPage, JobSearch, Lookahead, QueueProgress};
+pub use copies::{ReaderCopy, Reset, ResumeToken};
+pub use deletions::{DeletionPage, DeletionScan};
 pub use job_index::{Markers, Postings, TimerPage, TimerSearch, all_timers, skip_timers};
-pub use search::{FirstMatch, Search, SearchResult, Source};
+pub use search::{Search, SearchResult};
+pub use source::{FirstMatch, RemoteStreams, Source};
+pub use stream_state::{StateFilter, has_expired_since};
 pub use ticks::{Calendar, next_tick, tick_clock};

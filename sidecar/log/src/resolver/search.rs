@@ -4,6 +4,9 @@
 //! The index has only *terms*, the hashes of tags and types, and it still lists deleted entries. So what it finds is a *candidate*,
 //! which may have to be read. Each search has a budget, so that no request can stall the others.
 
+use super::source::{FirstMatch, Source, first_matches};
+use super::stream_state::StateFilter;
+use crate::history::Range;
 use crate::limits;
 use crate::query::{Query, QueryItem, TermHash, TermHasher, TermQuery};
 use crate::types::{Index, RequestId};
@@ -16,17 +19,6 @@ use alloc::vec::Vec;
 const FIRST_BUDGET: usize = 2_048;
 /// What reading a candidate's entry takes from the budget.
 const READ_COST: usize = 4;
-
-/// The tag index's result for the first entry after an index that matches a query.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FirstMatch {
-    /// This entry has the query's hashes.
-    Found(Index),
-    /// No entry matches.
-    Clear,
-    /// The budget is used up.
-    Exhausted,
-}
 
 /// What must be searched for one append.
 #[derive(Debug)]
@@ -51,79 +43,6 @@ pub struct Search {
     jobs: Vec<Index>,
 }
 
-/// A member's entries at one moment: the files of one manifest, and the slots after them. All methods may block.
-pub trait Source {
-    /// Why it cannot be read now.
-    type Error;
-
-    /// The log's hash function.
-    fn hasher(&self) -> TermHasher;
-
-    /// The last index that it covers.
-    fn through(&self) -> Index;
-
-    /// [`Manifest::change_count`](crate::history::Manifest::change_count) of its manifest.
-    fn change_count(&self) -> u64;
-
-    /// The first stored entry after `after` that has the query's terms. The candidates are taken from the budget.
-    ///
-    /// # Errors
-    /// If an index cannot be read.
-    fn first_match(
-        &self,
-        query: &TermQuery,
-        after: Index,
-        budget: &mut usize,
-    ) -> Result<FirstMatch, Self::Error>;
-
-    /// As [`Source::first_match`], and also the match after it.
-    ///
-    /// # Errors
-    /// If an index cannot be read.
-    fn first_two_matches(
-        &self,
-        query: &TermQuery,
-        after: Index,
-        budget: &mut usize,
-    ) -> Result<[FirstMatch; 2], Self::Error> {
-        let first = self.first_match(query, after, budget)?;
-        Ok(match first {
-            FirstMatch::Found(index) => [first, self.first_match(query, index, budget)?],
-            _ => [first; 2],
-        })
-    }
-
-    /// The entry as it is stored; `None` if it was removed.
-    ///
-    /// # Errors
-    /// If it cannot be read.
-    fn entry(&self, index: Index) -> Result<Option<Entry>, Self::Error>;
-
-    /// Whether [`Source::entry`] would need object storage. No other method does.
-    fn is_remote(&self, _index: Index) -> bool {
-        false
-    }
-
-    /// At least the tag and the marker of the entry, if it is a tombstone.
-    ///
-    /// # Errors
-    /// If it cannot be read.
-    fn tombstone(&self, index: Index) -> Result<Option<Entry>, Self::Error> {
-        Ok(self.entry(index)?.filter(Entry::is_tombstone))
-    }
-
-    /// Whether a remote entry with the hash of this tag has the tag itself, as far as the names in its file tell.
-    ///
-    /// # Errors
-    /// If they cannot be read.
-    fn has_tag(&self, index: Index, tag: &str) -> Result<bool, Self::Error> {
-        Ok(self.entry(index)?.is_some_and(|entry| entry.has_tag(tag)))
-    }
-
-    /// [`Tombstones::view`](crate::history::Tombstones::view), with at least the deletions up to [`Source::through`].
-    fn view(&self, index: Index, entry: Entry) -> Option<Entry>;
-}
-
 /// The result of a [`Search`].
 #[derive(Debug)]
 pub enum SearchResult {
@@ -135,6 +54,8 @@ pub enum SearchResult {
         index: Index,
         /// The entry; its payload may be left out.
         entry: Entry,
+        /// Whether it was deleted, redacted or removed.
+        is_gone: bool,
     },
     /// The budget was not enough.
     Exhausted,
@@ -178,7 +99,10 @@ impl Search {
                     // Only the key's record is needed. The copy does not keep the entry's whole block in memory.
                     let mut entry = source.entry(index)?.unwrap_or_default();
                     entry.payload.clear();
-                    return Ok(SearchResult::KeyFound { index, entry: entry.copied() });
+                    let is_redacted =
+                        |visible: Entry| visible.system_kind() == Some(SystemEntryKind::Redacted);
+                    let is_gone = source.view(index, entry.clone()).is_none_or(is_redacted);
+                    return Ok(SearchResult::KeyFound { index, entry: entry.copied(), is_gone });
                 }
                 FirstMatch::Exhausted => return Ok(SearchResult::Exhausted),
                 FirstMatch::Clear => {}
@@ -189,7 +113,8 @@ impl Search {
             FirstMatch::Clear => None,
             FirstMatch::Exhausted => return Ok(SearchResult::Exhausted),
         };
-        let check = IndexCheck { change_count: source.change_count(), through: source.through(), conflict };
+        let check =
+            IndexCheck { change_count: source.history().change_count(), through: source.through(), conflict };
         Ok(SearchResult::Checked(check, self.check_jobs(source)?))
     }
 
@@ -198,7 +123,7 @@ impl Search {
         let Some(condition) = &self.condition else { return Ok(FirstMatch::Clear) };
         // An earlier search counts only if no entry was removed since: a purge may have removed the expected version together with
         // the tombstone that followed it.
-        let is_earlier_search_valid = source.change_count() == self.change_count;
+        let is_earlier_search_valid = source.history().change_count() == self.change_count;
         let checked = if is_earlier_search_valid { self.condition_clear_through } else { Index(0) };
 
         // The client expects no match at all. A deleted stream is new again, so hidden entries and tombstones are no conflict.
@@ -227,10 +152,19 @@ impl Search {
     ) -> Result<FirstMatch, S::Error> {
         for (position, item) in condition.fail_if.items.iter().enumerate() {
             let names = self.names.as_ref().and_then(|names| names.items.get(position));
-            let search = VisibleSearch { source, item, names, is_stream: condition.exact };
-            match search.first_after(checked, budget)? {
-                FirstMatch::Clear => {}
-                found => return Ok(found),
+            let search = VisibleSearch {
+                source,
+                item,
+                names: names.filter(|_| source.hasher() == TermHasher::Unkeyed),
+                state: None,
+            };
+            // A stream that has not ended has its head, so no floor can make it empty.
+            let found = match names.filter(|names| names.whole_stream().is_none()) {
+                Some(names) => search.first_in_state(names, checked, budget)?,
+                None => search.first_after(checked, budget)?,
+            };
+            if found != FirstMatch::Clear {
+                return Ok(found);
             }
         }
         Ok(FirstMatch::Clear)
@@ -248,7 +182,11 @@ impl Search {
         let [first, second] = source.first_two_matches(terms, version.previous(), budget)?;
         match self.skip_collisions(source, terms, first, budget)? {
             FirstMatch::Found(index) if index == version => {
-                self.skip_collisions(source, terms, second, budget)
+                let later = self.skip_collisions(source, terms, second, budget)?;
+                if later == FirstMatch::Clear && is_tombstone(source, version)? {
+                    return Ok(FirstMatch::Found(Condition::UNKNOWN_VERSION));
+                }
+                Ok(later)
             }
             FirstMatch::Clear => Ok(FirstMatch::Found(Condition::UNKNOWN_VERSION)),
             later_or_exhausted => Ok(later_or_exhausted),
@@ -263,7 +201,9 @@ impl Search {
         mut candidate: FirstMatch,
         budget: &mut usize,
     ) -> Result<FirstMatch, S::Error> {
-        let Some(names) = &self.names else { return Ok(candidate) };
+        let Some(names) = self.names.as_ref().filter(|_| source.hasher() == TermHasher::Unkeyed) else {
+            return Ok(candidate);
+        };
         while let FirstMatch::Found(index) = candidate {
             let Some(left) = budget.checked_sub(READ_COST) else { return Ok(FirstMatch::Exhausted) };
             *budget = left;
@@ -293,8 +233,12 @@ impl Search {
                 tombstones.insert(TermHash::TOMBSTONE);
                 continue;
             }
-            let visible = source.entry(index)?.and_then(|entry| source.view(index, entry));
-            let Some(entry) = visible.filter(|entry| entry.system_kind().is_none()) else {
+            // If a job was redacted and still has a valid receipt after the follow-up, its worker has not seen the payload.
+            let followed = source.history().removals.followed.through;
+            let delivered = source.entry(index)?.and_then(|entry| source.view_at(index, entry, followed));
+            let kind = delivered.as_ref().and_then(Entry::system_kind);
+            let visible = delivered.and_then(|entry| source.view(index, entry));
+            let Some(entry) = visible.filter(|entry| entry.system_kind() == kind) else {
                 return Ok(Some(JobCheck { deleted: Some(index), tombstones: Vec::new() }));
             };
             if entry.former_tags().is_empty() {
@@ -325,6 +269,15 @@ impl Search {
     }
 }
 
+/// Whether the entry is a tombstone, by the postings alone.
+fn is_tombstone<S: Source>(source: &S, index: Index) -> Result<bool, S::Error> {
+    if index > source.history().deletions.last_tombstone {
+        return Ok(false);
+    }
+    let range = Range { after: index.previous(), through: index };
+    Ok(!first_matches(source, &TermQuery::of(TermHash::TOMBSTONE), range, 1)?.is_empty())
+}
+
 /// What a candidate turns out to be.
 enum Candidate {
     Visible,
@@ -340,11 +293,37 @@ struct VisibleSearch<'a, S> {
     item: &'a QueryItem<TermHash>,
     /// The same item with names, if a match of terms must be confirmed.
     names: Option<&'a QueryItem>,
-    /// Whether the condition expects a new stream. A stream that `maxIdle` has ended is new too.
-    is_stream: bool,
+    /// The filter that each candidate must pass, with the item's names, if the start of the search does not decide that.
+    state: Option<(&'a StateFilter, &'a QueryItem)>,
 }
 
 impl<S: Source> VisibleSearch<'_, S> {
+    /// As [`VisibleSearch::first_after`], without the entries that have expired. Those take nothing from the budget.
+    fn first_in_state(
+        &self,
+        names: &QueryItem,
+        after: Index,
+        budget: &mut usize,
+    ) -> Result<FirstMatch, S::Error> {
+        let state = StateFilter::load(self.source, core::slice::from_ref(names))?;
+        let after = after.max(state.item_start(names));
+        if self.source.history().removals.floors.highest_type_floor() <= after {
+            return self.first_after(after, budget);
+        }
+        if names.types.is_empty() {
+            return VisibleSearch { state: Some((&state, names)), ..*self }.first_after(after, budget);
+        }
+        for (name, term) in names.types.iter().zip(&self.item.types) {
+            let item = &QueryItem { types: Vec::from([*term]), tags: self.item.tags.clone() };
+            let found = VisibleSearch { item, ..*self }
+                .first_after(after.max(state.type_floor(names, name)), budget)?;
+            if found != FirstMatch::Clear {
+                return Ok(found);
+            }
+        }
+        Ok(FirstMatch::Clear)
+    }
+
     fn first_after(&self, mut after: Index, budget: &mut usize) -> Result<FirstMatch, S::Error> {
         let query = Query { items: Vec::from([self.item.clone()]) };
         loop {
@@ -365,6 +344,7 @@ impl<S: Source> VisibleSearch<'_, S> {
         *budget = left;
         // An append should not depend on object storage, so a remote entry is read only if nothing else can tell.
         if self.names.is_none()
+            && self.state.is_none()
             && self.source.is_remote(index)
             && let Some(candidate) = self.examine_unread(index, budget)?
         {
@@ -382,12 +362,12 @@ impl<S: Source> VisibleSearch<'_, S> {
                 FirstMatch::Exhausted => return Ok(Candidate::Exhausted),
             };
             // Terms can collide, so the tag itself is compared.
-            if self.stream_end_at(end)?.is_some_and(|tombstone| tombstone.has_tag(tag)) {
+            if self.source.tombstone(end)?.is_some_and(|tombstone| tombstone.has_tag(tag)) {
                 return Ok(Candidate::HiddenThrough(end));
             }
         }
         match self.source.view(index, entry) {
-            Some(visible) if self.still_matches(&visible) => Ok(Candidate::Visible),
+            Some(visible) if self.still_matches(index, &visible) => Ok(Candidate::Visible),
             _ => Ok(Candidate::HiddenThrough(index)),
         }
     }
@@ -409,7 +389,7 @@ impl<S: Source> VisibleSearch<'_, S> {
                 FirstMatch::Clear => continue,
                 FirstMatch::Exhausted => return Ok(Some(Candidate::Exhausted)),
             };
-            if let Some(tombstone) = self.stream_end_at(end)?
+            if let Some(tombstone) = self.source.tombstone(end)?
                 && let Some(tag) = tombstone.tags().find(|tag| self.names_tag(tag))
                 && self.source.has_tag(index, tag)?
             {
@@ -420,16 +400,6 @@ impl<S: Source> VisibleSearch<'_, S> {
         Ok(if may_be_hidden { None } else { Some(Candidate::Visible) })
     }
 
-    /// The tombstone at this index, if it ends its stream for this condition.
-    fn stream_end_at(&self, index: Index) -> Result<Option<Entry>, S::Error> {
-        let ends_stream = |tombstone: &Entry| match tombstone.system_kind() {
-            Some(SystemEntryKind::Delete | SystemEntryKind::Erase) => true,
-            Some(SystemEntryKind::Idle) => self.is_stream,
-            _ => false,
-        };
-        Ok(self.source.tombstone(index)?.filter(ends_stream))
-    }
-
     fn names_tag(&self, tag: &str) -> bool {
         match self.names {
             Some(names) => names.tags.iter().any(|name| name == tag),
@@ -438,7 +408,10 @@ impl<S: Source> VisibleSearch<'_, S> {
     }
 
     /// Whether a candidate matches without the tags that deletions have taken from it.
-    fn still_matches(&self, visible: &Entry) -> bool {
+    fn still_matches(&self, index: Index, visible: &Entry) -> bool {
+        if let Some((state, names)) = self.state {
+            return state.matches_item(names, index, visible);
+        }
         if let Some(names) = self.names {
             return names.matches(visible);
         }

@@ -7,10 +7,10 @@ use super::preconditions::{Condition, Preconditions, Stub};
 use super::queues::Acknowledgement;
 use super::sessions::{CachedOutcome, Identity, IdentityRejected, Outcome};
 use crate::codec::{DecodeError, Reader, Writer};
-use crate::entry::{Entry, Fields, SystemEntryKind};
+use crate::entry::{Entry, Fields};
 use crate::limits;
 use crate::owner::{GrantName, read_grant_name};
-use crate::query::{Query, QueryError, QueryItem, TermHasher};
+use crate::query::{Query, TermHasher};
 use crate::settings::Limits;
 use crate::types::{Index, SessionId, Slot};
 use alloc::boxed::Box;
@@ -47,22 +47,6 @@ impl Append {
         Append { identity: Identity::None, entries, preconditions: None }
     }
 
-    /// Returns the append that ends an idle stream, if `version` is still its last entry.
-    ///
-    /// # Errors
-    /// If `tag` is not a valid tag.
-    pub fn idle_marker(tag: &str, version: Index, hasher: TermHasher) -> Result<Append, QueryError> {
-        let query = Query::new([QueryItem { types: Vec::new(), tags: [tag.into()].into() }].into())?;
-        let condition = Condition { exact: true, ..Condition::new(&query, version, hasher) };
-        let append = Append {
-            entries: [Entry::tombstone(tag, SystemEntryKind::Idle)?].into(),
-            ..Append::plain(Vec::new())
-        };
-        let condition = Some(condition);
-        inject!(IdleMarkerUnconditional, condition = None);
-        Ok(append.with_condition(condition).with_names(query, hasher))
-    }
-
     /// Returns this append with the condition, if there is one.
     #[must_use]
     pub fn with_condition(mut self, condition: Option<Condition>) -> Append {
@@ -72,13 +56,12 @@ impl Append {
         self
     }
 
-    /// Returns this append with the query of its condition, if clients can make the log's terms collide.
+    /// Returns this append with the query of its condition. Floors are found by name, and in a log whose terms clients can make
+    /// collide, a conflict is confirmed by name.
     #[must_use]
     pub fn with_names(mut self, query: Query, hasher: TermHasher) -> Append {
-        if hasher == TermHasher::Unkeyed
-            && let Some(preconditions) = &mut self.preconditions
-        {
-            preconditions.confirms_by_name = true;
+        if let Some(preconditions) = &mut self.preconditions {
+            preconditions.confirms_by_name = hasher == TermHasher::Unkeyed;
             preconditions.names = Some(Arc::new(query));
         }
         self

@@ -11,7 +11,7 @@ use super::outcome::{ApplyError, Reply};
 use super::preconditions::{Condition, IndexCheck};
 use super::sessions::{Identity, IdentityRejected, Outcome};
 use crate::entry::{Entry, KeyRecord};
-use crate::query::TermQuery;
+use crate::query::{TermHash, TermQuery};
 use crate::types::Index;
 
 impl Append {
@@ -54,6 +54,17 @@ impl Append {
         })
     }
 
+    /// The indexes after which other attempts of a keyed append may be: where its key was made, and where its first search ended.
+    pub(crate) fn key_origins(&self) -> impl Iterator<Item = Index> + use<> {
+        let first_checked = self.preconditions.as_ref().and_then(|preconditions| preconditions.first_checked);
+        let origins = if let Identity::Key { minted_at, .. } = self.identity {
+            [minted_at, first_checked]
+        } else {
+            [None; 2]
+        };
+        origins.into_iter().flatten()
+    }
+
     /// Records the result of the first step.
     pub fn set_check(&mut self, check: IndexCheck) {
         let preconditions = self.preconditions.get_or_insert_default();
@@ -89,16 +100,14 @@ impl SystemState {
 
     /// Whether an earlier attempt of a keyed append may have been appended and trimmed.
     pub(crate) fn is_key_expired(&self, append: &Append) -> bool {
-        let Identity::Key { minted_at, .. } = append.identity else { return false };
-        let first_checked =
-            append.preconditions.as_ref().and_then(|preconditions| preconditions.first_checked);
-        minted_at.into_iter().chain(first_checked).any(|index| self.keys.may_be_trimmed(index))
+        append.key_origins().any(|index| self.keys.may_be_trimmed(index))
     }
 
     /// The index up to which a check covers the retained entries.
     fn searched_through(&self, check: IndexCheck) -> Result<Index, Undecided> {
         let manifest = &self.history.manifest;
-        let is_plausible = check.change_count <= manifest.change_count && check.through <= self.last_index;
+        let is_plausible =
+            check.change_count <= self.history.change_count() && check.through <= self.last_index;
         let empty_through = manifest.empty_through();
         inject!(CheckStartsAtTrimPoint, empty_through = self.trimming.base.index);
         if is_plausible { Ok(check.through.max(empty_through)) } else { Err(Undecided) }
@@ -119,40 +128,103 @@ impl SystemState {
             };
             return Ok((after < tail).then_some(Outcome::ConditionFailed { conflict: tail }));
         }
-        let may_have_lost_conflict = condition.after < manifest.last_expired_by_default
-            && !self.history.rules.covers_terms(&condition.fail_if, &condition.categories, self.hasher);
-        // A load gives the last compacted index as the version of a stream without entries, whatever the rules.
-        let is_compacted = may_have_lost_conflict || condition.after == manifest.last_expired_by_default;
+        let missing_through = self.missing_match(condition);
+        let may_have_lost_conflict = condition.after < missing_through;
         inject!(TrimmedRangePasses, may_have_lost_conflict = false);
         if may_have_lost_conflict && !condition.retained_only {
-            return Ok(Some(Outcome::Compacted { first: manifest.last_expired_by_default.next() }));
+            return Ok(Some(Outcome::Compacted { first: missing_through.next() }));
         }
-        // Once a version is compacted, nobody can tell whether the stream had it.
-        let has_version = condition.exact && condition.after > Index(0) && !is_compacted;
+        // Once a version is compacted, nobody can tell whether the stream had it. A load gives the last compacted index as the version
+        // of a stream without entries.
+        let is_compacted = condition.after <= missing_through
+            || self.is_v0_2() && condition.after == manifest.last_expired_by_default;
+        let has_version = condition.exact && !is_compacted;
+        if let Some(conflict) = self.find_conflict(append, condition, has_version)? {
+            return Ok(Some(Outcome::ConditionFailed { conflict }));
+        }
+        // The client has decided on the log up to `after`. A later match makes that out of date even if it has been removed since.
+        let has_position = condition.after > Index(0) && !condition.is_on_version();
+        inject!(RemovedConflictPasses, has_position = false);
+        if has_position && !condition.retained_only && condition.after < manifest.last_changed {
+            let removed = self.history.removed_match(&condition.footprint(self.hasher), false);
+            if removed > condition.after {
+                return Ok(Some(Outcome::Compacted { first: removed.next() }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// See [`History::missing_match`](super::history::History::missing_match). It may be 0 if it is before the condition's position.
+    fn missing_match(&self, condition: &Condition) -> Index {
+        let highest = self.history.manifest.last_expired_by_default;
+        if highest == Index(0) || condition.after > highest {
+            return Index(0);
+        }
+        if self.is_v0_2() {
+            return self.truncated_match_in_v0_2(condition);
+        }
+        self.history.missing_match(&condition.footprint(self.hasher))
+    }
+
+    /// Continues the member's search to the end of the log. Fails if its result may be out of date.
+    fn find_conflict(
+        &self,
+        append: &Append,
+        condition: &Condition,
+        has_version: bool,
+    ) -> Result<Option<Index>, Undecided> {
         let check = append.check();
         let searched = self.searched_through(check)?;
-        let conflict = match check.conflict {
-            Some(Condition::UNKNOWN_VERSION) if has_version => check.conflict,
+        let reads_state = condition.after == Index(0) && !condition.is_on_version();
+        // A raised `keepLast` may show entries that the search has passed over.
+        if reads_state
+            && check.through > Index(0)
+            && check.change_count < self.history.removals.rules_changed_at
+        {
+            return Err(Undecided);
+        }
+        let is_below_a_floor = |index: Index| reads_state && index <= self.history.removals.floors.highest();
+        match check.conflict {
+            Some(Condition::UNKNOWN_VERSION) if has_version => Ok(check.conflict),
             Some(Condition::UNKNOWN_VERSION) | None => {
                 let found = self.search_window(condition, has_version, searched)?;
+                let Some(index) = found.filter(|index| *index != Condition::UNKNOWN_VERSION) else {
+                    return Ok(found);
+                };
                 // The window has only terms, so the member must read the entry.
-                if append.confirms_by_name() && found.is_some_and(|index| index != Condition::UNKNOWN_VERSION)
-                {
-                    return Err(Undecided);
-                }
-                found
+                let may_be_hidden =
+                    is_below_a_floor(index) || reads_state && self.may_be_superseded(condition, index)?;
+                inject!(ExpiredEntryConflicts, may_be_hidden = false);
+                if append.confirms_by_name() || may_be_hidden { Err(Undecided) } else { Ok(found) }
             }
             Some(conflict) if conflict <= condition.after || conflict == Condition::UNSEARCHED => {
-                return Err(Undecided);
+                Err(Undecided)
             }
-            Some(conflict)
-                if conflict <= manifest.last_changed && check.change_count != manifest.change_count =>
-            {
-                return Err(Undecided);
+            Some(conflict) => {
+                let may_be_hidden = is_below_a_floor(conflict);
+                inject!(FloorMovesAfterSearch, may_be_hidden = false);
+                let may_be_gone = may_be_hidden || conflict <= self.history.manifest.last_changed;
+                let is_outdated = may_be_gone && check.change_count != self.history.change_count();
+                if is_outdated || reads_state && self.may_be_superseded(condition, searched)? {
+                    return Err(Undecided);
+                }
+                self.check_not_deleted(condition, searched).map(|()| Some(conflict))
             }
-            Some(conflict) => Some(self.check_not_deleted(condition, searched).map(|()| conflict)?),
-        };
-        Ok(conflict.map(|conflict| Outcome::ConditionFailed { conflict }))
+        }
+    }
+
+    /// Whether an entry after this index may have pushed an earlier match out of a stream with `keepLast`.
+    fn may_be_superseded(&self, condition: &Condition, after: Index) -> Result<bool, Undecided> {
+        let is_named =
+            |name| condition.categories.iter().flatten().any(|term| *term == self.hasher.category(name));
+        let mut categories = self.history.removals.floors.categories.iter();
+        if !categories.any(|(name, floor)| floor.keep_last().is_some() && is_named(name)) {
+            return Ok(false);
+        }
+        let tags = condition.fail_if.items.iter().flat_map(|item| &item.tags);
+        let streams =
+            tags.filter(|tag| !condition.categories.iter().any(|wildcards| wildcards.contains(tag)));
+        Ok(self.conflicts.search(after)?.find(&TermQuery::any_of(streams.copied()))?.is_some())
     }
 
     /// Finds a conflict among the entries after `searched`.
@@ -174,8 +246,18 @@ impl SystemState {
             return Ok(None);
         }
         let is_version = after > self.history.manifest.empty_through()
-            && (after <= searched || self.conflicts.search(after.previous())?.matches_at(fail_if, after)?);
+            && (after <= searched || self.is_version_in_window(fail_if, after)?);
         Ok((!is_version).then_some(Condition::UNKNOWN_VERSION))
+    }
+
+    /// A stream that has ended has the version 0. If its tombstone counted too, the result would change with the purge.
+    fn is_version_in_window(&self, query: &TermQuery, index: Index) -> Result<bool, Undecided> {
+        let mut search = self.conflicts.search(index.previous())?;
+        let may_be_tombstone = index <= self.history.deletions.last_tombstone && !self.is_v0_2();
+        if may_be_tombstone && search.matches_at(&TermQuery::of(TermHash::TOMBSTONE), index)? {
+            return Ok(false);
+        }
+        search.matches_at(query, index)
     }
 
     /// Fails if a tombstone after this index may have ended the conflict of a condition that expects no entry at all.
@@ -191,7 +273,9 @@ impl SystemState {
     pub(super) fn find_lost_job(&self, append: &Append) -> Result<Option<Index>, Undecided> {
         let Some(ack) = append.ack() else { return Ok(None) };
         let (lost, last_deletion) = (self.queues.find_lost(ack), self.history.deletions.last);
-        if lost.is_some() || ack.receipts.iter().all(|job| job.index > last_deletion) {
+        // The follow-up of a deletion invalidates the receipts of its jobs.
+        let is_followed = self.history.removals.followed.through >= last_deletion;
+        if lost.is_some() || is_followed || ack.receipts.iter().all(|job| job.index > last_deletion) {
             return Ok(lost);
         }
         inject!(DeletedJobAcknowledged, return Ok(None));
@@ -242,7 +326,7 @@ impl SystemState {
             (_, Ok(_)) => None,
         };
         append.set_check(IndexCheck {
-            change_count: self.history.manifest.change_count,
+            change_count: self.history.change_count(),
             through: self.last_index,
             conflict,
         });

@@ -10,7 +10,7 @@ use super::clock::ClockOperation;
 use super::consumers::ConsumerOperation;
 use super::demotion::DemotionOperation;
 use super::grants::{GrantOperation, Share};
-use super::history::HistoryOperation;
+use super::history::{FollowUp, HistoryOperation};
 use super::locks::{LockAction, LockOperation};
 use super::outcome::{ApplyError, CommandError, Origin, Reply};
 use super::queues::{LogEnd, QueueAction, QueueOperation};
@@ -19,6 +19,7 @@ use super::sessions::SessionOperation;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::due::ClockReading;
 use crate::entry::Entry;
+use crate::history::stored::Stored;
 use crate::settings::{self, Settings};
 use crate::types::{Incarnation, MemberId, RequestId, Slot};
 use alloc::boxed::Box;
@@ -28,6 +29,7 @@ use bytes::Bytes;
 const APPEND: u8 = 0;
 const CHANGE_SETTINGS: u8 = 5;
 const FENCED_APPEND: u8 = 9;
+const MARKERS: u8 = 15;
 const FORCE_TRIM: u8 = 72;
 const GRANTED: u8 = 88;
 const TEST_ONLY: u8 = 255;
@@ -51,6 +53,13 @@ pub enum Operation {
         /// The fencing epoch of the leadership that the client relies on. In the log: the slot of its LeaderStart.
         fence: Slot,
         /// The entries.
+        append: Append,
+    },
+    /// A step of the leader's follow-up work, together with the expiry or redaction markers that it needs.
+    Markers {
+        /// The step.
+        step: Box<FollowUp>,
+        /// The markers, without an identity or a condition.
         append: Append,
     },
     /// Opens or closes a session.
@@ -133,7 +142,9 @@ impl Operation {
     /// The entries to append, fenced or not; `None` for other operations.
     pub fn as_append(&self) -> Option<&Append> {
         match self {
-            Operation::Append(append) | Operation::FencedAppend { append, .. } => Some(append),
+            Operation::Append(append)
+            | Operation::FencedAppend { append, .. }
+            | Operation::Markers { append, .. } => Some(append),
             _ => None,
         }
     }
@@ -141,7 +152,9 @@ impl Operation {
     /// Like [`Operation::as_append`], to record a check.
     pub fn as_append_mut(&mut self) -> Option<&mut Append> {
         match self {
-            Operation::Append(append) | Operation::FencedAppend { append, .. } => Some(append),
+            Operation::Append(append)
+            | Operation::FencedAppend { append, .. }
+            | Operation::Markers { append, .. } => Some(append),
             _ => None,
         }
     }
@@ -186,6 +199,7 @@ impl Operation {
             Operation::Consumer(operation) => operation.name().len(),
             Operation::Grants(operation) => operation.size(),
             Operation::History(operation) => operation.size(),
+            Operation::Markers { step, append } => step.size() + append.size(),
             _ => 0,
         }
     }
@@ -199,6 +213,7 @@ impl Operation {
             Operation::Append(_)
             | Operation::Grants(_)
             | Operation::FencedAppend { .. }
+            | Operation::Markers { .. }
             | Operation::ChangeSettings { .. }
             | Operation::Checkpoint(_)
             | Operation::Archive(_)
@@ -218,6 +233,7 @@ impl Operation {
         match self {
             Operation::Append(_)
             | Operation::FencedAppend { .. }
+            | Operation::Markers { .. }
             | Operation::Session(SessionOperation::Open | SessionOperation::OpenAs { .. })
             | Operation::Consumer(_)
             | Operation::Checkpoint(_)
@@ -251,6 +267,11 @@ impl Operation {
         match self {
             Operation::Append(append) => state.append(append, None, entries),
             Operation::FencedAppend { fence, append } => state.append(append, Some(fence), entries),
+            Operation::Markers { step, append } => {
+                state.follow_up(&step, &append.entries)?;
+                entries.extend(append.entries);
+                Ok(Reply::Done)
+            }
             Operation::Session(operation) => state.sessions.apply(operation, &state.context(share)),
             Operation::Consumer(operation) => state.consumers.apply(operation, &state.context(share)),
             Operation::Checkpoint(operation) => state.checkpoints.apply(operation, &state.context(share)),
@@ -268,7 +289,7 @@ impl Operation {
                 Ok(reply)
             }
             Operation::History(operation) => {
-                state.change_history(*operation);
+                state.change_history(*operation)?;
                 Ok(Reply::Done)
             }
             Operation::Demotion(operation) => state.change_demotion(operation),
@@ -322,7 +343,9 @@ impl Operation {
     /// Checks the bounds of the decoder, which are wider than those of [`Command::validate`].
     fn check_readable(&self) -> Result<(), CommandError> {
         match self {
-            Operation::Append(append) | Operation::FencedAppend { append, .. } => append.validate(),
+            Operation::Append(append)
+            | Operation::FencedAppend { append, .. }
+            | Operation::Markers { append, .. } => append.validate(),
             Operation::Consumer(operation) => operation.check_readable(),
             Operation::Queue(operation) => operation.validate(),
             Operation::Lock(operation) => operation.validate(),
@@ -355,6 +378,11 @@ impl Operation {
             Operation::FencedAppend { fence, append } => {
                 w.u8(FENCED_APPEND);
                 w.u64(fence.0);
+                append.write(w);
+            }
+            Operation::Markers { step, append } => {
+                w.u8(MARKERS);
+                step.write(w);
                 append.write(w);
             }
             Operation::Session(operation) => operation.write(w),
@@ -403,6 +431,7 @@ impl Operation {
         Ok(match tag {
             APPEND => Operation::Append(Append::read(r)?),
             FENCED_APPEND => Operation::FencedAppend { fence: Slot(r.u64()?), append: Append::read(r)? },
+            MARKERS => Operation::Markers { step: Box::new(Stored::read(r)?), append: Append::read(r)? },
             tag @ (1 | 2 | 8 | 16..32) => Operation::Session(SessionOperation::read(tag, r)?),
             tag @ (3 | 4 | 7 | 10 | 11 | 32..48) => Operation::Consumer(ConsumerOperation::read(tag, r)?),
             CHANGE_SETTINGS => {

@@ -139,6 +139,16 @@ impl SystemState {
         readers.map(|(_, owner, index)| self.reader_limit(owner, index)).fold(self.last_index, Index::min)
     }
 
+    /// The index after which no deletion is purged. A replica must apply the deleted entries, so checkpoints hold a purge. A
+    /// consumer never gets those entries, and holds only the tombstones.
+    pub(super) fn purge_hold(&self) -> Index {
+        if self.is_v0_2() {
+            return self.reader_hold();
+        }
+        let limits = self.checkpoints.holds().map(|(_, owner, index)| self.reader_limit(owner, index));
+        limits.fold(self.last_index, Index::min)
+    }
+
     /// The queues that may have unfinished jobs in `range`.
     pub(super) fn queue_holds(&self, range: Range) -> Vec<QueueHold> {
         self.queues.all().values().filter_map(|queue| self.queue_hold(queue, range)).collect()

@@ -92,7 +92,13 @@ impl SystemState {
         let has_entries = self.last_index != self.history.manifest.empty_through();
         let has_recent_keys = self.keys.has_recent(self.log_time, settings.deduplication_window);
         let has_sessions = self.sessions.open_session_count() > 0;
-        let next_deadline = self.queues.next_due().into_iter().chain(self.locks.next_expiry()).min();
+        let next_deadline = self
+            .queues
+            .next_due()
+            .into_iter()
+            .chain(self.locks.next_expiry())
+            .chain(self.next_expiry())
+            .min();
         let until_deadline = next_deadline.map(|deadline| deadline.saturating_sub(self.log_time));
         let waits = [
             if has_entries { settings.retention.age } else { None },
@@ -105,7 +111,7 @@ impl SystemState {
         ];
         let shortest = waits.into_iter().flatten().min()?;
         let interval = (shortest / POINTS_PER_MAX_AGE).clamp(MIN_BATCH_INTERVAL, MAX_BATCH_INTERVAL);
-        // Clients wait for the end of a lease, a backoff or a lock, so those are not rounded up to the interval.
+        // Clients wait for the end of a lease, a backoff, a lock or a TTL, so those are not rounded up to the interval.
         Some(interval.min(until_deadline.unwrap_or(Duration::MAX)))
     }
 

@@ -25,7 +25,7 @@
 //! | `chain` | the hash chain | every slot |
 //!
 //! A new operation is a variant in its machine's module, with a new format level; `outcome` has the replies and errors.
-//! A new machine also needs a variant of [`Operation`](value::Operation) in `command`, a field here with a getter in
+//! A new machine also needs a variant of [`Operation`] in `command`, a field here with a getter in
 //! `parts`, and a line in `invariants`.
 
 mod appends;
@@ -56,6 +56,7 @@ pub mod queues;
 pub mod schedules;
 pub mod sessions;
 mod trimming;
+mod v0_2;
 pub mod value;
 mod withdrawals;
 
@@ -79,12 +80,12 @@ use crate::arithmetic::log_time_after;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::configuration::{ChangeRejected, Configuration, ConfigurationHistory, OperationId};
 use crate::genesis::Genesis;
-use crate::history::Timeline;
 use crate::history::stored::Stored;
+use crate::history::{Ages, Timeline};
 use crate::settings::{self, Limits, Settings, nanos};
 use crate::terms::{TermHasher, TermKey};
 use crate::types::{Ballot, Index, MemberId, Slot, Time};
-use crate::v0_2;
+use crate::v0_2::STATE_VERSION as V0_2_VERSION;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -96,7 +97,7 @@ use locks::Locks;
 use queues::Queues;
 use schedules::Schedules;
 use sessions::Sessions;
-use value::{Command, CommandError, DemotionOperation, Entry, Value};
+use value::{Command, CommandError, DemotionOperation, Entry, Operation, Value};
 
 /// Version of the encoding.
 const VERSION: u8 = 7;
@@ -130,6 +131,7 @@ pub struct SystemState {
     checkpoints: Checkpoints,
     trimming: Trimming,
     timeline: Timeline,
+    ages: Ages,
     history: History,
     deletion_shares: DeletionShares,
     overhead: Option<Overhead>,
@@ -153,6 +155,8 @@ struct Context {
     last_changed: Index,
     /// The archive may have allowed a removal up to this index already, without knowing of the operation.
     archived: Index,
+    /// See [`JobFilter::earlier_deletions`](queues::JobFilter::earlier_deletions).
+    unfollowed_deletion: Index,
     last_index: Index,
 }
 
@@ -239,6 +243,7 @@ impl SystemState {
             checkpoints: Checkpoints::default(),
             trimming: Trimming::default(),
             timeline: Timeline::default(),
+            ages: Ages::default(),
             history: History::default(),
             deletion_shares: DeletionShares::default(),
             overhead: None,
@@ -277,7 +282,9 @@ impl SystemState {
                 if self.final_hasher().is_none() {
                     self.hasher = TermHasher::Keyed(key);
                 }
-                self.overhead.get_or_insert_default();
+                if self.is_v0_2() {
+                    self.leave_v0_2();
+                }
                 self.leaders.start(slot, ballot);
                 Effect::LeaderStart(ballot)
             }
@@ -432,6 +439,9 @@ impl SystemState {
             outcome::write_for_chain(&result, outcomes);
             command_outcomes.push(CommandOutcome { origin, result });
         }
+        if !entries.is_empty() && !self.is_v0_2() {
+            self.ages.record(self.last_index, self.log_time);
+        }
         inject!(BatchUnseen, self.index_entries(first, &entries));
         Effect::Batch { first, time, entries, skipped, commands: command_outcomes }
     }
@@ -444,6 +454,11 @@ impl SystemState {
             limits: self.settings.limits,
             min_reader_position: manifest.min_reader_position(),
             last_changed: manifest.last_changed,
+            unfollowed_deletion: if self.has_unfollowed_deletions() {
+                self.history.deletions.last
+            } else {
+                Index(0)
+            },
             archived: self
                 .archive
                 .and(self.trimming.points.last())
@@ -469,9 +484,11 @@ impl SystemState {
     /// Returns an error if the command is out of bounds or exceeds the limits in force.
     pub fn check_command(&self, command: &Command) -> Result<(), CommandError> {
         command.validate()?;
-        match command.operation.as_append() {
-            Some(append) => append.check_limits(&self.settings.limits),
-            None => Ok(()),
+        match &command.operation {
+            Operation::Append(append) | Operation::FencedAppend { append, .. } => {
+                append.check_limits(&self.settings.limits)
+            }
+            _ => Ok(()),
         }
     }
 
@@ -487,7 +504,7 @@ impl SystemState {
         let fits_v0_2 = self.hasher == TermHasher::Unkeyed
             && self.overhead.is_none()
             && self.deletion_shares.pending().next().is_none();
-        w.u8(if fits_v0_2 { v0_2::STATE_VERSION } else { VERSION });
+        w.u8(if fits_v0_2 { V0_2_VERSION } else { VERSION });
         settings::write(&self.settings, &mut w);
         w.u64(self.applied.0);
         w.u64(self.last_index.0);
@@ -518,6 +535,7 @@ impl SystemState {
         self.history.write(&mut w);
         if !fits_v0_2 {
             self.hasher.write(&mut w);
+            self.ages.write(&mut w);
             self.overhead.write(&mut w);
             self.deletion_shares.write(&mut w);
         }
@@ -531,7 +549,7 @@ impl SystemState {
     pub fn decode(bytes: Bytes) -> Result<SystemState, DecodeError> {
         let mut r = Reader::new(bytes.clone());
         let version = r.u8()?;
-        let is_v0_2 = version == v0_2::STATE_VERSION;
+        let is_v0_2 = version == V0_2_VERSION;
         if version != VERSION && !is_v0_2 {
             return Err(DecodeError::Unknown { what: "system state version", found: u64::from(version) });
         }
@@ -566,6 +584,7 @@ impl SystemState {
             timeline: Timeline::read(&mut r)?,
             history: History::read(&mut r)?,
             hasher: if is_v0_2 { TermHasher::Unkeyed } else { Stored::read(&mut r)? },
+            ages: if is_v0_2 { Ages::default() } else { Stored::read(&mut r)? },
             overhead: if is_v0_2 { None } else { Stored::read(&mut r)? },
             deletion_shares: if is_v0_2 { DeletionShares::default() } else { Stored::read(&mut r)? },
         };

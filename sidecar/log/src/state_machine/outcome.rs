@@ -387,8 +387,8 @@ pub enum CommandError {
          quota.rowsPercent. `synod purge` says what delays it"
     )]
     DeletionShareUsed,
-    /// An entry has a marker that the rules in force do not allow.
-    #[error("only a deletion, or the marker of a stream that is idle by its rule, can be appended")]
+    /// An entry has a marker that only the log may append.
+    #[error("of the system entries, only a deletion can be appended")]
     Marker,
     /// An operation on a queue breaks this rule.
     #[error("{0}")]

@@ -4,7 +4,7 @@
 //! requests that only take slots, or with system entries.
 
 use super::outcome::{CommandOutcome, Reply};
-use crate::entry::Entry;
+use crate::entry::{Entry, SystemEntryKind};
 use crate::history::SnapshotPoint;
 use crate::history::stored::stored;
 use crate::types::{Index, Slot};
@@ -40,7 +40,7 @@ impl Overhead {
         }
         let mut counted = 0;
         for entry in entries {
-            if entry.is_system() {
+            if entry.is_system() || entry.system_kind() == Some(SystemEntryKind::Idle) {
                 self.now.system_entries = self.now.system_entries.saturating_add(1);
             } else {
                 counted += entry.size() as u64 + ENTRY_FRAMING_BYTES;

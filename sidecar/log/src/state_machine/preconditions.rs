@@ -5,6 +5,7 @@ use super::outcome::CommandError;
 use super::queues::{Acknowledgement, Withdrawal};
 use super::schedules::Tick;
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::history::Footprint;
 use crate::history::stored::Stored;
 use crate::limits;
 use crate::query::{Query, TermHash, TermHasher, TermQuery};
@@ -12,7 +13,7 @@ use crate::types::Index;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// No entry after `after` may match `fail_if`. If `after` is 0, tombstones and deleted entries do not count.
+/// No entry after `after` may match `fail_if`. If `after` is 0, only the entries that a state read returns count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
     /// The conflicting entries.
@@ -38,6 +39,17 @@ impl Condition {
     pub fn at_tail(last_index: Index) -> Condition {
         // It has no name to hash.
         Condition::new(&Query { items: Vec::new() }, last_index, TermHasher::Unkeyed)
+    }
+
+    pub(super) fn footprint(&self, hasher: TermHasher) -> Footprint {
+        Footprint::of_terms(&self.fail_if, &self.categories, hasher)
+    }
+
+    /// Whether `after` is the version of one stream. A stream always has its head or a later tombstone, whatever has expired.
+    pub(super) fn is_on_version(&self) -> bool {
+        self.exact
+            && self.fail_if.term_count() == 1
+            && self.fail_if.items.iter().all(|item| item.types.is_empty())
     }
 
     /// The condition that no entry after `after` matches the query.
@@ -75,7 +87,7 @@ pub struct JobCheck {
 /// in that range, it was checked too. Clients cannot set it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IndexCheck {
-    /// [`Manifest::change_count`](crate::history::Manifest::change_count) of the entries that were searched.
+    /// [`History::change_count`](super::history::History::change_count) of the entries that were searched.
     pub change_count: u64,
     /// The end of the search.
     pub through: Index,
@@ -124,7 +136,7 @@ pub struct Preconditions {
     pub condition: Option<Condition>,
     /// Whether an entry with the condition's terms is a conflict only once a member has compared its names.
     pub confirms_by_name: bool,
-    /// The condition's query, for that comparison. The resolver keeps it, and does not propose it.
+    /// The condition's query. The resolver keeps it, and does not propose it.
     pub names: Option<Arc<Query>>,
     /// Jobs that are acknowledged if and only if the entries are appended.
     pub ack: Option<Acknowledgement>,

@@ -308,7 +308,9 @@ pub fn entries_added(value: Bytes, skipped: &[u32]) -> Result<Vec<LogEntry>, Dec
     let Value::Batch { commands, .. } = value else { return Ok(Vec::new()) };
     let mut entries = Vec::new();
     for (position, command) in (0..).zip(commands) {
-        if let Operation::Append(append) | Operation::FencedAppend { append, .. } = command.operation
+        if let Operation::Append(append)
+        | Operation::FencedAppend { append, .. }
+        | Operation::Markers { append, .. } = command.operation
             && !skipped.contains(&position)
         {
             entries.extend(append.entries.into_iter().map(|entry| LogEntry { time, entry }));

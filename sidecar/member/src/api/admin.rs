@@ -27,13 +27,14 @@ use synod_paxos::{AdminCommand, AdminOutcome, ClusterId, MemberId, Rejection};
 use synod_proto::admin::v1::admin_server::{Admin, AdminServer};
 use synod_proto::admin::v1::local_server::{Local, LocalServer};
 use synod_proto::admin::v1::{
-    AbandonFileRequest, AbandonFileResponse, ChangeRequest, ChangeResponse, ChangeSettingsRequest,
-    ChangeSettingsResponse, InitializeRequest, InitializeResponse, JobDeclarationResults, JobDeclarations,
-    JoinRequest, JoinResponse, ListGrantsRequest, ListGrantsResponse, PlanRecoveryRequest,
-    PlanRecoveryResponse, PlanRetentionRequest, PlanRetentionResponse, PrepareStopRequest,
-    PrepareStopResponse, PurgeRequest, PurgeResponse, RecoverRequest, RecoverResponse, ReleaseGrantRequest,
-    ReleaseGrantResponse, RenewRequest, RenewResponse, SetRetentionRequest, SetRetentionResponse,
-    SetTieringRequest, SetTieringResponse, TransferLeaderRequest, TransferLeaderResponse,
+    AbandonFileRequest, AbandonFileResponse, AcceptLossRequest, AcceptLossResponse, ChangeRequest,
+    ChangeResponse, ChangeSettingsRequest, ChangeSettingsResponse, InitializeRequest, InitializeResponse,
+    JobDeclarationResults, JobDeclarations, JoinRequest, JoinResponse, ListGrantsRequest, ListGrantsResponse,
+    PlanRecoveryRequest, PlanRecoveryResponse, PlanRetentionRequest, PlanRetentionResponse,
+    PrepareStopRequest, PrepareStopResponse, PurgeRequest, PurgeResponse, RecoverRequest, RecoverResponse,
+    ReleaseGrantRequest, ReleaseGrantResponse, RenewRequest, RenewResponse, SetRetentionRequest,
+    SetRetentionResponse, SetTieringRequest, SetTieringResponse, TransferLeaderRequest,
+    TransferLeaderResponse,
 };
 use synod_proto::v1::{HistoryRequest, HistoryResponse, Reason, StatusRequest, StatusResponse};
 use tokio::sync::{mpsc, oneshot};
@@ -293,6 +294,15 @@ impl Admin for AdminService {
         let (context, request) = split_request(request);
         let entries = retention::abandon_file(&self.peers, &request.name, context.deadline).await?;
         Ok(Response::new(AbandonFileResponse { entries }))
+    }
+
+    async fn accept_loss(
+        &self,
+        request: Request<AcceptLossRequest>,
+    ) -> Result<Response<AcceptLossResponse>, Status> {
+        let (context, request) = split_request(request);
+        retention::accept_loss(&self.shared, request, context.deadline).await?;
+        Ok(Response::new(AcceptLossResponse {}))
     }
 
     async fn history(&self, _: Request<HistoryRequest>) -> Result<Response<HistoryResponse>, Status> {

@@ -84,6 +84,8 @@ audit!(Admin {
             |r| format!("{} queues, {} schedules", r.queues.len(), r.schedules.len());
         purge(PurgeRequest) -> PurgeResponse = "Purge", |_| String::new();
         abandon_file(AbandonFileRequest) -> AbandonFileResponse = "AbandonFile", |r| r.name.clone();
+        accept_loss(AcceptLossRequest) -> AcceptLossResponse = "AcceptLoss",
+            |r| format!("{} categories, {} types, lost files: {}", r.categories.len(), r.types.len(), r.lost_files);
         release_grant(ReleaseGrantRequest) -> ReleaseGrantResponse = "ReleaseGrant", |r| r.name.clone();
     }
 });

@@ -386,17 +386,22 @@ pub(super) fn entry(index: u64, logged: LogEntry) -> v1::Entry {
         return v1::Entry { index, payload: entry.payload, time, grant, ..v1::Entry::default() };
     }
     let r#type = entry.event_type().unwrap_or_default().to_owned();
-    let (headers, tags) = (entry.headers(), entry.tags().map(str::to_owned).collect());
+    let (headers, tags) =
+        (entry.headers(), entry.tags().chain(entry.redacted_stream()).map(str::to_owned).collect());
     let tombstone = i32::from(match entry.system_kind() {
         Some(SystemEntryKind::Delete) => v1::Tombstone::Delete,
         Some(SystemEntryKind::Erase) => v1::Tombstone::Erase,
         Some(SystemEntryKind::Idle) => v1::Tombstone::Idle,
-        Some(SystemEntryKind::Redacted | SystemEntryKind::KeyOnly | SystemEntryKind::Withdrawal) | None => {
-            v1::Tombstone::Unspecified
-        }
+        Some(
+            SystemEntryKind::Redacted
+            | SystemEntryKind::KeyOnly
+            | SystemEntryKind::Withdrawal
+            | SystemEntryKind::Redaction,
+        )
+        | None => v1::Tombstone::Unspecified,
     });
     let redacted = entry.system_kind() == Some(SystemEntryKind::Redacted);
-    let system = entry.is_system();
+    let (system, redaction_marker) = (entry.is_system(), entry.redacted_stream().is_some());
     let due_time = entry.due_time().map(|time| synod_proto::timestamp(time.0));
     v1::Entry {
         index,
@@ -410,6 +415,7 @@ pub(super) fn entry(index: u64, logged: LogEntry) -> v1::Entry {
         tombstone,
         redacted,
         system,
+        redaction_marker,
     }
 }
 
@@ -419,7 +425,8 @@ pub(super) fn append(
     hasher: TermHasher,
     log: impl FnOnce() -> Option<ClusterId>,
 ) -> Result<Operation> {
-    let v1::AppendRequest { entries, condition: wanted, ack, cancel: _, lock, fence, identity } = request;
+    let v1::AppendRequest { entries, condition: wanted, ack, cancel: _, table: _, lock, fence, identity } =
+        request;
     let lock = lock.map(|v1::LockToken { name, token }| LockToken { name, token });
     let ack = ack.map(|ack| receipts::acknowledgement(ack, log())).transpose()?;
     let preconditions = (ack.is_some() || lock.is_some())

@@ -34,7 +34,8 @@ const IMPAIRED_RETRY_HINT: Duration = Duration::from_millis(200);
 pub(super) const BACKPRESSURE_RETRY_HINT: Duration = Duration::from_millis(20);
 
 const RULE_ADVICE: &str = "To exempt streams such as `order:17` from the default retention, add a rule such as \
-                           {category: order, keep: forever}";
+                           {category: order, keep: forever}. What was removed before the rule, or lost, needs \
+                           `synod admin accept-loss`";
 
 /// A failure with the given reason.
 pub fn rejected(reason: Reason, message: impl ToString) -> Failure {
@@ -283,6 +284,7 @@ impl From<ReadError> for Box<Failure> {
                 Reason::Compacted,
                 format!("{error}: read from index {first}, or set `retained_only`. {RULE_ADVICE}"),
             ),
+            ReadError::Missed { .. } | ReadError::Lost { .. } => rejected(Reason::Compacted, error),
             ReadError::Index(behind) => return behind.into(),
             ReadError::Cold(ColdError::Lost { .. }) => rejected(Reason::Damaged, error),
             ReadError::Pending | ReadError::File(_) | ReadError::Evicted(_) | ReadError::Cold(_) => {

@@ -18,11 +18,12 @@ use synod_log::Index;
 use synod_log::history::{self, Count, HistoryFile, Policy, Range};
 use synod_log::settings::{Retention, Settings};
 use synod_log::state_machine::SystemState;
-use synod_log::state_machine::history::HistoryOperation;
+use synod_log::state_machine::history::{AcceptedLoss, HistoryOperation};
 use synod_log::value::{LogEntry, Operation};
 use synod_paxos::{ClusterId, Consistency, Rejection};
 use synod_proto::admin::v1::{
-    EntryCount, PlanRetentionRequest, PlanRetentionResponse, SetRetentionRequest, SetTieringRequest,
+    AcceptLossRequest, EntryCount, PlanRetentionRequest, PlanRetentionResponse, SetRetentionRequest,
+    SetTieringRequest,
 };
 use synod_proto::v1;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -191,6 +192,33 @@ pub(super) async fn set_tiering(
         ));
     }
     propose(shared, HistoryOperation::SetTiering { is_enabled, local_bytes }, deadline).await
+}
+
+pub(super) async fn accept_loss(
+    shared: &Shared,
+    request: AcceptLossRequest,
+    deadline: Instant,
+) -> Result<()> {
+    let AcceptLossRequest { mut categories, mut types, lost_files } = request;
+    if categories.is_empty() && types.is_empty() && !lost_files {
+        return Err(failure::invalid("name the loss to accept: a category, a type, or the lost files"));
+    }
+    let floors = read_state(shared, deadline, |state| state.history().removals.floors.clone()).await?;
+    for (kind, names, rows) in
+        [("category", &mut categories, &floors.categories), ("type", &mut types, &floors.types)]
+    {
+        names.sort_unstable();
+        names.dedup();
+        if let Some(name) = names.iter().find(|name| rows.get(*name).is_none_or(|floor| floor.rule.is_none()))
+        {
+            return Err(failure::invalid(format!(
+                "the {kind} {name:?} has no retention rule, so the default retention would go on removing its entries: add the \
+                 rule first"
+            )));
+        }
+    }
+    propose(shared, HistoryOperation::AcceptLoss(AcceptedLoss { categories, types, lost_files }), deadline)
+        .await
 }
 
 /// Returns the number of entries that are lost.

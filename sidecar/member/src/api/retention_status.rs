@@ -109,7 +109,9 @@ fn purge_status(state: &SystemState) -> v1::PurgeStatus {
     let status = state.purge_status();
     let describe = |delay: &PurgeDelay| match delay {
         PurgeDelay::Schedule(wait) => format!("its start in {}", format_wait(*wait)),
-        PurgeDelay::Consumer(name) => format!("consumer {name} to pass the last tombstone"),
+        PurgeDelay::FollowUp => {
+            "the leader to cancel deleted jobs and to append redaction markers".to_owned()
+        }
         PurgeDelay::Checkpoint(name) => format!("a checkpoint named {name} after the last tombstone"),
         PurgeDelay::Archive => "the backup to catch up".to_owned(),
         PurgeDelay::Files(count) => format!("the rewrite of history files ({count} left)"),

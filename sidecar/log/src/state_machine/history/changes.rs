@@ -1,17 +1,19 @@
 //! Applies the operations on history, and the changes of the manifest that need no task: trims and abandoned files.
 
 use super::operation::HistoryOperation;
-use crate::history::{Policy, Preview, Range, SnapshotPoint};
+use crate::history::{Floors, Policy, PolicyError, Preview, Range, Rules, SnapshotPoint};
+use crate::limits;
 use crate::settings::Retention;
 use crate::state_machine::SystemState;
+use crate::state_machine::outcome::{ApplyError, CommandError};
 use crate::types::{Index, Time};
 use alloc::sync::Arc;
 use core::time::Duration;
 
 impl SystemState {
-    pub(crate) fn change_history(&mut self, operation: HistoryOperation) {
+    pub(crate) fn change_history(&mut self, operation: HistoryOperation) -> Result<(), ApplyError> {
         match operation {
-            HistoryOperation::SetPolicy(policy) => self.set_policy(policy),
+            HistoryOperation::SetPolicy(policy) => self.set_policy(policy)?,
             HistoryOperation::Purge => self.start_purge(Duration::ZERO),
             HistoryOperation::Begin(work) => self.begin_task(work),
             HistoryOperation::Report(report) => self.record_report(*report),
@@ -31,6 +33,8 @@ impl SystemState {
                 }
             }
             HistoryOperation::Abandon(range) => self.abandon(range),
+            HistoryOperation::AcceptLoss(loss) => self.accept_loss(&loss),
+            HistoryOperation::FollowUp(step) => self.follow_up(&step, &[])?,
             HistoryOperation::SetTiering { is_enabled, local_bytes } => {
                 self.set_tiering(is_enabled, local_bytes)
             }
@@ -44,6 +48,7 @@ impl SystemState {
         let members = &self.configurations.latest().members;
         self.history.progress.retain(|member, _| members.contains_key(member));
         self.advance_history();
+        Ok(())
     }
 
     /// A report may be about an archive that the log has left since.
@@ -55,13 +60,15 @@ impl SystemState {
     pub(crate) fn advance_history(&mut self) {
         if self.history.rules.lapsed(self.log_time) > 0 {
             Arc::make_mut(&mut self.history.rules).end_grace(self.log_time);
+            self.follow_rules();
         }
         if self.history.deletions.last > Index(0) {
             self.advance_purge();
         }
     }
 
-    fn set_policy(&mut self, policy: Policy) {
+    fn set_policy(&mut self, policy: Policy) -> Result<(), CommandError> {
+        self.check_room_for_floors(&policy)?;
         let rules = Arc::make_mut(&mut self.history.rules);
         if policy.rules != rules.policy.rules {
             // The grace period gives an administrator time to undo a change that would remove entries.
@@ -72,6 +79,21 @@ impl SystemState {
             rules.version = rules.version.wrapping_add(1);
         }
         rules.policy = policy;
+        self.follow_rules();
+        Ok(())
+    }
+
+    /// A floor outlives its rule, so a long series of rules for different names could grow the state without a bound.
+    fn check_room_for_floors(&self, policy: &Policy) -> Result<(), CommandError> {
+        let mut rules = Rules::clone(&self.history.rules);
+        rules.policy.rules.extend_from_slice(&policy.rules);
+        let mut floors = Floors::clone(&self.history.removals.floors);
+        floors.follow(&rules, self.history.manifest.empty_through());
+        if floors.count() <= limits::FLOORS {
+            return Ok(());
+        }
+        let problem = "the log remembers the expiry of at most 4,096 types and categories: reuse the names of former rules";
+        Err(CommandError::Policy(PolicyError { field: "rules".into(), problem: problem.into() }.into()))
     }
 
     /// In a log with rules, a lower default retention has their grace period too.
@@ -84,6 +106,7 @@ impl SystemState {
             is_lower(entries, former.entries) || is_lower(bytes, former.bytes) || is_lower(age, former.age);
         if is_stricter && self.last_index > Index(0) && !self.history.rules.is_empty() {
             Arc::make_mut(&mut self.history.rules).begin_grace(former, self.log_time);
+            self.follow_rules();
             self.advance_history();
         }
     }
@@ -111,6 +134,9 @@ impl SystemState {
         let manifest = Arc::make_mut(&mut self.history.manifest);
         manifest.last_changed = manifest.last_changed.max(last_changed);
         manifest.last_expired_by_default = manifest.last_expired_by_default.max(last_expired_by_default);
+        if self.history.removals.gaps.truncated_through.is_some_and(|index| index < last_expired_by_default) {
+            Arc::make_mut(&mut self.history.removals.gaps).truncated_through = Some(last_expired_by_default);
+        }
         inject!(RemovalKeepsChecks, return);
         // No condition may fail because of an entry that is gone. So searches in flight become out of date, and the conflict
         // window forgets these entries.
@@ -118,16 +144,18 @@ impl SystemState {
         self.conflicts.evict_through(last_changed);
     }
 
-    /// Gives up lost files. To readers, that looks as if the default retention had removed their entries.
+    /// Gives up lost files.
     fn abandon(&mut self, range: Range) {
         if self.whole_files(range).is_none() {
             return;
         }
+        self.note_loss(range);
         // The task in progress may depend on these files.
         self.history.end_task();
         let manifest = Arc::make_mut(&mut self.history.manifest);
         let former_min_position = manifest.min_reader_position();
         manifest.files.drain(manifest.positions(range));
+        manifest.last_expired_by_default = manifest.last_expired_by_default.max(range.through);
         // Some members may have loaded tombstones from the files, and others not. All must hide the same entries.
         let deletions = &mut self.history.deletions;
         let may_lose_tombstones =
@@ -136,7 +164,7 @@ impl SystemState {
             deletions.losses = deletions.losses.wrapping_add(1);
         }
         self.keys.note_dropped(range.through);
-        self.note_removal(range.through, range.through);
+        self.note_removal(range.through, Index(0));
         self.queues.skip_removed(former_min_position, self.history.manifest.min_reader_position());
     }
 
@@ -171,6 +199,9 @@ impl SystemState {
     pub(crate) fn note_trim(&mut self, point: SnapshotPoint, have_expired: bool) {
         let has_unsealed_entries = point.index > self.history.manifest.sealed_through;
         if has_unsealed_entries {
+            if !have_expired {
+                self.note_loss(Range { after: self.history.manifest.sealed_through, through: point.index });
+            }
             // The task in progress may have lost its input.
             self.history.end_task();
             let manifest = Arc::make_mut(&mut self.history.manifest);

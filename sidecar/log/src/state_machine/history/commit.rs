@@ -6,13 +6,12 @@
 use super::operation::{Report, Work};
 use crate::codec::Writer;
 use crate::history::stored::Stored;
-use crate::history::{HistoryFile, Liveness, Manifest, Outcome, Range, RemoteCopy, Task};
+use crate::history::{Hidden, HistoryFile, Liveness, Manifest, Outcome, Range, RemoteCopy, Task};
 use crate::limits;
 use crate::state_machine::SystemState;
 use crate::types::{Digest, Index, MemberId};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
-use core::time::Duration;
 use sha2::{Digest as _, Sha256};
 
 /// What has changed since a task began, so that its outcome must not be committed.
@@ -112,16 +111,15 @@ impl SystemState {
         // the seal acts as if a reader held every entry.
         let keeps_everything = seal.is_some() && history.was_seal_outdated;
         let reader_hold = if keeps_everything { Index(0) } else { self.reader_hold() };
-        let now = self.log_time;
-        inject!(AgeByWallClock, now = Duration::from_micros(self.entry_time.0));
         let inputs = history.manifest.files_in(range);
         Task {
             id: history.last_task.wrapping_add(1),
             range,
             seal,
-            purge: self.purge_target_for(range, reader_hold),
+            purge: if keeps_everything { Index(0) } else { self.purge_target_for(range) },
+            hidden: self.hidden(),
             liveness: Liveness {
-                now,
+                now: self.log_time,
                 timeline: self.timeline.clone(),
                 rules: history.rules.clone(),
                 default_cutoff: self.default_cutoff(1),
@@ -137,9 +135,21 @@ impl SystemState {
         }
     }
 
+    fn hidden(&self) -> Hidden {
+        if self.is_v0_2() {
+            return Hidden::default();
+        }
+        let history = &self.history;
+        let in_sweep = history.deletions.purge.map_or(Index(0), |purge| purge.cursor);
+        Hidden {
+            floors: history.removals.floors.clone(),
+            swept_through: history.manifest.purged_through.max(in_sweep),
+        }
+    }
+
     /// The index up to which a task for `range` applies deletions; 0 if it is no part of a purge.
-    fn purge_target_for(&self, range: Range, reader_hold: Index) -> Index {
-        let Some(purge) = self.ready_purge(reader_hold) else { return Index(0) };
+    fn purge_target_for(&self, range: Range) -> Index {
+        let Some(purge) = self.ready_purge() else { return Index(0) };
         // The task drops the tombstones in its range. Deleted entries in an earlier file would come back without them.
         let are_earlier_files_purged = range.after <= purge.cursor;
         inject!(PurgeOutOfOrder, are_earlier_files_purged = true);
@@ -228,7 +238,8 @@ impl SystemState {
         if have_rules_changed {
             return Some(CommitConflict::RulesChanged);
         }
-        let is_reader_behind = self.reader_hold() < outcome.last_changed;
+        let is_reader_behind =
+            self.reader_hold() < outcome.removed.last_released || self.purge_hold() < outcome.last_changed;
         inject!(CommitIgnoresNewConsumer, is_reader_behind = false);
         if is_reader_behind {
             return Some(CommitConflict::ReaderNeedsEntry);
@@ -244,8 +255,24 @@ impl SystemState {
         None
     }
 
+    /// Marks the consumers that are behind a removed entry: they have exceeded their grant's hold limit, or a tombstone's deadline.
+    fn overrun_consumers(&mut self, outcome: &Outcome) {
+        let removed = &outcome.removed;
+        let missed = if self.is_v0_2() {
+            outcome.last_changed
+        } else {
+            removed.last_released.max(removed.last_overdue)
+        };
+        // In a log without rules, the consumer's next read fails with `COMPACTED` anyway.
+        let do_reads_report_gap = self.history.rules.is_empty() && missed <= outcome.last_expired_by_default;
+        if !do_reads_report_gap {
+            self.consumers.note_overrun(missed);
+        }
+    }
+
     /// Lists the task's file in the manifest, and tells the other parts of the state what was removed.
     fn commit(&mut self, task: &Task, outcome: Outcome, builders: &BTreeSet<MemberId>) {
+        self.overrun_consumers(&outcome);
         let history = &mut self.history;
         let manifest = Arc::make_mut(&mut history.manifest);
         let former_newest_version = manifest.newest_version();
@@ -279,12 +306,10 @@ impl SystemState {
         self.keys.note_dropped(outcome.dropped_key);
         self.conflicts.evict_through(outcome.dropped_key);
         self.note_removal(outcome.last_changed, outcome.last_expired_by_default);
-        // A consumer can be behind a removed entry only if it has exceeded its grant's hold limit. In a log without rules, its next
-        // read fails with `COMPACTED` after an expiry. Other gaps are skipped without an error, so the consumer must be marked.
-        let do_reads_report_gap =
-            self.history.rules.is_empty() && outcome.last_changed <= outcome.last_expired_by_default;
-        if !do_reads_report_gap {
-            self.consumers.note_overrun(outcome.last_changed);
+        if !self.is_v0_2() {
+            let gaps = Arc::make_mut(&mut self.history.removals.gaps);
+            gaps.merge(&outcome.removed.gaps, self.history.manifest.change_count);
+            gaps.has_kept_by_rule |= outcome.removed.has_kept_by_rule;
         }
         self.queues.drop_jobs(&outcome.dropped_jobs, &outcome.overrun, task.due_clock.is_some());
         self.queues.skip_removed(former_min_position, self.history.manifest.min_reader_position());

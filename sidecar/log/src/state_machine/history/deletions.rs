@@ -16,7 +16,6 @@ use crate::limits;
 use crate::state_machine::SystemState;
 use crate::state_machine::grants::Share;
 use crate::state_machine::outcome::CommandError;
-use crate::terms::category_of;
 use crate::types::{Index, MemberId};
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -28,8 +27,8 @@ use core::time::Duration;
 pub enum PurgeDelay {
     /// It begins by itself after this much log time.
     Schedule(Duration),
-    /// This consumer has not passed the last tombstone.
-    Consumer(String),
+    /// The leader has yet to append redaction markers, or to cancel jobs.
+    FollowUp,
     /// The newest checkpoint of this name is before the last tombstone.
     Checkpoint(String),
     /// The archive lacks files or slots that are to be replaced.
@@ -58,13 +57,6 @@ pub struct PurgeStatus {
 }
 
 impl SystemState {
-    /// Each category with a `maxIdle`, and the index up to which a stream's last entry makes it idle.
-    pub fn idle_cutoffs(&self) -> impl Iterator<Item = (&String, Index)> {
-        self.history.rules.idle_limits().map(|(category, idle)| {
-            (category, self.timeline.last_index(|point| self.log_time.minus(point.log_time) >= idle))
-        })
-    }
-
     /// Checks the tombstones among entries that are appended unless this fails, and counts them. `version` is the one that
     /// their append expects, and `share` that of its grant.
     pub(crate) fn admit_tombstones(
@@ -88,7 +80,7 @@ impl SystemState {
                     deletions.pending += 1;
                     deletions.waiting_since.get_or_insert(self.log_time);
                 }
-                Some(SystemEntryKind::Idle) if self.is_idle(entry, version) => {}
+                Some(SystemEntryKind::Idle) if self.is_v0_2() && self.is_idle_in_v0_2(entry, version) => {}
                 Some(_) => return Err(CommandError::Marker),
             }
             deletions.last_tombstone = index;
@@ -99,18 +91,28 @@ impl SystemState {
         {
             return Err(CommandError::DeletionShareUsed);
         }
+        if !self.is_v0_2() {
+            self.begin_follow_up(entries);
+        }
         self.history.deletions = deletions;
         Ok(())
     }
 
-    /// Whether the marker's stream is idle by the rules in force. The append's condition has proved that `version` is the
-    /// stream's last entry.
-    fn is_idle(&self, marker: &Entry, version: Option<Index>) -> bool {
-        inject!(IdleMarkerUnconditional, return true);
-        let Some(version) = version else { return false };
-        let Some(category) = marker.tags().next().and_then(category_of) else { return false };
-        let Some((_, cutoff)) = self.idle_cutoffs().find(|(name, _)| *name == category) else { return false };
-        version <= cutoff
+    /// Does what deletions imply and apply can do by itself, before they are counted.
+    fn begin_follow_up(&mut self, entries: &[Entry]) {
+        let mut is_idle = !self.has_unfollowed_deletions() && self.queues.all().is_empty();
+        for (index, entry) in (self.last_index.next().0..).map(Index).zip(entries) {
+            match entry.system_kind() {
+                Some(SystemEntryKind::Erase) => {
+                    entry.tags().for_each(|tag| self.schedules.remove_for_stream(tag));
+                    self.history.removals.last_erasure = index;
+                    is_idle = false;
+                }
+                // It redacts nothing, and without a queue it has no jobs to cancel.
+                Some(SystemEntryKind::Delete) if is_idle => self.history.removals.followed.through = index,
+                _ => {}
+            }
+        }
     }
 
     /// Starts a purge of all deletions so far, which may begin its sweep after `delay`. A purge in progress starts over if there
@@ -140,11 +142,17 @@ impl SystemState {
         Some((self.history.rules.policy.purge_within / 8 * 7).saturating_sub(waited))
     }
 
-    /// The purge in progress, if its delay is over and all readers have passed its last tombstone. A reader before the tombstone
-    /// would never learn of the deletion.
-    pub(super) fn ready_purge(&self, reader_hold: Index) -> Option<Purge> {
+    /// The purge in progress, if its delay is over and nothing holds it.
+    pub(super) fn ready_purge(&self) -> Option<Purge> {
         let purge = self.history.deletions.purge?;
-        (purge.not_before <= self.log_time && purge.target <= reader_hold).then_some(purge)
+        let is_held = purge.target > self.purge_hold() || self.awaits_follow_up(&purge);
+        (purge.not_before <= self.log_time && !is_held).then_some(purge)
+    }
+
+    /// A purge removes the postings by which the leader finds the jobs and the other streams of a deleted one.
+    fn awaits_follow_up(&self, purge: &Purge) -> bool {
+        inject!(PurgeBeforeFollowUp, return false);
+        !self.is_v0_2() && self.history.removals.followed.through < purge.target
     }
 
     /// Moves deletions on through the stages of their purge, as far as that needs no task.
@@ -247,10 +255,8 @@ impl SystemState {
     }
 
     fn add_sweep_delays(&self, purge: &Purge, delays: &mut Vec<PurgeDelay>) {
-        for (name, owner, position) in self.consumers.holds() {
-            if self.reader_limit(owner, position) < purge.target {
-                delays.push(PurgeDelay::Consumer(name.into()));
-            }
+        if self.awaits_follow_up(purge) {
+            delays.push(PurgeDelay::FollowUp);
         }
         for (name, owner, position) in self.checkpoints.holds() {
             if self.reader_limit(owner, position) < purge.target {

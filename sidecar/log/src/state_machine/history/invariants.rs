@@ -12,6 +12,14 @@ impl SystemState {
         let (manifest, sealed) = (&history.manifest, &history.sealed_point);
         manifest.check_invariants()?;
         history.rules.check_invariants(self.log_time)?;
+        history.removals.floors.check_invariants(self.last_index)?;
+        self.ages.check_invariants(self.last_index, self.log_time)?;
+        ensure_le!(PART, history.removals.followed.through, history.deletions.last);
+        ensure_le!(
+            PART,
+            history.truncated_through().max(history.removals.gaps.lost_through),
+            manifest.last_expired_by_default
+        );
 
         // Reads take the entries after the sealed point from slots, so those must not be trimmed.
         let is_retained = *sealed == self.trimming.base || self.trimming.points.contains(sealed);
@@ -41,7 +49,6 @@ impl SystemState {
         };
         ensure!(PART, task.id == history.last_task, "task {} is not the newest", task.id);
         ensure_le!(PART, task.purge, history.deletions.last);
-        ensure_le!(PART, task.purge, task.reader_hold);
         // Otherwise its commit would drop entries that it has not read.
         let range = task.range;
         let has_its_input = match task.seal {

@@ -9,8 +9,12 @@
 mod changes;
 mod commit;
 mod deletions;
+mod expiry;
+mod follow_up;
 mod invariants;
+mod losses;
 mod operation;
+mod removals;
 mod schedule;
 mod shares;
 mod state;
@@ -18,7 +22,10 @@ mod tiering;
 mod worker;
 
 pub use deletions::{PurgeDelay, PurgeStatus};
-pub use operation::{HistoryOperation, RemoteCheck, Report, Work};
+pub use expiry::ExpiryScan;
+pub use follow_up::{DeletionCursor, FollowUp, Lane};
+pub use operation::{AcceptedLoss, HistoryOperation, RemoteCheck, Report, Work};
+pub use removals::Removals;
 pub use shares::DeletionShares;
 pub use state::{Deletions, History, Progress, Purge, Tiering};
 pub use worker::{Local, Step, Worker};

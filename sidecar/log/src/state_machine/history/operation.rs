@@ -1,11 +1,13 @@
 //! The operations on history, and their encoding.
 
+use super::follow_up::FollowUp;
 use super::state::Progress;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::history::stored::{Stored, stored};
 use crate::history::{Outcome, Policy, Range};
 use crate::types::{Index, MemberId, Slot};
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 const SET_POLICY: u8 = 96;
@@ -20,6 +22,8 @@ const ABANDON: u8 = 104;
 const SET_TIERING: u8 = 105;
 const CHECKED: u8 = 106;
 const RESET_TIERING: u8 = 107;
+const FOLLOW_UP: u8 = 108;
+const ACCEPT_LOSS: u8 = 109;
 
 /// What a task does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +62,18 @@ pub struct RemoteCheck {
 }
 stored!(RemoteCheck: destination, version, is_intact);
 
+/// The missing entries that readers are to do without.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AcceptedLoss {
+    /// Those that the default retention removed before these categories had their rules.
+    pub categories: Vec<String>,
+    /// The same for types.
+    pub types: Vec<String>,
+    /// Those of the files that were given up.
+    pub lost_files: bool,
+}
+stored!(AcceptedLoss: categories, types, lost_files);
+
 /// An operation on history. One that is out of date has no effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HistoryOperation {
@@ -87,6 +103,10 @@ pub enum HistoryOperation {
     },
     /// Gives up the lost files that make up this range.
     Abandon(Range),
+    /// Lets readers continue without missing entries.
+    AcceptLoss(AcceptedLoss),
+    /// A step of the leader's follow-up work that needs no markers.
+    FollowUp(FollowUp),
     /// Changes the settings of [`Tiering`](super::Tiering).
     SetTiering {
         /// Turning it off begins a recall.
@@ -132,6 +152,8 @@ impl HistoryOperation {
                 through.write(w);
             }
             Self::Abandon(range) => tagged(w, ABANDON, range),
+            Self::AcceptLoss(loss) => tagged(w, ACCEPT_LOSS, loss),
+            Self::FollowUp(step) => tagged(w, FOLLOW_UP, step),
             Self::SetTiering { is_enabled, local_bytes } => {
                 tagged(w, SET_TIERING, is_enabled);
                 local_bytes.write(w);
@@ -154,6 +176,8 @@ impl HistoryOperation {
                 Self::ArchivePurged { destination: Stored::read(r)?, through: Stored::read(r)? }
             }
             ABANDON => Self::Abandon(Stored::read(r)?),
+            ACCEPT_LOSS => Self::AcceptLoss(Stored::read(r)?),
+            FOLLOW_UP => Self::FollowUp(Stored::read(r)?),
             SET_TIERING => Self::SetTiering { is_enabled: Stored::read(r)?, local_bytes: Stored::read(r)? },
             CHECKED => Self::Checked(Stored::read(r)?),
             RESET_TIERING => Self::ResetTiering,

@@ -85,7 +85,7 @@ impl SystemState {
         // A sweep that has passed all files continues with a seal, up to its last tombstone.
         let Some(purge) = deletions.purge else { return false };
         let has_passed_all_files = purge.cursor >= self.history.manifest.sealed_through;
-        has_passed_all_files && purge.target > point.index && self.ready_purge(self.reader_hold()).is_some()
+        has_passed_all_files && purge.target > point.index && self.ready_purge().is_some()
     }
 
     /// Whether ages or a purge need a snapshot point after the `last` one.
@@ -129,15 +129,20 @@ impl SystemState {
         let manifest = &self.history.manifest;
         let reader_hold = self.reader_hold();
         let mut due = Vec::from_iter(self.due_seal(volume));
-        if let Some(purge) = self.ready_purge(reader_hold)
+        if let Some(purge) = self.ready_purge()
             && let Some(file) =
                 manifest.files_in(Range { after: purge.cursor, through: purge.target }).first()
         {
             due.push(Work::Rewrite(file.range()));
         }
         let median = self.median_of_stream_files();
+        let floors_current_through = self.floors_current_through();
         for file in &manifest.files {
-            if self.rewrite_reason(&file.expiry, reader_hold).is_some()
+            // Entries leave only below their floors. If one floor is stuck, the file is still examined for the others at times.
+            let awaits_floor = file.through > floors_current_through
+                && self.time_since_examination(&file.expiry) < MAX_INTERVAL;
+            let reason = self.rewrite_reason(&file.expiry, reader_hold);
+            if reason.is_some_and(|reason| reason != RewriteReason::Deadline || !awaits_floor)
                 || self.are_streams_due(&file.expiry, median)
             {
                 due.push(Work::Rewrite(file.range()));
@@ -168,14 +173,19 @@ impl SystemState {
     }
 
     fn is_old_enough_to_seal(&self, point: &SnapshotPoint) -> bool {
-        if self.log_time.minus(point.log_time) >= self.seal_age() {
+        // After the floors have risen, the seal need not write the expired entries.
+        if self.log_time.minus(point.log_time) >= self.seal_age()
+            && point.index <= self.floors_current_through()
+        {
             return true;
         }
         if !self.exceeds_retention(point, 1) {
             return false;
         }
-        // Without rules and timers, a trim drops the expired entries, and no seal is needed.
-        !self.history.rules.is_empty() || self.has_unfinished_timers()
+        // Without rules and timers, a trim drops the expired entries, and no seal is needed. That trim waits for unfinished jobs. So
+        // does the seal that takes its place, or a rule that matches nothing would make entries go sooner.
+        let replaces_trim = !self.history.rules.is_empty() && point.index <= self.trim_limit();
+        replaces_trim || self.has_unfinished_timers()
     }
 
     fn time_since_examination(&self, expiry: &Expiry) -> Duration {
@@ -217,11 +227,6 @@ impl SystemState {
         if expiry.rules_version != Some(self.history.rules.version) {
             return Some(RewriteReason::RulesChanged);
         }
-        let is_past_deadline = expiry.due_at.is_some_and(|due| due <= self.log_time);
-        inject!(SealedEntriesNeverExpire, is_past_deadline = false);
-        if is_past_deadline {
-            return Some(RewriteReason::Deadline);
-        }
         if let Some(kept) = expiry.kept_by_default {
             let is_half_expired = kept.is_half_passed_by(self.default_cutoff(1));
             // With a retention of 7 days, the first of these entries is 14 days old.
@@ -242,6 +247,11 @@ impl SystemState {
             && (has_waited_long || self.are_half_finished(jobs, expiry))
         {
             return Some(RewriteReason::JobsRecheck);
+        }
+        let is_past_deadline = expiry.due_at.is_some_and(|due| due <= self.log_time);
+        inject!(SealedEntriesNeverExpire, is_past_deadline = false);
+        if is_past_deadline {
+            return Some(RewriteReason::Deadline);
         }
         None
     }

@@ -1,8 +1,11 @@
 //! History's part of the replicated state.
 
+use super::removals::Removals;
 use crate::configuration::Configuration;
 use crate::history::stored::stored;
-use crate::history::{HistoryFile, LocalCopy, Manifest, Range, RemoteCopy, Rules, SnapshotPoint, Task};
+use crate::history::{
+    Footprint, HistoryFile, LocalCopy, Manifest, Range, RemoteCopy, Rules, SnapshotPoint, Task,
+};
 use crate::types::{Digest, Index, MemberId, Slot};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -113,10 +116,60 @@ pub struct History {
     pub deletions: Deletions,
     /// Whether files are evicted to the archive.
     pub tiering: Tiering,
+    /// What has expired, and what is missing.
+    pub removals: Removals,
 }
-stored!(History: manifest, sealed_point, rules, task, reports, last_task, failed, was_seal_outdated, progress, archived, deletions, tiering);
+stored!(History: manifest, sealed_point, rules, task, reports, last_task, failed; was_seal_outdated + removals; progress, archived, deletions, tiering);
 
 impl History {
+    /// Raised whenever entries are removed, changed or hidden, so that apply can tell whether a member's search is out of date.
+    pub fn change_count(&self) -> u64 {
+        self.manifest.change_count.wrapping_add(self.removals.floors.version)
+    }
+
+    /// The highest index that the default retention has removed.
+    pub(super) fn truncated_through(&self) -> Index {
+        self.removals.gaps.truncated_through.unwrap_or(self.manifest.last_expired_by_default)
+    }
+
+    /// The highest index at which a match may be missing although no rule or deletion has asked for that.
+    ///
+    /// Suppose that a rule keeps the category `order` forever, and the default retention has removed other entries up to index 50.
+    /// This is 0 for `order:9`, and 50 for `cart:7`.
+    pub fn missing_match(&self, names: &Footprint) -> Index {
+        let gaps = &self.removals.gaps;
+        let truncated = gaps.truncated_match(names, self.truncated_through());
+        inject!(RuleHidesLoss, return truncated);
+        truncated.max(gaps.unaccepted_loss)
+    }
+
+    /// The highest index at which a match may have expired, or a tombstone or marker for the query may have been dropped.
+    pub(crate) fn removed_match(&self, names: &Footprint, has_notices: bool) -> Index {
+        let dropped = self.removals.gaps.dropped_markers(names, has_notices, None);
+        let redaction = if has_notices { dropped.redaction_marker } else { Index(0) };
+        self.removals
+            .gaps
+            .expired_match(names, None)
+            .max(dropped.tombstone)
+            .max(dropped.expiry_marker)
+            .max(redaction)
+    }
+
+    /// The highest index at which a match may not be as it was appended, for any reason.
+    pub fn changed_match(&self, names: &Footprint) -> Index {
+        if names.matches_all() {
+            return self.manifest.last_changed;
+        }
+        let gaps = &self.removals.gaps;
+        gaps.changed_match(names).max(gaps.lost_through).max(self.missing_match(names))
+    }
+
+    /// A state read must see the log at least up to this index: it has the markers of the floors, and the entries for which files
+    /// have dropped earlier ones.
+    pub fn min_state_index(&self) -> Index {
+        self.removals.floors.changed_at.max(self.manifest.sealed_through)
+    }
+
     /// What a member has reported.
     pub fn progress_of(&self, member: MemberId) -> Progress {
         self.progress.get(&member).copied().unwrap_or_default()
@@ -202,7 +255,7 @@ impl History {
         (self.archived, self.deletions.archive_purged) = (0, Index(0));
     }
 
-    pub(super) fn end_task(&mut self) {
+    pub(in crate::state_machine) fn end_task(&mut self) {
         self.task = None;
         self.reports.clear();
     }

@@ -20,6 +20,7 @@ pub(super) const LEASE_RULE: &str = "a lease must be between 1 s and 24 h";
 const BLOCKS_ON_DEAD_LETTER: u8 = 1;
 const NEEDS_GRANT: u8 = 2;
 const HAS_GRANT_VERSION: u8 = 4;
+const RUNS_REDACTED: u8 = 8;
 
 pub(super) fn require(holds: bool, rule: &'static str) -> Result<(), CommandError> {
     if holds { Ok(()) } else { Err(CommandError::Queue(rule)) }
@@ -57,6 +58,8 @@ pub struct QueueConfig {
     pub millirate: u32,
     /// Whether a group waits behind its dead letter.
     pub blocks_on_dead_letter: bool,
+    /// Whether a job runs without its payload after an erasure, instead of being cancelled.
+    pub runs_redacted: bool,
     /// Whether a grant that is limited to categories has declared the query, which is then too wide without that grant.
     pub needs_grant: bool,
     /// The newest version of the owner's grant that a member has loaded, if the query depends on it.
@@ -79,6 +82,7 @@ impl QueueConfig {
             max_leased: 0,
             millirate: 0,
             blocks_on_dead_letter: false,
+            runs_redacted: false,
             needs_grant: false,
             grant_version: None,
         }
@@ -165,7 +169,8 @@ impl Stored for QueueConfig {
         let blocks = if self.blocks_on_dead_letter { BLOCKS_ON_DEAD_LETTER } else { 0 };
         let needs_grant = if self.needs_grant { NEEDS_GRANT } else { 0 };
         let has_version = if self.grant_version.is_some() { HAS_GRANT_VERSION } else { 0 };
-        w.u8(blocks | needs_grant | has_version);
+        let runs_redacted = if self.runs_redacted { RUNS_REDACTED } else { 0 };
+        w.u8(blocks | needs_grant | has_version | runs_redacted);
         if let Some(version) = &self.grant_version {
             version.write(w);
         }
@@ -185,14 +190,16 @@ impl Stored for QueueConfig {
             max_leased: u32::read(r)?,
             millirate: u32::read(r)?,
             blocks_on_dead_letter: false,
+            runs_redacted: false,
             needs_grant: false,
             grant_version: None,
         };
         let flags = r.u8()?;
-        if flags & !(BLOCKS_ON_DEAD_LETTER | NEEDS_GRANT | HAS_GRANT_VERSION) != 0 {
+        if flags & !(BLOCKS_ON_DEAD_LETTER | NEEDS_GRANT | HAS_GRANT_VERSION | RUNS_REDACTED) != 0 {
             return Err(DecodeError::Unknown { what: "queue flags", found: flags.into() });
         }
         config.blocks_on_dead_letter = flags & BLOCKS_ON_DEAD_LETTER != 0;
+        config.runs_redacted = flags & RUNS_REDACTED != 0;
         config.needs_grant = flags & NEEDS_GRANT != 0;
         if flags & HAS_GRANT_VERSION != 0 {
             config.grant_version = Some(GrantVersion::read(r)?);

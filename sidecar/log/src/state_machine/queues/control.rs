@@ -30,7 +30,7 @@ impl Queue {
     }
 
     /// Whether the action changes a row with this index.
-    fn is_affected(&self, action: JobAction, index: Index) -> bool {
+    pub(crate) fn is_affected(&self, action: JobAction, index: Index) -> bool {
         if self.dead_letters.contains_key(&index) {
             return true;
         }
@@ -107,6 +107,9 @@ impl Queue {
             let versions = &mut Arc::make_mut(&mut self.filter).versions;
             versions.push(QueryVersion { after: last_index, query: config.query.clone() });
             versions.drain(..versions.len().saturating_sub(limits::QUEUE_QUERIES));
+        }
+        if config.runs_redacted != self.config.runs_redacted {
+            Arc::make_mut(&mut self.filter).runs_redacted = config.runs_redacted;
         }
         if config.millirate != self.config.millirate {
             self.throttle = Throttle::default();

@@ -45,10 +45,12 @@ use super::Context;
 use super::outcome::ApplyError;
 use crate::arithmetic::log_time_after;
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::history::Range;
 use crate::limits;
 use crate::types::Index;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
+use alloc::sync::Arc;
 use core::time::Duration;
 
 /// All queues of the log.
@@ -113,6 +115,33 @@ impl Queues {
         for queue in self.by_name.values_mut() {
             if queue.check_retained(former).is_ok() {
                 queue.skip_through(current);
+            }
+        }
+    }
+
+    /// Cancels the jobs and dead letters whose entries were lost.
+    pub(super) fn cancel_rows(&mut self, lost: Range) {
+        for queue in self.by_name.values_mut() {
+            queue.change_rows(JobAction::Cancel, &queue.rows_in(lost));
+        }
+    }
+
+    /// Invalidates the receipts of jobs that stay although an erasure has redacted them. Their workers have seen the payload, so a
+    /// result could bring it back. A running attempt keeps its group until its lease ends, and does not count.
+    pub(super) fn revoke_receipts(&mut self, redacted: &[Index]) {
+        inject!(RedactedJobKeepsReceipt, return);
+        for queue in self.by_name.values_mut().filter(|queue| queue.config.runs_redacted) {
+            for &index in redacted {
+                if let Some(dead_letter) = queue.dead_letters.get_mut(&index) {
+                    dead_letter.token = None;
+                } else if let Some(mut job) = queue.jobs.remove(index) {
+                    if job.token.is_some() && !job.is_cancelled {
+                        self.last_token += 1;
+                        job.token = Some(self.last_token);
+                        job.attempts = job.attempts.saturating_sub(job.is_leased().into());
+                    }
+                    queue.jobs.insert(index, job);
+                }
             }
         }
     }
@@ -322,12 +351,13 @@ impl Queues {
             return Ok(false);
         }
         self.last_token += 1;
-        let queue = Queue::new(
+        let mut queue = Queue::new(
             self.last_token,
             context.owner(),
             config,
             after.unwrap_or(context.min_reader_position),
         );
+        Arc::make_mut(&mut queue.filter).earlier_deletions = context.unfollowed_deletion;
         self.by_name.insert(name, queue);
         Ok(true)
     }

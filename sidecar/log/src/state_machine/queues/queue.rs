@@ -96,7 +96,12 @@ impl Queue {
         Queue {
             id,
             revision: id,
-            filter: Arc::new(JobFilter { versions, order_by: config.order_by.clone() }),
+            filter: Arc::new(JobFilter {
+                versions,
+                order_by: config.order_by.clone(),
+                runs_redacted: config.runs_redacted,
+                earlier_deletions: Index(0),
+            }),
             is_paused: false,
             throttle: Throttle::default(),
             last_marker: Index(0),

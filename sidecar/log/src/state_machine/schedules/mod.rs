@@ -81,6 +81,12 @@ impl Schedules {
         self.by_name.remove(name);
     }
 
+    /// Deletes the schedules that append to this stream, whose next tick would bring erased data back.
+    pub(super) fn remove_for_stream(&mut self, tag: &str) {
+        inject!(ErasureKeepsSchedule, return);
+        self.by_name.retain(|_, schedule| !schedule.config.entry.has_tag(tag));
+    }
+
     pub(super) fn no_op_outcome(
         &self,
         ScheduleOperation { name, action }: &ScheduleOperation,

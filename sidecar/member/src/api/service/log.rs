@@ -3,24 +3,23 @@
 use super::read::batch::Batch;
 use super::read::consistency;
 use super::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
-use super::read::pages::{MAX_PAGE, PAGE, PagePermit, clamp, memory_size};
+use super::read::page_read::PageRead;
+use super::read::pages::{PagePermit, memory_size};
 use super::read::selection::{Mode, Selection};
 use super::read::subscription::{self, Format, Subscription};
-use super::{RequestContext, ResponseStream, Service, checkpoints, trace_headers};
+use super::{RequestContext, ResponseStream, Service, checkpoints, tables, trace_headers};
 use crate::api::convert;
 use crate::api::failure::{self, Result, ensure_active};
 use crate::net::access::RateClass;
 use crate::net::connections::ResponseMemory;
 use crate::net::spans;
-use crate::replica::driver::{Handle, PageSize};
+use crate::replica::driver::Handle;
 use crate::replica::indexer;
-use crate::replica::log_view::{ReadView, Scan, with_view};
+use crate::replica::log_view::ReadView;
 use crate::runtime::clock;
 use futures::TryStreamExt;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_index::Direction;
-use synod_log::history::Range;
 use synod_log::state_machine::Reply;
 use synod_log::value::{Identity, Operation, SessionOperation};
 use synod_paxos::{Consistency, Index, SessionId};
@@ -68,6 +67,9 @@ impl Service {
         ensure_active(&self.shared)?;
         if request.condition.is_some() && handle.final_hasher().is_none() {
             Box::pin(wait_for_hasher(handle, context.deadline)).await?;
+        }
+        if !request.table.is_empty() {
+            Box::pin(tables::check_protected(handle, &request.table)).await?;
         }
         let cancel = request.cancel.take();
         let mut operation =
@@ -190,7 +192,13 @@ impl Service {
         // An error, and not an unserved page: the client would repeat that as a query, where the name is a wildcard.
         ranges.iter().try_for_each(|range| convert::check_stream(&range.stream))?;
         let (handle, last) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
-        let view = ReadView::new(&handle).at(last);
+        let view = ReadView::new(&handle);
+        let state_index = view.history.min_state_index();
+        if state_index > last {
+            handle.applied(state_index, context.deadline).await?;
+        }
+        let last = last.max(state_index);
+        let view = view.at(last);
         let Batch { pages, bytes, permit, .. } =
             Batch::read(view, last, context.remote.as_ref(), ranges, context.deadline).await;
         let memory = ResponseMemory { bytes, read_permit: Some(Arc::new(read_permit)) };
@@ -198,51 +206,19 @@ impl Service {
     }
 
     pub(in crate::api) async fn read(&self, context: &RequestContext, request: ReadRequest) -> Result<Page> {
-        let ReadRequest { from, limit, max_bytes, reverse, consistency, query, retained_only, raw } = request;
-        let selection =
-            &Selection::requested(context.remote.as_ref(), query, Mode::new(retained_only, raw)?)?;
+        let (consistency, starts_at_zero) = (request.consistency, request.from == 0 && !request.reverse);
+        let read = PageRead::new(context.remote.as_ref(), request, context.deadline)?;
         let read_permit = self.read_permit(context)?;
-        if from == 0 && !reverse {
+        if starts_at_zero {
             return Err(index_zero());
         }
         let (handle, last) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
-        let bounds = PageSize {
-            entries: clamp(limit, PAGE.entries, MAX_PAGE.entries),
-            bytes: clamp(u64::from(max_bytes), PAGE.bytes, MAX_PAGE.bytes),
-        };
-        let newest = if from == 0 { last } else { last.min(Index(from)) };
-        let scan = match reverse {
-            true => Scan {
-                range: Range { after: Index(0), through: newest },
-                direction: Direction::Backward,
-                bounds,
-            },
-            false => Scan::forward(Range { after: Index(from).previous(), through: last }, bounds),
-        };
-        let read = |view: ReadView| async move {
-            Ok((
-                selection.first_in(&view.history),
-                selection.page(&view.at(last), scan, context.deadline).await?,
-            ))
-        };
-        let (first, (page, permit)) =
-            Box::pin(with_view(&handle, context.deadline, read)).await.map_err(|error| {
-                checkpoints::add_hint(error.into(), &handle, &context.default_checkpoint_name())
-            })?;
-        let (next, through) = match reverse {
-            true => (if page.through <= first { 0 } else { page.through.0 - 1 }, newest),
-            false => (page.through.next().0, page.through.min(last)),
-        };
-        let entries = selection.messages(page.entries);
-        let bytes = entries.iter().map(memory_size).sum();
+        let (response, permit) = Box::pin(read.run(&handle, last)).await.map_err(|error| {
+            checkpoints::add_hint(error.into(), &handle, &context.default_checkpoint_name())
+        })?;
+        let bytes = response.entries.iter().map(memory_size).sum();
         Ok(Page {
-            response: ReadResponse {
-                entries,
-                next,
-                first_index: first.0,
-                last_index: last.0,
-                through: through.0,
-            },
+            response,
             memory: ResponseMemory { bytes, read_permit: Some(Arc::new(read_permit)) },
             permit,
         })
@@ -337,4 +313,5 @@ fn subscribed(context: &RequestContext, request: &SubscribeRequest) -> Result<Se
         request.query.clone(),
         Mode::new(request.retained_only, request.raw)?,
     )
+    .map(|selection| selection.with_notices(request.notices))
 }

@@ -9,6 +9,7 @@ pub(super) mod checkpoints;
 pub(super) mod cluster;
 mod consumers;
 pub(super) mod declarations;
+pub(crate) mod follow_up;
 mod listing;
 mod locks;
 pub(super) mod log;

@@ -4,14 +4,12 @@
 //!   worker      removes garbage, clears the volume for a purge, runs the log's task, reports
 //!   repair      fetches the listed files that are missing or damaged, from peers or else the archive; recalls evicted ones
 //!   eviction    drops the data of files that are in object storage
-//!   idle        at the leader: ends the streams that exceed their maxIdle
 //!   admission   keeps space for the next task, and slows appends that outrun the seals
 //! ```
 
 mod admission;
 mod eviction;
 mod garbage;
-mod idle;
 mod offline;
 mod peer;
 mod purge;
@@ -46,7 +44,6 @@ pub(crate) async fn run(context: Context, tier: Arc<dyn Tier>) {
             () = repair::run(&context, &handle) => {}
             () = repair::recall(&context, &handle) => {}
             () = garbage::collect_while_out_of_space(&context, &handle) => {}
-            () = idle::run(shared, &handle) => {}
             () = admission::run(shared.space(), &handle) => {}
         }
         drop(handle);

@@ -7,7 +7,8 @@ use super::entries::Page;
 use super::search::{Candidates, Scan, Searcher};
 use super::view::{ReadError, ReadView};
 use synod_log::history::Range;
-use synod_log::query::TermQuery;
+use synod_log::query::{QueryItem, TermQuery};
+use synod_log::resolver::StateFilter;
 use synod_log::value::LogEntry;
 use synod_log::{Index, limits};
 use tokio::time::Instant;
@@ -17,31 +18,34 @@ const MAX_CANDIDATES: usize = 256;
 
 impl ReadView {
     /// Searches for the candidates of these forward scans, which end at `through`. They share `limit` and the budget of one page. A
-    /// scan that was cut short gives `None`, and the list ends early when the limit or the budget is used up.
+    /// scan that was cut short gives `None`, and the list ends early when the limit or the budget is used up. Each scan has the items of its
+    /// query if it reads state, and gets their filter.
     pub(crate) async fn search_batch(
         &self,
-        scans: Vec<(Scan, TermQuery)>,
+        scans: Vec<(Scan, TermQuery, Vec<QueryItem>)>,
         through: Index,
         mut limit: usize,
         deadline: Instant,
-    ) -> Result<Vec<Option<Candidates>>, ReadError> {
+    ) -> Result<Vec<(Option<Candidates>, StateFilter)>, ReadError> {
         let searcher = Searcher::new(self.clone(), Range { after: Index(0), through }, deadline).await?;
         let search = move |searcher: &Searcher| {
             let (mut budget, mut all) = (limits::PAGE_CANDIDATES, Vec::new());
-            for (mut scan, query) in scans {
+            for (mut scan, query, items) in scans {
                 if limit == 0 || budget == 0 {
                     break;
                 }
+                let filter = searcher.with_source(through, |source| StateFilter::load(source, &items))?;
+                scan.range.after = scan.range.after.max(filter.start(&items));
                 let wanted = scan.bounds.entries;
                 scan.bounds.entries = wanted.min(limit).min(MAX_CANDIDATES);
                 let found = searcher.search(&query, scan, &mut budget)?;
                 let is_cut_short = found.resume_at.is_some() && found.indexes.len() != wanted;
                 if is_cut_short {
-                    all.push(None);
+                    all.push((None, filter));
                     continue;
                 }
                 limit -= found.indexes.len();
-                all.push(Some(scan.candidates_of(found)));
+                all.push((Some(scan.candidates_of(found)), filter));
             }
             Ok(all)
         };

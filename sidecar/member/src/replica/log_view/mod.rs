@@ -14,6 +14,7 @@ mod cold;
 mod entries;
 mod names;
 mod search;
+mod source;
 mod tombstones;
 mod view;
 

@@ -1,19 +1,14 @@
 //! Searches the postings of the files and the tag index as one index. It compares hashes, and finds deleted entries too.
 
-use super::cold::{ColdError, evicted_block};
 use super::entries::{Page, before, end};
 use super::view::{ReadError, ReadView};
 use crate::replica::driver::PageSize;
 use crate::replica::tag_index::{self, Behind, IndexView};
 use crate::runtime::blocking::run_blocking;
-use std::cell::{Cell, RefCell};
-use std::sync::Arc;
-use std::time::Duration;
 use synod_index::{Direction, Matches, Span};
 use synod_log::history::{HistoryFile, Range};
-use synod_log::query::{TermHasher, TermQuery};
-use synod_log::resolver::{FirstMatch, Postings, Search, SearchResult, Source};
-use synod_log::value::{Entry, LogEntry};
+use synod_log::query::TermQuery;
+use synod_log::resolver::{FirstMatch, Postings};
 use synod_log::{Index, limits};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -23,10 +18,6 @@ const INLINE_BUDGET: usize = 4_096;
 /// The budget of a lookup for queues, and what each match that it may find adds to that.
 const LOOKUP_BUDGET: usize = 1_024;
 const BUDGET_PER_MATCH: usize = 8;
-/// What is read at once of entries that are close together, such as the jobs of an acknowledgement.
-const READ_AHEAD: PageSize = PageSize { entries: 128, bytes: 256 << 10 };
-/// How long a search is repeated for an evicted entry, before its append is rejected.
-const COLD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Permits for searches on blocking threads, so that costly queries leave threads for other reads.
 static SEARCH_PERMITS: Semaphore = Semaphore::const_new(4);
@@ -114,10 +105,10 @@ impl Scan {
 
 /// A view with a tag index that continues where its files end. Its searches do blocking I/O.
 pub(crate) struct Searcher {
-    view: ReadView,
+    pub(super) view: ReadView,
     index: IndexView,
     /// The files and the tag index together cover the log up to this index.
-    through: Index,
+    pub(super) through: Index,
 }
 
 impl Searcher {
@@ -132,7 +123,11 @@ impl Searcher {
     }
 
     /// As [`Searcher::new`], but it ends earlier if the tag index is stalled.
-    async fn partial(view: ReadView, range: Range, deadline: Instant) -> Result<Searcher, ReadError> {
+    pub(super) async fn partial(
+        view: ReadView,
+        range: Range,
+        deadline: Instant,
+    ) -> Result<Searcher, ReadError> {
         let unsealed = view.unsealed(range);
         let index = view.handle.tag_index().view(unsealed.unwrap_or_default().through, deadline).await?;
         // The index forgets what a later manifest has sealed.
@@ -181,6 +176,11 @@ impl Searcher {
         Ok(Matches { indexes, resume_at: None })
     }
 
+    /// Whether a search of the range does no I/O.
+    pub(super) fn is_in_memory(&self, range: Range) -> bool {
+        range.through <= self.through && !self.view.has_files_in(range) && self.index.is_in_memory(range)
+    }
+
     /// Splits a range by where its postings are, in the order of the scan: in a file, or in the tag index for `None`.
     fn parts(
         &self,
@@ -213,7 +213,7 @@ impl Searcher {
         if searcher.through < through {
             return Ok(Vec::new());
         }
-        let is_in_memory = view.history.manifest.files.is_empty() && searcher.index.is_in_memory(range);
+        let is_in_memory = searcher.is_in_memory(range);
         let search = move |searcher: &Searcher| {
             let scan = Scan { range, direction: Direction::Backward, bounds: PageSize::ONE };
             let (mut budget, mut indexes) = (limits::PAGE_CANDIDATES, Vec::new());
@@ -234,7 +234,7 @@ impl Searcher {
         searcher.run(search).await
     }
 
-    fn first_matches<const N: usize>(
+    pub(super) fn first_matches<const N: usize>(
         &self,
         query: &TermQuery,
         after: Index,
@@ -263,17 +263,6 @@ impl Searcher {
         })
         .await
     }
-
-    /// Runs a search of the resolver; `None` if it must be repeated.
-    pub(crate) fn resolve(&self, search: &Search) -> Option<SearchResult> {
-        let source =
-            ResolverSource { searcher: self, recent: RefCell::default(), is_invalid: Cell::default() };
-        match search.run(&source) {
-            Err(ReadError::Cold(_)) => Some(SearchResult::Unavailable),
-            Ok(result) if !source.is_invalid.get() => Some(result),
-            Ok(_) | Err(_) => None,
-        }
-    }
 }
 
 impl Postings for Searcher {
@@ -287,123 +276,5 @@ impl Postings for Searcher {
         let found = self.search(query, scan, &mut (LOOKUP_BUDGET + limit * BUDGET_PER_MATCH))?;
         let through = found.resume_at.map_or(range.through, |next| Index(next).previous());
         Ok((found.indexes.into_iter().map(Index).collect(), through))
-    }
-}
-
-/// The log as one search of the resolver sees it.
-struct ResolverSource<'a> {
-    searcher: &'a Searcher,
-    /// The entries that were last read from the slots, and the index of the first.
-    recent: RefCell<(Index, Vec<LogEntry>)>,
-    /// Whether the table of tombstones could not be used.
-    is_invalid: Cell<bool>,
-}
-
-impl ResolverSource<'_> {
-    /// Requests the entry's block, and never waits for it: the other searches of the batch would wait too.
-    fn evicted_entry(&self, file: &HistoryFile, index: Index) -> Result<Option<LogEntry>, ReadError> {
-        let view = &self.searcher.view;
-        let Some(bytes) = view.read_file(file, |reader| evicted_block(reader, index))? else {
-            return view.sealed_entry(index);
-        };
-        let read = view.handle.history_store().cold().read(file, bytes);
-        match read.try_get() {
-            Some(Ok(block)) => view.read_file(file, |reader| {
-                reader.with_source(Arc::new(move |_| Some(block.clone()))).entry(index)
-            }),
-            None if read.age() < COLD_TIMEOUT => Err(ReadError::Pending),
-            _ => Err(ColdError::Busy.into()),
-        }
-    }
-
-    fn unsealed_entry(&self, index: Index) -> Result<Option<LogEntry>, ReadError> {
-        let (first, entries) = &mut *self.recent.borrow_mut();
-        let end = first.plus(entries.len() as u64);
-        if (*first..end).contains(&index) {
-            return Ok(Some(entries[(index.0 - first.0) as usize].clone()));
-        }
-        // Read ahead only if this entry closely follows the last read. Most searches need a single entry.
-        let is_sequential = (end..end.plus(READ_AHEAD.entries as u64 / 8)).contains(&index);
-        let bounds = if is_sequential { READ_AHEAD } else { PageSize::ONE };
-        let view = &self.searcher.view;
-        view.check_slots(index)?;
-        *entries = view.slot_result(index, view.handle.blocking_entries(index, self.through(), bounds))?;
-        *first = index;
-        Ok(entries.first().cloned())
-    }
-}
-
-impl Source for ResolverSource<'_> {
-    type Error = ReadError;
-
-    fn hasher(&self) -> TermHasher {
-        self.searcher.view.handle.hasher()
-    }
-
-    fn through(&self) -> Index {
-        self.searcher.through
-    }
-
-    fn change_count(&self) -> u64 {
-        self.searcher.view.history.manifest.change_count
-    }
-
-    fn first_match(
-        &self,
-        query: &TermQuery,
-        after: Index,
-        budget: &mut usize,
-    ) -> Result<FirstMatch, ReadError> {
-        self.searcher.first_matches(query, after, budget).map(|[first]| first)
-    }
-
-    fn first_two_matches(
-        &self,
-        query: &TermQuery,
-        after: Index,
-        budget: &mut usize,
-    ) -> Result<[FirstMatch; 2], ReadError> {
-        self.searcher.first_matches(query, after, budget)
-    }
-
-    fn is_remote(&self, index: Index) -> bool {
-        self.searcher.view.evicted_file(index).is_some()
-    }
-
-    fn tombstone(&self, index: Index) -> Result<Option<Entry>, ReadError> {
-        let view = &self.searcher.view;
-        let Some(file) = view.evicted_file(index) else {
-            return Ok(self.entry(index)?.filter(Entry::is_tombstone));
-        };
-        let newest = view.read_file(file, |reader| reader.tombstones(index).next().transpose())?;
-        Ok(newest.filter(|(at, _)| *at == index).map(|(_, entry)| entry))
-    }
-
-    fn has_tag(&self, index: Index, tag: &str) -> Result<bool, ReadError> {
-        let view = &self.searcher.view;
-        let file = view.evicted_file(index).ok_or(ReadError::Pending)?;
-        let stream = view.read_file(file, |reader| reader.streams(tag).next().transpose())?;
-        Ok(stream.is_some_and(|stream| stream.tag == tag && stream.entries > 0 && stream.last >= index))
-    }
-
-    fn entry(&self, index: Index) -> Result<Option<Entry>, ReadError> {
-        let view = &self.searcher.view;
-        let logged = if let Some(file) = view.evicted_file(index) {
-            self.evicted_entry(file, index)?
-        } else if index <= view.history.manifest.sealed_through {
-            view.sealed_entry(index)?
-        } else {
-            self.unsealed_entry(index)?
-        };
-        Ok(logged.map(|logged| logged.entry))
-    }
-
-    fn view(&self, index: Index, entry: Entry) -> Option<Entry> {
-        let Ok(visible) = self.searcher.view.visible(index, entry) else {
-            // This method cannot fail, so `resolve` discards the search's result instead.
-            self.is_invalid.set(true);
-            return None;
-        };
-        visible
     }
 }

@@ -31,6 +31,18 @@ pub(crate) enum ReadError {
     /// As `Compacted`, but rules keep other entries there, so a client must not continue at `first` by itself.
     #[error("some entries before index {first} were removed")]
     Incomplete { first: Index },
+    /// A reader's copy is out of date, and what would bring it up to date is gone.
+    #[error(
+        "entries or tombstones up to index {through} were removed before this reader got them: discard what it has built, and begin \
+         again from index 1, or set `retained_only` to accept the gap"
+    )]
+    Missed { through: Index },
+    /// Entries were given up, and no administrator has accepted that for all readers.
+    #[error(
+        "entries up to index {through} were lost with a history file: set `retained_only` to read what remains, or accept the loss \
+         for all readers with `synod admin accept-loss --lost-files`"
+    )]
+    Lost { through: Index },
     /// The view is outdated, or the member has yet to replay a seal or to load its tombstones.
     #[error("this member is catching up with its history: try again, or use another member")]
     Pending,
@@ -52,7 +64,10 @@ impl ReadError {
     fn is_worth_retrying(&self, deadline: Instant) -> bool {
         match self {
             // Removed entries do not come back.
-            ReadError::Compacted { .. } | ReadError::Incomplete { .. } => false,
+            ReadError::Compacted { .. }
+            | ReadError::Incomplete { .. }
+            | ReadError::Missed { .. }
+            | ReadError::Lost { .. } => false,
             // Waiting here would defeat the limit on readers that wait.
             ReadError::Cold(ColdError::Busy) => false,
             ReadError::Cold(_) => Instant::now() + COLD_ATTEMPT < deadline,
@@ -186,8 +201,13 @@ impl ReadView {
             .filter(|file| self.handle.history_store().local_copy(file) == LocalCopy::Tables)
     }
 
-    /// A stored entry as readers see it; `None` if it is gone.
-    pub(super) fn visible(&self, index: Index, entry: Entry) -> Result<Option<Entry>, ReadError> {
+    /// A stored entry as readers see it after the deletions up to `through`; `None` if it is gone.
+    pub(super) fn visible(
+        &self,
+        index: Index,
+        entry: Entry,
+        through: Index,
+    ) -> Result<Option<Entry>, ReadError> {
         if self.is_unchanged_from(index) {
             return Ok(Some(entry));
         }
@@ -199,7 +219,7 @@ impl ReadView {
         if is_view_outdated || may_lack_tombstones {
             return Err(ReadError::Pending);
         }
-        Ok(published.tombstones.view_at(index, entry, self.deletions_through))
+        Ok(published.tombstones.view_at(index, entry, self.deletions_through.min(through)))
     }
 
     /// Stored entries as readers see them.
@@ -212,7 +232,10 @@ impl ReadView {
         }
         let mut remaining = Vec::with_capacity(entries.len());
         for (index, LogEntry { time, entry }) in entries {
-            remaining.extend(self.visible(index, entry)?.map(|entry| (index, LogEntry { time, entry })));
+            remaining.extend(
+                self.visible(index, entry, self.deletions_through)?
+                    .map(|entry| (index, LogEntry { time, entry })),
+            );
         }
         Ok(remaining)
     }

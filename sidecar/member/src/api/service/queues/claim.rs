@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_log::resolver::{ClaimDemand, ClaimStep, Lookahead};
 use synod_log::state_machine::queues::{
-    JobFilter, Lease, QueueAction, QueueReply, Receipt, Scan, Settlement,
+    JobAction, JobFilter, Lease, QueueAction, QueueReply, Receipt, Scan, Settlement,
 };
 use synod_log::{ClusterId, Index, limits};
 use synod_proto::v1::{ClaimRequest, ClaimResponse, Job, Reason};
@@ -250,19 +250,27 @@ impl Claim<'_> {
             deadline = Instant::now()
                 + deadline.saturating_duration_since(Instant::now()).min(state.config.lease) / 2;
         }
-        let read = state.reader(&self.handle, deadline).read(self.context.remote.as_ref(), &indexes).await;
+        let read = state
+            .reader(&self.handle, deadline)
+            .read_for_worker(self.context.remote.as_ref(), &indexes)
+            .await;
         if read.is_err() {
             let release =
                 QueueAction::Settle(leases.iter().map(|lease| lease.receipt).collect(), Settlement::Release);
             // After a failure, their leases expire.
             drop(service.act_on_queue(self.context, self.name, release).await);
         }
-        let mut entries = read?;
+        let (mut entries, ended) = read?;
         let (mut jobs, mut dropped) = (Vec::new(), Vec::new());
         for &Lease { receipt, attempt } in leases {
             match entries.remove(&receipt.index) {
                 None => dropped.push(receipt),
-                entry => jobs.push(Job { entry, attempt, receipt: receipts::format(receipt, self.log) }),
+                entry => jobs.push(Job {
+                    entry,
+                    attempt,
+                    receipt: receipts::format(receipt, self.log),
+                    stream_ended: ended.contains(&receipt.index),
+                }),
             }
         }
         if dropped.is_empty() {
@@ -275,7 +283,7 @@ impl Claim<'_> {
         }
     }
 
-    /// Acknowledges the jobs whose entries were deleted. Those that the grant may not read fail instead, and end as dead
+    /// Cancels the jobs whose entries were deleted. Those that the grant may not read fail instead, and end as dead
     /// letters if that lasts: neither a mistake in the grants nor an outdated access file must finish them.
     async fn settle_undelivered(
         &self,
@@ -303,7 +311,12 @@ impl Claim<'_> {
             settle(denied, Settlement::Retry { delay: None, error }).await?;
         }
         if !deleted.is_empty() {
-            settle(deleted, Settlement::Ack).await?;
+            indexes.retain(|index| !existing.contains_key(index));
+            service
+                .act_on_queue(self.context, self.name, QueueAction::Jobs(JobAction::Cancel, indexes))
+                .await?;
+            // A cancelled job blocks its group until its lease is given back.
+            settle(deleted, Settlement::Release).await?;
         }
         Ok(())
     }

@@ -50,6 +50,7 @@ pub(in crate::api::service) fn from_proto(
         timeout: duration("timeout", wanted.timeout)?.filter(|span| !span.is_zero()).or(default.timeout),
         max_leased: wanted.max_leased.unwrap_or(default.max_leased),
         millirate: wanted.rate.map_or(Ok(default.millirate), millirate)?,
+        runs_redacted: wanted.run_redacted.unwrap_or(default.runs_redacted),
         needs_grant: default.needs_grant,
         grant_version: default.grant_version,
         blocks_on_dead_letter: match v1::OnDeadLetter::try_from(wanted.on_dead_letter) {
@@ -79,5 +80,6 @@ pub(in crate::api::service) fn to_proto(config: QueueConfig) -> v1::QueueConfig 
         max_leased: Some(config.max_leased),
         rate: Some(f64::from(config.millirate) / 1e3),
         on_dead_letter: policy.into(),
+        run_redacted: Some(config.runs_redacted),
     }
 }

@@ -1,4 +1,4 @@
-//! Finds and reads the entries of jobs. An entry that is deleted or redacted is no job, and neither is a tombstone.
+//! Finds and reads the entries of jobs. A scan still takes a job whose deletion awaits its follow-up, but no client gets it.
 
 use super::strays::Strays;
 use crate::api::failure::Result;
@@ -7,10 +7,12 @@ use crate::api::service::read::selection::{Mode, Selection};
 use crate::api::service::scope::Remote;
 use crate::replica::driver::{Handle, PageSize};
 use crate::replica::log_view::{Page, ReadError, ReadView, Scan, Searcher, with_view};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use synod_log::history::Range;
 use synod_log::query::{Query, TermQuery};
-use synod_log::resolver::{JobPage, JobSearch, QueueProgress, TimerPage, TimerSearch, skip_timers};
+use synod_log::resolver::{
+    JobPage, JobSearch, QueueProgress, TimerPage, TimerSearch, has_expired_since, skip_timers,
+};
 use synod_log::state_machine::queues::{JobPosition, Match};
 use synod_log::value::LogEntry;
 use synod_log::{Index, Time};
@@ -37,6 +39,13 @@ pub(super) async fn look_up<T: Send + 'static>(
         }
     };
     Ok(with_view(handle, deadline, attempt).await??)
+}
+
+/// Whether entries are read with the deletions whose follow-up is finished, or with all.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Scan,
+    Delivery,
 }
 
 /// Reads for a queue in one applied state.
@@ -85,7 +94,10 @@ impl<'a> JobReader<'a> {
             let candidates = scan.candidates(&view, terms, self.deadline).await?;
             let _permit = acquire_permit().await;
             let page = scan.read(&view, candidates).await?.within_match_budget(self.query_terms()).await;
-            Ok((self.jobs_among(&view.hide_deleted(page.entries)?), page.through))
+            Ok((
+                self.jobs_among(&view.at(self.queue.deletions_through).hide_deleted(page.entries)?),
+                page.through,
+            ))
         };
         let (jobs, index) = with_view(self.handle, self.deadline, read).await?;
         Ok(JobPage {
@@ -104,7 +116,7 @@ impl<'a> JobReader<'a> {
         while bytes < PAGE_BYTES
             && let Some(run) = indexes[done..].chunk_by(Index::lt).next()
         {
-            let (entries, examined) = self.read_some(run).await?;
+            let (entries, examined) = self.read_some(run, Purpose::Scan).await?;
             bytes += entries.iter().map(|(_, logged)| logged.entry.size()).sum::<usize>();
             jobs.extend(self.jobs_among(&entries));
             done += examined;
@@ -145,8 +157,8 @@ impl<'a> JobReader<'a> {
             .collect())
     }
 
-    /// A page of the visible entries at these ascending indexes, and the number of indexes that it covers.
-    async fn read_some(self, indexes: &[Index]) -> Result<(Vec<(Index, LogEntry)>, usize)> {
+    /// A page of the entries at these ascending indexes, and the number of indexes that it covers.
+    async fn read_some(self, indexes: &[Index], purpose: Purpose) -> Result<(Vec<(Index, LogEntry)>, usize)> {
         // The caller matches each page against the queue's query, so other requests get a turn between costly pages.
         let count = indexes.len().min(Page::matchable_entries(self.query_terms()));
         if count < indexes.len() {
@@ -156,7 +168,17 @@ impl<'a> JobReader<'a> {
         let read = |view: ReadView| async move {
             let _permit = acquire_permit().await;
             let (stored, examined) = view.read_at(indexes, PAGE_BYTES).await?;
-            Ok((view.hide_deleted(stored)?, examined))
+            let scanned = view.clone().at(self.queue.deletions_through).hide_deleted(stored)?;
+            if purpose == Purpose::Scan || view.history.deletions.last <= self.queue.deletions_through {
+                return Ok((scanned, examined));
+            }
+            let before = BTreeMap::from_iter(scanned.clone());
+            let mut entries = view.hide_deleted(scanned)?;
+            let QueueProgress { filter, hasher, .. } = self.queue;
+            entries.retain(|(index, after)| {
+                !filter.is_cancelled_by(*index, &before[index].entry, Some(&after.entry), *hasher)
+            });
+            Ok((entries, examined))
         };
         Ok(with_view(self.handle, self.deadline, read).await?)
     }
@@ -169,7 +191,7 @@ impl<'a> JobReader<'a> {
         let indexes = self.drop_withdrawn(indexes, |index| *index).await?;
         let (mut jobs, mut done) = (Vec::new(), 0);
         while done < indexes.len() {
-            let (entries, examined) = self.read_some(&indexes[done..]).await?;
+            let (entries, examined) = self.read_some(&indexes[done..], Purpose::Scan).await?;
             jobs.extend(self.jobs_among(&entries).into_iter().map(|(job, _)| job));
             done += examined;
         }
@@ -182,16 +204,70 @@ impl<'a> JobReader<'a> {
         remote: Option<&Remote>,
         indexes: &[Index],
     ) -> Result<BTreeMap<Index, Entry>> {
-        let Some(last) = indexes.last() else { return Ok(BTreeMap::new()) };
+        Ok(messages(remote, self.read_entries(indexes).await?))
+    }
+
+    /// As [`JobReader::read`], and also those of the jobs that have a stream which has ended since their append.
+    pub(super) async fn read_for_worker(
+        self,
+        remote: Option<&Remote>,
+        indexes: &[Index],
+    ) -> Result<(BTreeMap<Index, Entry>, BTreeSet<Index>)> {
+        let entries = self.read_entries(indexes).await?;
+        let deleted = entries.iter().filter(|(_, logged)| logged.entry.has_left_a_stream());
+        let mut ended = BTreeSet::from_iter(deleted.map(|(index, _)| *index));
+        let messages = messages(remote, entries);
+        let floors = self.handle.applied_history().read().history.removals.floors.clone();
+        let mut streams = Vec::new();
+        for (index, entry) in &messages {
+            streams.extend(
+                entry
+                    .tags
+                    .iter()
+                    .filter(|tag| floors.last_marker(tag) > *index)
+                    .map(|tag| (*index, tag.clone())),
+            );
+        }
+        if !streams.is_empty() {
+            let search = |view: ReadView| expired_jobs(view, streams.clone(), self.deadline);
+            ended.extend(Box::pin(with_view(self.handle, self.deadline, search)).await?);
+        }
+        Ok((messages, ended))
+    }
+
+    async fn read_entries(self, indexes: &[Index]) -> Result<Vec<(Index, LogEntry)>> {
+        let Some(last) = indexes.last() else { return Ok(Vec::new()) };
         self.handle.applied(*last, self.deadline).await?;
         let (mut entries, mut rest) = (Vec::new(), indexes);
         while !rest.is_empty() {
-            let (mut page, examined) = self.read_some(rest).await?;
+            let (mut page, examined) = self.read_some(rest, Purpose::Delivery).await?;
             page.retain(|(index, logged)| self.queue.job(*index, &logged.entry).is_some());
             entries.extend(page);
             rest = &rest[examined..];
         }
-        let selection = Selection::new(remote, Query { items: Vec::new() }, Mode::RetainedOnly);
-        Ok(selection.messages(entries).into_iter().map(|entry| (Index(entry.index), entry)).collect())
+        Ok(entries)
     }
+}
+
+fn messages(remote: Option<&Remote>, entries: Vec<(Index, LogEntry)>) -> BTreeMap<Index, Entry> {
+    let selection = Selection::new(remote, Query { items: Vec::new() }, Mode::RetainedOnly);
+    selection.messages(entries).into_iter().map(|entry| (Index(entry.index), entry)).collect()
+}
+
+/// Those of the jobs whose given stream has expired since.
+async fn expired_jobs(
+    view: ReadView,
+    streams: Vec<(Index, String)>,
+    deadline: Instant,
+) -> Result<Vec<Index>, ReadError> {
+    let search = view.search(view.state_index(Index(0))?, deadline, move |source| {
+        let mut expired = Vec::new();
+        for (index, tag) in streams {
+            if has_expired_since(source, &tag, index)? {
+                expired.push(index);
+            }
+        }
+        Ok(expired)
+    });
+    search.await
 }

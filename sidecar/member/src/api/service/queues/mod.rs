@@ -18,14 +18,29 @@ use super::{RequestContext, Service};
 use crate::api::failure::{self, Result};
 use crate::api::receipts;
 use crate::net::access::{Permission, RateClass};
+use crate::replica::driver::Handle;
+use crate::replica::shared::Shared;
 use status::QueueState;
 use std::collections::BTreeSet;
+use synod_log::resolver::DeletionScan;
 use synod_log::state_machine::Reply;
 use synod_log::state_machine::queues::{JobFilter, QueueAction, QueueOperation, QueueReply, Settlement};
 use synod_log::value::Operation;
 use synod_log::{ApplyError, Index, limits};
 use synod_proto::v1::settle_request::Action;
 use synod_proto::v1::*;
+
+/// The follow-up of deletions that is due, with each queue narrowed to its grant: a tenant must not count the jobs of others.
+pub(super) async fn deletion_scan(shared: &Shared, handle: &Handle) -> Result<Option<DeletionScan>> {
+    let read = handle.inspect(|system| {
+        let states = system.queues().all().iter().map(|(name, queue)| QueueState::new(name, queue, system));
+        Some((DeletionScan::new(system)?, Vec::from_iter(states)))
+    });
+    let Some((mut scan, states)) = read.await?.flatten() else { return Ok(None) };
+    let narrowed = states.into_iter().map(|state| state.within_grant(shared));
+    scan.queues = narrowed.map(|state| (state.name, state.progress)).collect();
+    Ok(Some(scan))
+}
 
 fn unknown_queue(name: &str) -> Box<Failure> {
     Box::new(failure::rejection(&ApplyError::NoSuchQueue { name: name.to_owned() }.into()))
@@ -188,7 +203,8 @@ impl Service {
     ) -> Result<GetQueueResponse> {
         context.check_queue(&name)?;
         let _permit = self.read_permit(context)?;
-        let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
+        let (handle, _) =
+            consistency::read_point_for_jobs(&self.shared, consistency, context.deadline).await?;
         let state =
             QueueState::read(&self.shared, &handle, &name).await?.ok_or_else(|| unknown_queue(&name))?;
         context.check_job_filter(&state.progress.filter)?;
@@ -202,7 +218,7 @@ impl Service {
     ) -> Result<ListQueuesResponse> {
         let _permit = self.read_permit(context)?;
         let (handle, _) =
-            consistency::read_point(&self.shared, request.consistency, context.deadline).await?;
+            consistency::read_point_for_jobs(&self.shared, request.consistency, context.deadline).await?;
         let mut queues = Vec::new();
         let mut states = QueueState::read_all(&self.shared, &handle).await?;
         states.retain(|state| context.may_see(&state.name) && context.may_read_queue(&state.progress.filter));

@@ -39,6 +39,8 @@ pub(super) struct QueueState {
     pub(super) is_suspended: bool,
     /// The first index of the log, if the queue needs earlier entries.
     pub(super) compacted: Option<Index>,
+    /// Whether the cause is a lost history file.
+    has_lost_jobs: bool,
     tracked: u64,
     leased: usize,
     delayed: usize,
@@ -69,6 +71,7 @@ impl QueueState {
     pub(super) fn new(name: &str, queue: &Queue, system: &SystemState) -> QueueState {
         let (jobs, progress) = (&queue.jobs, QueueProgress::new(queue, system));
         let tracked = (jobs.rows().len() - jobs.cancelled() + queue.expedited.len()) as u64 + jobs.blocked();
+        let has_lost_jobs = system.may_have_lost_jobs(queue);
         QueueState {
             name: name.to_owned(),
             config: queue.config.clone(),
@@ -80,8 +83,9 @@ impl QueueState {
             grant_version: None,
             compacted: match queue.check_retained(system.history().manifest.min_reader_position()) {
                 Err(ApplyError::Compacted { first }) => Some(first),
-                _ => None,
+                _ => has_lost_jobs.then(|| system.history().removals.gaps.unaccepted_loss.next()),
             },
+            has_lost_jobs,
             tracked,
             leased: jobs.leased(),
             delayed: jobs.delayed(),
@@ -160,9 +164,16 @@ impl QueueState {
         Some(failure::rejected(v1::Reason::PermissionDenied, message))
     }
 
-    /// Why no job can be claimed, if the queue has exceeded its grant's retention hold.
+    /// Why no job can be claimed, if the queue has exceeded its grant's retention hold or lost a file.
     pub(super) fn compacted_failure(&self) -> Option<v1::Failure> {
         let first = self.compacted?;
+        if self.has_lost_jobs {
+            let message = format!(
+                "the queue may have had jobs in a lost history file, before index {first}: to continue without them, run \
+                 `synod admin accept-loss --lost-files`"
+            );
+            return Some(failure::rejected(v1::Reason::Compacted, message));
+        }
         let message = format!(
             "the queue has exceeded its grant's retention hold, and its jobs before index {first} were \
              removed: delete it and create it again"

@@ -11,6 +11,8 @@ use tokio::time::Instant;
 
 /// Upper limit for the staleness that a caller may allow.
 const MAX_STALENESS: Duration = Duration::from_secs(30 * 24 * 3_600);
+/// The longest time for which a read waits for the follow-up of a deletion.
+const FOLLOW_UP_WAIT: Duration = Duration::from_secs(2);
 
 /// Waits until this member is as fresh as requested; linearizable is the default. Returns the last index
 /// applied by then, up to which the caller may read.
@@ -37,5 +39,31 @@ pub(crate) async fn read_point(
         }
     };
     let last = point?;
+    Ok((handle, last))
+}
+
+/// Waits briefly until the deletions up to `deletion` have their redaction markers and cancellations, which usually takes one
+/// commit. Returns the last applied index.
+pub(crate) async fn wait_for_follow_up(handle: &Handle, deletion: Index, deadline: Instant) -> Index {
+    let now = Instant::now();
+    let until = now + FOLLOW_UP_WAIT.min(deadline.saturating_duration_since(now) / 2);
+    let mut history = handle.watch_history();
+    let last_marker = async {
+        let followed = history.wait_for(|history| history.removals.followed.through >= deletion).await;
+        followed.map_or(Index(0), |history| history.removals.last_redaction_marker)
+    };
+    let last_marker = tokio::time::timeout_at(until, last_marker).await.unwrap_or_default();
+    handle.applied(last_marker, deadline).await.unwrap_or_else(|_| handle.position().index)
+}
+
+/// As [`read_point`], for a request that reports on jobs: those of the deletions before it are usually cancelled by then.
+pub(crate) async fn read_point_for_jobs(
+    shared: &Shared,
+    consistency: Option<Consistency>,
+    deadline: Instant,
+) -> Result<(Handle, Index)> {
+    let (handle, _) = read_point(shared, consistency, deadline).await?;
+    let deletion = handle.applied_history().read().history.deletions.last;
+    let last = wait_for_follow_up(&handle, deletion, deadline).await;
     Ok((handle, last))
 }

@@ -10,8 +10,9 @@ use crate::replica::log_view::{Page, ReadError, ReadView, Scan};
 use std::sync::{Arc, OnceLock};
 use synod_index::Direction;
 use synod_log::Index;
+use synod_log::history::Footprint;
 use synod_log::query::{Query, TermQuery};
-use synod_log::state_machine::history::History;
+use synod_log::resolver::{ResumeToken, StateFilter};
 use synod_log::value::LogEntry;
 use synod_proto::v1;
 use tokio::time::Instant;
@@ -19,7 +20,7 @@ use tokio::time::Instant;
 /// What a reader accepts of removals (docs: socket.md, "Reading after retention").
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::api) enum Mode {
-    /// Accepts the gaps that rules and deletions leave, because somebody has asked for those, but not those of the default retention.
+    /// Accepts what rules and deletions removed before it began, but no loss, and no gap of the default retention.
     Default,
     /// Accepts every gap.
     RetainedOnly,
@@ -42,9 +43,14 @@ impl Mode {
 
 /// What one reader asks for, within its grant.
 pub(in crate::api) struct Selection {
-    query: Query,
+    pub(super) query: Query,
     terms: OnceLock<TermQuery>,
+    footprint: OnceLock<Footprint>,
     mode: Mode,
+    /// Whether it also gets the entries of [`Query::matches_notice`].
+    has_notices: bool,
+    /// What a feed has seen, if it must learn of later removals.
+    pub(super) feed: Option<ResumeToken>,
     /// Set if it limits the categories that the reader may see.
     grant: Option<Arc<Grant>>,
 }
@@ -54,7 +60,19 @@ impl Selection {
     pub(in crate::api) fn new(remote: Option<&Remote>, query: Query, mode: Mode) -> Selection {
         let grant =
             remote.filter(|remote| remote.readable().is_some()).map(|remote| remote.principal.grant.clone());
-        Selection { terms: OnceLock::new(), query, mode, grant }
+        Selection {
+            terms: OnceLock::new(),
+            footprint: OnceLock::new(),
+            query,
+            mode,
+            has_notices: false,
+            feed: None,
+            grant,
+        }
+    }
+
+    pub(in crate::api) fn with_notices(self, has_notices: bool) -> Selection {
+        Selection { has_notices: has_notices && self.mode != Mode::Raw, ..self }
     }
 
     /// Validates and authorizes a request.
@@ -78,6 +96,9 @@ impl Selection {
     pub(super) fn terms(&self, handle: &Handle) -> &TermQuery {
         static ALL: TermQuery = Query { items: Vec::new() };
         match handle.final_hasher() {
+            Some(hasher) if self.has_notices => {
+                self.terms.get_or_init(|| self.query.terms(hasher).with_notices())
+            }
             Some(hasher) => self.terms.get_or_init(|| self.query.terms(hasher).with_tombstones()),
             None => &ALL,
         }
@@ -87,62 +108,96 @@ impl Selection {
         !self.query.matches_all()
     }
 
-    /// The lowest index at which this reader can start now.
-    pub(in crate::api) fn first_index(&self, handle: &Handle) -> Index {
-        let history = handle.applied_history().read().history.clone();
-        self.first_in(&history)
+    /// The names in the query. Only for a log that has had entries, and so has its hash function.
+    fn footprint(&self, view: &ReadView) -> &Footprint {
+        self.footprint.get_or_init(|| Footprint::of(&self.query, view.handle.hasher()))
     }
 
-    /// Where a reader starts that asks for all retained entries.
-    pub(in crate::api) fn first_retained(&self, handle: &Handle) -> Index {
-        let history = handle.applied_history().read().history.clone();
-        if self.would_skip_kept(&history) {
-            // `check_start` rejects this index. An error is better than silently leaving out entries that rules have kept.
-            return history.manifest.min_reader_position().next();
+    /// The lowest index at which this reader can start now.
+    pub(in crate::api) fn first_index(&self, handle: &Handle) -> Index {
+        self.first_in(&ReadView::new(handle))
+    }
+
+    /// Where a feed starts that asks for all retained entries.
+    pub(super) fn start_with_retained(&mut self, view: &ReadView) -> Index {
+        let first = self.first_in(view);
+        let has_loss = self.mode == Mode::Default && view.history.removals.gaps.unaccepted_loss > Index(0);
+        if !has_loss && !self.would_skip_kept(view) {
+            return first;
         }
-        self.first_in(&history)
+        // With a query, `check_start` rejects this index. That is better than the rest of a stream without its beginning.
+        if let Some(feed) = self.feed.as_mut().filter(|_| self.query.matches_all()) {
+            feed.accepted = first.previous();
+        }
+        Index(1)
     }
 
     /// Whether rules may have kept entries before the first index at which this reader can start.
-    fn would_skip_kept(&self, history: &History) -> bool {
-        if self.mode != Mode::Default || history.rules.is_empty() {
-            return false;
-        }
-        history.manifest.min_reader_position().next() < self.first_in(history)
+    fn would_skip_kept(&self, view: &ReadView) -> bool {
+        let may_have_earlier = view.history.manifest.empty_through().next() < self.first_in(view);
+        self.mode == Mode::Default && view.history.removals.gaps.has_kept_by_rule && may_have_earlier
     }
 
     /// The lowest index from which the log has no gap that this reader does not accept.
-    ///
-    /// Suppose that a rule keeps the category `order` forever, and the default retention has removed other entries up to index 50.
-    /// A read of `order:9` can start at 1. A read of `cart:7` can start only at 51, because it may have lost entries.
-    pub(in crate::api) fn first_in(&self, History { manifest, rules, .. }: &History) -> Index {
-        match self.mode {
-            Mode::Raw => return manifest.last_changed.next(),
-            Mode::RetainedOnly => return Index(1),
-            Mode::Default => {}
-        }
-        // A log with rules has gaps by design, so a reader of the whole log gets all that remains.
-        if !self.is_filtered() && !rules.is_empty() {
-            return manifest.min_reader_position().next();
-        }
-        let may_have_lost_matches = manifest.last_expired_by_default > Index(0) && !rules.covers(&self.query);
-        if may_have_lost_matches { manifest.last_expired_by_default.next() } else { Index(1) }
+    pub(in crate::api) fn first_in(&self, view: &ReadView) -> Index {
+        let history = &view.history;
+        let missing = match self.mode {
+            Mode::Raw if history.manifest.last_changed > Index(0) => {
+                history.changed_match(self.footprint(view))
+            }
+            Mode::Default if history.manifest.last_expired_by_default > Index(0) => {
+                history.missing_match(self.footprint(view))
+            }
+            _ => Index(0),
+        };
+        missing.next()
+    }
+
+    /// The highest index that the feed misses if it continues at `from`.
+    pub(super) fn feed_gap(&self, view: &ReadView, from: Index) -> Option<Index> {
+        let may_miss = self.mode == Mode::Default && from <= view.history.manifest.last_changed;
+        self.feed.filter(|_| may_miss)?.feed_gap(
+            &view.history,
+            self.footprint(view),
+            from.previous(),
+            self.has_notices,
+        )
     }
 
     /// Fails if this reader would meet a gap that it does not accept, from this index on.
     pub(in crate::api) fn check_start(&self, view: &ReadView, from: Index) -> Result<(), ReadError> {
-        // The common case of a reader near the tail needs no look at the rules.
+        // The common case of a reader near the tail needs no look at the names.
         if from > view.history.manifest.last_changed {
             return Ok(());
         }
-        let first = self.first_in(&view.history);
-        if from >= first {
-            return Ok(());
+        let lost = view.history.removals.gaps.unaccepted_loss;
+        if self.mode == Mode::Default && from <= lost {
+            return Err(ReadError::Lost { through: lost });
         }
-        if self.would_skip_kept(&view.history) {
-            return Err(ReadError::Incomplete { first });
+        let first = self.first_in(view);
+        if from.max(self.feed.unwrap_or_default().accepted.next()) < first {
+            return Err(if self.would_skip_kept(view) {
+                ReadError::Incomplete { first }
+            } else {
+                ReadError::Compacted { first }
+            });
         }
-        Err(ReadError::Compacted { first })
+        self.feed_gap(view, from).map_or(Ok(()), |through| Err(ReadError::Missed { through }))
+    }
+
+    /// The token for the page after `cursor`, of a read at `last`.
+    pub(super) fn resume_token(
+        &self,
+        view: &ReadView,
+        state: Option<&StateFilter>,
+        cursor: Index,
+        last: Index,
+    ) -> String {
+        let token = match state {
+            Some(filter) => filter.resume_token(&self.query, cursor, last),
+            None => self.feed.unwrap_or_else(|| new_feed(view, last)),
+        };
+        token.encode()
     }
 
     /// Returns the first page of a scan, and the permit for its memory. Backwards, it ends at [`Selection::first_in`].
@@ -150,13 +205,15 @@ impl Selection {
         &self,
         view: &ReadView,
         mut scan: Scan,
+        state: Option<&StateFilter>,
         deadline: Instant,
     ) -> Result<(Page, Option<PagePermit>), ReadError> {
         match scan.direction {
             Direction::Forward => self.check_start(view, scan.range.after.next())?,
-            Direction::Backward => {
-                scan.range.after = scan.range.after.max(self.first_in(&view.history).previous())
-            }
+            Direction::Backward => scan.range.after = scan.range.after.max(self.first_in(view).previous()),
+        }
+        if let Some(filter) = state {
+            scan.range.after = scan.range.after.max(filter.start(&self.query.items));
         }
         let limit = scan.bounds.entries;
         loop {
@@ -167,7 +224,7 @@ impl Selection {
             let Page { entries: stored, mut through } =
                 page.within_match_budget(self.query.term_count()).await;
             let is_full = stored.len() >= limit;
-            let mut entries = self.select(view, stored)?;
+            let mut entries = self.select(view, stored, state)?;
             // If all of a small page was hidden, read it again, once, at the default size. Otherwise a read with a limit of 1
             // would take a request for each entry of a deleted stream.
             if entries.is_empty() && is_full && scan.bounds.entries < PAGE.entries {
@@ -188,9 +245,20 @@ impl Selection {
         &self,
         view: &ReadView,
         stored: Vec<(Index, LogEntry)>,
+        state: Option<&StateFilter>,
     ) -> Result<Vec<(Index, LogEntry)>, ReadError> {
         let mut entries = if self.mode == Mode::Raw { stored } else { view.hide_deleted(stored)? };
-        if self.is_filtered() {
+        if let Some(filter) = state {
+            entries.retain(|(index, logged)| filter.matches(&self.query.items, *index, &logged.entry));
+        } else if self.has_notices {
+            // A reader that began after a redaction has never had the payload.
+            let seen = self.feed.unwrap_or_default().seen;
+            entries.retain(|(index, LogEntry { entry, .. })| match entry.redacted_stream() {
+                Some(_) => *index > seen && self.query.matches_notice(entry),
+                None if self.is_filtered() => self.query.matches(entry) || self.query.matches_notice(entry),
+                None => !entry.is_system(),
+            });
+        } else if self.is_filtered() {
             entries.retain(|(_, logged)| self.query.matches(&logged.entry));
         } else if self.mode != Mode::Raw {
             // System entries are only for readers that ask for them, by a query that names their type.
@@ -208,4 +276,15 @@ impl Selection {
         }
         messages
     }
+}
+
+/// The token of a feed that begins with nothing, when the log ends at `last`. The view may be newer than that.
+pub(super) fn new_feed(view: &ReadView, last: Index) -> ResumeToken {
+    ResumeToken::of_feed(&view.history, last.max(view.history.manifest.last_changed))
+}
+
+/// Parses the token in a request; `None` if it is empty.
+pub(super) fn parse_token(text: &str) -> Result<Option<ResumeToken>> {
+    let invalid = || failure::invalid("`resume_token` must be the one of an earlier response, unchanged");
+    (!text.is_empty()).then(|| ResumeToken::decode(text).ok_or_else(invalid)).transpose()
 }

@@ -1,7 +1,7 @@
 //! Subscriptions: entries from a position on, then new ones as they are applied.
 
 use super::pages::{self, PAGE, PagePermit};
-use super::selection::Selection;
+use super::selection::{Selection, new_feed, parse_token};
 use super::{consistency, time_search};
 use crate::api::failure::{self, Result, ensure_active};
 use crate::api::service::permits::Permit;
@@ -12,6 +12,7 @@ use crate::replica::tag_index::MatchWatch;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::history::Range;
+use synod_log::resolver::ResumeToken;
 use synod_log::{Index, Time};
 use synod_proto::Timestamp;
 use synod_proto::v1::subscribe_request::{End, Start};
@@ -37,6 +38,8 @@ pub(crate) struct Subscription {
     next: Index,
     selection: Selection,
     format: Format,
+    /// Sent with the first message, and empty afterwards.
+    resume_token: String,
     /// `through` of the last message.
     reported: Index,
     /// The last requested index.
@@ -82,7 +85,7 @@ impl Subscription {
     pub(in crate::api) async fn begin(
         shared: Arc<Shared>,
         request: SubscribeRequest,
-        selection: Selection,
+        mut selection: Selection,
         format: Format,
         permit: Permit,
         deadline: Instant,
@@ -97,29 +100,24 @@ impl Subscription {
         } else {
             handle.position().index
         };
+        if request.notices && matches!(request.end, Some(End::Tail(_))) {
+            last = last.max(wait_for_markers(&handle, deadline).await?);
+        }
         let not_before = match &request.start {
             Some(Start::Time(time)) => Some(parse_time(time)?),
             _ => None,
         };
-        let next = match request.start {
-            Some(Start::From(0)) | None => {
-                let message =
-                    "indexes begin at 1: subscribe from 1, or from the first entry that is retained";
-                return Err(failure::rejected(Reason::Index, message).into());
+        let next = Box::pin(find_start(&handle, &request, &mut selection, last, deadline)).await?;
+        if matches!(request.start, Some(Start::Consumer(_))) {
+            // Another owner may have moved it since the tail was read.
+            last = last.max(next.previous());
+        }
+        if request.seen.is_some() {
+            // Over HTTP, this gives the response an error status.
+            if let Some(through) = selection.feed_gap(&ReadView::new(&handle), next) {
+                return Err(ReadError::Missed { through }.into());
             }
-            Some(Start::From(index)) => Index(index),
-            Some(Start::FirstRetained(_)) => selection.first_retained(&handle),
-            Some(Start::Now(_)) => last.next(),
-            Some(Start::Consumer(name)) => {
-                // Another owner may have moved it since the tail was read.
-                let done = consumer_position(&handle, &name).await?;
-                last = last.max(done);
-                done.next()
-            }
-            Some(Start::Time(_)) => time_search::index_at(&handle, not_before.unwrap_or_default(), deadline)
-                .await?
-                .max(selection.first_retained(&handle)),
-        };
+        }
         let until = match request.end {
             None => None,
             Some(End::Until(index)) => Some(Index(index)),
@@ -134,6 +132,7 @@ impl Subscription {
             next,
             // Encoded pages are shared between subscribers, so they cannot be filtered by a query or a time.
             format: if not_before.is_some() || selection.is_filtered() { Format::Entries } else { format },
+            resume_token: selection.feed.unwrap_or_default().encode(),
             selection,
             reported: next.previous(),
             until,
@@ -196,7 +195,12 @@ impl Subscription {
 
     fn response(&mut self, entries: Vec<Entry>, event: Option<Event>) -> SubscribeResponse {
         (self.reported, self.last_message) = (self.next.previous(), Instant::now());
-        SubscribeResponse { entries, through: self.reported.0, event }
+        SubscribeResponse {
+            entries,
+            through: self.reported.0,
+            resume_token: std::mem::take(&mut self.resume_token),
+            event,
+        }
     }
 
     /// A message without entries.
@@ -245,7 +249,7 @@ impl Subscription {
             }
         }
         let (page, permit) =
-            Box::pin(self.selection.page(&view, Scan::forward(range, PAGE), deadline)).await?;
+            Box::pin(self.selection.page(&view, Scan::forward(range, PAGE), None, deadline)).await?;
         Ok((self.selection.messages(page.entries), page.through, permit))
     }
 
@@ -279,6 +283,58 @@ impl Subscription {
         }
         step
     }
+}
+
+/// Finds the first index of a subscription, in a log that ends at `last`, and records in its selection what it has seen.
+async fn find_start(
+    handle: &Handle,
+    request: &SubscribeRequest,
+    selection: &mut Selection,
+    last: Index,
+    deadline: Instant,
+) -> Result<Index> {
+    let view = ReadView::new(handle);
+    let at = |seen| Some(ResumeToken::of_feed(&view.history, seen));
+    let requested = parse_token(&request.resume_token)?.or_else(|| at(Index(request.seen?)));
+    selection.feed = Some(requested.unwrap_or_else(|| new_feed(&view, last)));
+    Ok(match &request.start {
+        Some(Start::From(0)) | None => {
+            let message = "indexes begin at 1: subscribe from 1, or from the first entry that is retained";
+            return Err(failure::rejected(Reason::Index, message).into());
+        }
+        Some(Start::From(index)) => Index(*index),
+        Some(Start::FirstRetained(_)) => selection.start_with_retained(&view),
+        Some(Start::Now(_)) => last.next(),
+        Some(Start::Consumer(name)) => {
+            let done = consumer_position(handle, name).await?;
+            if requested.is_none() && done > Index(0) {
+                // The consumer is intact, so a gap after its position is from before it was put there.
+                selection.feed = at(done);
+                selection.feed = at(selection.feed_gap(&view, done.next()).unwrap_or(done));
+            }
+            done.next()
+        }
+        Some(Start::Time(time)) => {
+            let index = time_search::index_at(handle, parse_time(time)?, deadline).await?;
+            index.max(selection.start_with_retained(&ReadView::new(handle)))
+        }
+    })
+}
+
+/// An applied index up to which the log has the redaction markers of all erasures so far.
+async fn wait_for_markers(handle: &Handle, deadline: Instant) -> Result<Index> {
+    let removals = || handle.applied_history().read().history.removals.clone();
+    let erasure = removals().last_erasure;
+    consistency::wait_for_follow_up(handle, erasure, deadline).await;
+    let now = removals();
+    if now.followed.through < erasure {
+        return Err(failure::rejected(
+            Reason::Behind,
+            "the leader has yet to append the markers of an erasure: retry",
+        )
+        .into());
+    }
+    Ok(handle.applied(now.last_redaction_marker, deadline).await?)
 }
 
 /// Waits until entry `next` is applied and, with a filter, until there may be a match or `bound` is applied. Returns the

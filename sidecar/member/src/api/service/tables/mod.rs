@@ -1,6 +1,5 @@
 //! Tables: the last entries of a category's streams (docs: decisions/0169).
 
-mod erasures;
 mod rows;
 mod watch;
 
@@ -13,14 +12,18 @@ use crate::api::failure::{self, Result};
 use crate::net::access::is_category;
 use crate::net::connections::ResponseMemory;
 use crate::replica::driver::Handle;
-use crate::replica::log_view::NameKind;
+use crate::replica::log_view::{NameKind, ReadError};
 use rows::RowReader;
 use std::sync::Arc;
+use std::time::Duration;
 use synod_log::{Index, limits};
 use synod_proto::v1::*;
+use tokio::time::Instant;
 
 /// Largest number of keys in one request.
 const MAX_KEYS: usize = 256;
+/// Timeout of the check for a new rule. The deadline of an append's stream may have passed long ago.
+const RULE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The beginning of the tags of a table's keys with this prefix.
 fn tag_prefix(table: &str, prefix: &str) -> Result<String> {
@@ -50,10 +53,34 @@ fn check_complete(handle: &Handle, table: &str) -> Result<()> {
     if first <= Index(1) {
         return Ok(());
     }
+    if let through @ Index(1..) = handle.applied_history().read().history.removals.gaps.unaccepted_loss {
+        return Err(ReadError::Lost { through }.into());
+    }
     let message = format!(
-        "the default retention may have removed rows of this table: add the retention rule {{category: {table}, keepLast: 1}}"
+        "the default retention may have removed rows of this table: add the retention rule {{category: {table}, keepLast: 1}}, \
+         and then run `synod admin accept-loss --category {table}`"
     );
     Err(Failure { first_index: Some(first.0), ..failure::rejected(Reason::Compacted, message) }.into())
+}
+
+/// Fails if the default retention would remove the rows of this table, so that the first put says what is missing.
+pub(super) async fn check_protected(handle: &Handle, table: &str) -> Result<()> {
+    let prefix = tag_prefix(table, "")?;
+    let is_protected = || {
+        let has_rule = handle.applied_history().read().history.removals.floors.stream_rule(&prefix).is_some();
+        has_rule || handle.summary().settings.is_none_or(|settings| settings.retention == Default::default())
+    };
+    if is_protected() {
+        return Ok(());
+    }
+    // The rule may have been set through another member a moment ago.
+    handle.read_point(synod_paxos::Consistency::Linearizable, Instant::now() + RULE_TIMEOUT).await?;
+    if is_protected() {
+        return Ok(());
+    }
+    Err(failure::invalid(format!(
+        "the default retention would remove the rows of this table: add the retention rule {{category: {table}, keepLast: 1}}"
+    )))
 }
 
 fn memory(rows: &[Row], permit: Permit) -> ResponseMemory {

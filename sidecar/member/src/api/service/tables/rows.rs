@@ -76,14 +76,8 @@ impl RowReader<'_> {
         Ok(GetRowsResponse { rows: Vec::new(), through: self.read_point.0 })
     }
 
-    /// `keepLast` may have removed the value at the read point, but only for a sealed one.
-    fn through(&self, view: &ReadView) -> Result<Index, ReadError> {
-        let through = self.read_point.max(view.history.manifest.sealed_through);
-        if through <= self.handle.position().index { Ok(through) } else { Err(ReadError::Pending) }
-    }
-
     async fn search(&self, view: ReadView, tags: &[String]) -> Result<Batch, ReadError> {
-        let through = self.through(&view)?;
+        let through = view.state_index(self.read_point)?;
         let view = view.at(through);
         let queries = tags.iter().map(|tag| TermQuery::of(self.handle.hasher().tag(tag))).collect();
         let last = Searcher::last_matches(&view, queries, through, self.deadline).await?;
@@ -110,11 +104,11 @@ impl RowReader<'_> {
     async fn scan(&self, tag: &str) -> Result<GetRowsResponse> {
         let selection = &selection(tag.to_owned(), Mode::RetainedOnly)?;
         let scan = |view: ReadView| async move {
-            let through = self.through(&view)?;
+            let through = view.state_index(self.read_point)?;
             let (view, mut range) = (view.at(through), Range { after: Index(0), through });
             while Instant::now() < self.deadline {
                 let scan = Scan { range, direction: Direction::Backward, bounds: PAGE };
-                let (page, _) = selection.page(&view, scan, self.deadline).await?;
+                let (page, _) = selection.page(&view, scan, None, self.deadline).await?;
                 if !page.entries.is_empty() || page.through <= Index(1) {
                     return Ok(GetRowsResponse {
                         rows: vec![row(tag, page.entries.first())],

@@ -1,6 +1,5 @@
 //! The watch of a table: note the tail, list the rows up to it, and subscribe from there.
 
-use super::erasures::ErasureSearch;
 use super::{at_least, rows};
 use crate::api::failure::{self, Result};
 use crate::api::service::permits::Permit;
@@ -9,16 +8,13 @@ use crate::api::service::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_con
 use crate::api::service::read::selection::Mode;
 use crate::api::service::read::subscription::{Format, Subscription};
 use crate::api::service::{RequestContext, ResponseStream, Service};
-use crate::replica::driver::Handle;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::Index;
-use synod_log::history::Range;
 use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::subscribe_response::Event;
 use synod_proto::v1::{
-    Entry, Failure, ListRowsRequest, Reason, Row, SubscribeRequest, Tombstone, WatchTableRequest,
-    WatchTableResponse,
+    Entry, ListRowsRequest, Reason, Row, SubscribeRequest, Tombstone, WatchTableRequest, WatchTableResponse,
 };
 use tokio::time::Instant;
 
@@ -34,7 +30,6 @@ enum Phase {
 struct Watcher {
     service: Arc<Service>,
     context: RequestContext,
-    handle: Handle,
     table: String,
     prefix: String,
     /// The subscription has delivered every change up to this index.
@@ -96,8 +91,8 @@ impl Watcher {
 
     async fn subscribe(&self, permit: Permit) -> Result<Phase> {
         let start = Some(Start::From(self.position.0.saturating_add(1)));
-        let request = SubscribeRequest { start, ..SubscribeRequest::default() };
-        let selection = rows::selection(format!("{}:*", self.table), Mode::Default)?;
+        let request = SubscribeRequest { start, seen: Some(self.position.0), ..SubscribeRequest::default() };
+        let selection = rows::selection(format!("{}:*", self.table), Mode::Default)?.with_notices(true);
         let (shared, deadline) = (self.service.shared.clone(), self.context.deadline);
         let subscription = Subscription::begin(shared, request, selection, Format::Entries, permit, deadline);
         Ok(Phase::Following(Box::new(subscription.await?)))
@@ -105,9 +100,11 @@ impl Watcher {
 
     async fn receive(&mut self, subscription: &mut Subscription) -> Result<()> {
         let message = subscription.message().await?.ok_or_else(failure::stopping)?.response;
-        Box::pin(self.check_erasures(Index(message.through))).await?;
-        // After the read, so that no purge comes between the two.
-        self.check_tombstones()?;
+        // A redacted row keeps its version, so the change cannot be sent as a row.
+        if message.entries.iter().any(|entry| entry.redaction_marker && self.keys(entry).next().is_some()) {
+            let message = "an erasure has redacted rows: discard the copy, and watch without `after`";
+            return Err(failure::rejected(Reason::Compacted, message).into());
+        }
         self.position = Index(message.through);
         self.is_complete |= matches!(message.event, Some(Event::CaughtUp(_)));
         self.unsent = message.entries.iter().flat_map(|entry| self.changes(entry)).collect();
@@ -115,7 +112,6 @@ impl Watcher {
     }
 
     fn changes(&self, entry: &Entry) -> Vec<Row> {
-        let keys = entry.tags.iter().filter_map(|tag| tag.strip_prefix(&self.table)?.strip_prefix(':'));
         let row = |key: &str| Row {
             key: key.to_owned(),
             value: entry.payload.clone(),
@@ -123,34 +119,12 @@ impl Watcher {
             time: entry.time,
             deleted: entry.tombstone() != Tombstone::Unspecified,
         };
-        keys.filter(|key| !key.is_empty() && key.starts_with(&self.prefix)).map(row).collect()
+        self.keys(entry).map(row).collect()
     }
 
-    /// Fails if the client's copy may have a value that was erased after the position.
-    async fn check_erasures(&self, through: Index) -> Result<()> {
-        let Watcher { handle, table, prefix, .. } = self;
-        let search = ErasureSearch { handle, table, prefix, deadline: Instant::now() + PAGE_TIMEOUT };
-        if !search.may_have_redacted(Range { after: self.position, through }).await? {
-            return Ok(());
-        }
-        let message = "an erasure has redacted rows: discard the copy, and watch without `after`";
-        Err(Failure { first_index: Some(through.next().0), ..failure::rejected(Reason::Compacted, message) }
-            .into())
-    }
-
-    /// Fails if a purge may have dropped a tombstone after the position.
-    fn check_tombstones(&self) -> Result<()> {
-        let history = self.handle.applied_history().read().history.clone();
-        let purging = history.deletions.purge.map(|purge| purge.target.min(history.manifest.last_changed));
-        let dropped = history.manifest.purged_through.max(purging.unwrap_or_default());
-        if self.position >= dropped {
-            return Ok(());
-        }
-        let message = format!(
-            "the deletions up to index {dropped} are purged: discard the copy, and watch without `after`"
-        );
-        Err(Failure { first_index: Some(dropped.next().0), ..failure::rejected(Reason::Compacted, message) }
-            .into())
+    fn keys<'a>(&self, entry: &'a Entry) -> impl Iterator<Item = &'a str> {
+        let keys = entry.tags.iter().filter_map(|tag| tag.strip_prefix(&self.table)?.strip_prefix(':'));
+        keys.filter(|key| !key.is_empty() && key.starts_with(&self.prefix))
     }
 }
 
@@ -162,14 +136,17 @@ impl Service {
     ) -> Result<ResponseStream<WatchTableResponse>> {
         context.check_table(&table, &prefix)?;
         let permit = self.subscriber_permit(context)?;
-        let (handle, position) = match after {
-            Some(after) => (self.shared.handle(), Index(after)),
-            None => consistency::read_point(&self.shared, None, context.deadline).await?,
+        let position = match after {
+            Some(after) => Index(after),
+            None => {
+                // A marker that comes after the list would reset the watch, although the list has the redacted rows.
+                let (handle, _) = consistency::read_point(&self.shared, None, context.deadline).await?;
+                let erasure = handle.applied_history().read().history.removals.last_erasure;
+                consistency::wait_for_follow_up(&handle, erasure, context.deadline).await
+            }
         };
         let (service, context, is_complete) = (self.clone(), context.clone(), after.is_some());
-        let watcher =
-            Watcher { service, context, handle, table, prefix, position, is_complete, unsent: Vec::new() };
-        watcher.check_tombstones()?;
+        let watcher = Watcher { service, context, table, prefix, position, is_complete, unsent: Vec::new() };
         let phase = if is_complete {
             watcher.subscribe(permit).await?
         } else {

@@ -1,0 +1,98 @@
+//! The log time of appends, precise enough for a TTL.
+//!
+//! The [`Timeline`](super::Timeline) has only snapshot points, which are too costly to take every second. This is a second, denser
+//! exponential histogram. An entry takes the time of the last append in its bucket, so it can look younger than it is, but never
+//! older. With `maxAge: 10m` it looks younger by at most 12 s, and a year of appends takes about a thousand buckets.
+
+use super::stored::stored;
+use crate::types::Index;
+use crate::violation::{Violation, ensure};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+/// A bucket spans at most this long, or one part in [`BUCKETS_PER_AGE`] of its age if that is longer.
+const MIN_SPAN: Duration = Duration::from_millis(500);
+const BUCKETS_PER_AGE: u32 = 50;
+
+/// The entries after those of the previous bucket, and the log times of the first and the last of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Bucket {
+    through: Index,
+    first: Duration,
+    last: Duration,
+}
+stored!(Bucket: through, first, last);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ages {
+    buckets: Vec<Bucket>,
+}
+stored!(Ages: buckets);
+
+impl Ages {
+    /// Records that the entries up to `through` are appended at log time `now`.
+    pub(crate) fn record(&mut self, through: Index, now: Duration) {
+        if let Some(newest) = self.buckets.last_mut()
+            && now <= newest.first + MIN_SPAN
+        {
+            newest.through = through;
+            inject!(AgeOfFirstInBucket, return);
+            newest.last = now;
+            return;
+        }
+        self.buckets.dedup_by(|later, earlier| {
+            let allowed_span = now.saturating_sub(later.last) / BUCKETS_PER_AGE;
+            let is_merged = later.last <= earlier.first + allowed_span;
+            if is_merged {
+                (earlier.through, earlier.last) = (later.through, later.last);
+            }
+            is_merged
+        });
+        self.buckets.push(Bucket { through, first: now, last: now });
+    }
+
+    fn count_older(&self, age: Duration, now: Duration) -> usize {
+        self.buckets.partition_point(|bucket| bucket.last + age <= now)
+    }
+
+    /// The entries up to this index have reached `age`.
+    pub(crate) fn cutoff(&self, age: Duration, now: Duration) -> Index {
+        self.buckets[..self.count_older(age, now)].last().map_or(Index(0), |bucket| bucket.through)
+    }
+
+    /// The log time at which the cutoff rises next; `None` if all entries have reached `age`.
+    pub(crate) fn next_cutoff(&self, age: Duration, now: Duration) -> Option<Duration> {
+        Some(self.buckets.get(self.count_older(age, now))?.last + age)
+    }
+
+    pub(crate) fn check_invariants(&self, last_index: Index, now: Duration) -> Result<(), Violation> {
+        let indexes = self.buckets.iter().map(|bucket| bucket.through).chain([last_index]);
+        let times = self.buckets.iter().flat_map(|bucket| [bucket.first, bucket.last]).chain([now]);
+        ensure!(
+            "ages",
+            indexes.is_sorted() && times.is_sorted(),
+            "they are out of order, or after the end of the log"
+        );
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cutoff_is_never_early_and_at_most_a_fiftieth_late() {
+        let mut ages = Ages::default();
+        for second in 1..=10_000_u64 {
+            let now = Duration::from_secs(second);
+            ages.record(Index(second), now);
+            for age in [1, 60, 600, 7_200] {
+                let (exact, found) =
+                    (second.saturating_sub(age), ages.cutoff(Duration::from_secs(age), now).0);
+                assert!(found <= exact && exact - found <= age / 50, "{found} for {exact} at the age {age}");
+            }
+        }
+        assert!(ages.buckets.len() < 500, "{}", ages.buckets.len());
+    }
+}

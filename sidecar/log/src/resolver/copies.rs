@@ -1,0 +1,211 @@
+//! Whether a reader's copy is out of date (docs: history.md, "Readers that are behind").
+//!
+//! A projection, a watch, a snapshot and the first pages of a load are all copies. The reader says up to which index its copy was
+//! current, and gets what it has missed, a reset, or an error.
+
+use super::source::{Source, first_matches};
+use super::stream_state::{StateFilter, StreamIndex};
+use crate::entry::SystemEntryKind;
+use crate::history::{Footprint, Range};
+use crate::query::{Query, QueryItem, TermQuery};
+use crate::state_machine::history::History;
+use crate::types::Index;
+use alloc::format;
+use alloc::string::String;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// The number of tombstones that one check examines. With more, the reader is reset.
+const MAX_TOMBSTONES: usize = 4_096;
+
+/// What a reader carries from one page or connection to the next. A forged one harms only its own reader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ResumeToken {
+    /// The reader needs no notice of what happened up to this index.
+    pub seen: Index,
+    /// For a feed, the manifest's `change_count` at its beginning. For a state read, the hash of where its streams begin.
+    stamp: u64,
+    /// The reader has accepted what the default retention removed up to this index.
+    pub accepted: Index,
+}
+
+impl ResumeToken {
+    /// The token of a feed that begins now.
+    pub fn of_feed(history: &History, seen: Index) -> ResumeToken {
+        ResumeToken { seen, stamp: history.manifest.change_count, accepted: Index(0) }
+    }
+
+    /// The text that clients get.
+    pub fn encode(&self) -> String {
+        format!("{:x}.{:x}.{:x}", self.seen.0, self.stamp, self.accepted.0)
+    }
+
+    /// Parses the output of [`ResumeToken::encode`].
+    pub fn decode(text: &str) -> Option<ResumeToken> {
+        let mut numbers = text.splitn(3, '.').map(|part| u64::from_str_radix(part, 16).ok());
+        Some(ResumeToken {
+            seen: Index(numbers.next()??),
+            stamp: numbers.next()??,
+            accepted: Index(numbers.next()??),
+        })
+    }
+
+    /// The highest index that a feed may miss if it continues after `cursor`; `None` if it misses nothing.
+    pub fn feed_gap(
+        &self,
+        history: &History,
+        names: &Footprint,
+        cursor: Index,
+        has_notices: bool,
+    ) -> Option<Index> {
+        let removed = history.removed_match(names, has_notices);
+        if removed > cursor.max(self.seen) {
+            return Some(removed);
+        }
+        inject!(CatchUpMissesRemovals, return None);
+        // A reader that is catching up accepts what was gone when it began. But it may have a stream's first entries by now, and
+        // then it must not miss the later ones, or the stream's end.
+        let (gaps, since) = (&history.removals.gaps, Some(self.stamp));
+        let removed = gaps
+            .expired_match(names, since)
+            .max(gaps.dropped_markers(names, has_notices, since).expiry_marker);
+        (cursor > Index(0) && removed > cursor).then_some(removed)
+    }
+}
+
+/// What a reader has of the state of a query: the matches up to an index.
+#[derive(Clone, Copy, Debug)]
+pub enum ReaderCopy {
+    /// The result of an earlier read, which was current at this index.
+    Snapshot(Index),
+    /// The earlier pages of this read.
+    Pages(ResumeToken),
+}
+
+/// Why a reader must discard its copy of a state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reset {
+    /// A deletion or a redaction may have changed it. A new read gives all that it should have.
+    Changed,
+    /// A new read may lack entries that have expired, so it cannot rebuild a snapshot.
+    Expired,
+}
+
+impl StateFilter {
+    /// A hash that changes if expiry hides a match after `cursor`.
+    fn stamp(&self, items: &[QueryItem], cursor: Index) -> u64 {
+        let unread = self.starts(items).into_iter().filter(|start| *start > cursor);
+        unread.fold(0, |hash, start| xxh3_64_with_seed(&start.0.to_le_bytes(), hash))
+    }
+
+    /// The token for the page after `cursor`, of a read that has seen the log up to `seen`.
+    pub fn resume_token(&self, query: &Query, cursor: Index, seen: Index) -> ResumeToken {
+        ResumeToken { seen, stamp: self.stamp(&query.items, cursor), accepted: Index(0) }
+    }
+
+    /// The reset for a copy that a redaction or a deletion may have changed.
+    pub fn reset_after_change(&self, query: &Query) -> Reset {
+        let has_lost_entries = |item: &QueryItem| {
+            let is_shortened = |tag: &String| {
+                self.floors
+                    .of_stream(tag)
+                    .is_some_and(|floor| floor.index > Index(0) || floor.keep_last().is_some())
+            };
+            item.tags.iter().any(is_shortened)
+                || item.types.iter().any(|name| self.type_floor(item, name) > Index(0))
+        };
+        if query.items.iter().any(has_lost_entries) { Reset::Expired } else { Reset::Changed }
+    }
+
+    /// Checks a copy of the matches up to `cursor`. The erasures that the reader must learn of have their markers.
+    ///
+    /// # Errors
+    /// The first error of the source.
+    pub fn check_copy<S: Source>(
+        &self,
+        source: &S,
+        query: &Query,
+        cursor: Index,
+        copy: ReaderCopy,
+    ) -> Result<Option<Reset>, S::Error> {
+        let (seen, misses_entries) = match copy {
+            ReaderCopy::Snapshot(seen) => {
+                (seen, self.starts(&query.items).iter().any(|start| *start > seen.max(cursor)))
+            }
+            ReaderCopy::Pages(token) => (token.seen, token.stamp != self.stamp(&query.items, cursor)),
+        };
+        let since = Range { after: seen, through: source.through() };
+        // An item of only types is a feed. Any deletion could concern it, so a long read of it would never finish.
+        let is_paging = matches!(copy, ReaderCopy::Pages(_));
+        let items = query.items.iter().filter(|item| !is_paging || !item.tags.is_empty());
+        let checked = Query { items: items.cloned().collect() };
+        if !checked.items.is_empty()
+            && let Some(reset) = self.find_change(source, &checked, cursor, since, is_paging)?
+        {
+            return Ok(Some(reset));
+        }
+        inject!(LoadMissesExpiredEntries, misses_entries = false);
+        Ok(misses_entries.then_some(Reset::Expired))
+    }
+
+    /// Looks for a tombstone or a redaction marker in `since`, also among those that were dropped.
+    fn find_change<S: Source>(
+        &self,
+        source: &S,
+        query: &Query,
+        cursor: Index,
+        since: Range,
+        is_paging: bool,
+    ) -> Result<Option<Reset>, S::Error> {
+        let (history, terms) = (source.history(), query.terms(source.hasher()));
+        let only_stream = query.items[0].whole_stream().filter(|_| query.items.len() == 1);
+        match find_end(source, query, &terms, since, is_paging)? {
+            Some(SystemEntryKind::Idle) => return Ok(Some(Reset::Expired)),
+            // All that the copy had is deleted, whether it had expired or not.
+            Some(_) if only_stream.is_some() => return Ok(Some(Reset::Changed)),
+            Some(_) => return Ok(Some(self.reset_after_change(query))),
+            None => {}
+        }
+        let dropped =
+            history.removals.gaps.dropped_markers(&Footprint::of(query, source.hasher()), true, None);
+        if dropped.tombstone.max(dropped.expiry_marker) > since.after {
+            // A tombstone outlives the entries of its stream. So if the copy's last entry is still there, it was another stream's.
+            let is_alive = only_stream.map_or(Ok(false), |tag| StreamIndex { source, tag }.has(cursor))?;
+            if !is_alive {
+                let may_have_expired = dropped.expiry_marker > since.after;
+                return Ok(Some(if may_have_expired {
+                    Reset::Expired
+                } else {
+                    self.reset_after_change(query)
+                }));
+            }
+        }
+        inject!(SnapshotMissesRedaction, return Ok(None));
+        let markers = Range { through: since.through.min(history.removals.last_redaction_marker), ..since };
+        let may_be_redacted = dropped.redaction_marker > since.after
+            || !first_matches(source, &terms.redaction_markers(), markers, 1)?.is_empty();
+        Ok(may_be_redacted.then(|| self.reset_after_change(query)))
+    }
+}
+
+/// The kind of the last tombstone in `since` that concerns the copy.
+fn find_end<S: Source>(
+    source: &S,
+    query: &Query,
+    terms: &TermQuery,
+    since: Range,
+    is_paging: bool,
+) -> Result<Option<SystemEntryKind>, S::Error> {
+    inject!(LoadMissesTombstone, return Ok(None));
+    let range = Range { through: since.through.min(source.history().deletions.last_tombstone), ..since };
+    let found = source.last_matches(&terms.hiding_tombstones(), range, MAX_TOMBSTONES)?;
+    for index in &found {
+        let Some(tombstone) = source.tombstone(*index)? else { continue };
+        let is_named = query.items.iter().flat_map(QueryItem::streams).any(|tag| tombstone.has_tag(tag));
+        // Streams of a category may expire all the time, and the read of a whole category may return expired entries anyway.
+        let is_tolerated = is_paging && !is_named && tombstone.system_kind() == Some(SystemEntryKind::Idle);
+        if !is_tolerated && (query.matches(&tombstone) || query.matches_notice(&tombstone)) {
+            return Ok(tombstone.system_kind());
+        }
+    }
+    Ok((found.len() == MAX_TOMBSTONES).then_some(SystemEntryKind::Idle))
+}

@@ -1,0 +1,216 @@
+//! The steps of the leader's follow-up work, as apply takes them (docs: history.md, "Follow-up work").
+//!
+//! Apply never reads entries, so it cannot know which streams expire or which share entries with an erased one. The leader searches
+//! from a cursor in the replicated state, and proposes a step that advances the cursor together with the markers that it has found. A
+//! step is rejected if the state has changed under its search, so any leader can resume the work, and no step takes effect twice.
+
+use crate::codec::{DecodeError, Reader, Writer};
+use crate::entry::{Entry, JobPosition, SystemEntryKind};
+use crate::history::stored::{Stored, stored};
+use crate::history::{Floor, TimerRelease};
+use crate::state_machine::SystemState;
+use crate::state_machine::outcome::{ApplyError, CommandError};
+use crate::types::Index;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+/// Which cursor of a type or a category an expiry advances.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lane {
+    /// The floor of a type.
+    TypeAge,
+    /// The floor of a category.
+    CategoryAge,
+    /// The search for the idle streams of a category.
+    Idle,
+    /// The search for those whose timers have delayed their end.
+    Timers,
+}
+
+impl Stored for Lane {
+    fn write(&self, w: &mut Writer) {
+        w.u8(*self as u8);
+    }
+
+    fn read(r: &mut Reader) -> Result<Self, DecodeError> {
+        let (all, found) = ([Lane::TypeAge, Lane::CategoryAge, Lane::Idle, Lane::Timers], r.u8()?);
+        all.get(usize::from(found)).copied().ok_or(DecodeError::Unknown { what: "lane", found: found.into() })
+    }
+}
+
+/// How far deletions are followed up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DeletionCursor {
+    /// All deletions up to this index are.
+    pub through: Index,
+    /// A deletion at the next index is followed up for its entries up to this one.
+    pub entry: Index,
+}
+stored!(DeletionCursor: through, entry);
+
+/// One step. `checked` is the last index that its search has seen.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FollowUp {
+    /// Advances a cursor of a type or a category.
+    Expiry {
+        /// The cursor.
+        lane: Lane,
+        /// The type or the category.
+        name: String,
+        /// The version of the floors by which the search has decided.
+        version: u64,
+        /// The new position. Its tick is 0, except for timers.
+        to: JobPosition,
+        /// The end of the search.
+        checked: Index,
+    },
+    /// Advances the cursor of deletions.
+    Deletions {
+        /// The position at which the search began.
+        from: DeletionCursor,
+        /// The new position.
+        to: DeletionCursor,
+        /// The entries that these deletions have redacted.
+        redacted: Vec<Index>,
+        /// The end of the search.
+        checked: Index,
+    },
+}
+
+impl FollowUp {
+    /// The encoded size, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        let mut w = Writer::default();
+        self.write(&mut w);
+        w.finish().len()
+    }
+}
+
+impl Stored for FollowUp {
+    fn write(&self, w: &mut Writer) {
+        w.bool(matches!(self, FollowUp::Expiry { .. }));
+        match self {
+            FollowUp::Expiry { lane, name, version, to, checked } => {
+                lane.write(w);
+                name.write(w);
+                version.write(w);
+                to.write(w);
+                checked.write(w);
+            }
+            FollowUp::Deletions { from, to, redacted, checked } => {
+                from.write(w);
+                to.write(w);
+                redacted.write(w);
+                checked.write(w);
+            }
+        }
+    }
+
+    fn read(r: &mut Reader) -> Result<Self, DecodeError> {
+        if r.bool()? {
+            let (lane, name, version) = (Lane::read(r)?, String::read(r)?, u64::read(r)?);
+            return Ok(FollowUp::Expiry {
+                lane,
+                name,
+                version,
+                to: Stored::read(r)?,
+                checked: Index::read(r)?,
+            });
+        }
+        let (from, to) = (Stored::read(r)?, Stored::read(r)?);
+        Ok(FollowUp::Deletions { from, to, redacted: Stored::read(r)?, checked: Index::read(r)? })
+    }
+}
+
+/// Moves one of the floor's cursors. `next_release` has the timers that are due now.
+fn advance(floor: &mut Floor, lane: Lane, to: JobPosition, next_release: TimerRelease) {
+    match lane {
+        Lane::TypeAge | Lane::CategoryAge => {
+            (floor.age_scanned, floor.index) = (to.index, floor.index.max(to.index))
+        }
+        Lane::Idle => floor.idle_scanned = to.index,
+        Lane::Timers if to < floor.timers.due => floor.timers.scanned = to,
+        Lane::Timers => floor.timers = TimerRelease { scanned: floor.timers.due, ..next_release },
+    }
+}
+
+impl SystemState {
+    /// Whether a deletion lacks its redaction markers, or may have jobs that are not cancelled yet.
+    pub fn has_unfollowed_deletions(&self) -> bool {
+        !self.is_v0_2() && self.history.removals.followed.through < self.history.deletions.last
+    }
+
+    /// Applies a step, and gives its markers their indexes. It fails with [`ApplyError::Recheck`] if its search is out of date.
+    pub(in crate::state_machine) fn follow_up(
+        &mut self,
+        step: &FollowUp,
+        markers: &[Entry],
+    ) -> Result<(), ApplyError> {
+        self.check_writable()?;
+        self.check_step(step, markers)?;
+        let first = self.last_index.next();
+        self.index_entries(first, markers);
+        self.last_index = self.last_index.plus(markers.len() as u64);
+        let next_release =
+            TimerRelease { due: self.due_end().timer, noted_at: self.log_time, ..TimerRelease::default() };
+        let removals = &mut self.history.removals;
+        match step {
+            FollowUp::Expiry { lane, name, to, .. } => {
+                let floors = Arc::make_mut(&mut removals.floors);
+                let rows = if *lane == Lane::TypeAge { &mut floors.types } else { &mut floors.categories };
+                if let Some(floor) = rows.get_mut(name) {
+                    advance(floor, *lane, *to, next_release);
+                }
+                for (index, tag) in (first.0..).map(Index).zip(markers.iter().flat_map(Entry::tags)) {
+                    floors.note_marker(tag, index);
+                    self.history.deletions.last_tombstone = index;
+                }
+                floors.note_change(self.last_index);
+            }
+            FollowUp::Deletions { to, redacted, .. } => {
+                removals.followed = *to;
+                if !markers.is_empty() {
+                    removals.last_redaction_marker = self.last_index;
+                }
+                self.queues.revoke_receipts(redacted);
+            }
+        }
+        Ok(())
+    }
+
+    fn check_step(&self, step: &FollowUp, markers: &[Entry]) -> Result<(), ApplyError> {
+        let removals = &self.history.removals;
+        let (is_current, kind, checked) = match step {
+            FollowUp::Expiry { version, to, checked, .. } => {
+                let has_same_rules = *version == removals.floors.version;
+                inject!(ExpiryIgnoresNewRules, has_same_rules = true);
+                (has_same_rules && to.index <= self.last_index, SystemEntryKind::Idle, *checked)
+            }
+            FollowUp::Deletions { from, to, checked, .. } => {
+                let is_next =
+                    *from == removals.followed && from <= to && to.through <= self.history.deletions.last;
+                (is_next, SystemEntryKind::Redaction, *checked)
+            }
+        };
+        if markers.iter().any(|marker| marker.system_kind() != Some(kind)) {
+            return Err(CommandError::Marker.into());
+        }
+        if !is_current || self.is_v0_2() {
+            return Err(ApplyError::Recheck);
+        }
+        inject!(IdleMarkerUnconditional, return Ok(()));
+        for marker in markers {
+            // A stream that has grown since the search has not expired, and one that was deleted must not be named again.
+            let conflict = match marker.redacted_stream() {
+                Some(_) if self.history.deletions.last <= checked => continue,
+                Some(tag) => self.hasher.tag(tag).tombstone(),
+                None => self.hasher.tag(marker.tags().next().unwrap_or_default()),
+            };
+            if self.conflicts.search(checked)?.contains(conflict)? {
+                return Err(ApplyError::Recheck);
+            }
+        }
+        Ok(())
+    }
+}
