@@ -148,7 +148,8 @@ mod tests {
         let entry = Entry { index: 1, payload: vec![7; 256 << 10].into(), ..Entry::default() };
         let page = SubscribeResponse { entries: vec![entry], ..SubscribeResponse::default() };
         let entries = vec![encoded_page(page.encode_to_vec().into())];
-        let messages = tokio_stream::once(Ok(SubscribeResponse { entries, through: 1, event: None }));
+        let messages =
+            tokio_stream::once(Ok(SubscribeResponse { entries, through: 1, ..SubscribeResponse::default() }));
         let mut body =
             Box::pin(tonic::codec::EncodeBody::new_client(Writer(PhantomData), messages, None, None));
         let Poll::Ready(Some(Ok(frame))) = body.as_mut().poll_frame(&mut Context::from_waker(Waker::noop()))

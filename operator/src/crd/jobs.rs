@@ -33,6 +33,10 @@ pub struct Queue {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_dead_letter: Option<OnDeadLetter>,
 
+    /// Whether a job runs, without its payload, after an erasure has redacted its entry. By default it is cancelled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run_redacted: Option<bool>,
+
     /// How long a job stays with a worker that has stopped responding, 1s to 24h; 30s by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16), regex(pattern = r"^[1-9][0-9]{0,8}(ms|s|m|h|d)$"))]

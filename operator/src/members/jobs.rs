@@ -58,6 +58,7 @@ fn queue_request(queue: Queue) -> v1::CreateQueueRequest {
         max_leased: Some(count(queue.max_leased)),
         rate: queue.rate,
         on_dead_letter: on_dead_letter.into(),
+        run_redacted: Some(queue.run_redacted.unwrap_or(false)),
     };
     v1::CreateQueueRequest { name: queue.name, config: Some(config), after: None }
 }

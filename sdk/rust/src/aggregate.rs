@@ -1,9 +1,13 @@
 //! Aggregates: load a stream, decide, and append unless it has changed (docs: decisions/0176).
 
+use crate::read::state::{self, Loaded, Pass};
 use crate::retry::{Backoff, deadline_after};
-use crate::{AppendError, AppendOptions, Appended, Entry, EventStream, LoadOptions, NewEntry, RequestError};
+use crate::{
+    AppendError, AppendOptions, Appended, Entry, EventStream, LoadOptions, NewEntry, Reason, RequestError,
+};
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
+use synod_proto::v1::Reset;
 use tokio::time::Instant;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(2);
@@ -24,6 +28,26 @@ pub struct Snapshot<S> {
     pub version: u64,
     /// The log that the version belongs to.
     pub log_id: String,
+    /// The index of the log at which the state was current; 0 if that was not stored.
+    pub through: u64,
+}
+
+impl<S: Aggregate> Snapshot<S> {
+    fn advance(mut self, loaded: &Loaded) -> Snapshot<S> {
+        for entry in &loaded.entries {
+            self.state.evolve(entry);
+            self.version = entry.index;
+        }
+        Snapshot { through: loaded.through, ..self }
+    }
+}
+
+/// What a fold does if its stream has expired since the snapshot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnExpiry {
+    /// The application's snapshot may be the only record of the expired entries.
+    Fail,
+    Reload,
 }
 
 /// The result of [`EventStream::decide`].
@@ -52,28 +76,41 @@ pub enum DecideError<E> {
 
 impl EventStream {
     /// Returns the stream's current state. With a snapshot it reads only the entries from that on; one of another log or
-    /// of a deleted stream is ignored.
+    /// of a stream that was deleted or redacted since is ignored. A snapshot keeps the effect of entries that have expired.
     ///
     /// # Errors
-    /// See [`EventStream::load`].
+    /// See [`EventStream::load`]; also `Reason::Compacted` if the stream, or entries that the snapshot lacks, may have expired.
     pub async fn fold<S: Aggregate>(
         &self,
         snapshot: Option<Snapshot<S>>,
     ) -> Result<Snapshot<S>, RequestError> {
+        self.fold_from(snapshot, OnExpiry::Fail).await
+    }
+
+    async fn fold_from<S: Aggregate>(
+        &self,
+        snapshot: Option<Snapshot<S>>,
+        on_expiry: OnExpiry,
+    ) -> Result<Snapshot<S>, RequestError> {
         let log_id = self.client.log_id().await?;
-        if let Some(mut old) = snapshot.filter(|old| old.log_id == log_id && old.version > 0) {
-            let (entries, version) =
-                self.load_with(LoadOptions { start: old.version, ..LoadOptions::default() }).await?;
-            // Its last entry proves that the stream was not deleted, even if the tombstone has been purged.
-            if entries.first().is_some_and(|first| first.index == old.version) {
-                entries[1..].iter().for_each(|entry| old.state.evolve(entry));
-                return Ok(Snapshot { version, ..old });
+        if let Some(old) = snapshot.filter(|old| old.log_id == log_id && old.version > 0) {
+            let options = LoadOptions { start: old.version.saturating_add(1), ..LoadOptions::default() };
+            let seen = old.through.max(old.version);
+            match state::read_pages(&self.client, self.query(), options, Some(seen)).await? {
+                Pass::Complete(loaded) => {
+                    state::check_start(options.start, loaded.through)?;
+                    return Ok(old.advance(&loaded));
+                }
+                Pass::Reset(Reset::Expired) if on_expiry == OnExpiry::Fail => {
+                    let message = "the stream, or entries that the snapshot lacks, may have expired: fold without the snapshot \
+                                   for the state of what remains";
+                    return Err(RequestError::local(Reason::Compacted, message));
+                }
+                Pass::Reset(_) => {}
             }
         }
-        let (entries, version) = self.load().await?;
-        let mut state = S::default();
-        entries.iter().for_each(|entry| state.evolve(entry));
-        Ok(Snapshot { state, version, log_id })
+        let loaded = state::load(&self.client, self.query(), LoadOptions::default()).await?;
+        Ok(Snapshot { log_id, ..Snapshot::default() }.advance(&loaded))
     }
 
     /// Appends the entries that `decide` returns for the stream's current state. If another writer comes first, it decides
@@ -105,15 +142,19 @@ impl EventStream {
         }
         let deadline = deadline_after(options.timeout.unwrap_or(self.client.timeout));
         let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
+        let on_expiry = if snapshot.is_some() { OnExpiry::Fail } else { OnExpiry::Reload };
         loop {
-            let current = self.fold(snapshot).await.map_err(DecideError::Load)?;
+            let current = self.fold_from(snapshot, on_expiry).await.map_err(DecideError::Load)?;
             let entries = decide(&current.state).map_err(DecideError::Rejected)?;
             if entries.is_empty() {
                 return Ok(Decision { snapshot: current, appended: None });
             }
             match self.append_with(entries, current.version, options.clone()).await {
                 Ok(appended) => return Ok(Decision { snapshot: current, appended: Some(appended) }),
-                Err(AppendError::ConditionFailed { .. }) if Instant::now() < deadline => {}
+                Err(
+                    AppendError::ConditionFailed { .. }
+                    | AppendError::NotAppended(RequestError { reason: Reason::Compacted, .. }),
+                ) if Instant::now() < deadline => {}
                 Err(error) => return Err(DecideError::Append(error)),
             }
             snapshot = Some(current);

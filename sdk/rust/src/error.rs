@@ -48,7 +48,7 @@ pub struct RequestError {
     /// With [`Reason::BeyondTail`], the last index. With [`Reason::Behind`],
     /// the last index that the member has applied.
     pub tail: Option<u64>,
-    /// With [`Reason::Compacted`], the first index that can still be read.
+    /// With [`Reason::Compacted`], the first index that can still be read; `None` if skipping ahead is no remedy.
     pub first_index: Option<u64>,
     /// With [`Reason::Superseded`], and with [`Reason::Compacted`] if there is one, the index of the newest
     /// checkpoint.

@@ -325,7 +325,8 @@ impl Client {
     }
 
     /// Returns all entries that match `query`, and the index up to which the log was searched. Pass that index as the `after`
-    /// of a [`Condition`], to append only if the decision is still based on every match.
+    /// of a [`Condition`], to append only if the decision is still based on every match. Tombstones and expired entries
+    /// are left out.
     ///
     /// # Errors
     /// See [`RequestError`]; `Reason::Compacted` if the log was trimmed, since matches may be missing then.
@@ -336,13 +337,14 @@ impl Client {
     /// Like [`Client::load`], with options.
     ///
     /// # Errors
-    /// See [`RequestError`]; `Reason::Compacted` if the start was trimmed.
+    /// See [`RequestError`]; `Reason::Compacted` if the start was trimmed, and see [`LoadOptions::start`].
     pub async fn load_with(
         &self,
         query: Query,
         options: LoadOptions,
     ) -> Result<(Vec<Entry>, u64), RequestError> {
-        read::load(self, query, options).await
+        let loaded = read::state::load(self, query, options).await?;
+        Ok((loaded.entries, loaded.through))
     }
 
     /// Subscribes to the entries from `start` on, followed by new ones as they are appended. `start` may be an index. It is

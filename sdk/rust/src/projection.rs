@@ -11,6 +11,8 @@ const BATCH_ENTRIES: usize = 500;
 const LINGER: Duration = Duration::from_millis(10);
 /// How often a projection without matches checks whether its position has moved.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Pause before a projection is rebuilt, and between the attempts during an outage.
+const REBUILD_DELAY: Duration = Duration::from_millis(200);
 
 /// How far a projection has come. Store it in the same transaction as the projection's data.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +34,20 @@ pub struct ProjectOptions {
     pub retained_only: bool,
     /// Where it ends.
     pub until: Until,
+    /// Set it if `apply` handles [redaction markers](Entry::redaction_marker). Otherwise a marker makes the projection out of date.
+    pub redaction_markers: bool,
+}
+
+/// Why a projection has stopped following its subscription.
+enum Interruption<E> {
+    Log(RequestError),
+    Application(E),
+}
+
+impl<E> From<RequestError> for Interruption<E> {
+    fn from(error: RequestError) -> Self {
+        Interruption::Log(error)
+    }
 }
 
 impl Client {
@@ -40,32 +56,120 @@ impl Client {
     ///
     /// # Errors
     /// Returns the error of `apply`, or that of the subscription. After `Reason::OtherLog` or `Reason::Compacted`, rebuild
-    /// the projection: empty it, and pass no position, which also moves the consumer back.
+    /// the projection: empty it, and pass no position, which also moves the consumer back. [`Client::project_with_reset`] does
+    /// that after `Reason::Compacted`, which means that the projection has missed a removal or a redaction.
     pub async fn project<E: From<RequestError>, F: Future<Output = Result<(), E>>>(
         &self,
         query: Query,
         options: ProjectOptions,
         mut apply: impl FnMut(Vec<Entry>, Position) -> F,
     ) -> Result<(), E> {
-        let ProjectOptions { position, consumer, retained_only, until } = options;
-        let log_id = self.log_id().await?;
-        if position.as_ref().is_some_and(|position| position.log_id != log_id) {
-            let message = "the position belongs to another log: rebuild the projection";
-            return Err(RequestError::local(Reason::OtherLog, message).into());
+        let (subscription, position) = self.open_projection(&query, &options).await?;
+        match self.follow_projection(subscription, position, &options, &mut apply).await {
+            Ok(()) => Ok(()),
+            Err(Interruption::Log(error)) => Err(error.into()),
+            Err(Interruption::Application(error)) => Err(error),
         }
-        let mut index = position.map_or(0, |position| position.index);
-        let options =
-            SubscribeOptions { query: Some(query), retained_only, until, ..SubscribeOptions::default() };
-        let mut subscription = self.subscribe_with(index.saturating_add(1), options).await?;
-        let mut recorded = match &consumer {
+    }
+
+    /// Like [`Client::project`], but rebuilds a projection that is out of date. `reset` must delete its data and its position.
+    ///
+    /// # Errors
+    /// As [`Client::project`]. `Reason::Compacted` means that the log cannot rebuild the projection, which was then not reset.
+    pub async fn project_with_reset<E, F, R>(
+        &self,
+        query: Query,
+        mut options: ProjectOptions,
+        mut apply: impl FnMut(Vec<Entry>, Position) -> F,
+        mut reset: impl FnMut() -> R,
+    ) -> Result<(), E>
+    where
+        E: From<RequestError>,
+        F: Future<Output = Result<(), E>>,
+        R: Future<Output = Result<(), E>>,
+    {
+        let mut opened = self.open_projection(&query, &options).await;
+        options.position = None;
+        loop {
+            let error = match opened {
+                Ok((subscription, position)) => {
+                    match self.follow_projection(subscription, position, &options, &mut apply).await {
+                        Ok(()) => return Ok(()),
+                        Err(Interruption::Application(error)) => return Err(error),
+                        Err(Interruption::Log(error)) => error,
+                    }
+                }
+                Err(error) => error,
+            };
+            if error.reason != Reason::Compacted {
+                return Err(error.into());
+            }
+            tracing::warn!(%error, "the projection is out of date");
+            // The subscription comes first: data that the log cannot rebuild must not be deleted.
+            opened = Ok(self.reopen_projection(&query, &options).await?);
+            reset().await?;
+        }
+    }
+
+    async fn open_projection(
+        &self,
+        query: &Query,
+        options: &ProjectOptions,
+    ) -> Result<(Subscription, Position), RequestError> {
+        let log_id = self.log_id().await?;
+        if options.position.as_ref().is_some_and(|position| position.log_id != log_id) {
+            let message = "the position belongs to another log: rebuild the projection";
+            return Err(RequestError::local(Reason::OtherLog, message));
+        }
+        let index = options.position.as_ref().map_or(0, |position| position.index);
+        let ProjectOptions { retained_only, until, .. } = *options;
+        let options = SubscribeOptions {
+            query: Some(query.clone()),
+            retained_only,
+            until,
+            notices: true,
+            ..SubscribeOptions::default()
+        };
+        Ok((self.subscribe_with(index.saturating_add(1), options).await?, Position { log_id, index }))
+    }
+
+    async fn reopen_projection(
+        &self,
+        query: &Query,
+        options: &ProjectOptions,
+    ) -> Result<(Subscription, Position), RequestError> {
+        loop {
+            tokio::time::sleep(REBUILD_DELAY).await;
+            match self.open_projection(query, options).await {
+                Err(error) if !error.is_final() => tracing::warn!(%error, "the projection waits for the log"),
+                result => return result,
+            }
+        }
+    }
+
+    async fn follow_projection<E, F: Future<Output = Result<(), E>>>(
+        &self,
+        mut subscription: Subscription,
+        Position { log_id, mut index }: Position,
+        options: &ProjectOptions,
+        apply: &mut impl FnMut(Vec<Entry>, Position) -> F,
+    ) -> Result<(), Interruption<E>> {
+        let consumer = &options.consumer;
+        let mut recorded = match consumer {
             Some(name) => self.register_projection(name, index == 0).await?,
             None => 0,
         };
         loop {
             let (entries, has_ended) = next_batch(&mut subscription).await?;
+            if !options.redaction_markers && entries.iter().any(|entry| entry.redaction_marker) {
+                let message = "an erasure has redacted entries that the projection may have: rebuild it, or handle redaction markers";
+                return Err(RequestError::local(Reason::Compacted, message).into());
+            }
             if subscription.through() > index {
                 index = subscription.through();
-                apply(entries, Position { log_id: log_id.clone(), index }).await?;
+                apply(entries, Position { log_id: log_id.clone(), index })
+                    .await
+                    .map_err(Interruption::Application)?;
             }
             if let Some(name) = consumer.as_ref().filter(|_| recorded < index) {
                 match self.consumers().advance(name, index).await {

@@ -149,6 +149,21 @@ impl Query {
         &self.items
     }
 
+    /// Whether an entry with this type and these tags matches.
+    #[cfg(feature = "machine")]
+    pub(crate) fn matches(&self, event_type: Option<&String>, tags: &[String]) -> bool {
+        let has_category = |category: &String| {
+            tags.iter().any(|tag| tag.split_once(':').is_some_and(|(name, _)| name == category))
+        };
+        let matches_item = |item: &QueryItem| {
+            let has_type = item.types.is_empty() || event_type.is_some_and(|name| item.types.contains(name));
+            has_type
+                && item.tags.iter().all(|tag| tags.contains(tag))
+                && item.categories.iter().all(has_category)
+        };
+        self.items.is_empty() || self.items.iter().any(matches_item)
+    }
+
     pub(crate) fn into_wire(self) -> Result<v1::Query, RequestError> {
         let sizes = || self.items.iter().map(QueryItem::term_count);
         if sizes().any(|terms| terms == 0) {
@@ -179,12 +194,12 @@ pub struct Condition {
     /// The append fails with [`crate::AppendError::ConditionFailed`] if an entry after `after` matches this.
     pub fail_if: Query,
     /// The index up to which the caller has seen the matches, as [`crate::Client::load`] returns it; with 0, no match may
-    /// exist. The append fails with `Reason::Compacted` if entries after it were trimmed, and with `Reason::BeyondTail` if the
+    /// exist. The append fails with `Reason::Compacted` if a later match may be gone, and with `Reason::BeyondTail` if the
     /// log ends before it.
     pub after: u64,
     /// Considers only the entries that are still in the log, instead of failing with `Reason::Compacted`.
     pub retained_only: bool,
-    /// The entry at `after` must itself match `fail_if`, unless `after` is 0 or has been trimmed. Set it if `after` is a
+    /// The entry at `after` must itself match `fail_if`, and be no tombstone, unless `after` is 0. Set it if `after` is a
     /// stream's version, and not if it is the index from [`crate::Client::load`].
     pub exact: bool,
 }

@@ -1,11 +1,10 @@
 //! Streams: the entries with one tag.
 
+use crate::read::state;
 use crate::{
-    AppendError, AppendOptions, Appended, Client, Condition, Consistency, Entries, Entry, LoadOptions,
-    NewEntry, Query, ReadOptions, RequestError, Start, SubscribeOptions, Subscription, Tombstone,
+    AppendError, AppendOptions, Appended, Client, Condition, Entries, Entry, LoadOptions, NewEntry, Query,
+    ReadOptions, RequestError, Start, SubscribeOptions, Subscription, Tombstone,
 };
-use futures::TryStreamExt;
-use synod_proto::v1::Reason;
 
 /// The entries with one tag. A stream needs no creation, and its version is the index of its last entry.
 ///
@@ -50,51 +49,15 @@ impl EventStream {
     /// Returns its entries from [`LoadOptions::start`] on, and its version: the index of its last entry, also if that is
     /// before the start, or the last trimmed index if the log retains none of its entries.
     ///
-    /// A tombstone ends the stream: earlier entries are left out, and the version is 0 until the next append. With a start after
-    /// 1, the tombstone is returned as the first entry, so that the caller discards the state that it has.
-    ///
     /// # Errors
     /// See [`Client::load_with`]; `Reason::BeyondTail` if the log ends before `start - 1`.
     pub async fn load_with(&self, options: LoadOptions) -> Result<(Vec<Entry>, u64), RequestError> {
-        let (mut entries, through) = self.client.load_with(self.query(), options).await?;
-        let version = match entries.last() {
-            Some(last) => self.version_after(last),
-            None => self.version_before(options.start, through).await?,
+        let loaded = state::load(&self.client, self.query(), options).await?;
+        let version = match loaded.entries.last() {
+            Some(head) => head.index,
+            None => state::version_before(&self.client, self.query(), options.start, &loaded).await?,
         };
-        if let Some(end) = entries.iter().rposition(|entry| self.ends_with(entry)) {
-            entries.drain(..end + usize::from(options.start == 1));
-        }
-        Ok((entries, version))
-    }
-
-    fn ends_with(&self, entry: &Entry) -> bool {
-        entry.tombstone.is_some() && entry.tags.contains(&self.tag)
-    }
-
-    fn version_after(&self, last: &Entry) -> u64 {
-        if self.ends_with(last) { 0 } else { last.index }
-    }
-
-    /// Returns the version of a stream that has no entry from `start` up to `through`, the last index of the log.
-    async fn version_before(&self, start: u64, through: u64) -> Result<u64, RequestError> {
-        if start - 1 > through {
-            let message = format!("the log ends at index {through}: load from {} or earlier", through + 1);
-            return Err(RequestError {
-                tail: Some(through),
-                ..RequestError::local(Reason::BeyondTail, message)
-            });
-        }
-        if start == 1 {
-            return Ok(0);
-        }
-        // The client has seen `through`, so a sequential read includes it.
-        let consistency = Consistency::Sequential;
-        let options = ReadOptions { limit: Some(1), reverse: true, consistency, ..ReadOptions::default() };
-        match self.read(start - 1, options).try_next().await? {
-            Some(last) => Ok(self.version_after(&last)),
-            // Entries after `through` were not searched, and may have been trimmed since.
-            None => Ok(through.min(self.client.bounds(consistency).await?.first_index - 1)),
-        }
+        Ok((loaded.entries, version))
     }
 
     /// Appends an entry with this stream's tag, if `expected` is the stream's version, as `load` returns it; 0 for a new

@@ -11,8 +11,8 @@ use synod_client::{MemberState, Reason};
 use synod_member::api::views;
 use synod_paxos::ClusterId;
 use synod_proto::admin::v1::{
-    AbandonFileRequest, ChangeRequest, ChangeResponse, ChangeSettingsRequest, GenesisMember,
-    InitializeRequest, JoinRequest, RenewRequest, TransferLeaderRequest,
+    AbandonFileRequest, AcceptLossRequest, ChangeRequest, ChangeResponse, ChangeSettingsRequest,
+    GenesisMember, InitializeRequest, JoinRequest, RenewRequest, TransferLeaderRequest,
 };
 use synod_proto::v1::{Election, Reads, Settings, StatusRequest, StatusResponse};
 use tokio::time::{Instant, sleep};
@@ -41,14 +41,32 @@ pub(super) enum Command {
     /// Give up a history file that all members and the backup have lost. Its entries are gone permanently.
     ///
     /// Its tombstones are lost too: delete or erase again the streams that were not purged yet. Earlier entries stay, but
-    /// any stream may now be incomplete: reads from before the gap get COMPACTED, unless they use --retained-only or a retention
-    /// rule covers their streams.
+    /// any stream may now be incomplete: reads and conditions that begin before the end of the gap, and claims of queues that may
+    /// have had jobs there, fail with COMPACTED until `admin accept-loss --lost-files`. --retained-only reads what remains.
     AbandonFile {
         /// The file's name; `status -o json` shows it in history.missing_files or history.tiering.damaged_files.
         name: String,
         #[command(flatten)]
         data_dir: DataDir,
     },
+    /// Let readers continue without entries that are gone. Streams that had such entries then load without them.
+    AcceptLoss(AcceptLoss),
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(group = clap::ArgGroup::new("losses").required(true).multiple(true))]
+pub(super) struct AcceptLoss {
+    #[command(flatten)]
+    data_dir: DataDir,
+    /// What the default retention removed before this category had a rule; may be repeated.
+    #[arg(long = "category", value_name = "NAME", group = "losses")]
+    categories: Vec<String>,
+    /// What the default retention removed before this type had a rule; may be repeated.
+    #[arg(long = "type", value_name = "TYPE", group = "losses")]
+    types: Vec<String>,
+    /// The entries of the history files that were abandoned.
+    #[arg(long, group = "losses")]
+    lost_files: bool,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -191,6 +209,7 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
         Command::Settings(options) => show_or_change_settings(options).await,
         Command::Renew(options) => renew(options).await,
         Command::AbandonFile { name, data_dir } => abandon_file(name, &data_dir).await,
+        Command::AcceptLoss(options) => accept_loss(options).await,
     }
 }
 
@@ -386,5 +405,16 @@ async fn abandon_file(name: String, data_dir: &DataDir) -> anyhow::Result<()> {
     eprintln!(
         "warning: its tombstones are lost too: repeat the deletions and erasures that were not purged yet"
     );
+    eprintln!(
+        "warning: reads, conditions and queues that may need its entries fail with COMPACTED until you run \
+         `synod admin accept-loss --lost-files`"
+    );
     print_done(format_args!("the file is abandoned, and {entries} entries are lost"))
+}
+
+async fn accept_loss(options: AcceptLoss) -> anyhow::Result<()> {
+    let AcceptLoss { data_dir, categories, types, lost_files } = options;
+    let request = AcceptLossRequest { categories, types, lost_files };
+    data_dir.admin()?.accept_loss(request).await.map_err(|status| data_dir.explain(status))?;
+    print_done("the loss is accepted: readers get the entries that remain")
 }

@@ -34,7 +34,7 @@ enum Freshness {
 /// How removed entries are treated.
 #[derive(Clone, Copy, Debug, Args)]
 struct Mode {
-    /// Print the entries that remain, instead of failing where the default retention has removed some.
+    /// Print the entries that remain, instead of failing where some were removed or lost.
     #[arg(long)]
     retained_only: bool,
     /// Print the entries as they were appended, also those of deleted streams; fail if any was removed from the disk. A remote
@@ -48,7 +48,15 @@ impl Mode {
     fn read_options(self, query: Option<Query>) -> ClientReadOptions {
         let Mode { retained_only, show_deleted: raw } = self;
         let consistency = Consistency::Sequential;
-        ClientReadOptions { limit: None, reverse: false, consistency, query, retained_only, raw }
+        ClientReadOptions {
+            limit: None,
+            reverse: false,
+            consistency,
+            query,
+            retained_only,
+            raw,
+            state: false,
+        }
     }
 }
 
@@ -119,11 +127,21 @@ pub(super) async fn tail(options: TailOptions) -> anyhow::Result<()> {
     let until = if options.follow { Until::Never } else { Until::Index(last) };
     let subscribe = |start| {
         let ClientReadOptions { query, retained_only, raw, .. } = read.clone();
-        client
-            .subscribe_with(start, SubscribeOptions { until, give_up_after: None, query, retained_only, raw })
+        client.subscribe_with(
+            start,
+            SubscribeOptions { until, query, retained_only, raw, ..SubscribeOptions::default() },
+        )
     };
     if let Some(since) = options.since {
         return print(subscribe(Start::Time(since)).await?, form).await;
+    }
+    if options.follow
+        && options.from.is_none()
+        && options.count > 0
+        && consistency == Consistency::Linearizable
+    {
+        // Unlike a start at an index, this accepts the gaps that rules have left between the last entries.
+        return print(subscribe(Start::Last(options.count)).await?, form).await;
     }
     let mut from = match options.from {
         Some(from) => from,
@@ -155,7 +173,9 @@ async fn start_of_last_matches(
     count: u64,
     last: u64,
 ) -> Result<u64, RequestError> {
-    let options = ClientReadOptions { limit: Some(count), reverse: true, ..options.clone() };
+    // With a filter, tombstones and expired entries do not count.
+    let state = options.query.is_some() && !options.raw;
+    let options = ClientReadOptions { limit: Some(count), reverse: true, state, ..options.clone() };
     client.read(last, options).try_fold(last + 1, |start, entry| ready(Ok(start.min(entry.index)))).await
 }
 
@@ -186,6 +206,9 @@ pub(super) struct ReadOptions {
     /// The last index to print. Without it: the last one that is acknowledged now.
     #[arg(value_name = "TO")]
     to: Option<u64>,
+    /// With a filter: print the present state of its streams, as a load returns it, without tombstones and expired entries.
+    #[arg(long, conflicts_with = "show_deleted")]
+    state: bool,
     #[command(flatten)]
     mode: Mode,
     #[command(flatten)]
@@ -206,7 +229,9 @@ pub(super) async fn read(options: ReadOptions) -> anyhow::Result<()> {
         bail!("TO ({to}) is before FROM ({from})");
     }
     let form = options.print.format();
-    print(read_range(&client, from, to, options.mode.read_options(options.filter.query())), form).await
+    let read =
+        ClientReadOptions { state: options.state, ..options.mode.read_options(options.filter.query()) };
+    print(read_range(&client, from, to, read), form).await
 }
 
 /// How entries are printed.
@@ -252,6 +277,9 @@ fn entry_text(entry: &Entry) -> String {
         Some(kind) => {
             format!("\t(tombstone: {} {})", kind.as_str(), escape_bytes(entry.tags.concat().as_bytes()))
         }
+        None if entry.redaction_marker => {
+            format!("\t(redaction marker: {})", escape_bytes(entry.tags.concat().as_bytes()))
+        }
         None if entry.redacted => "\t(redacted)".to_owned(),
         None => escape_bytes(&entry.payload),
     }
@@ -272,6 +300,6 @@ pub(super) fn entry_json(entry: &Entry) -> JsonEntry {
         .with_tags(entry.event_type.clone(), entry.tags.clone())
         .with_grant(entry.grant.clone())
         .with_markers(tombstone, entry.redacted)
-        .with_system(entry.system)
+        .with_system(entry.system, entry.redaction_marker)
         .with_due_time(entry.due_time.and_then(log_time))
 }

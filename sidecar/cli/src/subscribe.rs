@@ -11,7 +11,7 @@ use futures::StreamExt;
 use std::ffi::OsString;
 use std::io::Write;
 use std::time::Duration;
-use synod_client::{Consistency, Entry, RegisterOptions, SubscribeOptions};
+use synod_client::{Consistency, Entry, RegisterOptions, Start, SubscribeOptions};
 
 /// Pause before a consumer is advanced again during an outage.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ pub(super) struct Options {
     consumer: String,
     #[command(flatten)]
     filter: Filter,
-    /// Continue with the entries that remain, instead of failing where the default retention has removed some.
+    /// Continue with the entries that remain, instead of failing where some were removed or lost.
     #[arg(long)]
     retained_only: bool,
     /// Advance the consumer as soon as entries are printed. Entries that a pipe has buffered are lost if its reader fails.
@@ -122,10 +122,10 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     let (advances, query) = (!prints || options.auto_advance, options.filter.query());
     let tick = if advances && query.is_some() { refresh.min(SKIP_INTERVAL) } else { refresh };
     // A new consumer starts with the entries that remain, and holds them from then on.
-    let retained_only = registered.created || options.retained_only;
+    let start = if registered.created { Start::First } else { Start::Index(position + 1) };
     let subscription = client.subscribe_with(
-        position + 1,
-        SubscribeOptions { query, retained_only, ..SubscribeOptions::default() },
+        start,
+        SubscribeOptions { query, retained_only: options.retained_only, ..SubscribeOptions::default() },
     );
     let mut batches = subscription.await.map_err(explain)?.ready_chunks(size);
     // A signal is handled between two runs of the command, so that none is left behind. Printing can block, and just ends.

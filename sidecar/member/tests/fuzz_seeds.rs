@@ -201,6 +201,7 @@ fn requests() -> Vec<Seed> {
         ack: None,
         cancel: None,
         lock: None,
+        table: String::new(),
         fence: Some(9),
         identity: Some(v1::append_request::Identity::Session(v1::SessionCall {
             session: 5,

@@ -37,6 +37,8 @@ pub struct NewEntry {
     pub tombstone: Option<Tombstone>,
     /// When queues may deliver it; at once by default. Readers see it at once in any case.
     pub due: Option<Due>,
+    /// Set by [`crate::Table::entry`]: the append is rejected if the default retention would remove the rows of this table.
+    pub table: Option<String>,
 }
 
 /// When queues may deliver an entry.
@@ -96,7 +98,7 @@ impl NewEntry {
     }
 
     pub(crate) fn into_wire(self) -> v1::NewEntry {
-        let NewEntry { payload, headers, event_type, tags, tombstone, due } = self;
+        let NewEntry { payload, headers, event_type, tags, tombstone, due, table: _ } = self;
         v1::NewEntry {
             payload,
             headers,
@@ -121,6 +123,8 @@ impl<T: Into<Bytes>> From<T> for NewEntry {
 #[derive(Clone, Debug)]
 pub(crate) struct Content {
     entries: Entries,
+    /// The table of the first row among the entries; empty if there is none.
+    table: String,
     pub(super) condition: Option<v1::Condition>,
     pub(super) ack: Option<v1::Acknowledgement>,
     pub(super) cancel: Option<v1::Cancellation>,
@@ -143,13 +147,25 @@ impl From<Vec<Bytes>> for Content {
 
 impl From<Vec<NewEntry>> for Content {
     fn from(entries: Vec<NewEntry>) -> Content {
-        Content::new(Entries::Full(entries.into_iter().map(NewEntry::into_wire).collect()))
+        let table = entries.iter().find_map(|entry| entry.table.clone()).unwrap_or_default();
+        Content {
+            table,
+            ..Content::new(Entries::Full(entries.into_iter().map(NewEntry::into_wire).collect()))
+        }
     }
 }
 
 impl Content {
     fn new(entries: Entries) -> Content {
-        Content { entries, condition: None, ack: None, cancel: None, fence: None, lock: None }
+        Content {
+            entries,
+            table: String::new(),
+            condition: None,
+            ack: None,
+            cancel: None,
+            fence: None,
+            lock: None,
+        }
     }
 
     /// Returns the request for one attempt.
@@ -166,6 +182,7 @@ impl Content {
             cancel: self.cancel.clone(),
             fence: self.fence,
             lock: self.lock.clone(),
+            table: self.table.clone(),
             identity,
         }
     }
@@ -208,7 +225,12 @@ impl Content {
         let receipts = |ack: &v1::Acknowledgement| text_bytes(ack.receipts.iter().chain([&ack.queue]));
         let cancel = self.cancel.as_ref().map_or(0, |cancel| cancel.queue.len() + 10 * cancel.indexes.len());
         let lock = self.lock.as_ref().map_or(0, |lock| lock.name.len());
-        entries + cancel + lock + query.map_or(0, terms) + self.ack.as_ref().map_or(0, receipts)
+        entries
+            + self.table.len()
+            + cancel
+            + lock
+            + query.map_or(0, terms)
+            + self.ack.as_ref().map_or(0, receipts)
     }
 }
 

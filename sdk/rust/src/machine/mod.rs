@@ -9,8 +9,10 @@ pub use error::{ApplyError, ProposeError, ReplicaError};
 
 use crate::error::{AppendError, RequestError};
 use crate::retry::deadline_after;
-use crate::{AppendOptions, Client, Consistency, Entry, Outcome, Reason};
-use bytes::Bytes;
+use crate::{
+    AppendOptions, Client, Consistency, Entry, NewEntry, Outcome, Position, Query, ReadOptions, Reason,
+};
+use futures::TryStreamExt;
 use parking_lot::RwLock;
 use proposals::Proposals;
 use std::fmt;
@@ -43,13 +45,21 @@ pub trait Machine: Send + Sync + 'static {
     fn restore(&mut self, state: &[u8]) -> Result<(), Box<dyn std::error::Error + Send + Sync>>;
 }
 
-/// Where and when a replica saves checkpoints. Beside members, only the leader's saves. A remote replica saves if its grant allows it
+/// What a replica follows, and where and when it saves checkpoints.
+///
+/// Beside members, only the leader's saves. A remote replica saves if its grant allows it
 /// and no other replica has.
 #[derive(Clone, Debug)]
 pub struct ReplicaOptions {
+    /// The entries that are its commands; by default all. Other entries, and their removal, do not concern the replica. It needs a
+    /// `checkpoint_name`, and all replicas of that name must have the same query.
+    pub query: Option<Query>,
+    /// For a machine that stores its state: the last entry that it has applied. The replica continues after that entry, and
+    /// restores a checkpoint only if the log no longer has the later ones.
+    pub position: Option<Position>,
     /// The [name](crate::Checkpoints::named) of its checkpoints; empty for the default.
     pub checkpoint_name: String,
-    /// After so many entries; `None`: not because of their number. Default: 10,000.
+    /// After so many entries of the log; `None`: not because of their number. Default: 10,000.
     pub checkpoint_every: Option<u64>,
     /// After this time, if there is a new entry; `None`: not because of time. Default: 5 min.
     pub checkpoint_interval: Option<Duration>,
@@ -58,6 +68,8 @@ pub struct ReplicaOptions {
 impl Default for ReplicaOptions {
     fn default() -> Self {
         ReplicaOptions {
+            query: None,
+            position: None,
             checkpoint_name: String::new(),
             checkpoint_every: Some(10_000),
             checkpoint_interval: Some(Duration::from_mins(5)),
@@ -125,6 +137,7 @@ impl<M: Machine> fmt::Debug for Replica<M> {
 /// What the replica's tasks and callers share.
 struct Shared<M: Machine> {
     checkpoints: crate::Checkpoints,
+    query: Option<Query>,
     /// Never poisoned: panics of the machine are caught under the lock.
     state: RwLock<State<M>>,
     /// Index of the last applied entry.
@@ -207,7 +220,7 @@ impl<M: Machine> Replica<M> {
         Self::start_with(log, machine, ReplicaOptions::default()).await
     }
 
-    /// Starts a replica of `machine`, which should be in its first state.
+    /// Starts a replica of `machine`, which is in its first state or at [`ReplicaOptions::position`].
     ///
     /// # Errors
     /// See [`Replica::start`].
@@ -220,21 +233,35 @@ impl<M: Machine> Replica<M> {
             let message = "checkpoint_every and checkpoint_interval must be positive; None turns either off";
             return Err(RequestError::invalid_argument(message).into());
         }
-        let state = State { machine, applied: 0, proposals: Proposals::default(), failure: None };
+        if options.query.is_some() && options.checkpoint_name.is_empty() {
+            let message = "a replica with a query needs a checkpoint_name, so that it never restores another machine's state";
+            return Err(RequestError::invalid_argument(message).into());
+        }
+        crate::query::filter(options.query.clone())?;
+        if let Some(position) = &options.position
+            && position.log_id != log.log_id().await?
+        {
+            let message = "the position belongs to another log: start with an empty state, and no position";
+            return Err(RequestError::local(Reason::OtherLog, message).into());
+        }
+        let applied = options.position.as_ref().map_or(0, |position| position.index);
+        let state = State { machine, applied, proposals: Proposals::default(), failure: None };
         let ended = CancellationToken::new();
         let shared = Arc::new(Shared {
             checkpoints: log.checkpoints().named(&options.checkpoint_name),
             state: RwLock::new(state),
-            applied: watch::channel(0).0,
+            query: options.query.clone(),
+            applied: watch::channel(applied).0,
             ended: ended.clone(),
         });
-        let (checkpoint, entries) = tasks::resume(&log, &shared).await?;
+        let (checkpoint, entries) = tasks::start(&log, &shared).await?;
+        let started_at = *shared.applied.borrow();
         let newest = watch::channel(checkpoint).0;
         let applier = tasks::apply(log.clone(), shared.clone(), newest.clone(), entries);
         tokio::spawn(ended.clone().run_until_cancelled_owned(applier));
         let saver = tasks::save(log.clone(), shared.clone(), newest, options);
         tokio::spawn(ended.clone().run_until_cancelled_owned(saver));
-        Ok(Replica { log, shared, started_at: checkpoint, tasks: Arc::new(ended.drop_guard()) })
+        Ok(Replica { log, shared, started_at, tasks: Arc::new(ended.drop_guard()) })
     }
 
     /// Sets the timeout of proposals and queries. Default: the client's. Other clones keep theirs.
@@ -254,7 +281,7 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Errors
     /// See [`ProposeError`].
-    pub async fn propose(&self, command: impl Into<Bytes>) -> Result<M::Output, ProposeError> {
+    pub async fn propose(&self, command: impl Into<NewEntry>) -> Result<M::Output, ProposeError> {
         self.propose_with(command, AppendOptions::default()).await
     }
 
@@ -264,13 +291,20 @@ impl<M: Machine> Replica<M> {
     /// See [`ProposeError`].
     pub async fn propose_with(
         &self,
-        command: impl Into<Bytes>,
+        command: impl Into<NewEntry>,
         options: AppendOptions,
     ) -> Result<M::Output, ProposeError> {
         let deadline = deadline_after(options.timeout.unwrap_or(self.log.timeout));
+        let command: NewEntry = command.into();
+        if let Some(query) = &self.shared.query
+            && !query.matches(command.event_type.as_ref(), &command.tags)
+        {
+            let message = "the command does not match the replica's query: give it the type or the tags";
+            return Err(AppendError::invalid_argument(message).into());
+        }
         let _proposal =
             Proposal::begin(&self.shared).map_err(|error| ProposeError::Stopped { index: None, error })?;
-        let append = self.log.append_with(vec![command.into()], options);
+        let append = self.log.append_entries(vec![command], options);
         let index = tokio::select! {
             biased;
             appended = append => appended?.first_index,
@@ -304,7 +338,7 @@ impl<M: Machine> Replica<M> {
     pub async fn query<T>(&self, read: impl FnOnce(&M) -> T) -> Result<T, ReplicaError> {
         let deadline = deadline_after(self.log.timeout);
         self.query_local(|_| ())?;
-        let tail = self.log.tail(Consistency::Linearizable).await?;
+        let tail = self.read_index().await?;
         timeout_at(deadline, self.shared.wait_until_applied(tail)).await.map_err(|_| {
             RequestError::local(
                 Reason::Behind,
@@ -312,6 +346,33 @@ impl<M: Machine> Replica<M> {
             )
         })??;
         self.query_local(read)
+    }
+
+    /// Returns the index that a linearizable query must wait for. The tail would do, but a subscription reports its progress over
+    /// entries that do not match only about once a second.
+    async fn read_index(&self) -> Result<u64, RequestError> {
+        if self.shared.query.is_some() {
+            let applied = self.applied();
+            let one = ReadOptions {
+                query: self.shared.query.clone(),
+                raw: true,
+                limit: Some(1),
+                ..ReadOptions::default()
+            };
+            match self.log.read(applied + 1, one.clone()).try_next().await {
+                Ok(None) => return Ok(applied),
+                Ok(Some(_)) => {
+                    if let Some(last) =
+                        self.log.read(None, ReadOptions { reverse: true, ..one }).try_next().await?
+                    {
+                        return Ok(last.index);
+                    }
+                }
+                Err(error) if error.reason == Reason::Compacted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.log.tail(Consistency::Linearizable).await
     }
 
     /// Returns what `ask` returns for the state that this replica has now, without contacting the log.
@@ -325,7 +386,7 @@ impl<M: Machine> Replica<M> {
         self.shared.read(|state| read(&state.machine))
     }
 
-    /// Returns the index of the checkpoint that the replica started from; 0 if there was none.
+    /// Returns the index of the checkpoint or position that the replica started from; 0 if there was none.
     pub fn started_at(&self) -> u64 {
         self.started_at
     }

@@ -16,6 +16,8 @@ use tokio::time::Instant;
 
 /// Pause before a failed request of a running replica is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How often a replica with a query notes its progress over entries that do not match.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest delay of a remote replica before it saves a checkpoint.
 const MAX_JITTER_MS: u64 = 2_000;
 
@@ -47,59 +49,108 @@ fn request_error(error: CheckpointError) -> RequestError {
     }
 }
 
-/// Returns the index and state of the newest checkpoint. If there is none, saves the machine's state at index 0: the log is not
-/// trimmed past its newest checkpoint, but without any, retention alone decides.
-async fn newest_checkpoint<M: Machine>(shared: &Shared<M>) -> Result<(u64, Vec<u8>), ReplicaError> {
-    let checkpoints = &shared.checkpoints;
+/// Returns the index of the newest checkpoint. If there is none, it tries to save the machine's state: the log is not trimmed
+/// past its newest checkpoint, but without any, retention alone decides.
+async fn ensure_checkpoint<M: Machine>(shared: &Shared<M>) -> Result<Option<u64>, ReplicaError> {
     // Unlike a transfer, this ends at the client's timeout.
-    if checkpoints.list().await?.is_empty() {
-        let (_, initial) = snapshot(shared)?;
-        match checkpoints.save(0, Cursor::new(initial.clone())).await.map_err(request_error) {
-            Err(error) if error.reason == Reason::PermissionDenied => {
-                tracing::warn!(%error, "the log has no checkpoint, so retention may trim entries that replicas need");
-                return Ok((0, initial));
-            }
-            // Another replica may have saved a real one meanwhile.
-            Err(error) if error.reason == Reason::Compacted && checkpoints.list().await?.is_empty() => {
-                let message = "the log was trimmed without a checkpoint, so the state cannot be rebuilt: restore a backup, or \
-                               save a checkpoint";
-                return Err(RequestError { message: message.to_owned(), ..error }.into());
-            }
-            Err(error) if !matches!(error.reason, Reason::Compacted | Reason::Superseded) => {
-                return Err(error.into());
-            }
-            _ => {}
-        }
+    if let Some(index) = newest_index(shared).await? {
+        return Ok(Some(index));
     }
-    let mut state = Vec::new();
-    let checkpoint = checkpoints.fetch(None).await?.copy_to(&mut state).await.map_err(request_error)?;
-    Ok((checkpoint.index, state))
+    match save_now(shared).await {
+        Ok(index) => Ok(Some(index)),
+        Err(ReplicaError::Request(error))
+            if matches!(error.reason, Reason::PermissionDenied | Reason::Compacted) =>
+        {
+            tracing::warn!(%error, "the log has no checkpoint, so retention may trim entries that replicas need");
+            // Another replica may have saved one meanwhile. If not, the subscription shows whether any command is missing.
+            Ok(newest_index(shared).await?)
+        }
+        Err(error) => Err(error),
+    }
 }
 
-/// Restores the newest checkpoint, and returns its index and a subscription to the entries after it.
-pub(super) async fn resume<M: Machine>(
+async fn newest_index<M: Machine>(shared: &Shared<M>) -> Result<Option<u64>, RequestError> {
+    Ok(shared.checkpoints.list().await?.iter().map(|listed| listed.checkpoint.index).max())
+}
+
+/// Restores the newest checkpoint unless the machine is ahead of it, and returns its index.
+async fn restore<M: Machine>(shared: &Shared<M>) -> Result<u64, ReplicaError> {
+    let mut bytes = Vec::new();
+    let index = shared.checkpoints.fetch(None).await?.copy_to(&mut bytes).await.map_err(request_error)?.index;
+    let applied = *shared.applied.borrow();
+    if index >= applied {
+        shared.write(|state| {
+            state.applied = index;
+            run_catching_panics("restore", index, || state.machine.restore(&bytes))
+        })?;
+        shared.applied.send_replace(index);
+    }
+    Ok(index)
+}
+
+async fn subscribe<M: Machine>(log: &Client, shared: &Shared<M>) -> Result<Subscription, RequestError> {
+    // Every replica must apply the same entries, whenever it reads them.
+    let raw = crate::SubscribeOptions { raw: true, query: shared.query.clone(), ..Default::default() };
+    let applied = *shared.applied.borrow();
+    log.subscribe_with(applied.saturating_add(1), raw).await
+}
+
+/// Like [`resume`], but a machine that has a position keeps its state if the log has the entries after that.
+pub(super) async fn start<M: Machine>(
     log: &Client,
     shared: &Shared<M>,
 ) -> Result<(u64, Subscription), ReplicaError> {
+    let has_position = *shared.applied.borrow() > 0;
+    if has_position {
+        match subscribe(log, shared).await {
+            Ok(entries) => return Ok((ensure_checkpoint(shared).await?.unwrap_or(0), entries)),
+            Err(error) if error.reason == Reason::Compacted => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    resume(log, shared).await
+}
+
+/// Restores the newest checkpoint, and returns its index and a subscription to the entries after it.
+async fn resume<M: Machine>(log: &Client, shared: &Shared<M>) -> Result<(u64, Subscription), ReplicaError> {
     let mut trimmed_after = None;
     loop {
-        let (index, bytes) = newest_checkpoint(shared).await?;
-        let applied = *shared.applied.borrow();
-        if index >= applied {
-            shared.write(|state| {
-                state.applied = index;
-                run_catching_panics("restore", index, || state.machine.restore(&bytes))
-            })?;
-            shared.applied.send_replace(index);
-        }
-        // Every replica must apply the same entries, whenever it reads them.
-        let raw = crate::SubscribeOptions { raw: true, ..Default::default() };
-        match log.subscribe_with(index.max(applied) + 1, raw).await {
+        let index = match ensure_checkpoint(shared).await? {
+            Some(_) => restore(shared).await?,
+            None => 0,
+        };
+        match subscribe(log, shared).await {
             // A newer checkpoint may have allowed the trim.
             Err(error) if error.reason == Reason::Compacted && trimmed_after < Some(index) => {
                 trimmed_after = Some(index)
             }
+            Err(error) if error.reason == Reason::Compacted => {
+                let message = "entries were removed without a checkpoint that covers them: if they were not this machine's \
+                               commands, give the replica a query that a retention rule keeps; otherwise restore a backup, or \
+                               save a checkpoint";
+                return Err(RequestError { message: message.to_owned(), ..error }.into());
+            }
             entries => return Ok((index, entries?)),
+        }
+    }
+}
+
+/// Waits for the next command. Meanwhile the position passes other entries, so that checkpoints do not hold those for ever.
+async fn next_command<M: Machine>(
+    shared: &Shared<M>,
+    entries: &mut Subscription,
+) -> Result<Option<Entry>, RequestError> {
+    if shared.query.is_none() {
+        return entries.recv().await;
+    }
+    loop {
+        if let Ok(next) = tokio::time::timeout(IDLE_INTERVAL, entries.recv()).await {
+            return next;
+        }
+        let (through, applied) = (entries.through(), *shared.applied.borrow());
+        if through > applied {
+            shared.state.write().applied = through;
+            shared.applied.send_replace(through);
         }
     }
 }
@@ -122,7 +173,7 @@ async fn apply_all<M: Machine>(
     mut entries: Subscription,
 ) -> Result<Infallible, ReplicaError> {
     loop {
-        match entries.recv().await {
+        match next_command(shared, &mut entries).await {
             Ok(Some(entry)) => apply_one(shared, &entry)?,
             Ok(None) => return Err(RequestError::local(Reason::Internal, "the subscription ended").into()),
             // The subscription repeats its error, so a failed attempt comes here again.
@@ -232,7 +283,7 @@ fn snapshot<M: Machine>(shared: &Shared<M>) -> Result<(u64, Vec<u8>), ReplicaErr
 /// are all due at the same entry, so each waits for a random time.
 async fn save_unless_newer<M: Machine>(shared: &Shared<M>, known: u64) -> Result<u64, ReplicaError> {
     tokio::time::sleep(Duration::from_millis(RandomState::new().hash_one(()) % MAX_JITTER_MS)).await;
-    match shared.checkpoints.list().await?.iter().map(|listed| listed.checkpoint.index).max() {
+    match newest_index(shared).await? {
         Some(index) if index > known => Ok(index),
         _ => save_now(shared).await,
     }

@@ -19,6 +19,8 @@ pub struct Job {
     pub entry: Entry,
     /// 1 for the first delivery, then one more each.
     pub attempt: u32,
+    /// Whether one of the entry's streams was deleted or has expired since the append. A stream of that name is now a new one.
+    pub stream_ended: bool,
     /// An opaque fencing token that settles this attempt. It stays valid after the lease expires, until the job is settled or
     /// claimed again.
     pub receipt: String,

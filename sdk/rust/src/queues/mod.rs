@@ -167,6 +167,7 @@ impl Queue {
         let jobs = jobs.into_iter().map(|job| Job {
             entry: job.entry.unwrap_or_default().into(),
             attempt: job.attempt,
+            stream_ended: job.stream_ended,
             receipt: job.receipt,
             queue: self.name.clone(),
             lease,

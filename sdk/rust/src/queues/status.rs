@@ -33,6 +33,8 @@ pub struct QueueOptions {
     pub rate: Option<f64>,
     /// What an ordered group does when one of its jobs becomes a dead letter; by default it continues.
     pub on_dead_letter: Option<OnDeadLetter>,
+    /// Whether a job runs, without its payload, after an erasure has redacted its entry. By default it is cancelled.
+    pub run_redacted: Option<bool>,
 }
 
 /// What an ordered group does when one of its jobs becomes a dead letter.
@@ -74,6 +76,7 @@ impl QueueOptions {
             max_leased: self.max_leased,
             rate: self.rate,
             on_dead_letter: on_dead_letter.into(),
+            run_redacted: self.run_redacted,
         })
     }
 }
@@ -108,6 +111,8 @@ pub struct QueueStatus {
     pub rate: f64,
     /// What an ordered group does when one of its jobs becomes a dead letter.
     pub on_dead_letter: OnDeadLetter,
+    /// Whether a job runs, without its payload, after an erasure has redacted its entry. By default it is cancelled.
+    pub run_redacted: bool,
     /// Whether claims get no jobs.
     pub paused: bool,
     /// Number of jobs that are not due yet; counted up to about 1,000,000.
@@ -140,6 +145,7 @@ impl From<v1::Queue> for QueueStatus {
         let span = |wire: Option<_>| wire.as_ref().and_then(synod_proto::span).unwrap_or_default();
         QueueStatus {
             name: queue.name,
+            run_redacted: config.run_redacted(),
             on_dead_letter: match config.on_dead_letter() {
                 v1::OnDeadLetter::Block => OnDeadLetter::Block,
                 _ => OnDeadLetter::Continue,

@@ -55,11 +55,12 @@ impl Batcher {
     pub(super) async fn read(&self, read: &ReadRequest, timeout: Duration) -> Option<ReadResponse> {
         // A lone read would only pay for the handover to the task.
         let is_alone = self.readers.receiver_count() <= 1;
-        if is_alone || read.reverse || read.retained_only || read.raw {
+        let continues_a_copy = read.seen.is_some() || !read.resume_token.is_empty();
+        if is_alone || continues_a_copy || read.reverse || read.retained_only || read.raw {
             return None;
         }
         let stream = match read.query.as_ref().map(|query| &query.items[..]) {
-            None if (1..=MAX_LIMIT).contains(&read.limit) => String::new(),
+            None if !read.state && (1..=MAX_LIMIT).contains(&read.limit) => String::new(),
             Some([item])
                 if item.types.is_empty() && item.tags.len() == 1 && !item.tags[0].ends_with(":*") =>
             {
@@ -76,7 +77,12 @@ impl Batcher {
         let (page, response) = oneshot::channel();
         queue
             .send(WaitingRead {
-                range: ReadRange { from: read.from, limit: read.limit, stream: stream.clone() },
+                range: ReadRange {
+                    from: read.from,
+                    limit: read.limit,
+                    stream: stream.clone(),
+                    state: read.state,
+                },
                 at_least,
                 page,
             })

@@ -2,6 +2,7 @@
 
 mod batch;
 mod reverse;
+pub(crate) mod state;
 mod subscription;
 
 pub(crate) use batch::Batcher;
@@ -25,7 +26,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use synod_proto::v1::consistency::Kind;
 use synod_proto::v1::log_client::LogClient;
-use synod_proto::v1::{self, ReadRequest, ReadResponse, Reason, TailRequest, TailResponse};
+use synod_proto::v1::{self, ReadRequest, ReadResponse, Reason, Reset, TailRequest, TailResponse};
 use tokio::time::Instant;
 
 /// Maximum size of a message, which must fit a page of entries.
@@ -77,17 +78,21 @@ pub struct ReadOptions {
     pub consistency: Consistency,
     /// Returns only the entries that match; `limit` counts those.
     pub query: Option<Query>,
-    /// Returns the entries that remain, instead of failing with `Reason::Compacted` where the default retention has removed some.
+    /// Returns the entries that remain, instead of failing with `Reason::Compacted` where some were removed or lost.
     pub retained_only: bool,
     /// Returns the entries as they were appended, also those of deleted streams, and fails with `Reason::Compacted` if any was
     /// removed. A remote client needs the permission `raw`.
     pub raw: bool,
+    /// Returns the present state of the query's streams, as a load does: no tombstones, and no entries that have expired. The
+    /// read fails with `Reason::Compacted` if one of the streams ends or is redacted between two pages.
+    pub state: bool,
 }
 
 /// Options of a load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LoadOptions {
-    /// The index at which to begin; default 1. With a checkpoint or projection, it is the index after that.
+    /// The index at which to begin; default 1. A later start continues a copy of the earlier matches, and the load fails with
+    /// `Reason::Compacted` if a deletion, a redaction or an expiry may have made that copy out of date.
     pub start: u64,
     /// How fresh the entries must be. A stale load is safe for a condition, which then fails.
     pub consistency: Consistency,
@@ -124,6 +129,8 @@ pub struct Entry {
     pub redacted: bool,
     /// Whether the log has appended it for itself. Only raw reads, and queries for its type, return it.
     pub system: bool,
+    /// Whether it reports that an erasure has redacted earlier entries of the stream in `tags`. See [`SubscribeOptions::notices`].
+    pub redaction_marker: bool,
     /// No queue delivers it before this time; `None` if it was appended without a delay or due time.
     pub due_time: Option<SystemTime>,
 }
@@ -142,6 +149,7 @@ impl Entry {
             tombstone: None,
             redacted: false,
             system: false,
+            redaction_marker: false,
             due_time: None,
         }
     }
@@ -175,6 +183,7 @@ impl From<v1::Entry> for Entry {
             tombstone,
             redacted,
             system,
+            redaction_marker: entry.redaction_marker,
             due_time,
         }
     }
@@ -294,11 +303,12 @@ struct Pager {
     filter: Option<v1::Query>,
     retained_only: bool,
     raw: bool,
+    state: bool,
 }
 
 impl Pager {
     fn new(client: &Client, options: ReadOptions) -> Result<Pager, RequestError> {
-        let ReadOptions { consistency, query, retained_only, raw, .. } = options;
+        let ReadOptions { consistency, query, retained_only, raw, state, .. } = options;
         let (channel, seen) = (client.channels.requests.clone(), client.seen.clone());
         let batcher = client.reads.clone();
         Ok(Pager {
@@ -310,6 +320,7 @@ impl Pager {
             filter: query::filter(query)?,
             retained_only,
             raw,
+            state,
         })
     }
 
@@ -319,8 +330,11 @@ impl Pager {
 
     async fn fetch(&self, read: ReadRequest) -> Result<ReadResponse, RequestError> {
         let send = |request| async { log(self.channel.clone()).read(request).await };
-        let Pager { retained_only, raw, .. } = *self;
-        let request = ReadRequest { query: self.filter.clone(), retained_only, raw, ..read };
+        let Pager { retained_only, raw, state, .. } = *self;
+        if state {
+            state::require_support(&self.channel, self.timeout).await?;
+        }
+        let request = ReadRequest { query: self.filter.clone(), retained_only, raw, state, ..read };
         let (began, _in_progress) = (Instant::now(), self.batcher.begin());
         let page = match self.batcher.read(&request, self.timeout).await {
             Some(page) => page,
@@ -342,12 +356,20 @@ struct ForwardReader {
     left: u64,
     /// The tail at the beginning of the read.
     through: Option<u64>,
+    /// From the previous page. The member then reports a removal that has overtaken this read.
+    resume_token: String,
 }
 
 impl ForwardReader {
     fn new(pager: Pager, from: Option<u64>, limit: Option<u64>) -> ForwardReader {
         let page = Page { next: from, allows_gaps: pager.allows_gaps(), ..Page::default() };
-        ForwardReader { pager, page, left: limit.unwrap_or(u64::MAX), through: None }
+        ForwardReader {
+            pager,
+            page,
+            left: limit.unwrap_or(u64::MAX),
+            through: None,
+            resume_token: String::new(),
+        }
     }
 }
 
@@ -375,7 +397,8 @@ impl Source for ForwardReader {
             };
             let wanted = self.through.map_or(self.left, |through| self.left.min(through - from + 1));
             let limit = if wanted == u64::MAX { 0 } else { wanted };
-            let request = ReadRequest { from, limit, consistency, ..ReadRequest::default() };
+            let resume_token = self.resume_token.clone();
+            let request = ReadRequest { from, limit, consistency, resume_token, ..ReadRequest::default() };
             let mut read = match self.pager.fetch(request).await {
                 // Where the retained entries begin depends on the query, so only the read itself can tell.
                 Err(RequestError { reason: Reason::Compacted, first_index: Some(first), .. })
@@ -386,6 +409,10 @@ impl Source for ForwardReader {
                 }
                 read => read?,
             };
+            if read.reset() != Reset::Unspecified {
+                return Err(state::changed_during_read());
+            }
+            self.resume_token = read.resume_token;
             let through = *self.through.get_or_insert(read.last_index);
             if from > through {
                 return Ok(None);
@@ -411,19 +438,4 @@ pub(crate) fn read(client: &Client, from: Option<u64>, options: ReadOptions) -> 
         Ok(pager) => entries(ForwardReader::new(pager, from, limit)),
         Err(error) => futures::stream::iter([Err(error)]).boxed(),
     })
-}
-
-/// Returns all matches from the start on, and the index up to which the log was searched.
-pub(crate) async fn load(
-    client: &Client,
-    query: Query,
-    options: LoadOptions,
-) -> Result<(Vec<Entry>, u64), RequestError> {
-    let read = ReadOptions { consistency: options.consistency, query: Some(query), ..ReadOptions::default() };
-    let pager = Pager::new(client, read)?;
-    let (mut reader, mut entries) = (ForwardReader::new(pager, Some(options.start), None), Vec::new());
-    while let Some(entry) = reader.advance().await? {
-        entries.push(entry);
-    }
-    Ok((entries, reader.through.unwrap_or_default()))
 }

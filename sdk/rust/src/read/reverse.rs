@@ -1,10 +1,10 @@
 //! Reading backwards, page by page.
 
-use super::{Entry, Pager, Source, out_of_order, sequential};
+use super::{Entry, Pager, Source, out_of_order, sequential, state};
 use crate::error::RequestError;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
-use synod_proto::v1::ReadRequest;
+use synod_proto::v1::{ReadRequest, Reset};
 
 /// A read that returns the newest entries first.
 pub(super) struct ReverseReader {
@@ -15,6 +15,7 @@ pub(super) struct ReverseReader {
     /// Where the next page begins. Before the first page, 0 is the tail; afterwards, it is the end.
     next: u64,
     has_fetched: bool,
+    resume_token: String,
     /// The highest index that the next entry may have; `None` before the first one, which may be any.
     due: Option<u64>,
 }
@@ -43,7 +44,15 @@ impl Source for ReverseReader {
 impl ReverseReader {
     pub(super) fn new(pager: Pager, from: u64, limit: Option<u64>) -> ReverseReader {
         let left = limit.unwrap_or(u64::MAX);
-        ReverseReader { pager, left, entries: VecDeque::new(), next: from, has_fetched: false, due: None }
+        ReverseReader {
+            pager,
+            left,
+            entries: VecDeque::new(),
+            next: from,
+            has_fetched: false,
+            resume_token: String::new(),
+            due: None,
+        }
     }
 
     async fn fetch(&mut self) -> Result<(), RequestError> {
@@ -52,9 +61,19 @@ impl ReverseReader {
         let consistency =
             if self.has_fetched { Some(sequential(self.next)) } else { consistency.to_wire(seen) };
         let limit = if self.left == u64::MAX { 0 } else { self.left };
-        let request =
-            ReadRequest { from: self.next, limit, consistency, reverse: true, ..ReadRequest::default() };
+        let request = ReadRequest {
+            from: self.next,
+            limit,
+            consistency,
+            reverse: true,
+            resume_token: self.resume_token.clone(),
+            ..ReadRequest::default()
+        };
         let read = self.pager.fetch(request).await?;
+        if read.reset() != Reset::Unspecified {
+            return Err(state::changed_during_read());
+        }
+        self.resume_token = read.resume_token;
         seen.fetch_max(read.entries.first().map_or(0, |entry| entry.index), Ordering::Relaxed);
         self.entries = read.entries.into_iter().map(Entry::from).collect();
         (self.next, self.has_fetched) = (read.next, true);

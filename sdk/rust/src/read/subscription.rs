@@ -1,6 +1,6 @@
 //! Subscriptions: their start and end are fixed when they are opened, and they resume after a disconnection.
 
-use super::{Entry, Page, ReadOptions, Source, entries, log, tail};
+use super::{Entry, Page, ReadOptions, Source, entries, log, state, tail};
 use crate::Client;
 use crate::error::{RequestError, status_to_error};
 use crate::query::{self, Query};
@@ -22,7 +22,7 @@ use tonic::{Request, Response, Status, Streaming};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Start {
-    /// At this index, from 1.
+    /// At this index, from 1. After 1, it fails with `Reason::Compacted` if a later match or tombstone may have been removed.
     Index(u64),
     /// At the first entry that the member still has.
     First,
@@ -32,7 +32,8 @@ pub enum Start {
     Consumer(String),
     /// At the first entry with this time or a later one, which may still have to be appended.
     Time(SystemTime),
-    /// With the last so many matching entries, at least 1, or with all if there are fewer. Tombstones count.
+    /// With the last so many matching entries, at least 1, or with all if there are fewer. With a query, tombstones and
+    /// expired entries do not count.
     Last(u64),
 }
 
@@ -76,6 +77,9 @@ pub struct SubscribeOptions {
     pub retained_only: bool,
     /// As [`crate::ReadOptions::raw`].
     pub raw: bool,
+    /// Also returns the [redaction markers](Entry::redaction_marker) of the query's streams, and for an item of only types the
+    /// tombstones and markers of all streams. [`Until::Tail`] then waits for the markers of earlier erasures.
+    pub notices: bool,
 }
 
 /// Entries from a start on, followed by new ones. If the connection breaks, the subscription resumes after the last returned
@@ -145,6 +149,8 @@ struct Subscriber {
     seen: Arc<AtomicU64>,
     /// The first request. Once the next index is known, it replaces the start.
     request: SubscribeRequest,
+    /// Tells the member, after a reconnection, which removals had preceded the subscription.
+    resume_token: String,
     ends_at_tail: bool,
     give_up_after: Option<Duration>,
     /// While disconnected, when the subscription gives up.
@@ -182,6 +188,7 @@ impl Subscriber {
                 let mut request = Request::new(self.request.clone());
                 if let Some(next) = self.page.next {
                     request.get_mut().start = Some(subscribe_request::Start::From(next));
+                    request.get_mut().resume_token.clone_from(&self.resume_token);
                 }
                 // The timeout is for the beginning of the response; the stream itself has no end.
                 request.set_timeout(ATTEMPT_TIMEOUT);
@@ -195,7 +202,11 @@ impl Subscriber {
         }
     }
 
-    fn accept(&mut self, SubscribeResponse { entries, through, event }: SubscribeResponse) {
+    fn accept(&mut self, SubscribeResponse { entries, through, event, resume_token }: SubscribeResponse) {
+        if !resume_token.is_empty() {
+            self.resume_token = resume_token;
+            self.request.seen = None;
+        }
         self.backoff.reset();
         self.give_up_at = None;
         let until = match self.request.end {
@@ -281,21 +292,62 @@ async fn index_of_last(client: &Client, count: u64, options: &SubscribeOptions) 
         return Err(RequestError::invalid_argument("Start::Last needs at least 1: use Start::Now for none"));
     }
     // The tail comes first, so that an entry that is appended meanwhile is not skipped.
-    let mut start = tail(&client.channels.requests, client.timeout, None).await?.last_index + 1;
+    let after_tail = tail(&client.channels.requests, client.timeout, None).await?.last_index + 1;
     // In the subscription's mode, the read ends where the subscription may begin.
     let read = ReadOptions {
-        limit: Some(count),
-        reverse: true,
+        state: !options.raw && options.query.as_ref().is_some_and(|query| !query.items().is_empty()),
         query: options.query.clone(),
         retained_only: options.retained_only,
         raw: options.raw,
         ..ReadOptions::default()
     };
-    let mut newest = client.read(None, read);
-    while let Some(entry) = newest.next().await {
-        start = entry?.index;
+    Ok(state::start_of_last(client, 0, count, read).await?.unwrap_or(after_tail))
+}
+
+/// Returns the request that opens a subscription.
+async fn first_request(
+    client: &Client,
+    start: Start,
+    options: &SubscribeOptions,
+) -> Result<SubscribeRequest, RequestError> {
+    use subscribe_request::{End, Start as Wire};
+    let query = query::filter(options.query.clone())?;
+    let seen = match start {
+        Start::Index(index) if index > 1 => Some(index - 1),
+        _ => None,
+    };
+    let start = match start {
+        Start::Index(0) => return Err(RequestError::invalid_argument("start is 0, but indexes begin at 1")),
+        Start::Index(index) => Wire::From(index),
+        Start::Last(count) => Wire::From(index_of_last(client, count, options).await?),
+        Start::First => Wire::FirstRetained(v1::FirstRetained {}),
+        Start::Now => Wire::Now(v1::Now {}),
+        Start::Consumer(name) => Wire::Consumer(name),
+        Start::Time(time) => Wire::Time(synod_proto::timestamp(micros_since_epoch(time))),
+    };
+    let SubscribeOptions { until, retained_only, raw, notices, .. } = *options;
+    if notices {
+        state::require_support(&client.channels.requests, client.timeout).await?;
     }
-    Ok(start)
+    let end = match until {
+        Until::Never => None,
+        Until::Index(index) => Some(End::Until(index)),
+        // Only the member knows whether markers are still to be appended.
+        Until::Tail if notices => Some(End::Tail(v1::AtTail {})),
+        Until::Tail => {
+            Some(End::Until(tail(&client.channels.requests, client.timeout, None).await?.last_index))
+        }
+    };
+    Ok(SubscribeRequest {
+        start: Some(start),
+        query,
+        end,
+        retained_only,
+        raw,
+        seen,
+        notices,
+        resume_token: String::new(),
+    })
 }
 
 /// Opens a subscription within the client's timeout. Its first message, which a member sends at once, fixes the start.
@@ -304,34 +356,15 @@ pub(crate) async fn subscribe(
     start: Start,
     options: SubscribeOptions,
 ) -> Result<Subscription, RequestError> {
-    use subscribe_request::Start as Wire;
-    let (channel, seen, timeout) = (client.channels.requests.clone(), client.seen.clone(), client.timeout);
-    let (deadline, filter) = (deadline_after(timeout), query::filter(options.query.clone())?);
+    let (channel, seen) = (client.channels.requests.clone(), client.seen.clone());
+    let deadline = deadline_after(client.timeout);
     let not_before = if let Start::Time(time) = start { Some(time) } else { None };
-    let (start, next) = match start {
-        Start::Index(0) => return Err(RequestError::invalid_argument("start is 0, but indexes begin at 1")),
-        Start::Index(index) => (Wire::From(index), Some(index)),
-        Start::Last(count) => {
-            index_of_last(client, count, &options).await.map(|at| (Wire::From(at), Some(at)))?
-        }
-        Start::First => (Wire::FirstRetained(v1::FirstRetained {}), None),
-        Start::Now => (Wire::Now(v1::Now {}), None),
-        Start::Consumer(name) => (Wire::Consumer(name), None),
-        Start::Time(time) => (Wire::Time(synod_proto::timestamp(micros_since_epoch(time))), None),
+    let request = first_request(client, start, &options).await?;
+    let next = match request.start {
+        Some(subscribe_request::Start::From(index)) => Some(index),
+        _ => None,
     };
-    let end = match options.until {
-        Until::Never => None,
-        Until::Index(index) => Some(index),
-        Until::Tail => Some(tail(&channel, timeout, None).await?.last_index),
-    };
-    let allows_gaps = filter.is_some() || !options.raw;
-    let request = SubscribeRequest {
-        start: Some(start),
-        query: filter,
-        end: end.map(subscribe_request::End::Until),
-        retained_only: options.retained_only,
-        raw: options.raw,
-    };
+    let allows_gaps = request.query.is_some() || !options.raw;
     let send = |request| async {
         let mut stream = log(channel.clone()).subscribe(request).await?.into_inner();
         let first = tokio::time::timeout_at(deadline, stream.message()).await;
@@ -346,6 +379,7 @@ pub(crate) async fn subscribe(
         channel,
         seen,
         request,
+        resume_token: String::new(),
         ends_at_tail: options.until == Until::Tail,
         give_up_after: options.give_up_after,
         give_up_at: None,

@@ -88,7 +88,7 @@ impl Table {
     pub fn entry(&self, key: &str, value: impl Into<Bytes>) -> NewEntry {
         // No member accepts an empty tag. With a colon in the name, the row would be put into another table.
         let tag = if self.check(Some(key)).is_ok() { format!("{}:{key}", self.name) } else { String::new() };
-        NewEntry::new(value).tag(tag)
+        NewEntry { table: Some(self.name.clone()), ..NewEntry::new(value).tag(tag) }
     }
 
     /// Puts a row, and returns its version. A key has at most 254 bytes together with the table's name.
@@ -101,7 +101,7 @@ impl Table {
         value: impl Into<Bytes>,
         expected: impl Into<Option<u64>>,
     ) -> Result<u64, AppendError> {
-        Ok(self.stream(key)?.append(NewEntry::new(value), expected).await?.last_index)
+        Ok(self.stream(key)?.append(self.entry(key, value), expected).await?.last_index)
     }
 
     /// Deletes a row, and returns the index of its tombstone.

@@ -120,6 +120,9 @@ pub(super) struct Settings {
     /// With --order-by: whether the jobs after a dead letter run, or wait for it. Default: continue.
     #[arg(long, value_name = "POLICY", value_parser = ["continue", "block"])]
     on_dead_letter: Option<String>,
+    /// Whether a job that an erasure has redacted runs without its payload. Default: false, which cancels it.
+    #[arg(long, value_name = "BOOL")]
+    run_redacted: Option<bool>,
 }
 
 impl Settings {
@@ -138,6 +141,7 @@ impl Settings {
             max_leased: self.max_leased,
             rate: self.rate,
             on_dead_letter: self.on_dead_letter.as_deref().map(policy),
+            run_redacted: self.run_redacted,
         }
     }
 }

@@ -37,7 +37,7 @@ pub(crate) struct Options {
     #[arg(short, long, value_enum)]
     output: Option<Format>,
     /// Run this command for each job, with the payload as its standard input, and SYNOD_ENTRY_INDEX, SYNOD_ENTRY_TYPE,
-    /// SYNOD_ENTRY_TAGS (one a line), SYNOD_ENTRY_LOG_ID and SYNOD_JOB_ATTEMPT set.
+    /// SYNOD_ENTRY_TAGS (one a line), SYNOD_ENTRY_REDACTED, SYNOD_ENTRY_LOG_ID, SYNOD_JOB_ATTEMPT and SYNOD_JOB_STREAM_ENDED set.
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }
@@ -54,6 +54,7 @@ impl Handler {
     async fn execute(&self, job: &Job) -> anyhow::Result<ExitStatus> {
         let mut command = child::command(&self.options.command, &job.entry, &self.log_id)?;
         command.env("SYNOD_JOB_ATTEMPT", job.attempt.to_string());
+        command.env("SYNOD_JOB_STREAM_ENDED", job.stream_ended.to_string());
         let Some(format) = self.options.output else {
             return self.watchdog.run(command, &job.entry.payload).await;
         };

@@ -53,13 +53,18 @@ async fn batched_loads_return_whole_streams_from_every_tier() {
     model.check(&client, 7).await;
     join_all((0..2 * STREAMS).map(|stream| model.check(&client, stream % STREAMS))).await;
 
-    let ranges = (0..STREAMS).map(|stream| ReadRange { from: 1, limit: 0, stream: format!("s:{stream}") });
+    let ranges = (0..STREAMS).map(|stream| ReadRange {
+        from: 1,
+        limit: 0,
+        stream: format!("s:{stream}"),
+        state: false,
+    });
     let request = ReadBatchRequest { ranges: ranges.collect(), consistency: None };
     let response = LogClient::new(channel(&member.socket).unwrap()).read_batch(request).await.unwrap();
     assert!(response.get_ref().pages.iter().all(|page| page.next == 0), "a page was cut short");
 
     let ranges = [("s:1", 1, 0), ("s:1", 3, 2), ("none", 1, 0), ("s:1", u64::MAX, 0), ("\n", 1, 0)]
-        .map(|(stream, from, limit)| ReadRange { from, limit, stream: stream.into() });
+        .map(|(stream, from, limit)| ReadRange { from, limit, stream: stream.into(), state: false });
     let request = ReadBatchRequest { ranges: ranges.into(), consistency: None };
     let pages = LogClient::new(channel(&member.socket).unwrap())
         .read_batch(request)

@@ -50,6 +50,9 @@ pub struct JsonEntry {
     /// True if the log has appended it for itself; otherwise absent. Only raw reads, and queries for its type, return it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     system: bool,
+    /// True if it reports that an erasure has redacted earlier entries of the stream in `tags`; otherwise absent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    redaction_marker: bool,
 }
 
 impl JsonEntry {
@@ -77,6 +80,7 @@ impl JsonEntry {
             tombstone: None,
             redacted: false,
             system: false,
+            redaction_marker: false,
         }
     }
 
@@ -112,8 +116,8 @@ impl JsonEntry {
 
     /// The same entry as a system entry, or as that of an application.
     #[must_use]
-    pub fn with_system(self, system: bool) -> JsonEntry {
-        JsonEntry { system, ..self }
+    pub fn with_system(self, system: bool, redaction_marker: bool) -> JsonEntry {
+        JsonEntry { system, redaction_marker, ..self }
     }
 
     /// An entry read from a disk.
@@ -136,6 +140,7 @@ impl From<v1::Entry> for JsonEntry {
             tombstone: _,
             redacted,
             system,
+            redaction_marker,
             due_time,
         } = wire;
         let time = time.and_then(|time| synod_proto::micros(&time)).map(Time);
@@ -143,7 +148,7 @@ impl From<v1::Entry> for JsonEntry {
         JsonEntry::new(index, &payload, time, headers)
             .with_tags(event_type, tags)
             .with_markers(tombstone, redacted)
-            .with_system(system)
+            .with_system(system, redaction_marker)
             .with_due_time(due_time.as_ref().and_then(synod_proto::micros).map(Time))
             .with_grant(Some(grant).filter(|name| !name.is_empty()))
     }

@@ -69,7 +69,8 @@ async fn other_categories_are_neither_shown_nor_changed() {
     assert_only_orders(
         shop.subscribe(Start::From(1)).await.unwrap().message().await.unwrap().unwrap().entries,
     );
-    let ranges = ["", "salary:1"].map(|stream| ReadRange { from: 1, limit: 0, stream: stream.into() });
+    let ranges =
+        ["", "salary:1"].map(|stream| ReadRange { from: 1, limit: 0, stream: stream.into(), state: false });
     let batch = ReadBatchRequest { ranges: ranges.into(), consistency: None };
     let mut pages = shop.call::<ReadBatchResponse>("Log/ReadBatch", batch).await.unwrap().pages;
     assert_eq!(pages.pop(), Some(ReadResponse::default()));

@@ -127,7 +127,7 @@ async fn no_id_reaches_another_stream() {
     let socket = format!("--socket={}", lab.members()[0].socket.display());
     for id in ["*", "**", "a*", "ada:*", "%2A", "?da"] {
         let stream = format!("chat:{id}");
-        let ranges = vec![ReadRange { from: 1, limit: 0, stream: stream.clone() }];
+        let ranges = vec![ReadRange { from: 1, limit: 0, stream: stream.clone(), state: false }];
         let get = GetRowsRequest { table: "chat".into(), keys: vec![id.into()], consistency: None };
         let tombstone =
             NewEntry { tags: vec![stream.clone()], tombstone: Tombstone::Erase.into(), ..Default::default() };

@@ -1,22 +1,17 @@
-//! Appending, reading and following entries over HTTP.
+//! Appending and reading entries over HTTP.
 
-use super::input::IndexOrKeyword;
 use super::problem::Problem;
-use super::{ApiRequest, ApiResult, Service, append_body, events, filter, input, json_response};
+use super::{ApiRequest, ApiResult, Service, append_body, filter, input, json_response};
 use crate::api::entry_json::JsonEntry;
-use crate::api::service::checkpoints;
-use crate::api::{failure, log_id};
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::HeaderMap;
 use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;
-use synod_log::{Index, limits};
+use synod_log::limits;
 use synod_proto::v1::append_request::Identity;
-use synod_proto::v1::subscribe_request::{End, Start};
-use synod_proto::v1::subscribe_response::Event;
 use synod_proto::v1::{
-    self, AppendRequest, AtTail, CaughtUp, Condition, IdempotencyKey, NewEntry, Now, ReadRequest,
-    ReadResponse, Reason, SubscribeRequest, SubscribeResponse, TailRequest,
+    self, AppendRequest, Condition, IdempotencyKey, NewEntry, ReadRequest, ReadResponse, Reason, Reset,
+    TailRequest,
 };
 
 /// Entries in one page.
@@ -50,6 +45,12 @@ pub(super) struct Page {
     first_index: u64,
     /// The last index, as fresh as requested; `first_index - 1` if no entry can be read.
     last_index: u64,
+    /// Pass it with the request for the next page, to learn of removals in between. Absent on the last page.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    resume_token: String,
+    /// With `state`: `changed` or `expired` if the entries that you have are out of date. Discard them, and begin again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reset: Option<&'static str>,
 }
 
 /// The range of the log.
@@ -176,6 +177,9 @@ pub(super) fn page_request(query: &input::Query) -> Result<ReadRequest, Problem>
         query: None,
         retained_only: query.flag("retained_only")?,
         raw: query.flag("raw")?,
+        state: query.flag("state")?,
+        seen: query.number("seen")?,
+        resume_token: query.text("resume_token").unwrap_or_default().to_owned(),
     })
 }
 
@@ -196,9 +200,10 @@ pub(super) async fn read(service: &Service, incoming: ApiRequest) -> ApiResult {
             page => break page?.response,
         }
     };
-    let ReadResponse { entries, next, through, first_index, last_index } = page;
+    let reset = reset_name(page.reset());
+    let ReadResponse { entries, next, through, first_index, last_index, resume_token, reset: _ } = page;
     let entries = entries.into_iter().map(JsonEntry::from).collect();
-    json_response(&Page { entries, next, through, first_index, last_index })
+    json_response(&Page { entries, next, through, first_index, last_index, resume_token, reset })
 }
 
 /// The index to begin at, if the request gives one.
@@ -209,115 +214,11 @@ pub(super) fn start(from: Option<u64>) -> Result<Option<u64>, Problem> {
     }
 }
 
-/// Where a stream begins, if the request says it.
-fn requested_start(query: &input::Query) -> Result<Option<Start>, Problem> {
-    let from = match query.index_or_keyword("from", "now")? {
-        Some(IndexOrKeyword::Index(index)) => start(Some(index))?.map(Start::From),
-        Some(IndexOrKeyword::Keyword) => Some(Start::Now(Now {})),
-        None => None,
-    };
-    let time = query.time("time")?.map(|time| Start::Time(synod_proto::timestamp(time.0)));
-    let consumer = query.text("consumer").map(|name| Start::Consumer(name.to_owned()));
-    let mut given = [from, time, consumer].into_iter().flatten();
-    let first = given.next();
-    match given.next() {
-        None => Ok(first),
-        Some(_) => {
-            Err(Problem::invalid("a stream begins at one of from, time and consumer: give one of them"))
-        }
+/// The name of a reset in JSON.
+pub(super) fn reset_name(reset: Reset) -> Option<&'static str> {
+    match reset {
+        Reset::Unspecified => None,
+        Reset::Changed => Some("changed"),
+        Reset::Expired => Some("expired"),
     }
-}
-
-/// Returns the index after the event `id`, which is `INDEX@LOG` or a bare index.
-pub(super) fn resume_index(service: &Service, id: &HeaderValue) -> Result<u64, Problem> {
-    let invalid = || Problem::invalid("the header Last-Event-ID is neither INDEX@LOG nor an index");
-    let id = id.to_str().map_err(|_| invalid())?;
-    let (index, log) = id.split_once('@').map_or((id, None), |(index, log)| (index, Some(log)));
-    let index = Some(index).filter(|index| index.bytes().all(|byte| byte.is_ascii_digit()));
-    let next = index.and_then(|index| index.parse::<u64>().ok()?.checked_add(1)).ok_or_else(invalid)?;
-    if let Some(log) = log {
-        log_id::check(&service.shared, log)?;
-    }
-    Ok(next)
-}
-
-/// Sends entries as server-sent events. Each event's id is the entry's index and the log id, so that a client that lost the
-/// connection continues after its last entry, and not in a restored log.
-pub(super) async fn follow(service: &Service, incoming: ApiRequest) -> ApiResult {
-    let beginning = requested_start(&incoming.query)?;
-    let end = incoming.query.index_or_keyword("until", "tail")?.map(|until| match until {
-        IndexOrKeyword::Index(index) => End::Until(index),
-        IndexOrKeyword::Keyword => End::Tail(AtTail {}),
-    });
-    let resume_from = incoming.headers.get("last-event-id").map(|id| resume_index(service, id));
-    let log = log_id::log_id(&service.shared).ok_or_else(|| log_id::no_log_failure(&service.shared))?;
-    let request = SubscribeRequest {
-        start: None,
-        query: filter::from_parameters(&incoming.query)?,
-        end,
-        retained_only: incoming.query.flag("retained_only")?,
-        raw: incoming.query.flag("raw")?,
-    };
-    let Index(first) = service.first_readable(&incoming.context, &request)?;
-    let start = resume_from.transpose()?.map(Start::From).or(beginning).unwrap_or(Start::From(first));
-    if matches!(start, Start::From(from) if from < first) {
-        let (failure, name) =
-            (failure::compacted(Index(first), None), incoming.context.default_checkpoint_name());
-        return Err(checkpoints::add_hint(failure.into(), &service.shared.handle(), &name).into());
-    }
-    let text = if matches!(start, Start::Now(_)) { event_text_from_now } else { event_text };
-    // An id before the start would make a client resume too early. A start by time has no known index.
-    let first_id = match start {
-        Start::From(from) => from - 1,
-        Start::Time(_) => u64::MAX,
-        _ => 0,
-    };
-    let is_filtered = request.query.is_some();
-    let messages =
-        service.subscribe(&incoming.context, SubscribeRequest { start: Some(start), ..request }).await?;
-    Ok(events::response(messages, move |message| {
-        // Without a filter, progress is news only after a gap.
-        if !is_filtered && message.event.is_some() {
-            return text(message, &log);
-        }
-        let progress = progress_event(&message, &log, first_id);
-        [text(message, &log), progress.into()].concat().into()
-    }))
-}
-
-/// The event that reports how far a stream has searched; empty if the message's last entry says that.
-fn progress_event(message: &SubscribeResponse, log: &str, first_id: u64) -> String {
-    let through = message.through;
-    if through <= message.entries.last().map_or(0, |entry| entry.index) {
-        return String::new();
-    }
-    let id = if through >= first_id { format!("id: {through}@{log}\n") } else { String::new() };
-    format!("{id}event: progress\ndata: {{\"through\":{through}}}\n\n")
-}
-
-/// As [`event_text`], for a stream that starts at the tail. The caught-up event gets an id, so that a client that
-/// reconnects before the first entry resumes there and not at a later tail.
-fn event_text_from_now(message: SubscribeResponse, log: &str) -> Bytes {
-    let id = match &message.event {
-        Some(Event::CaughtUp(CaughtUp { last_index })) => format!("id: {last_index}@{log}\n"),
-        _ => String::new(),
-    };
-    [id.into_bytes(), event_text(message, log).into()].concat().into()
-}
-
-fn event_text(message: SubscribeResponse, log: &str) -> Bytes {
-    let mut text = String::new();
-    for entry in message.entries {
-        let entry = JsonEntry::from(entry);
-        let data = serde_json::to_string(&entry).unwrap_or_default();
-        text.push_str(&format!("id: {}@{log}\ndata: {data}\n\n", entry.index));
-    }
-    match message.event {
-        Some(Event::CaughtUp(CaughtUp { last_index })) => {
-            text.push_str(&format!("event: caught-up\ndata: {{\"last_index\":{last_index}}}\n\n"));
-        }
-        Some(Event::Heartbeat(_)) => text.push_str(": alive\n\n"),
-        None => {}
-    }
-    Bytes::from(text)
 }

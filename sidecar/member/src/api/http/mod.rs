@@ -18,6 +18,7 @@ mod role;
 mod routes;
 mod schedules;
 mod streams;
+mod subscription;
 mod tables;
 
 use super::log_id::LogHeader;
@@ -139,7 +140,7 @@ async fn handle(service: &Arc<Service>, endpoint: Endpoint, incoming: ApiRequest
         Endpoint::ListStreams => streams::list(service, incoming).await,
         Endpoint::ListTypes => streams::list_types(service, incoming).await,
         Endpoint::Read => entries::read(service, incoming).await,
-        Endpoint::Follow => entries::follow(service, incoming).await,
+        Endpoint::Follow => subscription::follow(service, incoming).await,
         Endpoint::Tail => entries::tail(service, incoming).await,
         Endpoint::Status => status(service, incoming).await,
         Endpoint::History => history(service, incoming).await,

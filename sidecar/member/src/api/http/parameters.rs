@@ -150,8 +150,8 @@ pub(super) const SAVE: &[Parameter] = &[
 ];
 pub(super) const LAST_EVENT_ID: &[Parameter] = &[param(
     "Last-Event-ID",
-    Value::Text(64),
-    "The id of the last received event, `INDEX@LOG`, or an index. It takes precedence over `from`, `time` and `consumer`.",
+    Value::Text(4_096),
+    "The id of the last received event, or an index. It takes precedence over `from`, `time` and `consumer`.",
 )];
 
 /// A type or tag.
@@ -221,6 +221,20 @@ pub(super) const RAW: &[Parameter] = &[param(
     FLAG,
     "true: return the entries as they were appended, also those of deleted streams, or fail with COMPACTED.",
 )];
+pub(super) const READ_STATE: &[Parameter] = &[param(
+    "state",
+    FLAG,
+    "true: return the present state of the filter's streams, without tombstones and expired entries.",
+)];
+pub(super) const CONTINUATION: &[Parameter] = &[
+    param("seen", INDEXES, "If you have a copy of the matches before `from`: `through` of its last page."),
+    param("resume_token", Value::AnyText, "`resume_token` of the previous page, instead of `seen`."),
+];
+pub(super) const NOTICES: &[Parameter] = &[param(
+    "notices",
+    FLAG,
+    "true: also send redaction markers, and with a filter of only types the tombstones of all streams.",
+)];
 pub(super) const ERASE: &[Parameter] = &[param(
     "erase",
     FLAG,
@@ -282,6 +296,11 @@ pub(super) const QUEUE: &[Parameter] = &[
         "on_dead_letter",
         Value::Word(&["continue", "block"]),
         "Whether a group continues after its dead letter, the default, or waits for it.",
+    ),
+    param(
+        "run_redacted",
+        FLAG,
+        "true: a job that an erasure has redacted runs without its payload, and is not cancelled.",
     ),
 ];
 pub(super) const PAUSED: &[Parameter] =

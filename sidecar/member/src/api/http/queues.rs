@@ -50,6 +50,8 @@ pub(super) struct Queue {
     rate: f64,
     /// `continue`, or `block` if a group waits for its dead letter.
     on_dead_letter: &'static str,
+    /// Whether a job runs, without its payload, after an erasure has redacted its entry. By default it is cancelled.
+    run_redacted: bool,
     /// Whether claims get no jobs.
     paused: bool,
     /// Number of jobs that are not due yet, counted up to about 1,000,000.
@@ -117,6 +119,9 @@ struct Job {
     attempt: u32,
     /// An opaque token that settles this attempt.
     receipt: String,
+    /// Whether one of the entry's streams was deleted or has expired since the append. A stream of that name is now a new one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    stream_ended: bool,
 }
 
 /// The jobs with valid receipts are settled.
@@ -225,6 +230,7 @@ impl From<v1::Queue> for Queue {
             job_timeout_ms: millis(config.timeout),
             max_leased: config.max_leased(),
             rate: config.rate(),
+            run_redacted: config.run_redacted(),
             on_dead_letter: if config.on_dead_letter() == OnDeadLetter::Block { "block" } else { "continue" },
             paused: wire.paused,
             scheduled: wire.scheduled,
@@ -296,6 +302,7 @@ fn config(query: &input::Query) -> Result<QueueConfig, Problem> {
         max_leased: query.number("max_leased")?.map(|max| u32::try_from(max).unwrap_or(u32::MAX)),
         rate: rate.map_err(|_| Problem::invalid("rate must be a decimal number of jobs per second"))?,
         on_dead_letter: policy.into(),
+        run_redacted: query.has("run_redacted").then_some(query.flag("run_redacted")?),
     })
 }
 
@@ -332,10 +339,11 @@ pub(super) async fn claim(service: &Service, incoming: ApiRequest) -> ApiResult 
     let worker = query.nonempty_text("worker")?.unwrap_or_default().to_owned();
     let request = ClaimRequest { name, max, worker, wait: Some(synod_proto::duration(wait)) };
     let claimed = service.claim(&context, request).await?;
-    let job = |v1::Job { entry, attempt, receipt }| Job {
+    let job = |v1::Job { entry, attempt, receipt, stream_ended }| Job {
         entry: entry.unwrap_or_default().into(),
         attempt,
         receipt,
+        stream_ended,
     };
     json_response(&Claimed {
         jobs: claimed.jobs.into_iter().map(job).collect(),

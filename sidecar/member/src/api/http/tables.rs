@@ -1,6 +1,6 @@
 //! Tables over HTTP.
 
-use super::{ApiRequest, ApiResult, Service, entries, events, input, json_response, streams};
+use super::{ApiRequest, ApiResult, Service, entries, events, input, json_response, streams, subscription};
 use crate::api::log_id;
 use crate::api::payload_json::{Payload, time};
 use crate::api::service::tables::row_tag;
@@ -62,10 +62,11 @@ pub(super) async fn get(service: &Service, ApiRequest { name, query, context, ..
 /// The body is the value, whatever its media type.
 pub(super) async fn put(service: &Service, mut incoming: ApiRequest) -> ApiResult {
     let value = input::read_body(std::mem::take(&mut incoming.body)).await?;
+    let table = incoming.name.clone();
     incoming.name = row_tag(&incoming.name, incoming.query.text("key").unwrap_or_default())?;
     entries::submit(
         service,
-        AppendRequest { entries: vec![value.into()], ..AppendRequest::default() },
+        AppendRequest { entries: vec![value.into()], table, ..AppendRequest::default() },
         incoming,
     )
     .await
@@ -89,8 +90,9 @@ pub(super) async fn list(
 
 pub(super) async fn watch(service: &Arc<Service>, incoming: ApiRequest) -> ApiResult {
     let ApiRequest { name, query, context, headers, .. } = incoming;
-    let resumed = headers.get("last-event-id").map(|id| entries::resume_index(service, id)).transpose()?;
-    let after = resumed.map(|next| next - 1).or(query.number("after")?);
+    let resumed =
+        headers.get("last-event-id").map(|id| subscription::parse_event_id(service, id)).transpose()?;
+    let after = resumed.map(|last| last.index).or(query.number("after")?);
     let log = log_id::log_id(&service.shared).ok_or_else(|| log_id::no_log_failure(&service.shared))?;
     let request =
         WatchTableRequest { table: name, prefix: query.text("prefix").unwrap_or_default().to_owned(), after };

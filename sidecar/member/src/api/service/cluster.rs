@@ -16,7 +16,7 @@ use synod_proto::v1::{
 use tokio::sync::watch;
 
 /// Features that a client may rely on besides the requests themselves. Names are added and never removed.
-const FEATURES: [&str; 13] = [
+const FEATURES: [&str; 14] = [
     "categories",
     "consumers",
     "checkpoints",
@@ -28,6 +28,7 @@ const FEATURES: [&str; 13] = [
     "log-name",
     "read-reverse",
     "remote-access",
+    "state-reads",
     "subscribe-time",
     "watch-role",
 ];

@@ -27,7 +27,18 @@ pub(super) const ROUTES: &[Route] = &[
         )
     },
     Route {
-        query: &[FILTER, RETAINED_ONLY, RAW, FROM, REVERSE, PAGE, CONSISTENCY, TIMEOUT],
+        query: &[
+            FILTER,
+            RETAINED_ONLY,
+            RAW,
+            READ_STATE,
+            FROM,
+            CONTINUATION,
+            REVERSE,
+            PAGE,
+            CONSISTENCY,
+            TIMEOUT,
+        ],
         ..route(
             "GET",
             ENTRIES,
@@ -37,7 +48,7 @@ pub(super) const ROUTES: &[Route] = &[
         )
     },
     Route {
-        query: &[FILTER, RETAINED_ONLY, RAW, STREAM],
+        query: &[FILTER, RETAINED_ONLY, RAW, NOTICES, STREAM],
         headers: LAST_EVENT_ID,
         ..route("GET", "/v1/entries/stream", Endpoint::Follow, FOLLOWS, ResponseKind::Events)
     },
@@ -52,7 +63,7 @@ pub(super) const ROUTES: &[Route] = &[
         )
     },
     Route {
-        query: &[STREAM_FROM, RETAINED_ONLY, PAGE, CONSISTENCY, TIMEOUT],
+        query: &[STREAM_FROM, CONTINUATION, RETAINED_ONLY, PAGE, CONSISTENCY, TIMEOUT],
         ..route(
             "GET",
             STREAM_PATH,

@@ -1,0 +1,185 @@
+//! State reads: what streams are now. The member decides whether a reader's copy is still valid, and the reader obeys its resets.
+
+use super::{Consistency, Entry, LoadOptions, Page, Pager, ReadOptions, sequential};
+use crate::error::RequestError;
+use crate::retry::with_retries;
+use crate::transport::Transport;
+use crate::{Client, Query};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use synod_proto::v1::cluster_client::ClusterClient;
+use synod_proto::v1::{ReadRequest, Reason, Reset, ServerInfoRequest};
+
+/// How often a read begins before it gives up on streams that keep changing.
+const MAX_ATTEMPTS: usize = 8;
+
+/// The matches of a query from some index on.
+pub(crate) struct Loaded {
+    pub(crate) entries: Vec<Entry>,
+    /// The index at which they were current.
+    pub(crate) through: u64,
+    /// The lowest index from which the query can be read.
+    pub(crate) first_index: u64,
+}
+
+/// The result of one pass over the pages.
+pub(crate) enum Pass {
+    Complete(Loaded),
+    /// The earlier pages, or the caller's copy, are out of date.
+    Reset(Reset),
+}
+
+/// Fails if the member is too old to report removals. It would ignore the fields that ask for that, and give wrong results.
+pub(crate) async fn require_support(channel: &Transport, timeout: Duration) -> Result<(), RequestError> {
+    if channel.binding.has_state_reads.load(Ordering::Relaxed) {
+        return Ok(());
+    }
+    let send = |request| async { ClusterClient::new(channel.clone()).server_info(request).await };
+    let info = with_retries(timeout, ServerInfoRequest {}, send).await?;
+    if !info.features.iter().any(|feature| feature == "state-reads") {
+        let message =
+            "the member lacks the feature state-reads: upgrade the log, or use the SDK of its version";
+        return Err(RequestError::local(Reason::Invalid, message));
+    }
+    channel.binding.has_state_reads.store(true, Ordering::Relaxed);
+    Ok(())
+}
+
+pub(super) fn changed_during_read() -> RequestError {
+    RequestError::local(
+        Reason::Compacted,
+        "entries were deleted, redacted or expired during the read: begin it again",
+    )
+}
+
+/// Reads all pages once. `seen` is the index at which the caller's copy of the matches before the start was current.
+pub(crate) async fn read_pages(
+    client: &Client,
+    query: Query,
+    options: LoadOptions,
+    seen: Option<u64>,
+) -> Result<Pass, RequestError> {
+    if options.start == 0 {
+        return Err(RequestError::invalid_argument("start is 0, but indexes begin at 1"));
+    }
+    // The whole log is no stream, and has no state.
+    let state = !query.items().is_empty();
+    let pager = Pager::new(client, ReadOptions { query: Some(query), state, ..ReadOptions::default() })?;
+    let consistency = options.consistency.to_wire(&client.seen);
+    let mut request = ReadRequest { from: options.start, seen, consistency, ..ReadRequest::default() };
+    let mut received = Page { next: Some(options.start), allows_gaps: true, ..Page::default() };
+    let mut entries = Vec::new();
+    loop {
+        let from = request.from;
+        let page = pager.fetch(request).await?;
+        if page.reset() != Reset::Unspecified {
+            return Ok(Pass::Reset(page.reset()));
+        }
+        received.fill(page.entries, page.through, &client.seen);
+        while let Some(entry) = received.pop()? {
+            entries.push(entry);
+        }
+        if page.next > page.last_index {
+            return Ok(Pass::Complete(Loaded {
+                entries,
+                through: page.through,
+                first_index: page.first_index,
+            }));
+        }
+        if page.next <= from {
+            return Err(RequestError::local(
+                Reason::OutOfOrder,
+                format!("the member sent nothing from {from} on"),
+            ));
+        }
+        request = ReadRequest {
+            from: page.next,
+            resume_token: page.resume_token,
+            consistency: Some(sequential(page.last_index)),
+            ..ReadRequest::default()
+        };
+    }
+}
+
+/// Returns all matches from the start on. After a reset it begins again, unless the caller has the earlier matches.
+pub(crate) async fn load(
+    client: &Client,
+    query: Query,
+    options: LoadOptions,
+) -> Result<Loaded, RequestError> {
+    let seen = (options.start > 1).then(|| options.start - 1);
+    for _ in 0..MAX_ATTEMPTS {
+        if let Pass::Complete(loaded) = read_pages(client, query.clone(), options, seen).await? {
+            return Ok(loaded);
+        }
+        if seen.is_some() {
+            let message = "entries may have been deleted, redacted or expired since the start of this load: discard your copy, \
+                           and load from index 1";
+            return Err(RequestError::local(Reason::Compacted, message));
+        }
+    }
+    Err(changed_during_read())
+}
+
+/// Returns the index of the oldest of the last `count` matches up to `from`, where 0 is the tail.
+pub(crate) async fn start_of_last(
+    client: &Client,
+    from: u64,
+    count: u64,
+    options: ReadOptions,
+) -> Result<Option<u64>, RequestError> {
+    let pager = Pager::new(client, options)?;
+    'attempts: for _ in 0..MAX_ATTEMPTS {
+        let consistency = pager.consistency.to_wire(&client.seen);
+        let mut request =
+            ReadRequest { from, limit: count, reverse: true, consistency, ..ReadRequest::default() };
+        let mut oldest = None;
+        loop {
+            let page = pager.fetch(request.clone()).await?;
+            if page.reset() != Reset::Unspecified {
+                continue 'attempts;
+            }
+            oldest = page.entries.last().map(|entry| entry.index).or(oldest);
+            request.limit = request.limit.saturating_sub(page.entries.len() as u64);
+            if request.limit == 0 || page.next == 0 {
+                return Ok(oldest);
+            }
+            request.from = page.next;
+            request.resume_token = page.resume_token;
+            request.consistency = Some(sequential(page.last_index));
+        }
+    }
+    Err(changed_during_read())
+}
+
+/// Returns the version of a stream that has no entry from `start` on, as `loaded` has shown.
+pub(crate) async fn version_before(
+    client: &Client,
+    query: Query,
+    start: u64,
+    loaded: &Loaded,
+) -> Result<u64, RequestError> {
+    check_start(start, loaded.through)?;
+    if start == 1 {
+        return Ok(0);
+    }
+    // The client has seen `through`, so a sequential read includes it.
+    let consistency = Consistency::Sequential;
+    let options =
+        ReadOptions { query: Some(query.clone()), state: true, consistency, ..ReadOptions::default() };
+    if let Some(head) = start_of_last(client, start - 1, 1, options).await? {
+        return Ok(head);
+    }
+    // If the stream has ended between the two reads, this fails. The caller's copy must not get the version of a new stream.
+    let again = load(client, query, LoadOptions { start, consistency }).await?;
+    Ok(again.first_index.saturating_sub(1).min(loaded.through))
+}
+
+/// Fails if a copy that ends before `start` cannot be from a log that ends at `tail`.
+pub(crate) fn check_start(start: u64, tail: u64) -> Result<(), RequestError> {
+    if start - 1 <= tail {
+        return Ok(());
+    }
+    let message = format!("the log ends at index {tail}: load from {} or earlier", tail + 1);
+    Err(RequestError { tail: Some(tail), ..RequestError::local(Reason::BeyondTail, message) })
+}
