@@ -264,6 +264,8 @@ kinds! {
         RemovalAfterSearch = "removal_after_search",
         TombstoneAfterSearch = "tombstone_after_search",
         RulesAfterSearch = "rules_after_search",
+        SnapshotReset = "snapshot_reset",
+        ProjectionReset = "projection_reset",
         RowSwapped = "row_swapped",
         DeletedJob = "deleted_job",
         Backlog = "backlog",

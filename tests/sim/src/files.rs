@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::rc::Rc;
 use synod_log::history::{
-    Content, HistoryFile, Layout, Manifest, Range, Source, Storage, StreamSummary, Tombstones,
+    Content, HistoryFile, Layout, Range, Source, Storage, StreamSummary, Tombstones,
 };
-use synod_log::query::{QueryItem, TermHash, TermHasher, TermQuery};
-use synod_log::resolver::{self, FirstMatch, Postings};
+use synod_log::query::{TermHash, TermHasher, TermQuery};
+use synod_log::resolver::{self, FirstMatch, Postings, RemoteStreams};
+use synod_log::state_machine::history::History;
 use synod_log::value::{Entry, LogEntry};
 use synod_log::{Digest, Index, SystemState, Time};
 use xxhash_rust::xxh3::Xxh3;
@@ -30,15 +31,11 @@ struct IndexedEntry {
 
 impl IndexedEntry {
     fn matches(&self, query: &TermQuery) -> bool {
-        let has = |term: &TermHash| self.terms.contains(term);
-        let matches_item = |item: &QueryItem<TermHash>| {
-            item.tags.iter().all(has) && (item.types.is_empty() || item.types.iter().any(has))
-        };
-        query.matches_all() || query.items.iter().any(matches_item)
+        query.matches_terms(&self.terms)
     }
 }
 
-/// The entries of one file, or those of all chosen slots with their postings.
+/// The entries of one file, or those of all chosen slots, with their postings.
 #[derive(Debug, Default)]
 pub struct Segment {
     entries: BTreeMap<Index, IndexedEntry>,
@@ -49,12 +46,8 @@ pub struct Segment {
 impl Segment {
     /// Adds an entry after all others.
     pub fn push(&mut self, index: Index, logged: LogEntry) {
-        self.push_without_postings(index, logged);
-        self.postings.extend(self.entries[&index].terms.iter().map(|term| (*term, index)));
-    }
-
-    fn push_without_postings(&mut self, index: Index, logged: LogEntry) {
-        let terms = logged.entry.terms(HASHER).collect();
+        let terms = Vec::from_iter(logged.entry.terms(HASHER));
+        self.postings.extend(terms.iter().map(|term| (*term, index)));
         if logged.entry.is_tombstone() {
             self.tombstones.push(index);
         }
@@ -148,7 +141,7 @@ impl Storage for TaskStorage<'_> {
             hash.update(&index.0.to_le_bytes());
             hash.update(&logged.entry.payload);
             hash.update(logged.entry.encoded_fields());
-            file.push_without_postings(index, logged);
+            file.push(index, logged);
         }
         let mut digest = Digest([0; 32]);
         digest.0[..16].copy_from_slice(&hash.digest128().to_le_bytes());
@@ -165,8 +158,7 @@ fn overlap(one: Range, other: Range) -> Range {
 /// The log as one member stores it: the files of a manifest, and the slots after them.
 #[derive(Debug)]
 pub struct LogView<'a> {
-    manifest: &'a Manifest,
-    slots: &'a Segment,
+    history: &'a History,
     parts: Vec<(&'a Segment, Range)>,
     through: Index,
     tombstones: OnceCell<Tombstones>,
@@ -177,21 +169,22 @@ pub struct LogView<'a> {
 impl<'a> LogView<'a> {
     /// Returns the log of a member with this state; `None` if it lacks a file.
     pub fn of(slots: &'a Segment, files: &'a Files, state: &'a SystemState) -> Option<LogView<'a>> {
-        LogView::new(slots, files, &state.history().manifest, state.last_index())
+        LogView::new(slots, files, state.history(), state.last_index())
     }
 
     pub(crate) fn new(
         slots: &'a Segment,
         files: &'a Files,
-        manifest: &'a Manifest,
+        history: &'a History,
         through: Index,
     ) -> Option<LogView<'a>> {
+        let manifest = &history.manifest;
         let mut parts = Vec::with_capacity(manifest.files.len() + 1);
         for file in &manifest.files {
             parts.push((files.get(&file.digest)?.as_ref(), file.range()));
         }
         parts.push((slots, Range { after: manifest.sealed_through, through }));
-        Some(LogView { manifest, slots, parts, through, tombstones: OnceCell::new(), is_first_search: false })
+        Some(LogView { history, parts, through, tombstones: OnceCell::new(), is_first_search: false })
     }
 
     fn get(&self, index: Index) -> Option<&'a IndexedEntry> {
@@ -222,6 +215,21 @@ impl<'a> LogView<'a> {
         self.get(index).is_some_and(|entry| entry.terms.contains(&term))
     }
 
+    /// The stored entries in `range` that have this term, ascending.
+    fn postings(&self, term: TermHash, range: Range) -> impl DoubleEndedIterator<Item = Index> {
+        let parts = self.parts.iter().map(move |(segment, part)| (segment, overlap(*part, range)));
+        parts.filter(|(_, part)| part.after < part.through).flat_map(move |(segment, part)| {
+            segment.postings.range((term, part.after.next())..=(term, part.through)).map(|(_, index)| *index)
+        })
+    }
+
+    /// All stored entries after an index that match a query with at least one item.
+    pub fn all_matches(&self, query: &TermQuery, after: Index) -> Vec<Index> {
+        let leading = query.items.iter().flat_map(|item| item.tags.get(..1).unwrap_or(&item.types));
+        let candidates = BTreeSet::from_iter(leading.flat_map(|term| self.postings(*term, Range { after, through: self.through })));
+        candidates.into_iter().filter(|index| self.get(*index).is_some_and(|entry| entry.matches(query))).collect()
+    }
+
     /// The last entry of a stream that a reader gets, which may be a tombstone.
     pub(crate) fn last_of_stream(&self, tag: &str) -> Option<(Index, Entry)> {
         let term = HASHER.tag(tag);
@@ -238,15 +246,13 @@ impl<'a> LogView<'a> {
                     table.add(*index, &segment.entries[index].logged.entry);
                 }
             }
-            table.prune(self.manifest.purged_through);
+            table.prune(self.history.manifest.purged_through);
             table
         })
     }
 }
 
 impl resolver::Source for LogView<'_> {
-    type Error = Infallible;
-
     fn hasher(&self) -> TermHasher {
         HASHER
     }
@@ -255,8 +261,25 @@ impl resolver::Source for LogView<'_> {
         self.through
     }
 
-    fn change_count(&self) -> u64 {
-        self.manifest.change_count
+    fn history(&self) -> &History {
+        self.history
+    }
+
+    fn last_matches(&self, query: &TermQuery, range: Range, limit: usize) -> Result<Vec<Index>, Infallible> {
+        let newest_first = self.all_matches(query, range.after).into_iter().rev();
+        Ok(newest_first.filter(|index| range.contains(*index)).take(limit).collect())
+    }
+
+    fn remote_streams(&self, category: &str, range: Range) -> Result<RemoteStreams, Infallible> {
+        let (file, whole) = self.parts.iter().find(|(_, part)| part.contains(range.after.next())).expect("a remote file");
+        let mut last_entries = BTreeMap::new();
+        for (index, IndexedEntry { logged, .. }) in &file.entries {
+            for tag in logged.entry.tags().filter(|tag| synod_log::query::category_of(tag) == Some(category)) {
+                last_entries.insert(tag, (*index, logged.entry.is_tombstone()));
+            }
+        }
+        last_entries.retain(|_, (index, is_tombstone)| range.contains(*index) && !*is_tombstone);
+        Ok((last_entries.into_iter().map(|(tag, (index, _))| (index, tag.into())).collect(), whole.through))
     }
 
     fn first_match(
@@ -285,11 +308,11 @@ impl resolver::Source for LogView<'_> {
 
     /// A search examines evicted entries in another way, which must give the same results.
     fn is_remote(&self, index: Index) -> bool {
-        index.0.is_multiple_of(2) && self.manifest.files.iter().any(|file| file.range().contains(index))
+        index.0.is_multiple_of(2) && self.history.manifest.files.iter().any(|file| file.range().contains(index))
     }
 
-    fn view(&self, index: Index, entry: Entry) -> Option<Entry> {
-        self.tombstones().view(index, entry)
+    fn view_at(&self, index: Index, entry: Entry, through: Index) -> Option<Entry> {
+        self.tombstones().view_at(index, entry, through)
     }
 }
 
@@ -298,17 +321,7 @@ impl Postings for LogView<'_> {
 
     fn find(&self, query: &TermQuery, range: Range, limit: usize) -> Result<(Vec<Index>, Index), Infallible> {
         let mut candidates = BTreeSet::new();
-        // A stored entry has no term that it did not have in its slot, so one list of postings serves all files.
-        let postings = |term: TermHash| {
-            let all = self
-                .slots
-                .postings
-                .range((term, range.after.next())..)
-                .take_while(move |posting| **posting <= (term, range.through));
-            all.map(|(_, index)| *index)
-                .filter(move |index| self.has_term(*index, term))
-                .take(LOOKUP_CANDIDATES + 1)
-        };
+        let postings = |term| self.postings(term, range).take(LOOKUP_CANDIDATES + 1);
         for item in &query.items {
             // A match has every tag of the item, and one of its types. As in the real index, the rarest tag leads, or a search
             // of the timing wheel could never tell that a bucket is empty.

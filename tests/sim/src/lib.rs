@@ -52,6 +52,7 @@ mod resolver;
 pub mod run;
 pub mod setup;
 pub mod shrink;
+pub mod stream_model;
 pub mod streams;
 pub mod sweep;
 pub mod terms;

@@ -7,12 +7,12 @@ use crate::resolver::{job_page, on_queue};
 use crate::terms::HASHER;
 use std::sync::Arc;
 use synod_log::SystemState;
-use synod_log::history::{HistoryFile, LocalCopy, Manifest, Outcome, Task, Tombstones, idle_streams};
-use synod_log::resolver::{Lookahead, QueueProgress, TimerSearch, next_tick, tick_clock};
+use synod_log::history::{HistoryFile, LocalCopy, Manifest, Outcome, Task, Tombstones};
+use synod_log::resolver::{DeletionScan, Lookahead, QueueProgress, TimerSearch, next_tick, tick_clock};
 use synod_log::state_machine::ArchiveHold;
 use synod_log::state_machine::history::{Local, RemoteCheck, Step, Worker};
 use synod_log::state_machine::queues::QueueAction;
-use synod_log::value::{Append, ArchiveOperation, ClockOperation, HistoryOperation, Operation};
+use synod_log::value::{ArchiveOperation, ClockOperation, HistoryOperation, Operation};
 
 /// The real history worker of one process, and the task that it runs.
 #[derive(Debug, Default)]
@@ -72,16 +72,19 @@ impl HistoryWorker {
     }
 }
 
-/// The tombstones of some streams that have exceeded their `maxIdle`.
-pub(crate) fn idle_markers(storage: &TaskStorage<'_>, state: &SystemState) -> Vec<Operation> {
-    let mut markers = Vec::new();
-    for (category, cutoff) in state.idle_cutoffs() {
-        let idle = idle_streams(storage, &state.history().manifest, category, cutoff, "", 10);
-        for (tag, version) in idle.unwrap_or_default() {
-            markers.extend(Append::idle_marker(&tag, version, HASHER).map(Operation::Append));
-        }
-    }
-    markers
+/// The next step of the cursor of expiry that `turn` selects, if any is behind. It examines about `limit` streams.
+pub fn expiry_step(log: &LogView<'_>, state: &SystemState, turn: usize, limit: usize) -> Option<Operation> {
+    let due = state.due_expiry_scans();
+    let Ok(step) = due.get(turn.checked_rem(due.len())?)?.run(log, limit);
+    Some(step)
+}
+
+/// The cancellations that the next deletions need, or the step past them once they need none.
+pub fn deletion_step(log: &LogView<'_>, state: &SystemState, limit: usize) -> Vec<Operation> {
+    let Some(scan) = DeletionScan::new(state) else { return Vec::new() };
+    let Ok(page) = scan.run(log, limit);
+    let cancellations = page.cancellations(&scan, state);
+    if cancellations.is_empty() { vec![page.into_step()] } else { cancellations }
 }
 
 /// The next tick of each schedule that is due.

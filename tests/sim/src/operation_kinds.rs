@@ -52,6 +52,7 @@ tables! {
     fn operation_kind(Operation) in "operation" {
         Operation::Append(..) => "append",
         Operation::FencedAppend { .. } => "fenced_append",
+        Operation::Markers { .. } => "markers",
         Operation::ChangeSettings { .. } => "change_settings",
         Operation::Queue(..) => "queue",
         Operation::Lock(..) => "lock",
@@ -127,6 +128,8 @@ tables! {
         HistoryOperation::Archived { .. } => "archived",
         HistoryOperation::ArchivePurged { .. } => "archive_purged",
         HistoryOperation::Abandon(..) => "abandon",
+        HistoryOperation::AcceptLoss(..) => "accept_loss",
+        HistoryOperation::FollowUp(..) => "follow_up",
         HistoryOperation::SetTiering { .. } => "set_tiering",
         HistoryOperation::Checked(..) => "checked",
         HistoryOperation::ResetTiering => "reset_tiering",
@@ -139,6 +142,7 @@ tables! {
         SystemEntryKind::Redacted => "redacted",
         SystemEntryKind::KeyOnly => "key_only",
         SystemEntryKind::Withdrawal => "withdrawal",
+        SystemEntryKind::Redaction => "redaction",
     }
 
     fn outcome_kind(Result<Reply, ApplyError>) in "outcome" {

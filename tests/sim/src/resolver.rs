@@ -44,7 +44,8 @@ impl ResolverState {
 pub(crate) enum Sender {
     Client,
     HistoryWorker,
-    IdleStreams,
+    Expiry,
+    Deletions,
     Ticker,
     QueueMonitor,
     Uploader,
@@ -97,7 +98,7 @@ pub(crate) fn on_queue(name: &str, action: QueueAction) -> Operation {
 
 /// The entry as a job of the queue, unless it is none, or is deleted or withdrawn.
 pub(crate) fn find_job(log: &LogView<'_>, queue: &QueueProgress, index: Index) -> Option<Match> {
-    let job = queue.job(index, &log.visible(index)?)?;
+    let job = queue.job(index, &log.tombstones().view_at(index, log.stored(index)?.clone(), queue.deletions_through)?)?;
     let Ok(is_withdrawn) = queue.markers.is_withdrawn(log, index);
     (!is_withdrawn).then_some(job)
 }

@@ -195,6 +195,10 @@ impl Floors {
         for (name, floor) in &mut self.categories {
             let selects = |selector: &Selector| matches!(selector, Selector::Category(own) if own == name);
             let rule = most_lenient(rules, selects);
+            if floor.rule.is_none() && rule.is_some() {
+                // The default retention may have removed the entries for which a stream was passed over.
+                floor.age_scanned = Index(0);
+            }
             if rule != floor.rule {
                 // A stream that was passed over for its timer may not be idle by the new rule when the timer is released.
                 (floor.rule, floor.idle_scanned) = (rule, Index(0));

@@ -2,7 +2,7 @@
 
 use super::claims::QueueProgress;
 use super::expiry::with_markers;
-use super::source::{Source, first_matches};
+use super::source::{Source, first_matches, page_of_matches};
 use super::stream_state::StreamIndex;
 use crate::entry::{Entry, SystemEntryKind};
 use crate::history::Range;
@@ -87,7 +87,7 @@ impl DeletionScan {
 
     fn fill<S: Source>(&self, source: &S, page: &mut DeletionPage) -> Result<(), S::Error> {
         let range = Range { after: self.from.through, through: self.last_deletion };
-        let (tombstones, through) = source.find(&TermQuery::of(TermHash::TOMBSTONE), range, page.budget)?;
+        let (tombstones, through) = page_of_matches(source, &TermQuery::of(TermHash::TOMBSTONE), range, page.budget)?;
         for index in tombstones {
             page.to = page.to.max(DeletionCursor { through: index.previous(), entry: Index(0) });
             let is_deletion = |entry: &Entry| entry.system_kind().is_some_and(SystemEntryKind::is_deletion);

@@ -3,7 +3,7 @@
 //! A floor must not hide a stream's head before the stream has its marker: the stream would be empty, and a watch would not know.
 
 use super::job_index::TimerSearch;
-use super::source::Source;
+use super::source::{Source, page_of_matches};
 use super::stream_state::StreamIndex;
 use crate::entry::{Entry, JobPosition, SystemEntryKind};
 use crate::history::Range;
@@ -78,7 +78,7 @@ impl ExpiryScan {
             return self.read_tags(source, page.timers, page.through);
         }
         let (found, through) =
-            source.find(&query, Range { after: self.after.index, through: self.through.index }, limit)?;
+            page_of_matches(source, &query, Range { after: self.after.index, through: self.through.index }, limit)?;
         match found.first() {
             // The dictionary knows the last entry of each stream, so a category expires without object storage.
             Some(first) if self.lane != Lane::TypeAge && source.is_remote(*first) => {

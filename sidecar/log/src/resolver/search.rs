@@ -158,10 +158,12 @@ impl Search {
                 names: names.filter(|_| source.hasher() == TermHasher::Unkeyed),
                 state: None,
             };
-            // A stream that has not ended has its head, so no floor can make it empty.
-            let found = match names.filter(|names| names.whole_stream().is_none()) {
-                Some(names) => search.first_in_state(names, checked, budget)?,
-                None => search.first_after(checked, budget)?,
+            let floors = &source.history().removals.floors;
+            let found = match (names, names.and_then(QueryItem::whole_stream)) {
+                // A stream that has not ended has its head, so neither `keepLast` nor a type's floor can make it empty.
+                (_, Some(tag)) => search.first_after(checked.max(floors.stream_floor(tag)), budget)?,
+                (Some(names), None) => search.first_in_state(names, checked, budget)?,
+                (None, None) => search.first_after(checked, budget)?,
             };
             if found != FirstMatch::Clear {
                 return Ok(found);

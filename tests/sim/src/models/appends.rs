@@ -1,6 +1,6 @@
 //! The responses to appends with conditions, idempotency keys and fences, in a log from which entries are removed.
 
-use super::removal::RemovalModel;
+use super::removal::{Record, RemovalModel};
 use super::transition::{AppliedCommand, Intent, Transition};
 use crate::coverage::{Case, Coverage};
 use crate::violation::{Violation, ensure};
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::query::QueryItem;
 use synod_log::state_machine::sessions::IdentityRejected;
-use synod_log::value::{Condition, Entry, Identity, Operation};
+use synod_log::value::{Condition, Identity, Operation};
 use synod_log::{ApplyError, Index, Reply, RequestId, SystemState};
 
 /// The condition of a request without a response.
@@ -56,11 +56,11 @@ impl AppendModel {
             self.check_response(command, log, step.before)?;
         }
         // Nothing else can make a condition on an empty stream true again.
-        if step.changes_manifest() || step.entries.iter().any(Entry::is_tombstone) {
+        if step.before.history() != step.after.history() || !step.entries.is_empty() {
             for open in
                 self.open.values_mut().filter(|open| !open.was_false && open.condition.after == Index(0))
             {
-                open.was_false = !log.holds(&open.item, &open.condition, step.before);
+                open.was_false = open.may_have_match(log);
             }
         }
         self.check_keys(step)
@@ -100,7 +100,7 @@ impl AppendModel {
         }
         if let Some(open) = self.open.remove(&command.request) {
             let is_right = open.allows(command.result, log, state);
-            ensure!(is_right, "conditions are decided on the entries that remain", "{open:?}: {command:?}");
+            ensure!(is_right, "conditions are decided on the state of their streams", "{open:?}: {command:?}");
         }
         if let Identity::Key { key, .. } = &append.identity {
             let used = self.keys.get(key);
@@ -140,14 +140,65 @@ impl AppendModel {
 }
 
 impl OpenCondition {
+    /// Whether the item names no stream, so that it may also see entries that have expired.
+    fn is_feed(&self) -> bool {
+        self.item.tags.iter().all(|tag| tag.ends_with('*'))
+    }
+
+    fn stored_matches<'a>(&self, log: &'a RemovalModel) -> impl Iterator<Item = &'a Record> {
+        log.after(self.condition.after).iter().filter(|record| record.matches(&self.item))
+    }
+
+    /// Whether a condition that expects no entry at all may fail.
+    fn may_have_match(&self, log: &RemovalModel) -> bool {
+        if self.is_feed() {
+            return self.stored_matches(log).any(|record| !record.original.is_tombstone());
+        }
+        !log.streams.matches(&self.item.tags, &self.item.types).is_empty()
+    }
+
+    /// Whether the append may succeed now.
+    fn holds(&self, log: &RemovalModel, state: &SystemState) -> bool {
+        let Condition { after, exact, retained_only, .. } = self.condition;
+        if after < log.last_missing(&self.item) && !retained_only {
+            return false;
+        }
+        if after == Index(0) && self.is_feed() {
+            let is_alive = |record: &Record| {
+                let is_in_state = |tag: &str| log.streams.state(tag).contains(&record.index);
+                !log.is_type_expired(record) && record.matches_with(&self.item, &is_in_state)
+            };
+            return !self.stored_matches(log).any(is_alive);
+        }
+        if after == Index(0) {
+            return !self.may_have_match(log);
+        }
+        let compacted = state.history().manifest.last_expired_by_default;
+        if exact && after > compacted {
+            return after == log.streams.version(&self.item.tags[0]);
+        }
+        // A writer is out of date even if what it has missed was removed since.
+        let is_missed = |record: &Record| {
+            let has_expired_in = |tag: &str| record.expired_in.iter().any(|own| own == tag);
+            let is_end = record.original.is_tombstone() && record.has_payload() && record.matched(&self.item);
+            is_end || !record.expired_in.is_empty() && record.matches_with(&self.item, &has_expired_in)
+        };
+        let has_missed = !exact && !retained_only && log.after(after.max(compacted)).iter().any(is_missed);
+        !has_missed && self.stored_matches(log).next().is_none()
+    }
+
     fn allows(&self, result: &Result<Reply, ApplyError>, log: &RemovalModel, state: &SystemState) -> bool {
-        let holds = log.holds(&self.item, &self.condition, state);
+        let (Condition { after, exact, retained_only, .. }, manifest) = (&self.condition, &state.history().manifest);
         match result {
-            Ok(Reply::Appended { duplicate: false, .. }) => holds,
-            Err(ApplyError::Compacted { .. }) => !holds,
-            Err(ApplyError::ConditionFailed { conflict }) => match (self.condition.after, *conflict) {
-                (Index(0), _) => self.was_false || !holds,
-                (version, Condition::UNKNOWN_VERSION) => !log.record(version).matches(&self.item),
+            Ok(Reply::Appended { duplicate: false, .. }) => self.holds(log, state),
+            // A version, and the absence of entries, can be checked whatever rules and deletions have removed.
+            Err(ApplyError::Compacted { .. }) if *exact || *after == Index(0) => {
+                !retained_only && *after < manifest.last_expired_by_default
+            }
+            Err(ApplyError::Compacted { .. }) => !retained_only && *after < manifest.last_changed,
+            Err(ApplyError::ConditionFailed { conflict }) => match (*after, *conflict) {
+                (Index(0), _) => self.was_false || self.may_have_match(log),
+                (version, Condition::UNKNOWN_VERSION) => version != log.streams.version(&self.item.tags[0]),
                 (after, conflict) => conflict > after && log.record(conflict).matched(&self.item),
             },
             _ => true,

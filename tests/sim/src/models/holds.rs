@@ -73,8 +73,9 @@ impl HoldModel {
             }
             _ => {}
         }
-        // The newest entry is the one that is held by most readers, and for the shortest time.
-        changes.last().map_or(Ok(()), |newest| self.check_change(step, newest, coverage))
+        // Of each kind, the newest entry is the one that is held by most readers, and for the shortest time.
+        let newest = BTreeMap::from_iter(changes.iter().map(|change| ((change.is_expiry, change.is_overdue_tombstone), change)));
+        newest.into_values().try_for_each(|change| self.check_change(step, change, coverage))
     }
 
     fn check_change(
@@ -84,10 +85,15 @@ impl HoldModel {
         coverage: &mut Coverage,
     ) -> Result<(), Violation> {
         for (reader, position) in positions(step.before).into_iter().filter(|(_, at)| *at < change.index) {
+            // A consumer never gets what a deletion hides. It holds only the tombstone, until that is overdue.
+            let is_consumer = matches!(reader, Reader::Consumer(_));
+            if is_consumer && !change.is_expiry {
+                continue;
+            }
             let owner = &self.owners[&reader];
             let cannot_continue =
                 owner.is_some() && position < step.before.history().manifest.min_reader_position();
-            let may_lose = cannot_continue || self.may_be_overdue(owner, change.age);
+            let may_lose = cannot_continue || is_consumer && change.is_overdue_tombstone || self.may_be_overdue(owner, change.age);
             ensure!(
                 may_lose,
                 "readers hold their entries",

@@ -13,13 +13,14 @@ use synod_log::state_machine::grants::Owner;
 use synod_log::state_machine::queues::{
     JobAction, Match, Queue, QueueAction, QueueConfig, QueueOperation, QueueReply, Receipt, Settlement,
 };
-use synod_log::value::{Append, Entry, Operation};
+use synod_log::value::{Append, Operation};
 use synod_log::{ApplyError, Index, Reply, SystemState, Time};
 
 #[derive(Debug)]
 struct Job {
     /// Its group, and its place in the queue's scan.
     place: Match,
+    group: Option<String>,
     due: Time,
     is_expedited: bool,
     /// The ordinary jobs of its group up to this index come first.
@@ -51,10 +52,12 @@ struct QueueModel {
     owner: Owner,
     is_paused: bool,
     jobs: BTreeMap<Index, Job>,
-    /// Former jobs that have lost their entry or their group. Whether one still runs depends on when the queue has scanned it.
+    /// Former jobs of a lost file, or of an overrun hold. Whether one still runs depends on when the queue has scanned it.
     undefined: BTreeSet<Index>,
     /// What workers run, cancelled or not, each with the end of its lease.
     running: BTreeMap<Receipt, (Match, Duration)>,
+    /// The leases whose workers have got a payload.
+    with_payload: BTreeSet<Receipt>,
     /// Whether it has exceeded its grant's hold. Claims then fail, and nothing is kept for it.
     is_overrun: bool,
 }
@@ -78,6 +81,7 @@ impl JobModel {
         log: &RemovalModel,
         coverage: &mut Coverage,
     ) -> Result<(), Violation> {
+        self.check_follow_up(step, intent, log)?;
         match step.outcome() {
             Some((Operation::Queue(operation), Ok(Reply::Queue(reply)))) => {
                 self.check_operation(step, intent, operation, reply, log)?;
@@ -90,7 +94,7 @@ impl JobModel {
                 let queue = self.queues.get(&ack.queue);
                 let is_held =
                     queue.is_some_and(|queue| queue.is_leased(ack.receipts[0], step.after.log_time()));
-                ensure!(!is_held, "a receipt is valid during its lease", "{append:?}");
+                ensure!(!is_held || !log.record(*index).has_payload(), "a receipt is valid during its lease", "{append:?}");
                 coverage.count_case_if(!log.record(*index).has_payload(), Case::DeletedJob);
             }
             _ => {}
@@ -100,13 +104,32 @@ impl JobModel {
             for (index, _) in step.appended() {
                 queue.offer(log.record(index));
             }
-            if step.entries.iter().any(Entry::is_tombstone) || step.changes_manifest() {
-                let is_lost = |index: &Index| step.abandons(*index) || !queue.is_intact(log.record(*index));
+            if step.changes_manifest() {
+                let is_lost = |index: &Index| step.abandons(*index);
                 let known =
                     queue.jobs.keys().copied().chain(queue.running.keys().map(|receipt| receipt.index));
                 for index in Vec::from_iter(known.filter(is_lost)) {
                     queue.give_up(index);
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// The follow-up of a deletion cancels all the jobs that it must, and no other.
+    fn check_follow_up(&self, step: &Transition<'_>, intent: &Intent, log: &RemovalModel) -> Result<(), Violation> {
+        let followed = step.after.history().removals.followed.through;
+        let has_advanced = followed != step.before.history().removals.followed.through;
+        for (name, queue) in &self.queues {
+            let deletion = |job: &Job| queue.cancelled_by(log.record(job.place.index), job.group.as_deref());
+            if has_advanced {
+                let left = queue.jobs.values().find(|job| deletion(job).is_some_and(|index| index <= followed));
+                ensure!(left.is_none(), "a deletion cancels its jobs", "{left:?} of {name}");
+            }
+            if intent.queue == Some(step.before.queues().all()[name].id) {
+                let mut cancelled = intent.deleted_jobs.iter().filter_map(|index| queue.jobs.get(index));
+                let intact = cancelled.find(|job| deletion(job).is_none());
+                ensure!(intact.is_none(), "a deletion cancels no other job", "{intact:?} of {name}");
             }
         }
         Ok(())
@@ -137,12 +160,16 @@ impl JobModel {
             }
             (QueueAction::Claim { .. }, QueueReply::Claimed(leases, _)) => {
                 for lease in leases {
-                    self.queue(name)?.lease(lease.receipt, step)?;
+                    let queue = self.queue(name)?;
+                    queue.lease(lease.receipt, step)?;
+                    if log.record(lease.receipt.index).has_payload() {
+                        queue.with_payload.insert(lease.receipt);
+                    }
                 }
             }
             (QueueAction::Settle(receipts, settlement), QueueReply::Settled(lost)) => {
                 for receipt in receipts {
-                    self.queue(name)?.settle(*receipt, settlement, !lost.contains(receipt), step)?;
+                    self.queue(name)?.settle(*receipt, settlement, !lost.contains(receipt), step, log)?;
                 }
             }
             (QueueAction::Jobs(action, indexes), _) => {
@@ -166,8 +193,10 @@ impl JobModel {
         if let Some(ack) = append.ack() {
             for receipt in &ack.receipts {
                 let record = log.record(receipt.index);
-                ensure!(record.has_payload(), "a deleted job appends no result", "{record:?}");
-                self.queue(&ack.queue)?.settle(*receipt, &Settlement::Ack, true, step)?;
+                let queue = self.queue(&ack.queue)?;
+                let runs_redacted = queue.cancelled_by(record, None).is_none() && !queue.with_payload.contains(receipt);
+                ensure!(record.has_payload() || runs_redacted, "a deleted job appends no result", "{record:?}");
+                self.queue(&ack.queue)?.settle(*receipt, &Settlement::Ack, true, step, log)?;
             }
         }
         let Some(jobs) = append.withdrawal() else { return Ok(()) };
@@ -245,13 +274,14 @@ fn count_cases(queue: &Queue, coverage: &mut Coverage) {
 
 impl QueueModel {
     fn new(config: QueueConfig, owner: Owner) -> QueueModel {
-        let (jobs, undefined, running) = Default::default();
-        QueueModel { config, owner, is_paused: false, jobs, undefined, running, is_overrun: false }
+        let (jobs, undefined, running, with_payload) = Default::default();
+        QueueModel { config, owner, is_paused: false, jobs, undefined, running, with_payload, is_overrun: false }
     }
 
-    fn is_intact(&self, record: &Record) -> bool {
-        record.has_payload()
-            && self.config.group_tag(&record.original).is_none_or(|tag| record.is_in_stream(tag))
+    /// The first deletion that has taken the job's entry, its payload if the queue needs that, or the tag of its group.
+    fn cancelled_by(&self, record: &Record, group: Option<&str>) -> Option<Index> {
+        let redaction = record.redacted_by.filter(|_| !self.config.runs_redacted);
+        [record.deleted_by(), redaction, group.and_then(|tag| record.deleted_from(tag))].into_iter().flatten().min()
     }
 
     fn is_leased(&self, receipt: Receipt, now: Duration) -> bool {
@@ -262,15 +292,16 @@ impl QueueModel {
     /// Makes the entry a job if it matches.
     fn offer(&mut self, record: &Record) {
         let (index, entry) = (record.index, &record.original);
-        if entry.system_kind().is_some() || !self.config.query.matches(entry) {
+        if entry.system_kind().is_some() || !self.config.query.matches(entry) || self.cancelled_by(record, None).is_some() {
             return;
         }
-        if self.is_overrun || !self.is_intact(record) {
+        if self.is_overrun {
             return self.give_up(index);
         }
-        let group = self.config.group_tag(entry).map(|tag| HASHER.tag(tag));
+        let group = self.config.group_tag(entry).filter(|tag| record.is_in_stream(tag));
         let job = Job {
-            place: Match { index, tick: entry.due_tick(), group, bytes: 0 },
+            place: Match { index, tick: entry.due_tick(), group: group.map(|tag| HASHER.tag(tag)), bytes: 0 },
+group: group.map(String::from),
             due: entry.due_time().unwrap_or_default(),
             is_expedited: false,
             behind: index.previous(),
@@ -327,10 +358,11 @@ impl QueueModel {
         settlement: &Settlement,
         is_accepted: bool,
         step: &Transition<'_>,
+        log: &RemovalModel,
     ) -> Result<(), Violation> {
         let now = step.after.log_time();
         ensure!(
-            is_accepted || !self.is_leased(receipt, now),
+            is_accepted || !self.is_leased(receipt, now) || log.record(receipt.index).redacted_by.is_some(),
             "a receipt is valid during its lease",
             "{receipt:?}"
         );

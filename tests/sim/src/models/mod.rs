@@ -4,7 +4,8 @@
 //!
 //! | model | what it checks |
 //! |---|---|
-//! | `removal` | what retention rules and deletions remove, what readers see, and when a condition holds |
+//! | `removal` | nothing expires early, and files drop only what no state has |
+//! | `reads` | state reads equal the model, and copies learn of every end, redaction and gap |
 //! | `appends` | the responses to conditions, idempotency keys and fences |
 //! | `tables` | a row has the last value that was put |
 //! | `jobs` | no job is lost, early, out of order, run twice at once, or finished twice |
@@ -21,6 +22,7 @@ mod demotion;
 mod holds;
 mod jobs;
 mod locks;
+mod reads;
 mod removal;
 pub(crate) mod schedules;
 pub(crate) mod tables;
@@ -45,6 +47,7 @@ pub(crate) struct Models {
     pub(crate) locks: locks::LockModel,
     pub(crate) archive: archive::ArchiveModel,
     appends: appends::AppendModel,
+    reads: reads::ReadModel,
     holds: holds::HoldModel,
     demotion: demotion::DemotionModel,
     /// Every request of a workload. One may be chosen long after its client has given up.
@@ -81,6 +84,7 @@ impl Models {
         // A condition is decided on the log without the entries of its own append.
         self.appends.check(step, &self.removal, coverage)?;
         let changed = self.removal.check(step, coverage)?;
+        self.reads.check(step, &self.removal, coverage)?;
         self.holds.check(step, &changed, coverage)?;
         self.timers.check(step, intent, &changed)?;
         self.jobs.check(step, intent, &self.removal, coverage)?;

@@ -1,17 +1,18 @@
-//! The meaning of retention rules, deletions and conditions (docs: history.md, "Retention"), on a list of all entries with their
-//! exact times.
+//! Follows the log with the [`StreamModel`], and checks each expiry, and each entry that leaves the storage, against it.
 //!
 //! No other model knows what a rule or a tombstone means. They ask this one what became of an entry, and get a [`Change`] for each
-//! one that leaves the storage. So another meaning of removal replaces only this file.
+//! one that leaves the storage.
 
 use super::transition::Transition;
 use crate::coverage::Coverage;
 use crate::operation_kinds::entry_kind;
 use crate::violation::{Violation, ensure};
 use std::time::Duration;
-use synod_log::history::{Lifetime, Range, Rule, Selector};
+use synod_log::history::{Lifetime, Range};
+use crate::stream_model::StreamModel;
+use synod_log::state_machine::history::{AcceptedLoss, FollowUp, Lane};
 use synod_log::query::QueryItem;
-use synod_log::value::{Condition, Entry, HistoryOperation, SystemEntryKind};
+use synod_log::value::{Entry, HistoryOperation, SystemEntryKind};
 use synod_log::{Index, SystemState};
 
 /// An entry that was removed from the storage, or of which a purge has removed a part.
@@ -20,8 +21,10 @@ pub(super) struct Change {
     pub(super) index: Index,
     /// The entry's age, in log time.
     pub(super) age: Duration,
-    /// Whether retention has removed an entry that was neither deleted nor redacted.
+    /// Whether retention has removed an entry that was not deleted, or a purge has dropped a tombstone.
     pub(super) is_expiry: bool,
+    /// Whether it is the tombstone of a deletion that has reached its deadline.
+    pub(super) is_overdue_tombstone: bool,
 }
 
 /// An entry, and what has become of it.
@@ -32,9 +35,14 @@ pub(super) struct Record {
     time: Duration,
     /// The streams that it is still in.
     tags: Vec<String>,
-    is_redacted: bool,
+    /// The deletions that have taken it from the others, in order.
+    deletions: Vec<(String, Index)>,
+    /// The first erasure of one of its streams.
+    pub(super) redacted_by: Option<Index>,
     /// What the log has of it.
-    stored: Option<Entry>,
+    pub(super) stored: Option<Entry>,
+    /// The streams whose feeds must not pass over it in silence, now that it has expired and left the storage.
+    pub(super) expired_in: Vec<String>,
 }
 
 impl Record {
@@ -48,14 +56,28 @@ impl Record {
 
     /// Whether no deletion has taken its payload.
     pub(super) fn has_payload(&self) -> bool {
-        !self.is_deleted() && !self.is_redacted
+        !self.is_deleted() && self.redacted_by.is_none()
+    }
+
+    /// The deletion that has taken it from this stream.
+    pub(super) fn deleted_from(&self, tag: &str) -> Option<Index> {
+        self.deletions.iter().find(|(own, _)| own == tag).map(|(_, index)| *index)
+    }
+
+    /// The deletion that has taken it from its last stream.
+    pub(super) fn deleted_by(&self) -> Option<Index> {
+        self.deletions.last().filter(|_| self.is_deleted()).map(|(_, index)| *index)
+    }
+
+    pub(super) fn event_type(&self) -> &str {
+        self.original.event_type().unwrap_or_default()
     }
 
     pub(super) fn is_in_stream(&self, tag: &str) -> bool {
         self.tags.iter().any(|own| own == tag)
     }
 
-    fn was_in_stream(&self, tag: &str) -> bool {
+    pub(super) fn was_in_stream(&self, tag: &str) -> bool {
         self.original.tags().any(|own| own == tag)
     }
 
@@ -69,7 +91,7 @@ impl Record {
         self.stored.is_some() && !self.is_deleted() && self.matches_with(item, &|tag| self.is_in_stream(tag))
     }
 
-    fn matches_with(&self, item: &QueryItem, counts: &dyn Fn(&str) -> bool) -> bool {
+    pub(super) fn matches_with(&self, item: &QueryItem, counts: &dyn Fn(&str) -> bool) -> bool {
         let has = |wanted: &String| {
             let is_wanted =
                 |tag: &str| wanted.strip_suffix('*').map_or(tag == wanted, |prefix| tag.starts_with(prefix));
@@ -81,36 +103,25 @@ impl Record {
         let has_type = |name: &String| self.original.event_type() == Some(name);
         (item.types.is_empty() || item.types.iter().any(has_type)) && item.tags.iter().all(has)
     }
-
-    /// The lifetimes that govern it, each with its stream. `None` is the default retention.
-    fn lifetimes(&self, rules: &[Rule]) -> Vec<(Option<Lifetime>, &str)> {
-        let by_type = self.original.event_type().and_then(|name| type_rule(rules, name));
-        if by_type.is_some() || self.tags.is_empty() {
-            return vec![(by_type, "")];
-        }
-        self.tags.iter().map(|tag| (stream_rule(rules, tag), tag.as_str())).collect()
-    }
 }
 
-fn type_rule(rules: &[Rule], name: &str) -> Option<Lifetime> {
-    let selects =
-        |rule: &&Rule| matches!(&rule.selector, Selector::Types(all) if all.iter().any(|one| one == name));
-    Some(rules.iter().find(selects)?.lifetime)
-}
-
-fn stream_rule(rules: &[Rule], tag: &str) -> Option<Lifetime> {
-    let (category, _) = tag.split_once(':')?;
-    let selects = |rule: &&Rule| matches!(&rule.selector, Selector::Category(name) if name == category);
-    Some(rules.iter().find(selects)?.lifetime)
+/// An entry that was lost, or that the default retention has removed.
+#[derive(Debug)]
+struct Missing {
+    index: Index,
+    is_lost: bool,
+    /// The streams in whose state it was, and whether it was there only as their head.
+    streams: Vec<String>,
+    is_type_expired: bool,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct RemovalModel {
     records: Vec<Record>,
     now: Duration,
-    rules: Vec<Rule>,
-    /// Former rules, each with the end of its grace period.
-    former: Vec<(Vec<Rule>, Duration)>,
+    pub(super) streams: StreamModel,
+    /// The entries whose absence nobody has asked for or accepted.
+    missing: Vec<Missing>,
     /// The default retention has allowed the removal of the entries up to this index. It never falls, because a trim that was
     /// proposed before a change of the settings may be chosen after it.
     default_floor: Index,
@@ -121,7 +132,7 @@ impl RemovalModel {
         &self.records[index.0 as usize - 1]
     }
 
-    fn after(&self, index: Index) -> &[Record] {
+    pub(super) fn after(&self, index: Index) -> &[Record] {
         &self.records[index.0 as usize..]
     }
 
@@ -141,8 +152,18 @@ impl RemovalModel {
         self.records.iter().rfind(|record| record.is_deletion())?.original.tags().next()
     }
 
-    fn rules_in_force(&self) -> impl Iterator<Item = &[Rule]> {
-        self.former.iter().map(|(rules, _)| &rules[..]).chain([&self.rules[..]])
+    pub(super) fn is_type_expired(&self, record: &Record) -> bool {
+        record.index <= self.streams.type_expired_through(record.event_type())
+    }
+
+    /// The last missing entry that matches; 0 if there is none. A reader that begins before it must get an error.
+    pub(super) fn last_missing(&self, item: &QueryItem) -> Index {
+        let is_match = |missing: &&Missing| {
+            let is_in = |tag: &str| missing.streams.iter().any(|own| own == tag);
+            let is_whole_stream = item.types.is_empty() && item.tags.len() == 1;
+            (is_whole_stream || !missing.is_type_expired) && self.record(missing.index).matches_with(item, &is_in)
+        };
+        self.missing.iter().filter(is_match).map(|missing| missing.index).max().unwrap_or_default()
     }
 
     /// Follows a transition, and returns what it has removed from the storage.
@@ -152,15 +173,23 @@ impl RemovalModel {
         coverage: &mut Coverage,
     ) -> Result<Vec<Change>, Violation> {
         self.now = step.after.log_time();
-        if let Some(HistoryOperation::SetPolicy(policy)) = step.history_operation() {
-            let former = std::mem::replace(&mut self.rules, policy.rules.clone());
-            if !self.records.is_empty() {
-                self.former.push((former, self.now + policy.grace_period));
+        self.streams.set_time(self.now);
+        match step.history_operation() {
+            Some(HistoryOperation::SetPolicy(policy)) => {
+                let grace_period = if self.records.is_empty() { Duration::ZERO } else { policy.grace_period };
+                self.streams.set_rules(&policy.rules, grace_period);
             }
+            Some(HistoryOperation::AcceptLoss(loss)) => self.accept(loss),
+            _ => {}
         }
-        self.former.retain(|(_, until)| self.now < *until);
+        if let Some(FollowUp::Expiry { lane: Lane::TypeAge, name, to, .. }) = step.follow_up() {
+            self.expire_type(step, name, to.index)?;
+        }
         for (index, entry) in step.appended() {
             self.append(step, index, entry)?;
+        }
+        if let Some(FollowUp::Expiry { lane: Lane::CategoryAge, name, to, .. }) = step.follow_up() {
+            self.streams.expire_category(name, to.index)?;
         }
         self.raise_default_floor(step.after);
         self.check_purge_status(step)?;
@@ -179,29 +208,59 @@ impl RemovalModel {
         }
     }
 
-    fn append(&mut self, step: &Transition<'_>, index: Index, entry: &Entry) -> Result<(), Violation> {
-        let tags: Vec<String> = entry.tags().map(String::from).collect();
-        if entry.system_kind() == Some(SystemEntryKind::Idle) {
-            self.check_idle(&tags[0])?;
-        } else if entry.is_tombstone() {
-            let is_affected = |record: &&mut Record| record.was_in_stream(&tags[0]) && !record.is_deletion();
-            for record in self.records.iter_mut().filter(is_affected) {
-                record.is_redacted |= entry.system_kind() == Some(SystemEntryKind::Erase);
-                record.tags.retain(|tag| *tag != tags[0]);
-                check_visibility(step, record)?;
-            }
+    fn accept(&mut self, loss: &AcceptedLoss) {
+        self.missing.retain(|missing| {
+            let record = &self.records[missing.index.0 as usize - 1];
+            let is_in = |category: &String| record.original.tags().any(|tag| tag.starts_with(category));
+            let is_named = loss.categories.iter().any(is_in) || loss.types.iter().any(|name| name == record.event_type());
+            if missing.is_lost { !loss.lost_files } else { !is_named }
+        });
+    }
+
+    fn expire_type(&mut self, step: &Transition<'_>, event_type: &str, through: Index) -> Result<(), Violation> {
+        if through > self.streams.type_expired_through(event_type) {
+            let newest = self.record(through);
+            let is_due = self.streams.is_past_max_age(&self.streams.type_rules(event_type), newest.time);
+            ensure!(is_due, "a TTL is never early", "{event_type} up to {newest:?} at {:?}", self.now);
         }
-        let (original, stored) = (entry.clone(), Some(entry.clone()));
-        self.records.push(Record { index, original, time: self.now, tags, is_redacted: false, stored });
+        for tag in self.streams.expire_type(event_type, through) {
+            let has_marker = step.entries.iter().any(|marker| marker.tags().eq([&tag]));
+            ensure!(has_marker, "a stream without a rule ends with its last entry", "{tag}: {:?}", step.command);
+        }
         Ok(())
     }
 
-    fn check_idle(&self, tag: &str) -> Result<(), Violation> {
-        let last = self.records.iter().rfind(|record| record.stored.is_some() && record.is_in_stream(tag));
-        let idle = last.map_or(Duration::MAX, |last| self.now - last.time);
-        let allows =
-            |rules| matches!(stream_rule(rules, tag), Some(Lifetime::MaxIdle(limit)) if idle >= limit);
-        ensure!(self.rules_in_force().all(allows), "only an idle stream expires", "{tag} after {last:?}");
+    fn append(&mut self, step: &Transition<'_>, index: Index, entry: &Entry) -> Result<(), Violation> {
+        let tags: Vec<String> = entry.tags().map(String::from).collect();
+        if entry.system_kind() == Some(SystemEntryKind::Idle) {
+            self.check_expiry_marker(&tags[0], step.before)?;
+        } else if entry.is_tombstone() {
+            let is_affected = |record: &&mut Record| record.was_in_stream(&tags[0]) && !record.is_deletion();
+            for record in self.records.iter_mut().filter(is_affected) {
+                if entry.system_kind() == Some(SystemEntryKind::Erase) {
+                    record.redacted_by.get_or_insert(index);
+                }
+                record.deletions.extend(record.tags.extract_if(.., |tag| *tag == tags[0]).map(|tag| (tag, index)));
+                check_visibility(step, record)?;
+            }
+        }
+        if entry.is_tombstone() {
+            self.streams.end(&tags[0]);
+        } else {
+            self.streams.append(index, entry.event_type().unwrap_or_default(), &tags);
+        }
+        let (original, stored) = (entry.clone(), Some(entry.clone()));
+        let (deletions, redacted_by, expired_in) = Default::default();
+        self.records.push(Record { index, original, time: self.now, tags, deletions, redacted_by, stored, expired_in });
+        Ok(())
+    }
+
+    fn check_expiry_marker(&self, tag: &str, state: &SystemState) -> Result<(), Violation> {
+        let entries = self.streams.state(tag);
+        ensure!(self.streams.may_expire(tag), "only an expired stream ends", "{tag} with {entries:?} at {:?}", self.now);
+        let is_waiting = |index: &&Index| self.record(**index).original.due_tick() >= state.due_end().timer.tick;
+        let timer = entries.iter().find(is_waiting).filter(|_| self.streams.is_idle(tag));
+        ensure!(timer.is_none(), "a pending timer delays maxIdle", "{tag} with {timer:?}");
         Ok(())
     }
 
@@ -219,12 +278,14 @@ impl RemovalModel {
                 ensure!(record.stored.is_some(), "a removed entry never returns", "{record:?}");
                 let last_changed = step.after.history().manifest.last_changed;
                 ensure!(last_changed >= index, "replicas learn of every removal", "{record:?}");
+                let is_expiry = stored.is_none() && !self.may_be_purged(record, step.before);
+                let age = self.now - record.time;
+                let is_overdue_tombstone = record.is_deletion() && age >= step.before.history().rules.policy.purge_within;
                 if !step.abandons(index) {
-                    if stored.is_none() && !record.is_deleted() {
-                        self.check_removal(record, step.after)?;
-                    }
-                    let is_expiry = stored.is_none() && record.has_payload();
-                    changes.push(Change { index, age: self.now - record.time, is_expiry });
+                    changes.push(Change { index, age, is_expiry, is_overdue_tombstone });
+                }
+                if stored.is_none() && !record.is_deleted() {
+                    self.remove(index, step)?;
                 }
                 self.records[index.0 as usize - 1].stored = stored.cloned();
             }
@@ -233,69 +294,96 @@ impl RemovalModel {
         Ok(changes)
     }
 
-    fn check_removal(&self, record: &Record, state: &SystemState) -> Result<(), Violation> {
+    /// Whether a purge may take the whole entry. That waits until its jobs are cancelled.
+    fn may_be_purged(&self, record: &Record, state: &SystemState) -> bool {
+        if let Some(tag) = record.original.redacted_stream() {
+            return self.after(record.index).iter().any(|later| later.is_deletion() && later.was_in_stream(tag));
+        }
+        record.deleted_by().is_some_and(|deletion| deletion <= state.history().removals.followed.through)
+    }
+
+    /// Follows the removal of an entry that was not deleted. It must change no state, unless readers get an error for it.
+    fn remove(&mut self, index: Index, step: &Transition<'_>) -> Result<(), Violation> {
+        let record = self.record(index);
         if record.original.is_tombstone() {
-            let mut earlier =
-                self.records[..record.index.0 as usize - 1].iter().flat_map(|other| &other.stored);
+            let mut earlier = self.records[..index.0 as usize - 1].iter().flat_map(|other| &other.stored);
             let left = earlier.find(|entry| entry.tags().any(|tag| record.was_in_stream(tag)));
             ensure!(left.is_none(), "a tombstone outlives its stream", "{record:?} goes before {left:?}");
             return Ok(());
         }
-        let keeper = self.rules_in_force().find(|rules| !self.may_expire(rules, record));
-        ensure!(
-            keeper.is_none(),
-            "only expired entries are removed",
-            "{record:?} at {:?} under {keeper:?}",
-            self.now
-        );
-        let is_by_default = record.lifetimes(&self.rules).iter().any(|(lifetime, _)| lifetime.is_none());
-        let is_reported = state.history().manifest.last_expired_by_default >= record.index;
-        ensure!(
-            !is_by_default || is_reported,
-            "readers learn what the default retention removes",
-            "{record:?}"
-        );
+        if record.original.redacted_stream().is_some() {
+            return Ok(());
+        }
+        let (visible, mut hidden): (Vec<_>, Vec<_>) =
+            record.tags.iter().cloned().partition(|tag| self.streams.state(tag).contains(&index));
+        let (is_lost, is_type_expired) = (step.abandons(index), self.is_type_expired(record));
+        let is_missing = !visible.is_empty() || record.tags.is_empty() && !is_type_expired;
+        if !is_lost {
+            let is_kept_by_type = !is_type_expired && self.streams.type_rules(record.event_type()).iter().any(Option::is_some);
+            let is_kept_by_stream = visible.iter().any(|tag| self.streams.has_rule(tag));
+            let is_kept = is_kept_by_type || is_kept_by_stream || is_missing && index > self.default_floor;
+            ensure!(!is_kept, "only expired entries are removed", "{record:?} of {visible:?} at {:?}", self.now);
+            let is_reported = step.after.history().manifest.last_expired_by_default >= index;
+            ensure!(!is_missing || is_reported, "readers learn what the default retention removes", "{record:?}");
+        }
+        for tag in visible.iter().chain(&hidden) {
+            self.streams.forget(tag, index);
+        }
+        if is_missing {
+            self.missing.push(Missing { index, is_lost, streams: visible, is_type_expired });
+        }
+        // A loss and a trim take entries unread, and readers get their errors only until an administrator accepts that.
+        let is_by_rule = index > step.after.history().manifest.last_expired_by_default;
+        hidden.retain(|tag| is_by_rule && !is_type_expired && !self.streams.has_keep_last(tag));
+        self.records[index.0 as usize - 1].expired_in = hidden;
         Ok(())
-    }
-
-    /// Whether these rules allow the removal of the entry now.
-    fn may_expire(&self, rules: &[Rule], record: &Record) -> bool {
-        record.lifetimes(rules).into_iter().all(|(lifetime, tag)| {
-            let mut later = self.after(record.index).iter().filter(|later| later.was_in_stream(tag));
-            match lifetime {
-                None => record.index <= self.default_floor,
-                Some(Lifetime::Forever) => false,
-                Some(Lifetime::MaxAge(age)) => self.now - record.time >= age,
-                Some(Lifetime::MaxIdle(_)) => later.any(|later| later.original.is_tombstone()),
-                Some(Lifetime::KeepLast(count)) => has_values(&mut later, count),
-            }
-        })
     }
 
     /// Whether the rules demand its removal from a log that stays idle.
     fn must_expire(&self, record: &Record, state: &SystemState) -> bool {
-        record.lifetimes(&self.rules).into_iter().all(|(lifetime, tag)| match lifetime {
-            None => state.settings().retention.age.is_some(),
-            Some(Lifetime::Forever) => false,
-            Some(Lifetime::MaxAge(_) | Lifetime::MaxIdle(_)) => true,
-            Some(Lifetime::KeepLast(count)) => has_values(
-                &mut self.stored_after(record.index).filter(|later| later.was_in_stream(tag)),
-                count,
-            ),
+        let by_default = state.settings().retention.age.is_some();
+        let has_max_age = match self.streams.type_rules(record.event_type())[0] {
+            Some(Lifetime::Forever) => return false,
+            rule => rule.is_some(),
+        };
+        if record.tags.is_empty() {
+            return by_default || has_max_age;
+        }
+        record.tags.iter().all(|tag| {
+            let is_value = |later: &&Record| later.is_in_stream(tag) && !later.original.is_tombstone();
+            let later = self.stored_after(record.index).filter(is_value).count() as u64;
+            match self.streams.stream_rules(tag)[0] {
+                None => by_default || has_max_age && later > 0,
+                Some(Lifetime::Forever) => has_max_age && later > 0,
+                Some(Lifetime::MaxAge(_) | Lifetime::MaxIdle(_)) => true,
+                // Files cannot count the entries that may have expired by their types before the stream had this rule.
+                Some(Lifetime::KeepLast(count)) => {
+                    let may_have_holes = |later: &Record| self.streams.type_expired_through(later.event_type()) > record.index;
+                    later >= count && (count == 1 || !self.records.iter().any(may_have_holes))
+                }
+            }
         })
     }
 
-    /// Describes an entry that an idle log without holds has yet to remove or purge, if there is one.
+    /// Describes what an idle log without holds has yet to end, to remove or to purge, if there is anything.
     pub(crate) fn find_garbage(&self, state: &SystemState) -> Option<String> {
+        for tag in self.streams.names() {
+            let must_end = matches!(self.streams.stream_rules(&tag)[0], Some(Lifetime::MaxAge(_) | Lifetime::MaxIdle(_)));
+            if must_end && self.streams.version(&tag) > Index(0) {
+                return Some(format!("{tag} lives with {:?}", self.streams.state(&tag)));
+            }
+        }
         let is_garbage = |record: &&Record| {
             let Some(stored) = &record.stored else { return false };
-            let is_purged =
-                stored.tags().eq(&record.tags) && (!record.is_redacted || stored.payload.is_empty());
-            let is_idle_marker = stored.system_kind() == Some(SystemEntryKind::Idle);
-            !is_idle_marker && (!is_purged || record.is_deletion() || self.must_expire(record, state))
+            let is_purged = stored.tags().eq(&record.tags) && (record.redacted_by.is_none() || stored.payload.is_empty());
+            match stored.system_kind() {
+                Some(SystemEntryKind::Idle) => false,
+                Some(SystemEntryKind::Delete | SystemEntryKind::Erase | SystemEntryKind::Redaction) => true,
+                _ => !is_purged || self.must_expire(record, state),
+            }
         };
         let record = self.records.iter().find(is_garbage)?;
-        Some(format!("{record:?} stays under {:?}", self.rules))
+        Some(format!("{record:?} stays under {:?}", state.history().rules.policy.rules))
     }
 
     fn check_purge_status(&self, step: &Transition<'_>) -> Result<(), Violation> {
@@ -321,33 +409,6 @@ impl RemovalModel {
         }
         Ok(())
     }
-
-    /// Whether an append with this condition may succeed now.
-    pub(super) fn holds(&self, item: &QueryItem, condition: &Condition, state: &SystemState) -> bool {
-        let (after, compacted) = (condition.after, state.history().manifest.last_expired_by_default);
-        let covers = |rules| {
-            item.tags.iter().any(|tag| stream_rule(rules, tag).is_some())
-                || item.types.first().is_some_and(|name| type_rule(rules, name).is_some())
-        };
-        if after < compacted && !condition.retained_only && !self.rules_in_force().any(covers) {
-            return false;
-        }
-        let mut matches = self.after(after).iter().filter(|record| record.matches(item));
-        match (after, condition.exact) {
-            (Index(0), true) => matches.next_back().is_none_or(|last| last.original.is_tombstone()),
-            (Index(0), false) => matches.all(|record| record.original.is_tombstone()),
-            // A writer that loaded a stream before its deletion is rejected, also after the purge.
-            (_, true) if after > compacted => {
-                matches.next().is_none() && self.record(after).is_in_stream(&item.tags[0])
-            }
-            _ => matches.next().is_none(),
-        }
-    }
-}
-
-/// Whether at least `count` of the records are no tombstones.
-fn has_values(records: &mut dyn Iterator<Item = &Record>, count: u64) -> bool {
-    records.filter(|record| !record.original.is_tombstone()).nth(count as usize - 1).is_some()
 }
 
 /// The indexes outside of which two manifests give readers the same entries.
@@ -373,10 +434,10 @@ fn changed_range(step: &Transition<'_>) -> Range {
 }
 
 fn check_visibility(step: &Transition<'_>, record: &Record) -> Result<(), Violation> {
-    if record.stored.is_none() {
+    if record.stored.is_none() || record.original.is_system() {
         return Ok(());
     }
-    let payload = if record.is_redacted { &[] } else { &record.original.payload[..] };
+    let payload = if record.redacted_by.is_some() { &[] } else { &record.original.payload[..] };
     let seen = step.log.visible(record.index);
     let is_right = match &seen {
         Some(seen) => !record.is_deleted() && seen.tags().eq(&record.tags) && seen.payload == payload,

@@ -37,6 +37,7 @@ impl Calendar for Periodic {
 struct Schedule {
     owner: Owner,
     missed: MissedTicks,
+    entry: Entry,
     /// The first tick after the last one that was appended.
     expected: Time,
 }
@@ -63,6 +64,9 @@ impl ScheduleModel {
         }
         self.schedules.retain(|_, schedule| !step.releases(&schedule.owner));
         for entry in step.entries {
+            if entry.system_kind() == Some(synod_log::value::SystemEntryKind::Erase) {
+                self.schedules.retain(|_, schedule| !schedule.entry.tags().any(|tag| entry.tags().eq([tag])));
+            }
             self.check_tick(entry, step.clocks.true_time(), coverage)?;
         }
         let real = step.after.schedules().all();
@@ -77,7 +81,7 @@ impl ScheduleModel {
         operation: &ScheduleOperation,
     ) -> Result<(), Violation> {
         match (&operation.action, self.schedules.get_mut(&operation.name)) {
-            (ScheduleAction::Put { .. }, Some(schedule)) => schedule.owner = step.owner(),
+            (ScheduleAction::Put { config, .. }, Some(schedule)) => (schedule.owner, schedule.entry) = (step.owner(), config.entry.clone()),
             (ScheduleAction::Put { config, start, .. }, None) => {
                 let start = start.unwrap_or_default().max(step.before.due_clock());
                 let allowed = intent.sent.lowest_estimate()..=step.clocks.highest_estimate();
@@ -89,6 +93,7 @@ impl ScheduleModel {
                 let schedule = Schedule {
                     owner: step.owner(),
                     missed: config.missed,
+entry: config.entry.clone(),
                     expected: Periodic::tick_after(start),
                 };
                 self.schedules.insert(operation.name.clone(), schedule);

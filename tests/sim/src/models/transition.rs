@@ -7,6 +7,7 @@ use synod_log::due::Due;
 use synod_log::query::QueryItem;
 use synod_log::state_machine::CommandOutcome;
 use synod_log::state_machine::grants::Owner;
+use synod_log::state_machine::history::FollowUp;
 use synod_log::value::{Command, Condition, Entry, GrantOperation, HistoryOperation, Operation};
 use synod_log::{ApplyError, Index, Reply, RequestId, SystemState};
 
@@ -21,6 +22,8 @@ pub(crate) struct Intent {
     pub(crate) due: Option<Due>,
     /// The id of the queue whose jobs it cancels or retries.
     pub(crate) queue: Option<u64>,
+    /// Those jobs, if the leader cancels them after a deletion.
+    pub(crate) deleted_jobs: Vec<Index>,
 }
 
 /// A chosen command with its outcome.
@@ -67,6 +70,15 @@ impl Transition<'_> {
     pub(super) fn history_operation(&self) -> Option<&HistoryOperation> {
         let (Operation::History(operation), _) = self.accepted()? else { return None };
         Some(operation)
+    }
+
+    /// The step of the leader's follow-up work, if the command is one and has taken effect.
+    pub(super) fn follow_up(&self) -> Option<&FollowUp> {
+        match (self.accepted()?, self.history_operation()) {
+            ((Operation::Markers { step, .. }, _), _) => Some(step),
+            (_, Some(HistoryOperation::FollowUp(step))) => Some(step),
+            _ => None,
+        }
     }
 
     /// The owner of the rows that the command adds.

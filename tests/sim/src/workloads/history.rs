@@ -3,9 +3,11 @@
 use super::client::{CATEGORIES, Client, GROUP, Request, Requests, TYPES, append_of};
 use crate::mix::Workload;
 use crate::models::tables;
+use crate::terms::HASHER;
 use std::time::Duration;
-use synod_log::history::{Lifetime, Policy, Rule, Selector};
-use synod_log::query::QueryItem;
+use synod_log::history::{Footprint, Lifetime, Policy, Rule, Selector};
+use synod_log::query::{Query, QueryItem};
+use synod_log::state_machine::history::AcceptedLoss;
 use synod_log::value::{Entry, HistoryOperation, Identity, Operation, SystemEntryKind};
 use synod_log::{Index, limits};
 
@@ -22,6 +24,7 @@ pub(super) const HISTORY: Requests = &[
     (2, set_policy),
     (2, purge),
     (1, abandon_file),
+    (1, accept_loss),
 ];
 
 pub(super) const TABLES: Requests = &[(15, put_row), (15, swap_row)];
@@ -71,6 +74,12 @@ fn abandon_file(client: &mut Client<'_>) -> Option<Request> {
     Some(Operation::from(HistoryOperation::Abandon(oldest.range())).into())
 }
 
+fn accept_loss(client: &mut Client<'_>) -> Option<Request> {
+    let (categories, types) = (vec![client.name(&CATEGORIES)], vec![client.name(&TYPES)]);
+    let loss = AcceptedLoss { categories, types, lost_files: client.random.chance(500) };
+    Some(Operation::from(HistoryOperation::AcceptLoss(loss)).into())
+}
+
 /// An entry that is usually in this stream, and sometimes in a second one.
 fn event(client: &mut Client<'_>, stream: &str) -> Entry {
     let (event_type, tags) = (client.name(&TYPES), [stream.into(), client.stream()]);
@@ -98,7 +107,12 @@ fn with_condition(client: &mut Client<'_>, entry: Entry, stream: String) -> Requ
         2 => QueryItem { types: Vec::new(), tags: vec![stream, client.stream()] },
         _ => QueryItem { types, tags: vec![stream] },
     };
-    let after = if client.random.chance(600) { client.models.removal.last_match(&item) } else { Index(0) };
+    let after = match client.random.below(10) {
+        0..4 => Index(0),
+        // A writer that has been away for long.
+        4 => client.index(),
+        _ => client.models.removal.last_match(&item),
+    };
     Request::conditional(entry, item, after, exact, client.random.chance(300))
 }
 
@@ -118,7 +132,7 @@ fn retry(client: &mut Client<'_>) -> Option<Request> {
 }
 
 fn delete(client: &mut Client<'_>) -> Option<Request> {
-    let stream = if client.random.chance(50) { client.group() } else { client.stream() };
+    let stream = if client.random.chance(150) { client.group() } else { client.stream() };
     let kind = client.random.one_of(&[SystemEntryKind::Delete, SystemEntryKind::Erase]);
     let tombstone = Entry::tombstone(&stream, kind).ok()?;
     Some(match client.random.chance(300) {
@@ -152,6 +166,12 @@ fn put_row(client: &mut Client<'_>) -> Option<Request> {
 
 fn swap_row(client: &mut Client<'_>) -> Option<Request> {
     let (key, entry) = row_write(client)?;
+    // The table's rule may have come after the default retention removed other entries.
+    let rows = Query { items: vec![QueryItem { types: Vec::new(), tags: vec![key.clone()] }] };
+    if client.state.history().missing_match(&Footprint::of(&rows, HASHER)) > Index(0) {
+        let loss = AcceptedLoss { categories: vec![tables::CATEGORY.into()], ..AcceptedLoss::default() };
+        return Some(Operation::from(HistoryOperation::AcceptLoss(loss)).into());
+    }
     let version = tables::get(client.log?, &key).map_or(Index(0), |(version, _)| version);
     Some(Request::at_version(entry, key, version))
 }

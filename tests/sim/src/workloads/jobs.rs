@@ -63,6 +63,7 @@ fn create(client: &mut Client<'_>) -> Option<Request> {
         max_dead_letters: 3,
         max_leased: fixed.one_of(&[0, 0, 2]),
         blocks_on_dead_letter: fixed.chance(500),
+        runs_redacted: fixed.chance(400),
         ..QueueConfig::new(query("mail"))
     };
     if !client.state.queues().all().is_empty() && client.random.chance(100) {

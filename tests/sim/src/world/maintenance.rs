@@ -3,8 +3,11 @@
 use super::World;
 use crate::coverage::Case;
 use crate::faults::Fault;
-use crate::files::{Files, LogView, TaskStorage};
+use crate::files::{Files, LogView};
 use crate::maintenance::{self, TaskFault};
+use crate::models::Intent;
+use crate::workloads::Request;
+use synod_log::state_machine::queues::QueueAction;
 use crate::random::Random;
 use crate::resolver::Sender;
 use crate::violation::{Violation, ensure};
@@ -12,6 +15,9 @@ use synod_log::state_machine::history::Local;
 use synod_log::value::Operation;
 use synod_log::{Digest, MemberId};
 use synod_paxos::status::{MemberState, Role};
+
+/// The numbers of entries that a step of follow-up work examines.
+const STEP_SIZES: [usize; 4] = [1, 5, 200, 200];
 
 impl World {
     pub(super) fn run_maintenance(&mut self, id: MemberId, random: &mut Random) -> Result<(), Violation> {
@@ -24,12 +30,26 @@ impl World {
         if let Some(operation) = self.run_history_worker(id, random) {
             self.send(id, Sender::HistoryWorker, operation.into(), random)?;
         }
-        for duty in [Sender::IdleStreams, Sender::Ticker, Sender::QueueMonitor, Sender::Uploader] {
+        for duty in [Sender::Expiry, Sender::Deletions, Sender::Ticker, Sender::QueueMonitor, Sender::Uploader] {
             for operation in self.run_duty(id, duty, random).unwrap_or_default() {
-                self.send(id, duty, operation.into(), random)?;
+                let intent = self.cancellation_intent(id, &operation).unwrap_or_default();
+                self.send(id, duty, Request { operation, intent }, random)?;
             }
         }
         Ok(())
+    }
+
+    /// Which jobs one of the leader's loops cancels by this operation, if any.
+    fn cancellation_intent(&self, id: MemberId, operation: &Operation) -> Option<Intent> {
+        let (name, indexes) = match operation {
+            Operation::Queue(operation) => match &operation.action {
+                QueueAction::Jobs(_, indexes) => (&operation.name, indexes),
+                _ => return None,
+            },
+            _ => operation.as_append()?.withdrawal().map(|jobs| (&jobs.queue, &jobs.indexes))?,
+        };
+        let queue = self.node(id)?.system()?.queues().all().get(name)?;
+        Some(Intent { queue: Some(queue.id), deleted_jobs: indexes.clone(), ..Intent::default() })
     }
 
     fn is_active(&self, id: MemberId) -> bool {
@@ -140,8 +160,13 @@ impl World {
                 Some(maintenance::upload_reports(state, hold, random))
             }
             _ if state.is_demoted() => None,
-            Sender::IdleStreams if random.chance(80) => {
-                Some(maintenance::idle_markers(&TaskStorage::new(slots, &member.files, state), state))
+            Sender::Expiry => {
+                let log = LogView::of(slots, &member.files, state)?;
+                Some(vec![maintenance::expiry_step(&log, state, random.bits() as usize, random.one_of(&STEP_SIZES))?])
+            }
+            Sender::Deletions => {
+                let log = LogView::of(slots, &member.files, state)?;
+                Some(maintenance::deletion_step(&log, state, random.one_of(&STEP_SIZES)))
             }
             Sender::Ticker => Some(maintenance::ticks(state)),
             Sender::QueueMonitor if random.chance(200) => {

@@ -107,9 +107,9 @@ impl World {
         let Some(Batch { searches, through }) = member.resolver.batch.take() else { return Ok(false) };
         self.trace.step(self.now, 14, id.0, searches.len() as u64);
         let state = member.node.as_ref().and_then(Node::system);
-        let manifest = &state.map(|state| state.history().manifest.clone()).unwrap_or_default();
+        let history = &state.map(|state| state.history().clone()).unwrap_or_default();
         let mut results = BTreeMap::new();
-        let mut log = LogView::new(&self.reference.slots, &member.files, manifest, through);
+        let mut log = LogView::new(&self.reference.slots, &member.files, history, through);
         for search in searches {
             let Some(log) = &mut log else {
                 // The member has yet to fetch a file.

@@ -160,8 +160,8 @@ impl World {
         };
         workloads.last_request += 1;
         let request = RequestId(workloads.last_request);
-        // A task waits for the reports of all members, so the full rate would leave few tasks.
-        let rate = workloads.mix.late_proposals / if sender == Sender::HistoryWorker { 4 } else { 1 };
+        // A task waits for the reports of all members, and follow-up steps run one after the other. The full rate would leave few of them.
+        let rate = workloads.mix.late_proposals / if matches!(sender, Sender::HistoryWorker | Sender::Expiry | Sender::Deletions) { 4 } else { 1 };
         let is_late = !workloads.is_healed && random.chance(rate);
         let longest = Duration::from_millis(if is_late { random.one_of(&LONGEST_DELAYS) } else { 0 });
         let in_flight = InFlight {
@@ -310,6 +310,7 @@ impl World {
         if self.now < workloads.next_age_step
             || state.longest_pause().is_none()
             || !state.due_tasks(0).is_empty()
+            || !state.due_expiry_scans().is_empty()
         {
             return Ok(());
         }
