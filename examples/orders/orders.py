@@ -4,7 +4,7 @@ import asyncio
 import json
 import os
 import sqlite3
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
 from typing import Annotated
@@ -14,7 +14,7 @@ from fastapi import FastAPI, Header, HTTPException
 from fastapi.responses import FileResponse, JSONResponse, StreamingResponse
 from pydantic import Field
 
-from synod import Aggregate, Last, NewEntry, Query, SynodError
+from synod import Aggregate, CompactedError, Last, NewEntry, Query, SynodError
 from synod.aio import AsyncClient
 
 PAYMENT_TIMEOUT = timedelta(minutes=15)
@@ -73,6 +73,12 @@ def update_read_model(events, position):
         db.execute("REPLACE INTO position VALUES (1, ?, ?)", position)
 
 
+def clear_read_model():
+    with db:  # It has missed an erasure, and is rebuilt.
+        db.execute("DELETE FROM orders")
+        db.execute("DELETE FROM position")
+
+
 @asynccontextmanager
 async def lifespan(app):
     async with log, http:
@@ -84,7 +90,9 @@ async def lifespan(app):
         loops = [
             timeouts.work(cancel_if_unpaid, concurrency=4),
             webhooks.work(send_webhook, concurrency=16),
-            log.project(events, update_read_model, position=position, consumer="orders/read-model"),
+            log.project(
+                events, update_read_model, position=position, reset=clear_read_model, consumer="orders/read-model"
+            ),
         ]
         app.state.tasks = [asyncio.create_task(loop) for loop in loops]
         yield
@@ -141,13 +149,17 @@ async def list_orders(customer: Id):
 @app.get("/customers/{customer}/events")
 async def live_events(customer: Id, last_event_id: Annotated[str, Header(pattern=r"^[\w-]*:[0-9]{1,18}$")] = ":0"):
     log_id, (seen_log_id, index) = await log.log_id(), last_event_id.split(":")
-    # After a restore, the log has a new id, and the same index is another event.
-    start = int(index) + 1 if seen_log_id == log_id else Last(20)
+    query = Query(types=EVENTS, tags=[f"customer:{customer}"])
 
     async def server_sent_events():
-        if seen_log_id != log_id:
+        resumed = None
+        # After a restore, the log has a new id, and the same index is another event.
+        if seen_log_id == log_id:
+            with suppress(CompactedError):  # The page may have missed an erasure.
+                resumed = await log.subscribe(int(index) + 1, query=query)
+        if not resumed:
             yield "event: reset\ndata:\n\n"
-        async with await log.subscribe(start, query=Query(types=EVENTS, tags=[f"customer:{customer}"])) as events:
+        async with resumed or await log.subscribe(Last(20), query=query) as events:
             async for event in events:
                 data = {"type": "erased"} if event.tombstone else {"type": event.type, **json.loads(event.payload)}
                 yield f"id: {log_id}:{event.index}\ndata: {json.dumps(data)}\n\n"

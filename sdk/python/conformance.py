@@ -19,14 +19,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from datetime import datetime, timezone
 from itertools import count
-from pathlib import Path
 
 import synod
 from synod.aio import AsyncClient, AsyncReplica, AsyncStream, AsyncSubscription
-from synod.machine import InvalidEntryError, MachineFailedError, Replica, ResultUnknownError
-
-sys.path.insert(0, str(Path(__file__).parents[2] / "examples" / "kv-python"))
-from kv import Store
+from synod.machine import InvalidEntryError, Machine, MachineFailedError, Replica, ResultUnknownError
 
 USES_AIO = "--aio" in sys.argv[1:]
 KINDS = {
@@ -39,8 +35,34 @@ KINDS = {
 }
 
 
+class Store(Machine):
+    """Keys and values. A command is {"set": [key, value]} or {"delete": key}; its result is the value before."""
+
+    def __init__(self):
+        self.values = {}
+
+    def apply(self, entry):
+        try:
+            command = json.loads(entry.payload)
+        except (ValueError, RecursionError) as error:
+            raise InvalidEntryError(f"not JSON: {error}") from None
+        match command:
+            case {"set": [str(key), value]}:
+                before, self.values[key] = self.values.get(key), value
+                return before
+            case {"delete": str(key)}:
+                return self.values.pop(key, None)
+        raise InvalidEntryError("neither set nor delete")
+
+    def snapshot(self):
+        return json.dumps(self.values).encode()
+
+    def restore(self, state):
+        self.values = json.loads(state)
+
+
 class TestStore(Store):
-    """The example's store, with the two commands that the suite adds."""
+    """The store, with the two commands that the suite adds."""
 
     def __init__(self, log: synod.Client):
         super().__init__()
@@ -110,7 +132,13 @@ def query_of(items):
 
 def job_json(job: synod.Job) -> dict:
     lease = round(job.lease * 1000)
-    return {"entry": entry_json(job.entry), "attempt": job.attempt, "receipt": job.receipt, "lease_ms": lease}
+    return {
+        "entry": entry_json(job.entry),
+        "attempt": job.attempt,
+        "receipt": job.receipt,
+        "lease_ms": lease,
+        "stream_ended": job.stream_ended,
+    }
 
 
 def queue_json(queue: synod.QueueInfo) -> dict:
@@ -125,6 +153,7 @@ def queue_json(queue: synod.QueueInfo) -> dict:
         "max_leased": config.max_leased,
         "rate": config.rate,
         "on_dead_letter": config.on_dead_letter,
+        "run_redacted": config.run_redacted,
     }
 
 
@@ -150,7 +179,7 @@ def schedule_json(schedule: synod.ScheduleInfo) -> dict:
 def queue_options(args: dict) -> dict:
     durations = ("lease_ms", "backoff_ms", "max_backoff_ms", "job_timeout_ms")
     limits = ("max_attempts", "max_in_flight", "max_dead_letters", "max_leased", "rate")
-    return options(args, "query", "order_by", "on_dead_letter", "after", *durations, *limits)
+    return options(args, "query", "order_by", "on_dead_letter", "run_redacted", "after", *durations, *limits)
 
 
 def consumer_json(consumer: synod.Consumer) -> dict:

@@ -76,6 +76,7 @@ pub(crate) struct Arguments {
     pub(crate) max_leased: Option<u32>,
     pub(crate) rate: Option<f64>,
     pub(crate) on_dead_letter: String,
+    pub(crate) run_redacted: Option<bool>,
     pub(crate) job_state: String,
     pub(crate) lock: Option<u64>,
     pub(crate) ttl_ms: Option<u64>,

@@ -182,6 +182,7 @@ fn options(arguments: &Arguments) -> QueueOptions {
         on_dead_letter: [OnDeadLetter::Continue, OnDeadLetter::Block]
             .into_iter()
             .find(|policy| policy.as_str() == arguments.on_dead_letter),
+        run_redacted: arguments.run_redacted,
     }
 }
 
@@ -221,7 +222,13 @@ async fn settle(queue: &Queue, arguments: &Arguments) -> Result<Value, Problem> 
 }
 
 fn job_to_json(job: Job) -> Value {
-    json!({"entry": entry_to_json(job.entry), "attempt": job.attempt, "receipt": job.receipt, "lease_ms": millis(job.lease)})
+    json!({
+        "entry": entry_to_json(job.entry),
+        "attempt": job.attempt,
+        "receipt": job.receipt,
+        "lease_ms": millis(job.lease),
+        "stream_ended": job.stream_ended,
+    })
 }
 
 fn job_info_to_json(job: JobInfo) -> Value {
@@ -260,5 +267,6 @@ fn queue_to_json(queue: QueueStatus) -> Value {
         "rate": queue.rate,
         "job_timeout_ms": millis(queue.timeout),
         "on_dead_letter": queue.on_dead_letter.as_str(),
+        "run_redacted": queue.run_redacted,
     })
 }

@@ -15,6 +15,9 @@ import (
 // maxJitter is the longest delay of a remote replica before it saves a checkpoint.
 const maxJitter = 2 * time.Second
 
+// idleInterval is how often a replica with a query notes its progress over entries that do not match.
+const idleInterval = time.Second
+
 // follow applies entries until the replica stops, and returns why.
 func (r *Replica[R]) follow(entries *synod.Subscription) error {
 	for {
@@ -60,7 +63,7 @@ func (r *Replica[R]) retry(what string, attempt func() error) error {
 func (r *Replica[R]) applyAll(entries *synod.Subscription) error {
 	defer entries.Close()
 	for {
-		entry, err := entries.Next(r.ctx)
+		entry, err := r.nextCommand(entries)
 		if err == nil {
 			err = r.locked(r.ctx, exclusive, func() error { return r.apply(entry) })
 		}
@@ -73,8 +76,28 @@ func (r *Replica[R]) applyAll(entries *synod.Subscription) error {
 	}
 }
 
+// nextCommand waits for an entry. Meanwhile the position passes other entries, so that checkpoints do not hold those for ever.
+func (r *Replica[R]) nextCommand(entries *synod.Subscription) (synod.Entry, error) {
+	if r.set.query == nil {
+		return entries.Next(r.ctx)
+	}
+	for {
+		wait, cancel := context.WithTimeout(r.ctx, idleInterval)
+		entry, err := entries.Next(wait)
+		cancel()
+		if !errors.Is(err, context.DeadlineExceeded) {
+			return entry, err
+		}
+		r.mu.Lock()
+		r.applied = max(r.applied, entries.Through())
+		r.waiters.reach(r.applied)
+		r.mu.Unlock()
+		r.remind()
+	}
+}
+
 func (r *Replica[R]) apply(entry synod.Entry) error {
-	var out outcome[R]
+	out := outcome[R]{index: entry.Index}
 	err := r.call("Apply", entry.Index, func() error {
 		if entry.System {
 			return nil
@@ -100,6 +123,39 @@ func (r *Replica[R]) apply(entry synod.Entry) error {
 	return nil
 }
 
+// subscribe is raw, because every replica must apply the same entries, whenever it reads them.
+func (r *Replica[R]) subscribe(ctx context.Context) (*synod.Subscription, error) {
+	options := []synod.SubscribeOption{synod.Raw}
+	if r.set.query != nil {
+		options = append(options, *r.set.query)
+	}
+	return r.client.Subscribe(ctx, synod.FromIndex(r.Applied()+1), options...)
+}
+
+// resume continues from the machine's position if it has one and the log has the later entries, or else from a checkpoint.
+func (r *Replica[R]) resume(ctx context.Context) (*synod.Subscription, error) {
+	if r.set.position.Index == 0 {
+		return r.restoreAndSubscribe(ctx)
+	}
+	logID, err := r.client.LogID(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if logID != r.set.position.LogID {
+		message := "the position belongs to another log: start with an empty state, and no position"
+		return nil, &synod.Error{Reason: synod.ErrOtherLog, Message: message}
+	}
+	r.applied = r.set.position.Index
+	if _, err := r.ensureCheckpoint(ctx); err != nil {
+		return nil, err
+	}
+	entries, err := r.subscribe(ctx)
+	if errors.Is(err, synod.ErrCompacted) {
+		return r.restoreAndSubscribe(ctx)
+	}
+	return entries, err
+}
+
 func (r *Replica[R]) restoreAndSubscribe(ctx context.Context) (*synod.Subscription, error) {
 	var trimmedIndex uint64
 	for {
@@ -110,8 +166,7 @@ func (r *Replica[R]) restoreAndSubscribe(ctx context.Context) (*synod.Subscripti
 		if err != nil {
 			return nil, err
 		}
-		// Every replica must apply the same entries, whenever it reads them.
-		entries, err := r.client.Subscribe(ctx, synod.FromIndex(r.Applied()+1), synod.Raw)
+		entries, err := r.subscribe(ctx)
 		if !errors.Is(err, synod.ErrCompacted) {
 			return entries, err
 		}
@@ -124,14 +179,17 @@ func (r *Replica[R]) restoreAndSubscribe(ctx context.Context) (*synod.Subscripti
 }
 
 func trimmed(cause error) error {
-	return fmt.Errorf("machine: the log was trimmed without a checkpoint, so the state cannot be rebuilt: restore a backup, "+
-		"or use a new log: %w", cause)
+	return fmt.Errorf("machine: entries were removed without a checkpoint that covers them: if they were not this machine's "+
+		"commands, give the replica a query that a retention rule keeps; otherwise restore a backup, or save a checkpoint: %w", cause)
 }
 
-// ensureCheckpoint saves the initial state at index 0 if the log has no checkpoint and the grant allows it, and returns
+// ensureCheckpoint saves the machine's state if the log has no checkpoint and the grant allows it, and returns
 // whether there is one now. Unlike a transfer, its first request ends at the client's timeout if the member cannot be reached.
 func (r *Replica[R]) ensureCheckpoint(ctx context.Context) (bool, error) {
 	listed, err := r.client.Checkpoints(ctx, r.set.name, synod.Linearizable)
+	if len(listed) > 0 {
+		r.saved.Store(listed[len(listed)-1].Index)
+	}
 	if err != nil || len(listed) > 0 {
 		return err == nil, err
 	}
@@ -146,7 +204,9 @@ func (r *Replica[R]) ensureCheckpoint(ctx context.Context) (bool, error) {
 	if listed, err = r.client.Checkpoints(ctx, r.set.name, synod.Linearizable); err != nil || len(listed) > 0 {
 		return err == nil, err
 	}
-	return false, trimmed(rejection)
+	// The subscription shows whether a command is missing.
+	slog.Warn("synod: the log has no checkpoint, so retention may trim entries that replicas need", "error", rejection)
+	return false, nil
 }
 
 // restore replaces the state by the newest checkpoint, unless the replica has applied later entries.
@@ -179,7 +239,7 @@ func (r *Replica[R]) restore(ctx context.Context) error {
 		defer r.mu.Unlock()
 		r.applied = index
 		// What was applied elsewhere has no results here.
-		r.proposals.before, r.proposals.results = index, nil
+		r.proposals.results = nil
 		r.waiters.reach(index)
 		return nil
 	})

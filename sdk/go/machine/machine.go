@@ -10,6 +10,7 @@ package machine
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -33,7 +34,7 @@ type Machine[R any] interface {
 	// Snapshot captures the state as it is now. It is written later, while further entries are applied. A *bytes.Buffer
 	// with the encoded state will do.
 	Snapshot() (io.WriterTo, error)
-	// Restore replaces the whole state by one that a Snapshot wrote. Every start of a replica calls it.
+	// Restore replaces the whole state by one that a Snapshot wrote. A start from a checkpoint calls it.
 	Restore(state io.Reader) error
 }
 
@@ -44,7 +45,17 @@ type settings struct {
 	name     string
 	entries  uint64
 	interval time.Duration
+	query    *synod.Query
+	position synod.Position
 }
+
+// Follow makes only the matches of a query commands: other entries, and their removal, do not concern the replica. It needs
+// [CheckpointName], and all replicas of that name must have the same query.
+func Follow(query synod.Query) Option { return func(s *settings) { s.query = &query } }
+
+// ResumeAfter gives the last entry that a machine with a stored state has applied. The replica continues after it, and
+// restores a checkpoint only if the log no longer has the later entries. The zero value is no position.
+func ResumeAfter(position synod.Position) Option { return func(s *settings) { s.position = position } }
 
 // CheckpointName sets the name of the replica's checkpoints: see [synod.Checkpoint].
 func CheckpointName(name string) Option { return func(s *settings) { s.name = name } }
@@ -64,6 +75,9 @@ func (s *settings) apply(options []Option) error {
 			return invalid(fmt.Sprintf("options[%d] is nil", at))
 		}
 		option(s)
+	}
+	if s.query != nil && s.name == "" {
+		return invalid("Follow needs CheckpointName, so that the replica never restores another machine's state")
 	}
 	if s.entries == 0 || s.interval <= 0 {
 		return invalid(fmt.Sprintf("CheckpointEvery (%d) and CheckpointInterval (%v) must be more than 0", s.entries, s.interval))
@@ -124,7 +138,7 @@ func Start[R any](ctx context.Context, client *synod.Client, machine Machine[R],
 		return nil, err
 	}
 	r.ctx, r.stop = context.WithCancelCause(context.Background())
-	entries, err := r.restoreAndSubscribe(ctx)
+	entries, err := r.resume(ctx)
 	if err != nil {
 		r.stop(err)
 		return nil, err
@@ -172,7 +186,7 @@ func (r *Replica[R]) stopped() error {
 	return context.Cause(r.ctx)
 }
 
-// StartIndex returns the index of the checkpoint that the replica started from.
+// StartIndex returns the index of the checkpoint or position that the replica started from.
 func (r *Replica[R]) StartIndex() uint64 { return r.startIndex }
 
 // Applied returns the index of the last entry that is applied.
@@ -227,7 +241,7 @@ func (r *Replica[R]) query(ctx context.Context, read func(), local bool) error {
 	}
 	defer cancel()
 	if !local {
-		tail, err := r.client.Tail(ctx, synod.Linearizable)
+		tail, err := r.readIndex(ctx)
 		if err != nil {
 			return cmp.Or(r.stopped(), err)
 		}
@@ -236,6 +250,33 @@ func (r *Replica[R]) query(ctx context.Context, read func(), local bool) error {
 		}
 	}
 	return r.locked(ctx, shared, func() error { read(); return nil })
+}
+
+// readIndex returns the index that a linearizable query waits for. The tail would do, but a subscription reports its progress
+// over entries that do not match only about once a second.
+func (r *Replica[R]) readIndex(ctx context.Context) (uint64, error) {
+	if r.set.query != nil {
+		applied := r.Applied()
+		index, err := r.findCommand(ctx, synod.FromIndex(applied+1))
+		if err == nil && index == 0 {
+			return applied, nil
+		}
+		if err == nil {
+			index, err = r.findCommand(ctx, synod.Reverse())
+		}
+		if index > 0 || err != nil && !errors.Is(err, synod.ErrCompacted) {
+			return index, err
+		}
+	}
+	return r.client.Tail(ctx, synod.Linearizable)
+}
+
+// findCommand returns the index of the first match of a read; 0 if there is none.
+func (r *Replica[R]) findCommand(ctx context.Context, from synod.ReadOption) (uint64, error) {
+	for entry, err := range r.client.Read(ctx, from, *r.set.query, synod.Raw, synod.Limit(1)) {
+		return entry.Index, err
+	}
+	return 0, nil
 }
 
 // Wait returns when the entry at index is applied here.

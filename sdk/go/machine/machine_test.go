@@ -193,3 +193,32 @@ func TestRestartResetsTheMachine(t *testing.T) {
 		_ = replica.Close()
 	}
 }
+
+func TestReplicaFollowsAQueryFromItsOwnPosition(t *testing.T) {
+	client, ctx := synodtest.Start(t, 1).Client(0), t.Context()
+	for _, eventType := range []string{"add", "other", "add", "other"} {
+		if _, err := client.Append(ctx, nil, synod.WithType(eventType)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	logID, _ := client.LogID(ctx)
+	query, name := machine.Follow(synod.Types("add")), machine.CheckpointName("counter")
+	first, stored := start(t, client, &counter{}, query, name), &counter{count: 100}
+	if err := first.Wait(ctx, 4); err != nil {
+		t.Errorf("the position does not pass other entries: %v", err)
+	}
+	if count, err := first.Propose(ctx, nil, synod.WithType("add")); count != 3 || err != nil {
+		t.Errorf("a command: %d, %v", count, err)
+	}
+	if _, err := first.Propose(ctx, nil); !errors.Is(err, synod.ErrInvalidArgument) {
+		t.Errorf("a command that does not match: %v", err)
+	}
+	resumed, count := start(t, client, stored, query, name, machine.ResumeAfter(synod.Position{LogID: logID, Index: 1})), 0
+	if err := resumed.Query(ctx, func() { count = stored.count }); count != 102 || err != nil {
+		t.Errorf("from a position: %d, %v", count, err)
+	}
+	foreign := machine.ResumeAfter(synod.Position{LogID: "other", Index: 1})
+	if _, err := machine.Start(ctx, client, &counter{}, foreign); !errors.Is(err, synod.ErrOtherLog) {
+		t.Errorf("from the position of another log: %v", err)
+	}
+}

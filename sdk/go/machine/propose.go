@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"container/heap"
 	"context"
 	"errors"
@@ -73,6 +74,7 @@ type proposal struct {
 
 // outcome is what Apply returned.
 type outcome[R any] struct {
+	index  uint64
 	result R
 	err    error
 }
@@ -81,12 +83,14 @@ type outcome[R any] struct {
 type proposals[R any] struct {
 	// open are in the order in which they were made, and so of their `after`.
 	open []*proposal
-	// results[0] is that of the entry after `before`.
+	// results are in the order of their indexes.
 	results []outcome[R]
-	before  uint64
 }
 
 func (r *Replica[R]) propose(ctx context.Context, command []byte, options []synod.AppendOption) *proposal {
+	if query := r.set.query; query != nil && !query.Matches(synod.NewEntry{}, options...) {
+		return &proposal{err: invalid("the command does not match the replica's query: give it the type or the tags")}
+	}
 	// Under the lock, a proposal is either rejected or seen by cancelProposals.
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -146,10 +150,11 @@ func (r *Replica[R]) result(proposal *proposal) (R, error) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if proposal.index <= r.proposals.before {
+	at, found := r.proposals.search(proposal.index)
+	if !found {
 		return none, &EntryError{Index: proposal.index, Err: ErrResultUnknown}
 	}
-	out := r.proposals.results[proposal.index-r.proposals.before-1]
+	out := r.proposals.results[at]
 	return out.result, out.err
 }
 
@@ -168,13 +173,18 @@ func (r *Replica[R]) close(proposal *proposal) {
 
 // trim drops the results that are neither among the last nor can be an open proposal's.
 func (p *proposals[R]) trim() {
-	excess := uint64(max(len(p.results)-retainedResults, 0))
+	excess := max(len(p.results)-retainedResults, 0)
 	if len(p.open) > 0 {
-		excess = min(excess, max(p.open[0].after, p.before)-p.before)
+		needed, _ := p.search(p.open[0].after + 1)
+		excess = min(excess, needed)
 	}
 	clear(p.results[:excess])
 	p.results = p.results[excess:]
-	p.before += excess
+}
+
+// search returns where the result of an entry is, or would be.
+func (p *proposals[R]) search(index uint64) (int, bool) {
+	return slices.BinarySearchFunc(p.results, index, func(out outcome[R], index uint64) int { return cmp.Compare(out.index, index) })
 }
 
 // waiters wait for indexes, the lowest first.

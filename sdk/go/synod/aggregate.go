@@ -6,6 +6,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"synod.dev/sdk/go/synodpb"
 )
 
 // The backoff after a conflict.
@@ -26,6 +28,8 @@ type Snapshot[S any] struct {
 	Version uint64
 	// LogID is the log that the version belongs to.
 	LogID string
+	// Through is the index of the log at which the state was current; 0 if that was not stored.
+	Through uint64
 }
 
 // Decision is the result of [Aggregate.Decide].
@@ -37,8 +41,17 @@ type Decision[S any] struct {
 }
 
 // Fold returns the stream's current state. With a snapshot, which may be nil, it reads only the entries from that on; one
-// of another log or of a deleted stream is ignored. It fails as [Stream.Load] does, or with the error of Evolve.
+// of another log or of a stream that was deleted or redacted since is ignored. A snapshot keeps the effect of entries that
+// have expired.
+//
+// It fails as [Stream.Load] does, with the error of Evolve, and with [ErrCompacted] if the stream, or entries that the
+// snapshot lacks, may have expired.
 func (a Aggregate[S]) Fold(ctx context.Context, stream *Stream, snapshot *Snapshot[S]) (Snapshot[S], error) {
+	return a.fold(ctx, stream, snapshot, false)
+}
+
+// fold discards the snapshot of an expired stream only with reloadIfExpired: the application's may be the only record.
+func (a Aggregate[S]) fold(ctx context.Context, stream *Stream, snapshot *Snapshot[S], reloadIfExpired bool) (Snapshot[S], error) {
 	if stream == nil || a.Evolve == nil {
 		return Snapshot[S]{}, nilArgument("stream or Evolve")
 	}
@@ -47,28 +60,36 @@ func (a Aggregate[S]) Fold(ctx context.Context, stream *Stream, snapshot *Snapsh
 		return Snapshot[S]{}, err
 	}
 	if snapshot != nil && snapshot.LogID == logID && snapshot.Version > 0 {
-		entries, version, err := stream.Load(ctx, FromIndex(snapshot.Version))
+		set, err := loadOptions(ctx, stream.Query(), FromIndex(snapshot.Version+1))
 		if err != nil {
 			return Snapshot[S]{}, err
 		}
-		// Its last entry proves that the stream was not deleted, even if the tombstone has been purged.
-		if len(entries) > 0 && entries[0].Index == snapshot.Version {
-			return a.evolveAll(Snapshot[S]{snapshot.State, version, logID}, entries[1:])
+		found, err := stream.client.readState(ctx, set, new(max(snapshot.Through, snapshot.Version)))
+		switch err = cmp.Or(err, found.checkStart()); {
+		case err != nil:
+			return Snapshot[S]{}, err
+		case found.reset == 0:
+			return a.evolveAll(*snapshot, found)
+		case found.reset == synodpb.Reset_RESET_EXPIRED && !reloadIfExpired:
+			return Snapshot[S]{}, local(ErrCompacted, "the stream, or entries that the snapshot lacks, may have expired: fold "+
+				"without the snapshot for the state of what remains")
 		}
 	}
-	entries, version, err := stream.Load(ctx)
+	found, err := stream.client.load(ctx, stream.Query(), nil)
 	if err != nil {
 		return Snapshot[S]{}, err
 	}
-	start := Snapshot[S]{Version: version, LogID: logID}
+	start := Snapshot[S]{LogID: logID}
 	if a.Initial != nil {
 		start.State = a.Initial()
 	}
-	return a.evolveAll(start, entries)
+	return a.evolveAll(start, found)
 }
 
-func (a Aggregate[S]) evolveAll(result Snapshot[S], entries []Entry) (_ Snapshot[S], err error) {
-	for _, entry := range entries {
+func (a Aggregate[S]) evolveAll(result Snapshot[S], found matches) (_ Snapshot[S], err error) {
+	result.Through = found.through
+	for _, entry := range found.entries {
+		result.Version = entry.Index
 		if result.State, err = a.Evolve(result.State, entry); err != nil {
 			return Snapshot[S]{}, err
 		}
@@ -94,8 +115,9 @@ func (a Aggregate[S]) Decide(
 	retries, cancel := stream.client.bounded(ctx)
 	defer cancel()
 	delays := backoff{next: firstConflictDelay, most: maxConflictDelay}
+	reloadIfExpired := snapshot == nil
 	for {
-		current, err := a.Fold(ctx, stream, snapshot)
+		current, err := a.fold(ctx, stream, snapshot, reloadIfExpired)
 		if err != nil {
 			return Decision[S]{}, err
 		}
@@ -104,7 +126,8 @@ func (a Aggregate[S]) Decide(
 			return Decision[S]{Snapshot: current}, err
 		}
 		appended, err := stream.AppendMany(ctx, entries, append(slices.Clip(options), WithExpectedVersion(current.Version))...)
-		if !errors.Is(err, ErrConditionFailed) || !sleep(retries, delays.after(0)) {
+		isConflict := errors.Is(err, ErrConditionFailed) || errors.Is(err, ErrCompacted) && errors.Is(err, ErrNotAppended)
+		if !isConflict || !sleep(retries, delays.after(0)) {
 			return Decision[S]{current, appended}, err
 		}
 		snapshot = &current

@@ -60,6 +60,8 @@ type appendOptions struct {
 	dueTime       *time.Time
 	locks         []*HeldLock
 	cancellations []*synodpb.Cancellation
+	// table is the name of the Table that puts a row.
+	table string
 }
 
 // WithType gives a type to every entry of the append that has none.

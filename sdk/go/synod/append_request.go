@@ -23,7 +23,7 @@ const (
 
 // request validates and copies an append. It rejects what might end the stream that all appends share.
 func (a *appendOptions) request(entries []NewEntry) (*synodpb.AppendRequest, *Error) {
-	request := &synodpb.AppendRequest{Fence: a.fence}
+	request := &synodpb.AppendRequest{Fence: a.fence, Table: a.table}
 	if a.key != nil {
 		request.Identity = &synodpb.AppendRequest_Key{Key: &synodpb.IdempotencyKey{Key: []byte(*a.key), MintedAt: a.mintedAt}}
 	} else if a.mintedAt != nil {

@@ -45,6 +45,9 @@ type loadBatch struct {
 
 // streamOf returns the tag of a linearizable load of one stream, or else "".
 func streamOf(load *synodpb.ReadRequest) string {
+	if load.Seen != nil || load.ResumeToken != "" {
+		return ""
+	}
 	items := load.GetQuery().GetItems()
 	if load.Consistency != nil || len(items) != 1 || len(items[0].Types) > 0 || len(items[0].Tags) != 1 {
 		return ""
@@ -67,7 +70,7 @@ func (b *batcher) readPage(ctx context.Context, load *synodpb.ReadRequest) (*pag
 	if half := time.Until(deadline) / 2; half < batchTimeout {
 		halfTime = time.After(half)
 	}
-	batch, position := b.join(&synodpb.ReadRange{From: load.From, Stream: stream})
+	batch, position := b.join(&synodpb.ReadRange{From: load.From, Stream: stream, State: load.State})
 	select {
 	case <-batch.done:
 		if position < len(batch.pages) && isServed(batch.pages[position], stream) {

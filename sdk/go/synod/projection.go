@@ -15,6 +15,8 @@ const (
 	projectionLinger = 10 * time.Millisecond
 	// projectionIdle is how often a projection without matches checks whether its position has moved.
 	projectionIdle = time.Second
+	// rebuildDelay is the pause before a projection is rebuilt, and between the attempts during an outage.
+	rebuildDelay = 200 * time.Millisecond
 )
 
 // Position is how far a projection has come. Store it in the same transaction as the projection's data.
@@ -34,6 +36,11 @@ type Projection struct {
 	Position Position
 	// Consumer, if set, is registered and advanced, so that the log keeps entries and tombstones until Apply has them.
 	Consumer string
+	// Reset, if set, deletes the data and the position of a projection that is out of date, which is then rebuilt. That is one
+	// that has missed a removal, or gets a redaction marker. Without Reset, it fails with [ErrCompacted].
+	Reset func() error
+	// RedactionMarkers says that Apply handles the entries with RedactionMarker itself.
+	RedactionMarkers bool
 }
 
 // Project runs a projection until the context ends, or to an end such as [UntilTail]. Once it has started, it waits out
@@ -50,12 +57,49 @@ func (c *Client) Project(ctx context.Context, projection Projection, options ...
 	if projection.Position != (Position{}) && projection.Position.LogID != logID {
 		return local(ErrOtherLog, "the position belongs to another log: rebuild the projection")
 	}
-	index, consumer := projection.Position.Index, c.Consumer(projection.Consumer)
-	subscription, err := c.Subscribe(ctx, FromIndex(index+1), append(slices.Clip(options), projection.Query)...)
-	if err != nil {
-		return err
+	position, options := Position{logID, projection.Position.Index}, append(slices.Clip(options), projection.Query, Notices())
+	subscription, err := c.Subscribe(ctx, FromIndex(position.Index+1), options...)
+	for {
+		if err == nil {
+			err = c.followProjection(ctx, projection, subscription, position)
+		}
+		if own, ok := err.(applyError); ok {
+			return own.error
+		}
+		if projection.Reset == nil || !errors.Is(err, ErrCompacted) {
+			return err
+		}
+		slog.Warn("synod: the projection is out of date", "error", err)
+		// The subscription comes first: data that the log cannot rebuild must not be deleted.
+		if subscription, err = c.resubscribe(ctx, options); err != nil {
+			return err
+		}
+		if err := projection.Reset(); err != nil {
+			_ = subscription.Close()
+			return err
+		}
+		position.Index = 0
 	}
+}
+
+// applyError marks an error of the application, which never causes a rebuild.
+type applyError struct{ error }
+
+// resubscribe subscribes from the first index, and waits out an outage.
+func (c *Client) resubscribe(ctx context.Context, options []SubscribeOption) (*Subscription, error) {
+	for sleep(ctx, rebuildDelay) {
+		subscription, err := c.Subscribe(ctx, FromIndex(1), options...)
+		if err == nil || failed(err).final() {
+			return subscription, err
+		}
+		slog.Warn("synod: the projection waits for the log", "error", err)
+	}
+	return nil, interrupted(ctx)
+}
+
+func (c *Client) followProjection(ctx context.Context, projection Projection, subscription *Subscription, start Position) (err error) {
 	defer subscription.Close()
+	index, consumer := start.Index, c.Consumer(projection.Consumer)
 	var recorded uint64
 	if projection.Consumer != "" {
 		if recorded, err = registerProjection(ctx, consumer, index == 0); err != nil {
@@ -67,10 +111,14 @@ func (c *Client) Project(ctx context.Context, projection Projection, options ...
 		if end != nil && end != io.EOF {
 			return end
 		}
+		if !projection.RedactionMarkers && slices.ContainsFunc(entries, func(entry Entry) bool { return entry.RedactionMarker }) {
+			return local(ErrCompacted, "an erasure has redacted entries that the projection may have: rebuild it, or handle "+
+				"redaction markers")
+		}
 		if through := subscription.Through(); through > index {
 			index = through
-			if err := projection.Apply(entries, Position{logID, index}); err != nil {
-				return err
+			if err := projection.Apply(entries, Position{start.LogID, index}); err != nil {
+				return applyError{err}
 			}
 		}
 		if projection.Consumer != "" && recorded < index {

@@ -64,6 +64,30 @@ func (q Query) Items() []QueryItem {
 	return Match(q.items...).items
 }
 
+// Matches reports whether the query selects an ordinary entry that is appended with these options.
+func (q Query) Matches(entry NewEntry, options ...AppendOption) bool {
+	var set appendOptions
+	if applyOptions(&set, options) != nil {
+		return false
+	}
+	eventType, tags := cmp.Or(entry.Type, set.eventType), slices.Concat(entry.Tags, set.tags)
+	return q.all || slices.ContainsFunc(q.items, func(item QueryItem) bool { return item.matches(eventType, tags) })
+}
+
+func (item QueryItem) matches(eventType string, tags []string) bool {
+	for _, tag := range item.Tags {
+		if !slices.Contains(tags, tag) {
+			return false
+		}
+	}
+	for _, category := range item.Categories {
+		if !slices.ContainsFunc(tags, func(tag string) bool { return strings.HasPrefix(tag, category+":") }) {
+			return false
+		}
+	}
+	return len(item.Types) == 0 || slices.Contains(item.Types, eventType)
+}
+
 func (q Query) isZero() bool { return len(q.items) == 0 && !q.all }
 
 func sortedSet(lists ...[]string) []string {
@@ -174,7 +198,7 @@ type Condition struct {
 	After uint64
 	// RetainedOnly considers only the entries that are still in the log, instead of failing with ErrCompacted.
 	RetainedOnly bool
-	// Exact requires the entry at After to match FailIf itself, unless After is 0 or has been trimmed. Set it if After is a
+	// Exact requires the entry at After to match FailIf itself, and to be no tombstone, unless After is 0. Set it if After is a
 	// stream's version, and not if it is the index from [Client.Load].
 	Exact bool
 }

@@ -60,6 +60,8 @@ type QueueConfig struct {
 	// Rate limits the jobs that are leased per second. A pointer to 0, the default, is no limit.
 	Rate         *float64
 	OnDeadLetter OnDeadLetter
+	// RunRedacted runs a job, without its payload, after an erasure has redacted its entry. By default it is cancelled.
+	RunRedacted *bool
 }
 
 // OnDeadLetter says what an ordered group does when one of its jobs becomes a dead letter.
@@ -77,7 +79,7 @@ func (c QueueConfig) encode(withQuery bool) (wire *synodpb.QueueConfig, misuse *
 		Lease: optionalDuration(c.Lease), MaxAttempts: c.MaxAttempts, Timeout: optionalDuration(c.JobTimeout),
 		Backoff: optionalDuration(c.Backoff), MaxBackoff: optionalDuration(c.MaxBackoff),
 		OrderBy: c.OrderBy, MaxInFlight: c.MaxInFlight, MaxDeadLetters: c.MaxDeadLetters,
-		MaxLeased: c.MaxLeased, Rate: c.Rate, OnDeadLetter: synodpb.OnDeadLetter(c.OnDeadLetter),
+		MaxLeased: c.MaxLeased, Rate: c.Rate, OnDeadLetter: synodpb.OnDeadLetter(c.OnDeadLetter), RunRedacted: c.RunRedacted,
 	}
 	if withQuery {
 		wire.Query, misuse = c.Query.encode("Query")
@@ -143,6 +145,8 @@ type Job struct {
 	Queue string
 	// Attempt is 1 for the first delivery, then one more each.
 	Attempt uint32
+	// StreamEnded: one of the entry's streams was deleted or has expired since the append. A stream of that name is a new one.
+	StreamEnded bool
 	// Receipt is an opaque fencing token that settles this attempt. It is valid until the job is settled or claimed again.
 	Receipt string
 	// Lease is the length of the lease.
@@ -160,7 +164,7 @@ func (q *Queue) jobsOf(response *synodpb.ClaimResponse) []Job {
 		q.client.NotBefore(wire.GetEntry().GetIndex())
 		jobs = append(jobs, Job{
 			Entry: entryOf(wire.GetEntry()), Queue: q.name, Attempt: wire.GetAttempt(), Receipt: wire.GetReceipt(),
-			Lease: response.GetLease().AsDuration(), Timeout: response.GetTimeout().AsDuration(),
+			Lease: response.GetLease().AsDuration(), Timeout: response.GetTimeout().AsDuration(), StreamEnded: wire.GetStreamEnded(),
 		})
 	}
 	return jobs
@@ -286,7 +290,7 @@ func queueInfoOf(wire *synodpb.Queue) QueueInfo {
 			Backoff: config.GetBackoff().AsDuration(), MaxBackoff: config.GetMaxBackoff().AsDuration(),
 			OrderBy: config.GetOrderBy(), MaxInFlight: config.GetMaxInFlight(), MaxDeadLetters: config.GetMaxDeadLetters(),
 			JobTimeout: config.GetTimeout().AsDuration(), MaxLeased: new(config.GetMaxLeased()), Rate: new(config.GetRate()),
-			OnDeadLetter: OnDeadLetter(config.GetOnDeadLetter()),
+			OnDeadLetter: OnDeadLetter(config.GetOnDeadLetter()), RunRedacted: new(config.GetRunRedacted()),
 		},
 	}
 }

@@ -85,6 +85,8 @@ type Entry struct {
 	Redacted bool
 	// System: the log has appended it for itself. Only raw reads, and queries for its type, return it.
 	System bool
+	// RedactionMarker: an erasure has redacted earlier entries of the stream in Tags. See [Notices].
+	RedactionMarker bool
 	// DueTime is when queues may deliver the entry; zero if it has no delay.
 	DueTime time.Time
 }
@@ -96,7 +98,7 @@ func entryOf(wire *synodpb.Entry) Entry {
 	return Entry{
 		Index: wire.GetIndex(), Payload: wire.GetPayload(), Headers: wire.GetHeaders(), Type: wire.GetType(), Tags: wire.GetTags(),
 		Grant: wire.GetGrant(), Tombstone: Tombstone(wire.GetTombstone()), Redacted: wire.GetRedacted(), System: wire.GetSystem(),
-		Time: timeOf(wire.GetTime()), DueTime: timeOf(wire.GetDueTime()),
+		Time: timeOf(wire.GetTime()), DueTime: timeOf(wire.GetDueTime()), RedactionMarker: wire.GetRedactionMarker(),
 	}
 }
 
@@ -128,6 +130,10 @@ func Limit(entries uint64) ReadOption { return readOption(func(r *readOptions) {
 // Reverse returns the newest entries first, from [FromIndex] or else from the end of the log.
 func Reverse() ReadOption { return readOption(func(r *readOptions) { r.reverse = true }) }
 
+// CurrentState leaves out tombstones and expired entries, as [Client.Load] does. The read then fails with [ErrCompacted] if one of
+// its query's streams ends or is redacted between two pages.
+func CurrentState() ReadOption { return readOption(func(r *readOptions) { r.state = true }) }
+
 // Mode says how a read or a subscription treats removed entries. It is an option of both.
 type Mode uint8
 
@@ -151,6 +157,7 @@ type readOptions struct {
 	start       *Start
 	consistency Consistency
 	reverse     bool
+	state       bool
 	limit       uint64
 	queries     []Query
 	// filter is the query as a request has it; nil if there is none.
@@ -177,7 +184,7 @@ func (r *readOptions) apply(options []ReadOption) *Error {
 func (r *readOptions) request(from uint64, consistency *synodpb.Consistency) *synodpb.ReadRequest {
 	return &synodpb.ReadRequest{
 		From: from, Reverse: r.reverse, Limit: pageLimit(r.limit), Consistency: consistency, Query: r.filter,
-		RetainedOnly: r.mode.has(RetainedOnly), Raw: r.mode.has(Raw),
+		RetainedOnly: r.mode.has(RetainedOnly), Raw: r.mode.has(Raw), State: r.state,
 	}
 }
 
@@ -193,7 +200,7 @@ func (c *Client) Read(ctx context.Context, options ...ReadOption) iter.Seq2[Entr
 		}
 		if misuse != nil {
 			yield(Entry{}, misuse)
-		} else if _, err := c.pages(ctx, set, c.readPage, each); err != nil {
+		} else if err := c.pages(ctx, set, each); err != nil {
 			yield(Entry{}, err)
 		}
 	}
@@ -203,44 +210,15 @@ func (c *Client) Read(ctx context.Context, options ...ReadOption) iter.Seq2[Entr
 // are still all, pass that index as After of a [Condition] with the same query. The options are a [Consistency] and
 // [FromIndex]; the default start is index 1.
 //
-// It fails with [ErrCompacted] if the start has been trimmed: it never returns a part of the history as the whole.
+// It fails with [ErrCompacted] if the start has been trimmed: it never returns a part of the history as the whole. A start
+// after 1 continues your copy of the earlier matches, so it also fails if a deletion, a redaction or an expiry may have made
+// the copy out of date. Tombstones and expired entries are left out.
 func (c *Client) Load(ctx context.Context, query Query, options ...ReadOption) (entries []Entry, through uint64, err error) {
 	result, err := c.load(ctx, query, options)
 	return result.entries, result.through, err
 }
 
-// matches are all entries that match a query, after the index before and up to the index through.
-type matches struct {
-	entries         []Entry
-	before, through uint64
-}
-
-func (c *Client) load(ctx context.Context, query Query, options []ReadOption) (matches, error) {
-	set := readOptions{start: new(FromIndex(1)), limit: math.MaxUint64, queries: []Query{query}}
-	if err := cmp.Or(validContext(ctx), set.apply(options)); err != nil {
-		return matches{}, err
-	}
-	if set.reverse || set.mode != 0 || set.limit != math.MaxUint64 || set.start.kind != fromIndex {
-		return matches{}, invalid("the options of Load are a Consistency and FromIndex: use Read for a part of the entries")
-	}
-	var entries []Entry
-	through, err := c.pages(ctx, set, c.batcher.readPage, func(next []Entry) bool {
-		if entries == nil {
-			entries = next
-		} else {
-			entries = append(entries, next...)
-		}
-		return true
-	})
-	if err != nil {
-		return matches{}, err
-	}
-	return matches{entries: entries, before: set.start.index - 1, through: through}, nil
-}
-
-// pageReader requests a page, with retries.
-type pageReader func(context.Context, *synodpb.ReadRequest) (*page, error)
-
+// readPage requests a page, with retries.
 func (c *Client) readPage(ctx context.Context, request *synodpb.ReadRequest) (*page, error) {
 	return retry(ctx, c, func(ctx context.Context, request *synodpb.ReadRequest, _ ...grpc.CallOption) (*page, error) {
 		response := &page{}
@@ -249,7 +227,7 @@ func (c *Client) readPage(ctx context.Context, request *synodpb.ReadRequest) (*p
 }
 
 // firstPage returns the first page of a read, and the index of its first entry.
-func (c *Client) firstPage(ctx context.Context, set readOptions, read pageReader) (*page, uint64, error) {
+func (c *Client) firstPage(ctx context.Context, set readOptions) (*page, uint64, error) {
 	request := set.request(0, c.wire(set.consistency))
 	if set.start != nil {
 		request.From = set.start.index
@@ -259,7 +237,7 @@ func (c *Client) firstPage(ctx context.Context, set readOptions, read pageReader
 		request.From = 1
 	}
 	for {
-		page, err := read(ctx, request)
+		page, err := c.readPage(ctx, request)
 		if err != nil {
 			if failure := failed(err); fromFirst && failure.Reason == ErrCompacted && failure.FirstIndex > request.From {
 				request.From = failure.FirstIndex
@@ -280,20 +258,27 @@ func pageLimit(left uint64) uint64 {
 	return left
 }
 
-// pages yields entries until the caller stops, the read ends or a request fails. It returns the end of the log at the
-// first page. A page may be empty before the end.
-func (c *Client) pages(ctx context.Context, set readOptions, read pageReader, yield func([]Entry) bool) (uint64, error) {
+// pages yields entries until the caller stops, the read ends or a request fails. A page may be empty before the end.
+func (c *Client) pages(ctx context.Context, set readOptions, yield func([]Entry) bool) error {
 	if set.limit == 0 {
-		return 0, nil
+		return nil
 	}
-	page, due, err := c.firstPage(ctx, set, read)
+	if set.state {
+		if err := c.requireStateReads(ctx); err != nil {
+			return err
+		}
+	}
+	page, due, err := c.firstPage(ctx, set)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	// The first page fixes the end; the others must only not be older.
 	last, allowsGaps := page.GetLastIndex(), set.filter != nil || !set.mode.has(Raw)
 	c.NotBefore(last)
 	for err == nil {
+		if page.GetReset_() != 0 {
+			return changedDuringRead()
+		}
 		count := 0
 		for ; count < len(page.entries) && set.limit > 0; count, set.limit = count+1, set.limit-1 {
 			index := page.entries[count].Index
@@ -308,19 +293,20 @@ func (c *Client) pages(ctx context.Context, set readOptions, read pageReader, yi
 			}
 		}
 		if count > 0 && !yield(page.entries[:count]) {
-			return last, nil
+			return nil
 		}
 		if count < len(page.entries) || set.limit == 0 {
-			return last, err
+			return err
 		}
 		if allowsGaps {
 			due = page.GetNext()
 		}
 		if due > last || page.GetNext() == 0 || len(page.entries) == 0 && !allowsGaps {
-			return last, nil
+			return nil
 		}
 		request := set.request(due, atLeast(last))
-		page, err = read(ctx, request)
+		request.ResumeToken = page.GetResumeToken()
+		page, err = c.readPage(ctx, request)
 	}
-	return last, err
+	return err
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"iter"
 	"slices"
-	"strconv"
 
 	"synod.dev/sdk/go/synodpb"
 )
@@ -17,7 +16,7 @@ const (
 	TombstoneDelete = Tombstone(synodpb.Tombstone_TOMBSTONE_DELETE)
 	// TombstoneErase is appended by [Stream.Erase].
 	TombstoneErase = Tombstone(synodpb.Tombstone_TOMBSTONE_ERASE)
-	// TombstoneIdle is appended by the log when a stream has exceeded the maxIdle of its retention rule.
+	// TombstoneIdle is appended by the log when a stream has expired by its retention rule.
 	TombstoneIdle = Tombstone(synodpb.Tombstone_TOMBSTONE_IDLE)
 )
 
@@ -52,64 +51,37 @@ func (s *Stream) Query() Query {
 // Load returns the stream's entries, as [Client.Load] does, and its version: the index of its last entry, also if that is
 // before the start, or the last trimmed index if the log retains none of its entries. It fails with [ErrBeyondTail] if the
 // log ends before the index that precedes the start.
-//
-// A tombstone ends the stream: earlier entries are left out, and the version is 0 until the next append. With a start after
-// 1, the tombstone is returned as the first entry, so that the caller discards the state that it has.
 func (s *Stream) Load(ctx context.Context, options ...ReadOption) (entries []Entry, version uint64, err error) {
 	result, err := s.client.load(ctx, s.Query(), options)
 	switch {
 	case err != nil:
 		return nil, 0, err
 	case len(result.entries) > 0:
-		return s.sinceTombstone(result), s.versionAfter(result.entries[len(result.entries)-1]), nil
+		return result.entries, result.entries[len(result.entries)-1].Index, nil
 	}
 	version, err = s.earlierVersion(ctx, result)
 	return nil, version, err
 }
 
-func (s *Stream) endsWith(entry Entry) bool {
-	return entry.Tombstone != 0 && slices.Contains(entry.Tags, s.tag)
-}
-
-func (s *Stream) versionAfter(last Entry) uint64 {
-	if s.endsWith(last) {
-		return 0
-	}
-	return last.Index
-}
-
-func (s *Stream) sinceTombstone(found matches) []Entry {
-	for at, entry := range slices.Backward(found.entries) {
-		if s.endsWith(entry) {
-			if found.before == 0 {
-				at++
-			}
-			return found.entries[at:]
-		}
-	}
-	return found.entries
-}
-
 // earlierVersion returns the version of a stream in which a load found no entry.
 func (s *Stream) earlierVersion(ctx context.Context, empty matches) (uint64, error) {
-	if empty.before > empty.through {
-		err := local(ErrBeyondTail, "the log ends at index %d: load from %d or earlier", empty.through, empty.through+1)
-		err.Tail, err.Metadata["tail"] = empty.through, strconv.FormatUint(empty.through, 10)
+	if err := empty.checkStart(); err != nil || empty.before == 0 {
 		return 0, err
 	}
-	if empty.before == 0 {
-		return 0, nil
-	}
 	// The client has seen the index through, so a sequential read includes it.
-	for entry, err := range s.Read(ctx, FromIndex(empty.before), Reverse(), Limit(1), Sequential) {
-		return s.versionAfter(entry), err
-	}
-	bounds, err := s.client.Bounds(ctx, Sequential)
+	set, err := loadOptions(ctx, s.Query(), Sequential)
 	if err != nil {
 		return 0, err
 	}
-	// Later entries were not searched, and may have been trimmed since.
-	return min(bounds.FirstIndex-1, empty.through), nil
+	if head, err := s.client.startOfLast(ctx, set, empty.before, 1); err != nil || head > 0 {
+		return head, err
+	}
+	// If the stream has ended between the two reads, this fails. The caller's copy must not get the version of a new stream.
+	again, err := s.client.load(ctx, s.Query(), []ReadOption{FromIndex(empty.before + 1), Sequential})
+	if err != nil {
+		return 0, err
+	}
+	return min(again.firstIndex-1, empty.through), nil
 }
 
 // Append appends an entry with the stream's tag. LastIndex of the result is the new version.

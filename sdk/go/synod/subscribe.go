@@ -38,7 +38,8 @@ const (
 	fromLast
 )
 
-// FromIndex starts at an index, from 1.
+// FromIndex starts at an index, from 1. After 1, a subscription fails with [ErrCompacted] if a later match or tombstone
+// may have been removed.
 func FromIndex(index uint64) Start { return Start{kind: fromIndex, index: index} }
 
 // FromFirst starts at the first retained entry.
@@ -54,7 +55,7 @@ func FromConsumer(name string) Start { return Start{kind: fromConsumer, consumer
 func FromTime(at time.Time) Start { return Start{kind: fromTime, time: at} }
 
 // FromLast starts a subscription with the last count matches, at least 1, or with all if there are fewer.
-// Tombstones count.
+// With a query, tombstones and expired entries do not count.
 func FromLast(count uint64) Start { return Start{kind: fromLast, count: count} }
 
 func (s Start) validate() *Error {
@@ -101,6 +102,7 @@ type subscribeOptions struct {
 	mode        Mode
 	until       *uint64
 	untilTail   bool
+	notices     bool
 	giveUpAfter *time.Duration
 	queries     []Query
 	// filter is the query as a request has it; nil if there is none.
@@ -115,6 +117,12 @@ func UntilIndex(index uint64) SubscribeOption {
 // UntilTail ends the subscription with the last entry that was acknowledged before [Client.Subscribe] was called.
 func UntilTail() SubscribeOption {
 	return subscribeOption(func(o *subscribeOptions) { o.untilTail = true })
+}
+
+// Notices also delivers the redaction markers of the query's streams, and for an item of only types the tombstones and markers
+// of all streams. [UntilTail] then waits for the markers of earlier erasures.
+func Notices() SubscribeOption {
+	return subscribeOption(func(o *subscribeOptions) { o.notices = true })
 }
 
 // GiveUpAfter fails the subscription if it cannot reconnect for so long, which must be more than 0. Without it there is
@@ -163,6 +171,9 @@ type Subscription struct {
 	options subscribeOptions
 	delays  backoff
 	lostAt  time.Time
+	// seen is sent until there is a resumeToken, which tells the member which removals had preceded the subscription.
+	seen        *uint64
+	resumeToken string
 	// notBefore is the time of FromTime once start is an index. Earlier entries are dropped.
 	notBefore time.Time
 	// held are the entries that were received and not returned. The last stays until it is known whether it ends the backlog.
@@ -192,7 +203,14 @@ func (c *Client) Subscribe(ctx context.Context, start Start, options ...Subscrib
 			return nil, err
 		}
 	}
-	if s.options.untilTail {
+	if start.index > 1 {
+		s.seen = new(start.index - 1)
+	}
+	if s.options.notices {
+		if err := c.requireStateReads(ctx); err != nil {
+			return nil, err
+		}
+	} else if s.options.untilTail {
 		// As an index, the end stays the same after a reconnect.
 		tail, err := c.Tail(ctx, Linearizable)
 		if err != nil {
@@ -230,19 +248,12 @@ func (s *Subscription) startWithLast(ctx context.Context, count uint64) error {
 	if err != nil {
 		return err
 	}
-	s.start = FromIndex(tail + 1)
 	// In the subscription's mode, the read ends where the subscription may begin.
-	options := []ReadOption{Reverse(), Limit(count), s.options.mode}
-	for _, query := range s.options.queries {
-		options = append(options, query)
-	}
-	for entry, err := range s.client.Read(ctx, options...) {
-		if err != nil {
-			return err
-		}
-		s.start = FromIndex(entry.Index)
-	}
-	return nil
+	set := readOptions{mode: s.options.mode, filter: s.options.filter}
+	set.state = len(set.filter.GetItems()) > 0 && !set.mode.has(Raw)
+	oldest, err := s.client.startOfLast(ctx, set, 0, count)
+	s.start = FromIndex(cmp.Or(oldest, tail+1))
+	return err
 }
 
 // Next returns the next entry, or [io.EOF] at the subscription's end and after Close. It waits until the context ends;
@@ -386,9 +397,13 @@ func (s *Subscription) receive(ctx context.Context) *Error {
 	request, until := s.start.request(), s.options.until
 	if until != nil {
 		request.End = &synodpb.SubscribeRequest_Until{Until: *until}
+	} else if s.options.untilTail {
+		// Only the member knows whether markers are still to be appended.
+		request.End = &synodpb.SubscribeRequest_Tail{Tail: &synodpb.AtTail{}}
 	}
+	request.Seen, request.ResumeToken, request.Notices = s.seen, s.resumeToken, s.options.notices
 	failure := local(ErrTransport, "the member ended the stream")
-	if until != nil {
+	if request.End != nil {
 		failure = nil
 	}
 	reopen := false
@@ -421,6 +436,9 @@ func (s *Subscription) receive(ctx context.Context) *Error {
 // once and says whether the subscription has caught up with it.
 func (s *Subscription) handle(ctx context.Context, message *subscribePage) *Error {
 	s.delays, s.lostAt = newBackoff(), time.Time{}
+	if token := message.GetResumeToken(); token != "" {
+		s.seen, s.resumeToken = nil, token
+	}
 	if event := message.GetCaughtUp(); event != nil {
 		// If no entry has fixed the start yet, this does.
 		if s.start.kind != fromIndex {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"iter"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -74,6 +75,7 @@ func (t *Table) Put(ctx context.Context, key string, value []byte, options ...Ap
 	if err := t.validateKey(key); err != nil {
 		return 0, err.with(ErrNotAppended)
 	}
+	options = append(slices.Clip(options), func(a *appendOptions) { a.table = t.name })
 	appended, err := t.client.Stream(t.name+":"+key).Append(ctx, value, options...)
 	return appended.LastIndex, err
 }

@@ -38,7 +38,7 @@ const (
 	Tombstone_TOMBSTONE_DELETE Tombstone = 1
 	// As DELETE, but entries that are in other streams are redacted, and the bytes are purged by a deadline.
 	Tombstone_TOMBSTONE_ERASE Tombstone = 2
-	// The stream has exceeded the `maxIdle` of its rule, and its earlier entries expire. Only the log appends this.
+	// The stream has expired, by `maxIdle` or because its last entry has exceeded `maxAge`. Only the log appends this.
 	Tombstone_TOMBSTONE_IDLE Tombstone = 3
 )
 
@@ -83,6 +83,60 @@ func (x Tombstone) Number() protoreflect.EnumNumber {
 // Deprecated: Use Tombstone.Descriptor instead.
 func (Tombstone) EnumDescriptor() ([]byte, []int) {
 	return file_synod_v1_log_proto_rawDescGZIP(), []int{0}
+}
+
+// Why a reader must discard the entries that it has, and begin again.
+type Reset int32
+
+const (
+	// Its entries are valid.
+	Reset_RESET_UNSPECIFIED Reset = 0
+	// A stream was deleted or redacted, or may have been. A new read gives the whole state.
+	Reset_RESET_CHANGED Reset = 1
+	// A stream has ended by expiry, or has lost entries that the reader lacks, or may have. A new read gives the present state,
+	// but cannot rebuild a snapshot that includes expired entries.
+	Reset_RESET_EXPIRED Reset = 2
+)
+
+// Enum value maps for Reset.
+var (
+	Reset_name = map[int32]string{
+		0: "RESET_UNSPECIFIED",
+		1: "RESET_CHANGED",
+		2: "RESET_EXPIRED",
+	}
+	Reset_value = map[string]int32{
+		"RESET_UNSPECIFIED": 0,
+		"RESET_CHANGED":     1,
+		"RESET_EXPIRED":     2,
+	}
+)
+
+func (x Reset) Enum() *Reset {
+	p := new(Reset)
+	*p = x
+	return p
+}
+
+func (x Reset) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Reset) Descriptor() protoreflect.EnumDescriptor {
+	return file_synod_v1_log_proto_enumTypes[1].Descriptor()
+}
+
+func (Reset) Type() protoreflect.EnumType {
+	return &file_synod_v1_log_proto_enumTypes[1]
+}
+
+func (x Reset) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Reset.Descriptor instead.
+func (Reset) EnumDescriptor() ([]byte, []int) {
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{1}
 }
 
 // The read consistency. The default is linearizable.
@@ -346,6 +400,9 @@ type AppendRequest struct {
 	Fence *uint64 `protobuf:"varint,4,opt,name=fence,proto3,oneof" json:"fence,omitempty"`
 	// Append only while this lock is held with this token; otherwise the request fails with LOCK_LOST.
 	Lock *LockToken `protobuf:"bytes,7,opt,name=lock,proto3" json:"lock,omitempty"`
+	// Set if the entries are rows of this table. The request then fails with INVALID, and names the missing rule, if the default
+	// retention would remove the table's rows.
+	Table string `protobuf:"bytes,11,opt,name=table,proto3" json:"table,omitempty"`
 	// How the log recognizes a retry of this request. If unset, a retry is appended again.
 	//
 	// Types that are valid to be assigned to Identity:
@@ -427,6 +484,13 @@ func (x *AppendRequest) GetLock() *LockToken {
 		return x.Lock
 	}
 	return nil
+}
+
+func (x *AppendRequest) GetTable() string {
+	if x != nil {
+		return x.Table
+	}
+	return ""
 }
 
 func (x *AppendRequest) GetIdentity() isAppendRequest_Identity {
@@ -717,12 +781,12 @@ type Condition struct {
 	// append succeeds only if `after` is the last index of the log.
 	FailIf *Query `protobuf:"bytes,1,opt,name=fail_if,json=failIf,proto3" json:"fail_if,omitempty"`
 	// The index up to which the caller has seen the matches: a stream's version, or `through` of a read. With 0, no match
-	// may exist, except in streams that were deleted since. Fails with COMPACTED if the default retention may have removed a
-	// match after it, and with BEYOND_TAIL if the log ends before it.
+	// may exist in a read with `state`. Fails with COMPACTED if a match after it may have been removed, and with BEYOND_TAIL if
+	// the log ends before it.
 	After uint64 `protobuf:"varint,2,opt,name=after,proto3" json:"after,omitempty"`
 	// Consider only the entries that are still in the log, instead of failing with COMPACTED.
 	RetainedOnly bool `protobuf:"varint,3,opt,name=retained_only,json=retainedOnly,proto3" json:"retained_only,omitempty"`
-	// The entry at `after` must itself match `fail_if`, unless `after` is 0 or has been removed; otherwise the request fails
+	// The entry at `after` must itself match `fail_if` and be no tombstone, unless `after` is 0; otherwise the request fails
 	// with CONDITION_FAILED. Set it when `after` is a stream's version, and not when it is `through` of a read.
 	Exact         bool `protobuf:"varint,4,opt,name=exact,proto3" json:"exact,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1490,9 +1554,12 @@ type Entry struct {
 	DueTime *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=due_time,json=dueTime,proto3" json:"due_time,omitempty"`
 	// Whether the log has appended it for itself, as the record of a cancelled job. Only raw reads, and queries that name its
 	// type, return such an entry. A state machine must skip it.
-	System        bool `protobuf:"varint,11,opt,name=system,proto3" json:"system,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	System bool `protobuf:"varint,11,opt,name=system,proto3" json:"system,omitempty"`
+	// Set in a redaction marker: an erasure has redacted earlier entries of the stream in `tags`, so a copy of that stream must
+	// be loaded again. It is a system entry, which only subscriptions with `notices` and raw reads return.
+	RedactionMarker bool `protobuf:"varint,12,opt,name=redaction_marker,json=redactionMarker,proto3" json:"redaction_marker,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Entry) Reset() {
@@ -1602,6 +1669,13 @@ func (x *Entry) GetSystem() bool {
 	return false
 }
 
+func (x *Entry) GetRedactionMarker() bool {
+	if x != nil {
+		return x.RedactionMarker
+	}
+	return false
+}
+
 // A request for a page of entries.
 type ReadRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1618,12 +1692,19 @@ type ReadRequest struct {
 	Reverse bool `protobuf:"varint,5,opt,name=reverse,proto3" json:"reverse,omitempty"`
 	// Return only the entries that match; if unset, all. At most 65,536 candidates are examined for one page.
 	Query *Query `protobuf:"bytes,8,opt,name=query,proto3" json:"query,omitempty"`
-	// Return the entries that remain, instead of failing with COMPACTED where the default retention has removed some. Not
-	// needed if retention rules cover the query.
+	// Accept every gap: return the entries that remain, instead of failing with COMPACTED.
 	RetainedOnly bool `protobuf:"varint,9,opt,name=retained_only,json=retainedOnly,proto3" json:"retained_only,omitempty"`
 	// For replicated state machines: return the entries as they were appended, also those of deleted streams, or fail with
-	// COMPACTED if any from the start on was removed or changed. A remote client needs the permission `raw`.
-	Raw           bool `protobuf:"varint,10,opt,name=raw,proto3" json:"raw,omitempty"`
+	// COMPACTED if a possible match from the start on was removed or changed. A remote client needs the permission `raw`.
+	Raw bool `protobuf:"varint,10,opt,name=raw,proto3" json:"raw,omitempty"`
+	// Read the present state of the query's streams, and not what was appended: no tombstones, no entries of ended streams, and
+	// none that have expired. The version of a stream is the last entry of a read of only its tag, or 0. It needs a query.
+	State bool `protobuf:"varint,11,opt,name=state,proto3" json:"state,omitempty"`
+	// The caller has a copy of the matches before `from`, which was current at this index: `through` of the read's last page. If
+	// the copy is out of date, a read with `state` responds with `reset`, and another fails with COMPACTED. Not with `reverse`.
+	Seen *uint64 `protobuf:"varint,12,opt,name=seen,proto3,oneof" json:"seen,omitempty"`
+	// `resume_token` of the previous page of the same read. It takes the place of `seen`.
+	ResumeToken   string `protobuf:"bytes,13,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1714,6 +1795,27 @@ func (x *ReadRequest) GetRaw() bool {
 	return false
 }
 
+func (x *ReadRequest) GetState() bool {
+	if x != nil {
+		return x.State
+	}
+	return false
+}
+
+func (x *ReadRequest) GetSeen() uint64 {
+	if x != nil && x.Seen != nil {
+		return *x.Seen
+	}
+	return 0
+}
+
+func (x *ReadRequest) GetResumeToken() string {
+	if x != nil {
+		return x.ResumeToken
+	}
+	return ""
+}
+
 // A request for several pages.
 type ReadBatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1777,7 +1879,9 @@ type ReadRange struct {
 	// Maximum number of entries, up to 4,096; 0 for the default, 1,024.
 	Limit uint64 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	// Return only the entries of this stream; empty for all entries. A wildcard such as "order:*" fails the batch with INVALID.
-	Stream        string `protobuf:"bytes,3,opt,name=stream,proto3" json:"stream,omitempty"`
+	Stream string `protobuf:"bytes,3,opt,name=stream,proto3" json:"stream,omitempty"`
+	// As in ReadRequest. It needs `stream`.
+	State         bool `protobuf:"varint,4,opt,name=state,proto3" json:"state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1831,6 +1935,13 @@ func (x *ReadRange) GetStream() string {
 		return x.Stream
 	}
 	return ""
+}
+
+func (x *ReadRange) GetState() bool {
+	if x != nil {
+		return x.State
+	}
+	return false
 }
 
 // The pages of a batch, about 1 MiB together.
@@ -1894,7 +2005,11 @@ type ReadResponse struct {
 	LastIndex uint64 `protobuf:"varint,4,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
 	// The index up to which the log was searched, in the same view as the entries: the page has every match from its start
 	// up to this index. With `reverse`, it is the index at which the search began. Use it as a condition's `after`.
-	Through       uint64 `protobuf:"varint,5,opt,name=through,proto3" json:"through,omitempty"`
+	Through uint64 `protobuf:"varint,5,opt,name=through,proto3" json:"through,omitempty"`
+	// An opaque value to send with the request for the next page; empty if this is the last page.
+	ResumeToken string `protobuf:"bytes,6,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
+	// Only with `state`, and `seen` or `resume_token`: if it is set, the page is empty, and the read must begin again.
+	Reset_        Reset `protobuf:"varint,7,opt,name=reset,proto3,enum=synod.v1.Reset" json:"reset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1964,6 +2079,20 @@ func (x *ReadResponse) GetThrough() uint64 {
 	return 0
 }
 
+func (x *ReadResponse) GetResumeToken() string {
+	if x != nil {
+		return x.ResumeToken
+	}
+	return ""
+}
+
+func (x *ReadResponse) GetReset_() Reset {
+	if x != nil {
+		return x.Reset_
+	}
+	return Reset_RESET_UNSPECIFIED
+}
+
 // A request for a stream of entries.
 type SubscribeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1983,6 +2112,14 @@ type SubscribeRequest struct {
 	RetainedOnly bool `protobuf:"varint,11,opt,name=retained_only,json=retainedOnly,proto3" json:"retained_only,omitempty"`
 	// As in ReadRequest.
 	Raw bool `protobuf:"varint,12,opt,name=raw,proto3" json:"raw,omitempty"`
+	// The caller has processed the matches up to this index, usually `from - 1`. The request fails with COMPACTED if a later
+	// match or tombstone may have been removed. If unset, the subscription begins with the entries that remain.
+	Seen *uint64 `protobuf:"varint,13,opt,name=seen,proto3,oneof" json:"seen,omitempty"`
+	// `resume_token` of the subscription that this one continues after a broken connection. It takes the place of `seen`.
+	ResumeToken string `protobuf:"bytes,14,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
+	// For projections: also send the redaction markers of the query's streams. An item of only types then gets the tombstones and
+	// markers of all streams. With `tail`, the subscription includes the markers of all erasures before the request.
+	Notices bool `protobuf:"varint,15,opt,name=notices,proto3" json:"notices,omitempty"`
 	// Where to end. If unset, the stream does not end.
 	//
 	// Types that are valid to be assigned to End:
@@ -2093,6 +2230,27 @@ func (x *SubscribeRequest) GetRetainedOnly() bool {
 func (x *SubscribeRequest) GetRaw() bool {
 	if x != nil {
 		return x.Raw
+	}
+	return false
+}
+
+func (x *SubscribeRequest) GetSeen() uint64 {
+	if x != nil && x.Seen != nil {
+		return *x.Seen
+	}
+	return 0
+}
+
+func (x *SubscribeRequest) GetResumeToken() string {
+	if x != nil {
+		return x.ResumeToken
+	}
+	return ""
+}
+
+func (x *SubscribeRequest) GetNotices() bool {
+	if x != nil {
+		return x.Notices
 	}
 	return false
 }
@@ -2299,6 +2457,8 @@ type SubscribeResponse struct {
 	// Every match up to this index has been sent: resume after it, and advance a consumer to it. A message
 	// may have nothing else.
 	Through uint64 `protobuf:"varint,4,opt,name=through,proto3" json:"through,omitempty"`
+	// Set in the first message: an opaque value to send when the subscription is resumed.
+	ResumeToken string `protobuf:"bytes,5,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
 	// Set only if there are no entries.
 	//
 	// Types that are valid to be assigned to Event:
@@ -2352,6 +2512,13 @@ func (x *SubscribeResponse) GetThrough() uint64 {
 		return x.Through
 	}
 	return 0
+}
+
+func (x *SubscribeResponse) GetResumeToken() string {
+	if x != nil {
+		return x.ResumeToken
+	}
+	return ""
 }
 
 func (x *SubscribeResponse) GetEvent() isSubscribeResponse_Event {
@@ -2919,7 +3086,7 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\bat_least\x18\x01 \x01(\x04R\aatLeast\"V\n" +
 	"\fStaleBounded\x12+\n" +
 	"\x03max\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03max\x12\x19\n" +
-	"\bat_least\x18\x02 \x01(\x04R\aatLeast\"\x9a\x03\n" +
+	"\bat_least\x18\x02 \x01(\x04R\aatLeast\"\xb0\x03\n" +
 	"\rAppendRequest\x12,\n" +
 	"\aentries\x18\n" +
 	" \x03(\v2\x12.synod.v1.NewEntryR\aentries\x121\n" +
@@ -2927,7 +3094,8 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\x03ack\x18\x03 \x01(\v2\x19.synod.v1.AcknowledgementR\x03ack\x12.\n" +
 	"\x06cancel\x18\x0f \x01(\v2\x16.synod.v1.CancellationR\x06cancel\x12\x19\n" +
 	"\x05fence\x18\x04 \x01(\x04H\x01R\x05fence\x88\x01\x01\x12'\n" +
-	"\x04lock\x18\a \x01(\v2\x13.synod.v1.LockTokenR\x04lock\x121\n" +
+	"\x04lock\x18\a \x01(\v2\x13.synod.v1.LockTokenR\x04lock\x12\x14\n" +
+	"\x05table\x18\v \x01(\tR\x05table\x121\n" +
 	"\asession\x18\x05 \x01(\v2\x15.synod.v1.SessionCallH\x00R\asession\x12,\n" +
 	"\x03key\x18\x06 \x01(\v2\x18.synod.v1.IdempotencyKeyH\x00R\x03keyB\n" +
 	"\n" +
@@ -2997,7 +3165,7 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"request_id\x18\x01 \x01(\x04R\trequestId\x126\n" +
 	"\bappended\x18\x02 \x01(\v2\x18.synod.v1.AppendResponseH\x00R\bappended\x12-\n" +
 	"\afailure\x18\x03 \x01(\v2\x11.synod.v1.FailureH\x00R\afailureB\t\n" +
-	"\aoutcome\"\xb7\x03\n" +
+	"\aoutcome\"\xe2\x03\n" +
 	"\x05Entry\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x18\n" +
 	"\apayload\x18\x02 \x01(\fR\apayload\x12.\n" +
@@ -3010,10 +3178,11 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\bredacted\x18\t \x01(\bR\bredacted\x125\n" +
 	"\bdue_time\x18\n" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\adueTime\x12\x16\n" +
-	"\x06system\x18\v \x01(\bR\x06system\x1a:\n" +
+	"\x06system\x18\v \x01(\bR\x06system\x12)\n" +
+	"\x10redaction_marker\x18\f \x01(\bR\x0fredactionMarker\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x85\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe0\x02\n" +
 	"\vReadRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x04R\x05limit\x127\n" +
@@ -3023,16 +3192,21 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\x05query\x18\b \x01(\v2\x0f.synod.v1.QueryR\x05query\x12#\n" +
 	"\rretained_only\x18\t \x01(\bR\fretainedOnly\x12\x10\n" +
 	"\x03raw\x18\n" +
-	" \x01(\bR\x03raw\"x\n" +
+	" \x01(\bR\x03raw\x12\x14\n" +
+	"\x05state\x18\v \x01(\bR\x05state\x12\x17\n" +
+	"\x04seen\x18\f \x01(\x04H\x00R\x04seen\x88\x01\x01\x12!\n" +
+	"\fresume_token\x18\r \x01(\tR\vresumeTokenB\a\n" +
+	"\x05_seen\"x\n" +
 	"\x10ReadBatchRequest\x12+\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x13.synod.v1.ReadRangeR\x06ranges\x127\n" +
-	"\vconsistency\x18\x02 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"M\n" +
+	"\vconsistency\x18\x02 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"c\n" +
 	"\tReadRange\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x04R\x05limit\x12\x16\n" +
-	"\x06stream\x18\x03 \x01(\tR\x06stream\"A\n" +
+	"\x06stream\x18\x03 \x01(\tR\x06stream\x12\x14\n" +
+	"\x05state\x18\x04 \x01(\bR\x05state\"A\n" +
 	"\x11ReadBatchResponse\x12,\n" +
-	"\x05pages\x18\x01 \x03(\v2\x16.synod.v1.ReadResponseR\x05pages\"\xa7\x01\n" +
+	"\x05pages\x18\x01 \x03(\v2\x16.synod.v1.ReadResponseR\x05pages\"\xf1\x01\n" +
 	"\fReadResponse\x12)\n" +
 	"\aentries\x18\x01 \x03(\v2\x0f.synod.v1.EntryR\aentries\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x04R\x04next\x12\x1f\n" +
@@ -3040,7 +3214,9 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"firstIndex\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x04 \x01(\x04R\tlastIndex\x12\x18\n" +
-	"\athrough\x18\x05 \x01(\x04R\athrough\"\x8b\x03\n" +
+	"\athrough\x18\x05 \x01(\x04R\athrough\x12!\n" +
+	"\fresume_token\x18\x06 \x01(\tR\vresumeToken\x12%\n" +
+	"\x05reset\x18\a \x01(\x0e2\x0f.synod.v1.ResetR\x05reset\"\xea\x03\n" +
 	"\x10SubscribeRequest\x12\x14\n" +
 	"\x04from\x18\x01 \x01(\x04H\x00R\x04from\x12@\n" +
 	"\x0efirst_retained\x18\x02 \x01(\v2\x17.synod.v1.FirstRetainedH\x00R\rfirstRetained\x12!\n" +
@@ -3050,17 +3226,22 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\x05query\x18\n" +
 	" \x01(\v2\x0f.synod.v1.QueryR\x05query\x12#\n" +
 	"\rretained_only\x18\v \x01(\bR\fretainedOnly\x12\x10\n" +
-	"\x03raw\x18\f \x01(\bR\x03raw\x12\x16\n" +
+	"\x03raw\x18\f \x01(\bR\x03raw\x12\x17\n" +
+	"\x04seen\x18\r \x01(\x04H\x02R\x04seen\x88\x01\x01\x12!\n" +
+	"\fresume_token\x18\x0e \x01(\tR\vresumeToken\x12\x18\n" +
+	"\anotices\x18\x0f \x01(\bR\anotices\x12\x16\n" +
 	"\x05until\x18\a \x01(\x04H\x01R\x05until\x12&\n" +
 	"\x04tail\x18\b \x01(\v2\x10.synod.v1.AtTailH\x01R\x04tailB\a\n" +
 	"\x05startB\x05\n" +
-	"\x03end\"\x0f\n" +
+	"\x03endB\a\n" +
+	"\x05_seen\"\x0f\n" +
 	"\rFirstRetained\"\x05\n" +
 	"\x03Now\"\b\n" +
-	"\x06AtTail\"\xc9\x01\n" +
+	"\x06AtTail\"\xec\x01\n" +
 	"\x11SubscribeResponse\x12)\n" +
 	"\aentries\x18\x01 \x03(\v2\x0f.synod.v1.EntryR\aentries\x12\x18\n" +
-	"\athrough\x18\x04 \x01(\x04R\athrough\x121\n" +
+	"\athrough\x18\x04 \x01(\x04R\athrough\x12!\n" +
+	"\fresume_token\x18\x05 \x01(\tR\vresumeToken\x121\n" +
 	"\tcaught_up\x18\x02 \x01(\v2\x12.synod.v1.CaughtUpH\x00R\bcaughtUp\x123\n" +
 	"\theartbeat\x18\x03 \x01(\v2\x13.synod.v1.HeartbeatH\x00R\theartbeatB\a\n" +
 	"\x05event\")\n" +
@@ -3101,7 +3282,11 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\x15TOMBSTONE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10TOMBSTONE_DELETE\x10\x01\x12\x13\n" +
 	"\x0fTOMBSTONE_ERASE\x10\x02\x12\x12\n" +
-	"\x0eTOMBSTONE_IDLE\x10\x032\xbe\x05\n" +
+	"\x0eTOMBSTONE_IDLE\x10\x03*D\n" +
+	"\x05Reset\x12\x15\n" +
+	"\x11RESET_UNSPECIFIED\x10\x00\x12\x11\n" +
+	"\rRESET_CHANGED\x10\x01\x12\x11\n" +
+	"\rRESET_EXPIRED\x10\x022\xbe\x05\n" +
 	"\x03Log\x12;\n" +
 	"\x06Append\x12\x17.synod.v1.AppendRequest\x1a\x18.synod.v1.AppendResponse\x12Q\n" +
 	"\fAppendStream\x12\x1d.synod.v1.AppendStreamRequest\x1a\x1e.synod.v1.AppendStreamResponse(\x010\x01\x125\n" +
@@ -3126,126 +3311,128 @@ func file_synod_v1_log_proto_rawDescGZIP() []byte {
 	return file_synod_v1_log_proto_rawDescData
 }
 
-var file_synod_v1_log_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_synod_v1_log_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
 var file_synod_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_synod_v1_log_proto_goTypes = []any{
 	(Tombstone)(0),                // 0: synod.v1.Tombstone
-	(*Consistency)(nil),           // 1: synod.v1.Consistency
-	(*Linearizable)(nil),          // 2: synod.v1.Linearizable
-	(*Sequential)(nil),            // 3: synod.v1.Sequential
-	(*StaleBounded)(nil),          // 4: synod.v1.StaleBounded
-	(*AppendRequest)(nil),         // 5: synod.v1.AppendRequest
-	(*NewEntry)(nil),              // 6: synod.v1.NewEntry
-	(*Query)(nil),                 // 7: synod.v1.Query
-	(*QueryItem)(nil),             // 8: synod.v1.QueryItem
-	(*Condition)(nil),             // 9: synod.v1.Condition
-	(*Acknowledgement)(nil),       // 10: synod.v1.Acknowledgement
-	(*Cancellation)(nil),          // 11: synod.v1.Cancellation
-	(*LockToken)(nil),             // 12: synod.v1.LockToken
-	(*SessionCall)(nil),           // 13: synod.v1.SessionCall
-	(*IdempotencyKey)(nil),        // 14: synod.v1.IdempotencyKey
-	(*AppendResponse)(nil),        // 15: synod.v1.AppendResponse
-	(*OpenSessionRequest)(nil),    // 16: synod.v1.OpenSessionRequest
-	(*OpenSessionResponse)(nil),   // 17: synod.v1.OpenSessionResponse
-	(*CloseSessionRequest)(nil),   // 18: synod.v1.CloseSessionRequest
-	(*CloseSessionResponse)(nil),  // 19: synod.v1.CloseSessionResponse
-	(*AppendStreamRequest)(nil),   // 20: synod.v1.AppendStreamRequest
-	(*AppendStreamResponse)(nil),  // 21: synod.v1.AppendStreamResponse
-	(*Entry)(nil),                 // 22: synod.v1.Entry
-	(*ReadRequest)(nil),           // 23: synod.v1.ReadRequest
-	(*ReadBatchRequest)(nil),      // 24: synod.v1.ReadBatchRequest
-	(*ReadRange)(nil),             // 25: synod.v1.ReadRange
-	(*ReadBatchResponse)(nil),     // 26: synod.v1.ReadBatchResponse
-	(*ReadResponse)(nil),          // 27: synod.v1.ReadResponse
-	(*SubscribeRequest)(nil),      // 28: synod.v1.SubscribeRequest
-	(*FirstRetained)(nil),         // 29: synod.v1.FirstRetained
-	(*Now)(nil),                   // 30: synod.v1.Now
-	(*AtTail)(nil),                // 31: synod.v1.AtTail
-	(*SubscribeResponse)(nil),     // 32: synod.v1.SubscribeResponse
-	(*CaughtUp)(nil),              // 33: synod.v1.CaughtUp
-	(*Heartbeat)(nil),             // 34: synod.v1.Heartbeat
-	(*TailRequest)(nil),           // 35: synod.v1.TailRequest
-	(*TailResponse)(nil),          // 36: synod.v1.TailResponse
-	(*ListStreamsRequest)(nil),    // 37: synod.v1.ListStreamsRequest
-	(*StreamInfo)(nil),            // 38: synod.v1.StreamInfo
-	(*ListStreamsResponse)(nil),   // 39: synod.v1.ListStreamsResponse
-	(*ListTypesRequest)(nil),      // 40: synod.v1.ListTypesRequest
-	(*ListTypesResponse)(nil),     // 41: synod.v1.ListTypesResponse
-	nil,                           // 42: synod.v1.NewEntry.HeadersEntry
-	nil,                           // 43: synod.v1.Entry.HeadersEntry
-	(*durationpb.Duration)(nil),   // 44: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 45: google.protobuf.Timestamp
-	(*Failure)(nil),               // 46: synod.v1.Failure
+	(Reset)(0),                    // 1: synod.v1.Reset
+	(*Consistency)(nil),           // 2: synod.v1.Consistency
+	(*Linearizable)(nil),          // 3: synod.v1.Linearizable
+	(*Sequential)(nil),            // 4: synod.v1.Sequential
+	(*StaleBounded)(nil),          // 5: synod.v1.StaleBounded
+	(*AppendRequest)(nil),         // 6: synod.v1.AppendRequest
+	(*NewEntry)(nil),              // 7: synod.v1.NewEntry
+	(*Query)(nil),                 // 8: synod.v1.Query
+	(*QueryItem)(nil),             // 9: synod.v1.QueryItem
+	(*Condition)(nil),             // 10: synod.v1.Condition
+	(*Acknowledgement)(nil),       // 11: synod.v1.Acknowledgement
+	(*Cancellation)(nil),          // 12: synod.v1.Cancellation
+	(*LockToken)(nil),             // 13: synod.v1.LockToken
+	(*SessionCall)(nil),           // 14: synod.v1.SessionCall
+	(*IdempotencyKey)(nil),        // 15: synod.v1.IdempotencyKey
+	(*AppendResponse)(nil),        // 16: synod.v1.AppendResponse
+	(*OpenSessionRequest)(nil),    // 17: synod.v1.OpenSessionRequest
+	(*OpenSessionResponse)(nil),   // 18: synod.v1.OpenSessionResponse
+	(*CloseSessionRequest)(nil),   // 19: synod.v1.CloseSessionRequest
+	(*CloseSessionResponse)(nil),  // 20: synod.v1.CloseSessionResponse
+	(*AppendStreamRequest)(nil),   // 21: synod.v1.AppendStreamRequest
+	(*AppendStreamResponse)(nil),  // 22: synod.v1.AppendStreamResponse
+	(*Entry)(nil),                 // 23: synod.v1.Entry
+	(*ReadRequest)(nil),           // 24: synod.v1.ReadRequest
+	(*ReadBatchRequest)(nil),      // 25: synod.v1.ReadBatchRequest
+	(*ReadRange)(nil),             // 26: synod.v1.ReadRange
+	(*ReadBatchResponse)(nil),     // 27: synod.v1.ReadBatchResponse
+	(*ReadResponse)(nil),          // 28: synod.v1.ReadResponse
+	(*SubscribeRequest)(nil),      // 29: synod.v1.SubscribeRequest
+	(*FirstRetained)(nil),         // 30: synod.v1.FirstRetained
+	(*Now)(nil),                   // 31: synod.v1.Now
+	(*AtTail)(nil),                // 32: synod.v1.AtTail
+	(*SubscribeResponse)(nil),     // 33: synod.v1.SubscribeResponse
+	(*CaughtUp)(nil),              // 34: synod.v1.CaughtUp
+	(*Heartbeat)(nil),             // 35: synod.v1.Heartbeat
+	(*TailRequest)(nil),           // 36: synod.v1.TailRequest
+	(*TailResponse)(nil),          // 37: synod.v1.TailResponse
+	(*ListStreamsRequest)(nil),    // 38: synod.v1.ListStreamsRequest
+	(*StreamInfo)(nil),            // 39: synod.v1.StreamInfo
+	(*ListStreamsResponse)(nil),   // 40: synod.v1.ListStreamsResponse
+	(*ListTypesRequest)(nil),      // 41: synod.v1.ListTypesRequest
+	(*ListTypesResponse)(nil),     // 42: synod.v1.ListTypesResponse
+	nil,                           // 43: synod.v1.NewEntry.HeadersEntry
+	nil,                           // 44: synod.v1.Entry.HeadersEntry
+	(*durationpb.Duration)(nil),   // 45: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 46: google.protobuf.Timestamp
+	(*Failure)(nil),               // 47: synod.v1.Failure
 }
 var file_synod_v1_log_proto_depIdxs = []int32{
-	2,  // 0: synod.v1.Consistency.linearizable:type_name -> synod.v1.Linearizable
-	3,  // 1: synod.v1.Consistency.sequential:type_name -> synod.v1.Sequential
-	4,  // 2: synod.v1.Consistency.stale_bounded:type_name -> synod.v1.StaleBounded
-	44, // 3: synod.v1.StaleBounded.max:type_name -> google.protobuf.Duration
-	6,  // 4: synod.v1.AppendRequest.entries:type_name -> synod.v1.NewEntry
-	9,  // 5: synod.v1.AppendRequest.condition:type_name -> synod.v1.Condition
-	10, // 6: synod.v1.AppendRequest.ack:type_name -> synod.v1.Acknowledgement
-	11, // 7: synod.v1.AppendRequest.cancel:type_name -> synod.v1.Cancellation
-	12, // 8: synod.v1.AppendRequest.lock:type_name -> synod.v1.LockToken
-	13, // 9: synod.v1.AppendRequest.session:type_name -> synod.v1.SessionCall
-	14, // 10: synod.v1.AppendRequest.key:type_name -> synod.v1.IdempotencyKey
-	42, // 11: synod.v1.NewEntry.headers:type_name -> synod.v1.NewEntry.HeadersEntry
+	3,  // 0: synod.v1.Consistency.linearizable:type_name -> synod.v1.Linearizable
+	4,  // 1: synod.v1.Consistency.sequential:type_name -> synod.v1.Sequential
+	5,  // 2: synod.v1.Consistency.stale_bounded:type_name -> synod.v1.StaleBounded
+	45, // 3: synod.v1.StaleBounded.max:type_name -> google.protobuf.Duration
+	7,  // 4: synod.v1.AppendRequest.entries:type_name -> synod.v1.NewEntry
+	10, // 5: synod.v1.AppendRequest.condition:type_name -> synod.v1.Condition
+	11, // 6: synod.v1.AppendRequest.ack:type_name -> synod.v1.Acknowledgement
+	12, // 7: synod.v1.AppendRequest.cancel:type_name -> synod.v1.Cancellation
+	13, // 8: synod.v1.AppendRequest.lock:type_name -> synod.v1.LockToken
+	14, // 9: synod.v1.AppendRequest.session:type_name -> synod.v1.SessionCall
+	15, // 10: synod.v1.AppendRequest.key:type_name -> synod.v1.IdempotencyKey
+	43, // 11: synod.v1.NewEntry.headers:type_name -> synod.v1.NewEntry.HeadersEntry
 	0,  // 12: synod.v1.NewEntry.tombstone:type_name -> synod.v1.Tombstone
-	44, // 13: synod.v1.NewEntry.delay:type_name -> google.protobuf.Duration
-	45, // 14: synod.v1.NewEntry.due_time:type_name -> google.protobuf.Timestamp
-	8,  // 15: synod.v1.Query.items:type_name -> synod.v1.QueryItem
-	7,  // 16: synod.v1.Condition.fail_if:type_name -> synod.v1.Query
-	5,  // 17: synod.v1.AppendStreamRequest.append:type_name -> synod.v1.AppendRequest
-	15, // 18: synod.v1.AppendStreamResponse.appended:type_name -> synod.v1.AppendResponse
-	46, // 19: synod.v1.AppendStreamResponse.failure:type_name -> synod.v1.Failure
-	45, // 20: synod.v1.Entry.time:type_name -> google.protobuf.Timestamp
-	43, // 21: synod.v1.Entry.headers:type_name -> synod.v1.Entry.HeadersEntry
+	45, // 13: synod.v1.NewEntry.delay:type_name -> google.protobuf.Duration
+	46, // 14: synod.v1.NewEntry.due_time:type_name -> google.protobuf.Timestamp
+	9,  // 15: synod.v1.Query.items:type_name -> synod.v1.QueryItem
+	8,  // 16: synod.v1.Condition.fail_if:type_name -> synod.v1.Query
+	6,  // 17: synod.v1.AppendStreamRequest.append:type_name -> synod.v1.AppendRequest
+	16, // 18: synod.v1.AppendStreamResponse.appended:type_name -> synod.v1.AppendResponse
+	47, // 19: synod.v1.AppendStreamResponse.failure:type_name -> synod.v1.Failure
+	46, // 20: synod.v1.Entry.time:type_name -> google.protobuf.Timestamp
+	44, // 21: synod.v1.Entry.headers:type_name -> synod.v1.Entry.HeadersEntry
 	0,  // 22: synod.v1.Entry.tombstone:type_name -> synod.v1.Tombstone
-	45, // 23: synod.v1.Entry.due_time:type_name -> google.protobuf.Timestamp
-	1,  // 24: synod.v1.ReadRequest.consistency:type_name -> synod.v1.Consistency
-	7,  // 25: synod.v1.ReadRequest.query:type_name -> synod.v1.Query
-	25, // 26: synod.v1.ReadBatchRequest.ranges:type_name -> synod.v1.ReadRange
-	1,  // 27: synod.v1.ReadBatchRequest.consistency:type_name -> synod.v1.Consistency
-	27, // 28: synod.v1.ReadBatchResponse.pages:type_name -> synod.v1.ReadResponse
-	22, // 29: synod.v1.ReadResponse.entries:type_name -> synod.v1.Entry
-	29, // 30: synod.v1.SubscribeRequest.first_retained:type_name -> synod.v1.FirstRetained
-	30, // 31: synod.v1.SubscribeRequest.now:type_name -> synod.v1.Now
-	45, // 32: synod.v1.SubscribeRequest.time:type_name -> google.protobuf.Timestamp
-	7,  // 33: synod.v1.SubscribeRequest.query:type_name -> synod.v1.Query
-	31, // 34: synod.v1.SubscribeRequest.tail:type_name -> synod.v1.AtTail
-	22, // 35: synod.v1.SubscribeResponse.entries:type_name -> synod.v1.Entry
-	33, // 36: synod.v1.SubscribeResponse.caught_up:type_name -> synod.v1.CaughtUp
-	34, // 37: synod.v1.SubscribeResponse.heartbeat:type_name -> synod.v1.Heartbeat
-	1,  // 38: synod.v1.TailRequest.consistency:type_name -> synod.v1.Consistency
-	1,  // 39: synod.v1.ListStreamsRequest.consistency:type_name -> synod.v1.Consistency
-	45, // 40: synod.v1.StreamInfo.time:type_name -> google.protobuf.Timestamp
-	38, // 41: synod.v1.ListStreamsResponse.streams:type_name -> synod.v1.StreamInfo
-	1,  // 42: synod.v1.ListTypesRequest.consistency:type_name -> synod.v1.Consistency
-	5,  // 43: synod.v1.Log.Append:input_type -> synod.v1.AppendRequest
-	20, // 44: synod.v1.Log.AppendStream:input_type -> synod.v1.AppendStreamRequest
-	23, // 45: synod.v1.Log.Read:input_type -> synod.v1.ReadRequest
-	24, // 46: synod.v1.Log.ReadBatch:input_type -> synod.v1.ReadBatchRequest
-	28, // 47: synod.v1.Log.Subscribe:input_type -> synod.v1.SubscribeRequest
-	35, // 48: synod.v1.Log.Tail:input_type -> synod.v1.TailRequest
-	37, // 49: synod.v1.Log.ListStreams:input_type -> synod.v1.ListStreamsRequest
-	40, // 50: synod.v1.Log.ListTypes:input_type -> synod.v1.ListTypesRequest
-	16, // 51: synod.v1.Log.OpenSession:input_type -> synod.v1.OpenSessionRequest
-	18, // 52: synod.v1.Log.CloseSession:input_type -> synod.v1.CloseSessionRequest
-	15, // 53: synod.v1.Log.Append:output_type -> synod.v1.AppendResponse
-	21, // 54: synod.v1.Log.AppendStream:output_type -> synod.v1.AppendStreamResponse
-	27, // 55: synod.v1.Log.Read:output_type -> synod.v1.ReadResponse
-	26, // 56: synod.v1.Log.ReadBatch:output_type -> synod.v1.ReadBatchResponse
-	32, // 57: synod.v1.Log.Subscribe:output_type -> synod.v1.SubscribeResponse
-	36, // 58: synod.v1.Log.Tail:output_type -> synod.v1.TailResponse
-	39, // 59: synod.v1.Log.ListStreams:output_type -> synod.v1.ListStreamsResponse
-	41, // 60: synod.v1.Log.ListTypes:output_type -> synod.v1.ListTypesResponse
-	17, // 61: synod.v1.Log.OpenSession:output_type -> synod.v1.OpenSessionResponse
-	19, // 62: synod.v1.Log.CloseSession:output_type -> synod.v1.CloseSessionResponse
-	53, // [53:63] is the sub-list for method output_type
-	43, // [43:53] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	46, // 23: synod.v1.Entry.due_time:type_name -> google.protobuf.Timestamp
+	2,  // 24: synod.v1.ReadRequest.consistency:type_name -> synod.v1.Consistency
+	8,  // 25: synod.v1.ReadRequest.query:type_name -> synod.v1.Query
+	26, // 26: synod.v1.ReadBatchRequest.ranges:type_name -> synod.v1.ReadRange
+	2,  // 27: synod.v1.ReadBatchRequest.consistency:type_name -> synod.v1.Consistency
+	28, // 28: synod.v1.ReadBatchResponse.pages:type_name -> synod.v1.ReadResponse
+	23, // 29: synod.v1.ReadResponse.entries:type_name -> synod.v1.Entry
+	1,  // 30: synod.v1.ReadResponse.reset:type_name -> synod.v1.Reset
+	30, // 31: synod.v1.SubscribeRequest.first_retained:type_name -> synod.v1.FirstRetained
+	31, // 32: synod.v1.SubscribeRequest.now:type_name -> synod.v1.Now
+	46, // 33: synod.v1.SubscribeRequest.time:type_name -> google.protobuf.Timestamp
+	8,  // 34: synod.v1.SubscribeRequest.query:type_name -> synod.v1.Query
+	32, // 35: synod.v1.SubscribeRequest.tail:type_name -> synod.v1.AtTail
+	23, // 36: synod.v1.SubscribeResponse.entries:type_name -> synod.v1.Entry
+	34, // 37: synod.v1.SubscribeResponse.caught_up:type_name -> synod.v1.CaughtUp
+	35, // 38: synod.v1.SubscribeResponse.heartbeat:type_name -> synod.v1.Heartbeat
+	2,  // 39: synod.v1.TailRequest.consistency:type_name -> synod.v1.Consistency
+	2,  // 40: synod.v1.ListStreamsRequest.consistency:type_name -> synod.v1.Consistency
+	46, // 41: synod.v1.StreamInfo.time:type_name -> google.protobuf.Timestamp
+	39, // 42: synod.v1.ListStreamsResponse.streams:type_name -> synod.v1.StreamInfo
+	2,  // 43: synod.v1.ListTypesRequest.consistency:type_name -> synod.v1.Consistency
+	6,  // 44: synod.v1.Log.Append:input_type -> synod.v1.AppendRequest
+	21, // 45: synod.v1.Log.AppendStream:input_type -> synod.v1.AppendStreamRequest
+	24, // 46: synod.v1.Log.Read:input_type -> synod.v1.ReadRequest
+	25, // 47: synod.v1.Log.ReadBatch:input_type -> synod.v1.ReadBatchRequest
+	29, // 48: synod.v1.Log.Subscribe:input_type -> synod.v1.SubscribeRequest
+	36, // 49: synod.v1.Log.Tail:input_type -> synod.v1.TailRequest
+	38, // 50: synod.v1.Log.ListStreams:input_type -> synod.v1.ListStreamsRequest
+	41, // 51: synod.v1.Log.ListTypes:input_type -> synod.v1.ListTypesRequest
+	17, // 52: synod.v1.Log.OpenSession:input_type -> synod.v1.OpenSessionRequest
+	19, // 53: synod.v1.Log.CloseSession:input_type -> synod.v1.CloseSessionRequest
+	16, // 54: synod.v1.Log.Append:output_type -> synod.v1.AppendResponse
+	22, // 55: synod.v1.Log.AppendStream:output_type -> synod.v1.AppendStreamResponse
+	28, // 56: synod.v1.Log.Read:output_type -> synod.v1.ReadResponse
+	27, // 57: synod.v1.Log.ReadBatch:output_type -> synod.v1.ReadBatchResponse
+	33, // 58: synod.v1.Log.Subscribe:output_type -> synod.v1.SubscribeResponse
+	37, // 59: synod.v1.Log.Tail:output_type -> synod.v1.TailResponse
+	40, // 60: synod.v1.Log.ListStreams:output_type -> synod.v1.ListStreamsResponse
+	42, // 61: synod.v1.Log.ListTypes:output_type -> synod.v1.ListTypesResponse
+	18, // 62: synod.v1.Log.OpenSession:output_type -> synod.v1.OpenSessionResponse
+	20, // 63: synod.v1.Log.CloseSession:output_type -> synod.v1.CloseSessionResponse
+	54, // [54:64] is the sub-list for method output_type
+	44, // [44:54] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_log_proto_init() }
@@ -3272,6 +3459,7 @@ func file_synod_v1_log_proto_init() {
 		(*AppendStreamResponse_Appended)(nil),
 		(*AppendStreamResponse_Failure)(nil),
 	}
+	file_synod_v1_log_proto_msgTypes[22].OneofWrappers = []any{}
 	file_synod_v1_log_proto_msgTypes[27].OneofWrappers = []any{
 		(*SubscribeRequest_From)(nil),
 		(*SubscribeRequest_FirstRetained)(nil),
@@ -3290,7 +3478,7 @@ func file_synod_v1_log_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_synod_v1_log_proto_rawDesc), len(file_synod_v1_log_proto_rawDesc)),
-			NumEnums:      1,
+			NumEnums:      2,
 			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   1,

@@ -179,7 +179,10 @@ type QueueConfig struct {
 	// no limit; only unset keeps the value.
 	Rate *float64 `protobuf:"fixed64,11,opt,name=rate,proto3,oneof" json:"rate,omitempty"`
 	// What a group does when one of its jobs becomes a dead letter; default CONTINUE.
-	OnDeadLetter  OnDeadLetter `protobuf:"varint,12,opt,name=on_dead_letter,json=onDeadLetter,proto3,enum=synod.v1.OnDeadLetter" json:"on_dead_letter,omitempty"`
+	OnDeadLetter OnDeadLetter `protobuf:"varint,12,opt,name=on_dead_letter,json=onDeadLetter,proto3,enum=synod.v1.OnDeadLetter" json:"on_dead_letter,omitempty"`
+	// Whether a job runs, without its payload, after an erasure has redacted its entry. By default it is cancelled; only unset
+	// keeps the value.
+	RunRedacted   *bool `protobuf:"varint,13,opt,name=run_redacted,json=runRedacted,proto3,oneof" json:"run_redacted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -296,6 +299,13 @@ func (x *QueueConfig) GetOnDeadLetter() OnDeadLetter {
 		return x.OnDeadLetter
 	}
 	return OnDeadLetter_ON_DEAD_LETTER_UNSPECIFIED
+}
+
+func (x *QueueConfig) GetRunRedacted() bool {
+	if x != nil && x.RunRedacted != nil {
+		return *x.RunRedacted
+	}
+	return false
 }
 
 // Creates or updates a queue.
@@ -665,7 +675,10 @@ type Job struct {
 	Attempt uint32 `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// An opaque fencing token that settles this attempt. It stays valid after the lease expires, until the job is settled
 	// or claimed again.
-	Receipt       string `protobuf:"bytes,3,opt,name=receipt,proto3" json:"receipt,omitempty"`
+	Receipt string `protobuf:"bytes,3,opt,name=receipt,proto3" json:"receipt,omitempty"`
+	// Whether one of the entry's streams has been deleted or has expired since the append. A stream that has this name now is
+	// a new one.
+	StreamEnded   bool `protobuf:"varint,4,opt,name=stream_ended,json=streamEnded,proto3" json:"stream_ended,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -719,6 +732,13 @@ func (x *Job) GetReceipt() string {
 		return x.Receipt
 	}
 	return ""
+}
+
+func (x *Job) GetStreamEnded() bool {
+	if x != nil {
+		return x.StreamEnded
+	}
+	return false
 }
 
 // Settles jobs of one queue in the same way.
@@ -2331,7 +2351,7 @@ var File_synod_v1_queues_proto protoreflect.FileDescriptor
 
 const file_synod_v1_queues_proto_rawDesc = "" +
 	"\n" +
-	"\x15synod/v1/queues.proto\x12\bsynod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12synod/v1/log.proto\"\xaa\x04\n" +
+	"\x15synod/v1/queues.proto\x12\bsynod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12synod/v1/log.proto\"\xe3\x04\n" +
 	"\vQueueConfig\x12%\n" +
 	"\x05query\x18\x01 \x01(\v2\x0f.synod.v1.QueryR\x05query\x12/\n" +
 	"\x05lease\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12!\n" +
@@ -2347,9 +2367,11 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"max_leased\x18\n" +
 	" \x01(\rH\x00R\tmaxLeased\x88\x01\x01\x12\x17\n" +
 	"\x04rate\x18\v \x01(\x01H\x01R\x04rate\x88\x01\x01\x12<\n" +
-	"\x0eon_dead_letter\x18\f \x01(\x0e2\x16.synod.v1.OnDeadLetterR\fonDeadLetterB\r\n" +
+	"\x0eon_dead_letter\x18\f \x01(\x0e2\x16.synod.v1.OnDeadLetterR\fonDeadLetter\x12&\n" +
+	"\frun_redacted\x18\r \x01(\bH\x02R\vrunRedacted\x88\x01\x01B\r\n" +
 	"\v_max_leasedB\a\n" +
-	"\x05_rate\"|\n" +
+	"\x05_rateB\x0f\n" +
+	"\r_run_redacted\"|\n" +
 	"\x12CreateQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
 	"\x06config\x18\x02 \x01(\v2\x15.synod.v1.QueueConfigR\x06config\x12\x19\n" +
@@ -2372,11 +2394,12 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\x04jobs\x18\x01 \x03(\v2\r.synod.v1.JobR\x04jobs\x12/\n" +
 	"\x05lease\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x121\n" +
 	"\x06waited\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06waited\x123\n" +
-	"\atimeout\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\atimeout\"`\n" +
+	"\atimeout\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\atimeout\"\x83\x01\n" +
 	"\x03Job\x12%\n" +
 	"\x05entry\x18\x01 \x01(\v2\x0f.synod.v1.EntryR\x05entry\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x18\n" +
-	"\areceipt\x18\x03 \x01(\tR\areceipt\"\xa8\x04\n" +
+	"\areceipt\x18\x03 \x01(\tR\areceipt\x12!\n" +
+	"\fstream_ended\x18\x04 \x01(\bR\vstreamEnded\"\xa8\x04\n" +
 	"\rSettleRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breceipts\x18\x02 \x03(\tR\breceipts\x12/\n" +

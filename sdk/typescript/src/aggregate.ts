@@ -20,11 +20,13 @@ export interface Snapshot<S> {
   version: number;
   /** The log that the version belongs to. */
   logId: string;
+  /** The index of the log at which the state was current; undefined if that was not stored. */
+  through?: number | undefined;
 }
 
 /** The options of `EventStream.fold`. */
 export interface FoldOptions<S> extends RequestOptions {
-  /** An earlier result. One of another log or of a deleted stream is ignored. */
+  /** An earlier result. One of another log or of a stream that was deleted or redacted since is ignored. */
   snapshot?: Snapshot<S> | undefined;
 }
 
@@ -48,10 +50,11 @@ export function initialState<S>({ initial }: Aggregate<S>): S {
 
 export function validateSnapshot<S>(value: unknown, name: string): Snapshot<S> {
   if (!validate.isRecord(value)) throw validate.wrongType(name, "a result of fold", value);
-  const { state, version, logId } = value;
+  const { state, version, logId, through = 0 } = value;
   return {
     state: state as S,
     version: validate.integer(version, `${name}.version`),
     logId: validate.string(logId, `${name}.logId`),
+    through: validate.integer(through, `${name}.through`),
   };
 }

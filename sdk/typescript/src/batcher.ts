@@ -25,7 +25,8 @@ class Batch {
 }
 
 /** The tag of a linearizable load of one stream. */
-function streamOf({ query, consistency }: ReadRequest): string | undefined {
+function streamOf({ query, consistency, seen, resumeToken }: ReadRequest): string | undefined {
+  if (seen || resumeToken) return undefined;
   const item = query?.items?.length === 1 ? query.items[0] : undefined;
   const tag = item?.tags?.length === 1 && !item.types?.length ? item.tags[0] : undefined;
   return tag && !consistency && !tag.endsWith("*") && Buffer.byteLength(tag) <= MAX_TAG_BYTES ? tag : undefined;
@@ -54,7 +55,7 @@ export class Batcher {
       const stream = this.#inProgress > 1 ? streamOf(request) : undefined;
       if (stream !== undefined) {
         const batch = this.#openBatch();
-        const position = batch.ranges.push({ from: request.from ?? 1, stream }) - 1;
+        const position = batch.ranges.push({ from: request.from ?? 1, stream, state: request.state ?? false }) - 1;
         await batch.done.wait(policy.signals, timeout / 2);
         const page = batch.pages[position];
         // A member of version 0.1.0 ignores the stream of a range.

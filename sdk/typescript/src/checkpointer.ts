@@ -15,32 +15,31 @@ const MAX_JITTER = 2_000;
 /** The error for entries that were trimmed although no checkpoint includes them. */
 export function unrecoverableError({ metadata }: SynodError): CompactedError {
   const message =
-    "the log was trimmed without a checkpoint, so the state cannot be rebuilt: " +
-    "restore a backup, or save a checkpoint of the state with checkpoints.save";
+    "entries were removed without a checkpoint that covers them: if they were not this machine's commands, give the replica a " +
+    "query that a retention rule keeps; otherwise restore a backup, or save a checkpoint";
   return new CompactedError({ reason: "COMPACTED", message, metadata });
 }
 
 /**
- * Saves the initial state at index 0 if the log has no checkpoint, which stops retention. Unlike a transfer, its first request
- * ends at the client's timeout if the member cannot be reached. Returns false if there is none, and the grant does not allow it.
+ * Saves the machine's state if the log has no checkpoint, which stops retention. Unlike a transfer, its first request
+ * ends at the client's timeout if the member cannot be reached. Returns false if there is none, and none can be saved.
  */
 export async function ensureCheckpoint(
   checkpoints: Checkpoints,
-  initialState: () => Buffer,
+  index: number,
+  snapshot: () => Buffer,
   options: RequestOptions,
 ): Promise<boolean> {
   const exists = async (): Promise<boolean> => (await checkpoints.list(options)).length > 0;
   if (await exists()) return true;
   try {
-    await checkpoints.save(0, initialState(), options);
+    await checkpoints.save(index, snapshot(), options);
   } catch (error) {
-    if (hasReason(error, "PERMISSION_DENIED")) {
-      warn(`the log has no checkpoint, so retention may trim entries that replicas need: ${messageOf(error)}`);
-      return false;
-    }
-    if (!hasReason(error, "COMPACTED") && !hasReason(error, "SUPERSEDED")) throw error;
-    // Another replica may have saved one in the meantime.
-    if (!(await exists())) throw unrecoverableError(error);
+    if (hasReason(error, "SUPERSEDED")) return true;
+    if (!hasReason(error, "COMPACTED") && !hasReason(error, "PERMISSION_DENIED")) throw error;
+    warn(`the log has no checkpoint, so retention may trim entries that replicas need: ${messageOf(error)}`);
+    // Another replica may have saved one in the meantime. If not, the subscription shows whether a command is missing.
+    return await exists();
   }
   return true;
 }

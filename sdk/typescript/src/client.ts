@@ -12,11 +12,12 @@ import { type Entry, type NewEntry, validateEntry } from "./entry.js";
 import { messageOf, noClusterError, warn } from "./errors.js";
 import { EventStream } from "./event-stream.js";
 import { type ListOptions, listStreams, listTypes, type StreamInfo } from "./listing.js";
+import { type LoadOptions, type Matches, StateReader } from "./load.js";
 import { Lock, type LockInfo, listLocks } from "./lock.js";
 import { type ApplyBatch, type ProjectOptions, project } from "./projection.js";
 import type { Query } from "./query.js";
 import { listQueues, Queue, type QueueInfo } from "./queues/queue.js";
-import { type LoadOptions, load, type Matches, type ReadOptions, read } from "./read.js";
+import { type ReadOptions, read } from "./read.js";
 import { type RoleWatch, watchRole } from "./role.js";
 import { listSchedules, Schedule, type ScheduleInfo } from "./schedule.js";
 import { type Start, type SubscribeOptions, type Subscription, subscribe } from "./subscription.js";
@@ -163,17 +164,18 @@ export class Client implements AsyncDisposable {
 
   /**
    * All entries that match `query`, and the index up to which the log was searched. To append only if they are still all, pass
-   * `condition: { failIf: query, after: through }`.
+   * `condition: { failIf: query, after: through }`. Tombstones and expired entries are left out.
    *
    * Fails with CompactedError if the start has been trimmed: it never returns a part of the history as the whole.
    */
-  load(query: Query, options?: LoadOptions): Promise<Matches> {
-    return load(this.#batcher, query, options);
+  async load(query: Query, options?: LoadOptions): Promise<Matches> {
+    const { entries, through } = await new StateReader(this.#batcher, query, options).load();
+    return { entries, through };
   }
 
   /** The stream of the entries with this tag. It sends no request: a stream needs no creation. */
   stream(tag: string): EventStream {
-    return new EventStream(this, tag);
+    return new EventStream(this, this.#batcher, tag);
   }
 
   /** The streams that have entries, in the byte order of their names. A long list is not one view of the log. */

@@ -27,7 +27,7 @@ export interface Due {
 
 export const DUE = { delay: validate.longDuration, at: validate.date };
 
-/** How an entry ends its stream: by `EventStream.delete`, or because it has exceeded the `maxIdle` of its retention rule. */
+/** How an entry ends its stream: by `EventStream.delete`, or because it has expired by its retention rule. */
 export type Tombstone = "delete" | "erase" | "idle";
 
 /** By their numbers in `synod.v1.Tombstone`. */
@@ -52,6 +52,8 @@ export class Entry {
   readonly redacted: boolean = false;
   /** Whether the log has appended it for itself. Only raw reads, and queries for its type, return it. */
   readonly system: boolean = false;
+  /** Whether it reports that an erasure has redacted earlier entries of the stream in `tags`: see the option `notices`. */
+  readonly redactionMarker: boolean = false;
   /** When it was proposed, by the wall clock of the leader, and never before the previous entry. */
   readonly time: Date | undefined;
   /** When queues may deliver it; undefined if it has no delay. */
@@ -88,6 +90,7 @@ export function decodeEntry(message: wire.Entry): Entry {
   entry.tombstone = TOMBSTONES[tombstone ?? 0];
   entry.redacted = redacted ?? false;
   entry.system = system ?? false;
+  entry.redactionMarker = message.redactionMarker ?? false;
   entry.time = time ? toDate(time) : undefined;
   entry.dueTime = dueTime ? toDate(dueTime) : undefined;
   return entry;

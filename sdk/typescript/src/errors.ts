@@ -140,6 +140,11 @@ export function localError(reason: Reason, message: string, code?: number): Syno
   return build({ reason, message, code });
 }
 
+/** The error of a reader whose copy is out of date. Its `firstIndex` is 0, because skipping ahead is no remedy. */
+export function outOfDateError(message: string): CompactedError {
+  return new CompactedError({ reason: "COMPACTED", message });
+}
+
 export function transportError(message: string): SynodError {
   return localError("TRANSPORT", message, Code.UNAVAILABLE);
 }

@@ -10,11 +10,13 @@ import {
 } from "./aggregate.js";
 import type { AppendResult } from "./append/job.js";
 import { APPEND_OPTIONS, type AppendOptions, rejectUndefined } from "./append/request.js";
-import { type ConsistencyOptions, REQUEST_OPTIONS, type RequestOptions } from "./context.js";
+import type { Batcher } from "./batcher.js";
+import { REQUEST_OPTIONS, type RequestOptions } from "./context.js";
 import type { Entry, NewEntry } from "./entry.js";
-import { ConditionFailedError, SynodError } from "./errors.js";
+import { NotAppendedError, outOfDateError } from "./errors.js";
+import { type LoadOptions, type Matches, StateReader } from "./load.js";
 import { type Query, type QueryItem, rejectWildcard } from "./query.js";
-import type { LoadOptions, Matches, ReadOptions } from "./read.js";
+import type { ReadOptions } from "./read.js";
 import type { Start, SubscribeOptions, Subscription } from "./subscription.js";
 import * as validate from "./validate.js";
 import { now, sleep } from "./wait.js";
@@ -48,8 +50,6 @@ interface Log {
   logId(options: RequestOptions): Promise<string>;
   append(entry: NewEntry, options: AppendOptions): Promise<AppendResult>;
   appendMany(entries: readonly NewEntry[], options: AppendOptions): Promise<AppendResult>;
-  bounds(options: ConsistencyOptions): Promise<{ firstIndex: number }>;
-  load(query: Query, options?: LoadOptions): Promise<Matches>;
   read(from: number | undefined, options: ReadOptions): AsyncGenerator<Entry, void, undefined>;
   subscribe(start: Start | undefined, options: SubscribeOptions): Promise<Subscription>;
 }
@@ -63,12 +63,14 @@ const STREAM_APPEND_OPTIONS = { ...APPEND_OPTIONS, expected: validate.integer };
 export class EventStream {
   readonly tag: string;
   readonly #log: Log;
+  readonly #batcher: Batcher;
 
   /** @internal */
-  constructor(log: Log, tag: string) {
+  constructor(log: Log, batcher: Batcher, tag: string) {
     if (validate.string(tag, "tag") === "") throw new RangeError("tag must not be empty");
     rejectWildcard(tag);
     this.#log = log;
+    this.#batcher = batcher;
     this.tag = tag;
   }
 
@@ -78,39 +80,49 @@ export class EventStream {
   }
 
   /**
-   * The stream's entries, and its version. Fails with CompactedError if the start was trimmed, and with `BEYOND_TAIL` if the log
+   * The stream's entries, and its version. Fails with CompactedError as `Client.load` does, and with `BEYOND_TAIL` if the log
    * ends before `start - 1`.
-   *
-   * A tombstone ends the stream: earlier entries are left out, and the version is 0 until the next append. With a `start` after 1,
-   * the tombstone is returned as the first entry, so that you discard the state that you have.
    */
   async load(options?: LoadOptions): Promise<History> {
-    const { start = 1, timeout, signal } = options ?? {};
-    const { entries, through } = await this.#log.load(this.query, options);
-    const last = entries.at(-1);
-    // The client has seen `through`, so a sequential read includes it.
-    const version = last
-      ? this.#versionAfter(last)
-      : await this.#versionBefore(start, through, { consistency: "sequential", timeout, signal });
-    const end = entries.findLastIndex((entry) => this.#endsWith(entry));
-    if (end >= 0) entries.splice(0, start === 1 ? end + 1 : end);
-    return { entries, version };
+    const reader = new StateReader(this.#batcher, this.query, options);
+    const { entries, through } = await reader.load();
+    return { entries, version: entries.at(-1)?.index ?? (await reader.earlierVersion(through)) };
   }
 
-  /** The stream's current state. With a snapshot it reads only the entries from that on. It fails as `load` does. */
-  async fold<S>(aggregate: Aggregate<S>, options?: FoldOptions<S>): Promise<Snapshot<S>> {
+  /**
+   * The stream's current state. With a snapshot it reads only the later entries, and keeps the effect of those that have expired.
+   * It fails as `load` does, and with CompactedError if the stream, or entries that the snapshot lacks, may have expired.
+   */
+  fold<S>(aggregate: Aggregate<S>, options?: FoldOptions<S>): Promise<Snapshot<S>> {
+    return this.#fold(aggregate, options, false);
+  }
+
+  /** The application's snapshot may be the only record of expired entries, so only the SDK's own has `reloadIfExpired`. */
+  async #fold<S>(aggregate: Aggregate<S>, options: unknown, reloadIfExpired: boolean): Promise<Snapshot<S>> {
     validate.synchronousFunction(aggregate?.evolve, "aggregate.evolve");
     const initial = initialState(aggregate);
     const { snapshot, ...request } = validate.options(options, { ...REQUEST_OPTIONS, snapshot: validateSnapshot<S> });
     const evolve = (state: S, entry: Entry): S => aggregate.evolve(state, entry);
     const logId = await this.#log.logId(request);
+    const advance = (state: S, version: number, { entries, through }: Matches): Snapshot<S> => ({
+      state: entries.reduce(evolve, state),
+      version: entries.at(-1)?.index ?? version,
+      logId,
+      through,
+    });
     if (snapshot?.logId === logId && snapshot.version > 0) {
-      const { entries, version } = await this.load({ ...request, start: snapshot.version });
-      // Its last entry proves that the stream was not deleted, even if the tombstone has been purged.
-      if (entries.shift()?.index === snapshot.version) return { state: entries.reduce(evolve, snapshot.state), version, logId };
+      const reader = new StateReader(this.#batcher, this.query, { ...request, start: snapshot.version + 1 });
+      const loaded = await reader.readPages(Math.max(snapshot.through ?? 0, snapshot.version));
+      if (typeof loaded === "object") {
+        reader.checkStart(loaded.through);
+        return advance(snapshot.state, snapshot.version, loaded);
+      }
+      if (loaded === "expired" && !reloadIfExpired) {
+        const advice = "fold without the snapshot for the state of what remains";
+        throw outOfDateError(`the stream, or entries that the snapshot lacks, may have expired: ${advice}`);
+      }
     }
-    const { entries, version } = await this.load(request);
-    return { state: entries.reduce(evolve, initial), version, logId };
+    return advance(initial, 0, await new StateReader(this.#batcher, this.query, request).load());
   }
 
   /**
@@ -128,38 +140,20 @@ export class EventStream {
     if (append.condition) throw new TypeError("decide sets the condition itself: remove the option condition");
     const { timeout = this.#log.timeout, signal } = append;
     const deadline = now() + timeout;
+    const reloadIfExpired = snapshot === undefined;
     for (let delay = MIN_CONFLICT_DELAY; ; delay = Math.min(delay * 2, MAX_CONFLICT_DELAY)) {
-      snapshot = await this.fold(aggregate, { snapshot, timeout, signal });
+      snapshot = await this.#fold(aggregate, { snapshot, timeout, signal }, reloadIfExpired);
       const entries = decide(snapshot.state);
       if (!Array.isArray(entries)) throw validate.wrongType("the result of decide", "an array of entries", entries);
       if (entries.length === 0) return { snapshot, appended: undefined };
       try {
         return { snapshot, appended: await this.appendMany(entries, { ...append, expected: snapshot.version }) };
       } catch (error) {
-        if (!(error instanceof ConditionFailedError) || now() >= deadline) throw error;
+        const isConflict = error instanceof NotAppendedError && ["CONDITION_FAILED", "COMPACTED"].includes(error.reason);
+        if (!isConflict || now() >= deadline) throw error;
       }
       await sleep(delay * (1 + Math.random() / 2), [signal]);
     }
-  }
-
-  #endsWith(entry: Entry): boolean {
-    return entry.tombstone !== undefined && entry.tags.includes(this.tag);
-  }
-
-  #versionAfter(last: Entry): number {
-    return this.#endsWith(last) ? 0 : last.index;
-  }
-
-  /** The version of a stream that has no entry from `start` up to `through`, the last index of the log. */
-  async #versionBefore(start: number, through: number, options: ConsistencyOptions): Promise<number> {
-    if (start - 1 > through) {
-      const message = `the log ends at index ${through}: load from ${through + 1} or earlier`;
-      throw new SynodError({ reason: "BEYOND_TAIL", message, metadata: { tail: String(through) } });
-    }
-    if (start === 1) return 0;
-    for await (const last of this.read(start - 1, { ...options, limit: 1, reverse: true })) return this.#versionAfter(last);
-    // Entries after `through` were not searched, and may have been trimmed since.
-    return Math.min((await this.#log.bounds(options)).firstIndex - 1, through);
   }
 
   /**

@@ -30,6 +30,7 @@ export {
 export type { DeleteOptions, EventStream, History, StreamAppendOptions } from "./event-stream.js";
 export type { NextOptions } from "./feed.js";
 export type { ListOptions, StreamInfo } from "./listing.js";
+export type { LoadOptions, Matches } from "./load.js";
 export type { AcquireOptions, HeldLock, Lock, LockInfo, LockWatch } from "./lock.js";
 export type { ApplyBatch, Position, ProjectOptions } from "./projection.js";
 export { type Condition, lastIndexIs, type Query, type QueryItem } from "./query.js";
@@ -47,7 +48,7 @@ export type {
   WorkOptions,
 } from "./queues/queue.js";
 export type { Handler } from "./queues/worker.js";
-export type { LoadOptions, Matches, ModeOptions, ReadOptions } from "./read.js";
+export type { ModeOptions, ReadOptions } from "./read.js";
 export type { Leadership, RoleWatch } from "./role.js";
 export type { MissedTicks, Schedule, ScheduleInfo, ScheduleOptions } from "./schedule.js";
 export type { Start, SubscribeOptions, Subscription } from "./subscription.js";

@@ -25,6 +25,8 @@ import {
   SynodError,
   warn,
 } from "./errors.js";
+import { type Position, validatePosition } from "./projection.js";
+import { matches, type OwnedQuery, type Query, validateQuery } from "./query.js";
 import { ATTEMPT_TIMEOUT, retry } from "./retry.js";
 import {
   type ApplyOutcome,
@@ -44,6 +46,16 @@ export { InvalidEntryError, MachineFailedError, type StateMachine } from "./stat
 
 /** The options of `Replica.start`. Only the replica beside the leader saves checkpoints. */
 export interface ReplicaOptions {
+  /**
+   * The entries that are its commands; by default all. Other entries, and their removal, do not concern the replica. It needs
+   * `checkpointName`, and all replicas of that name must have the same query.
+   */
+  query?: Query | undefined;
+  /**
+   * For a machine that stores its state: the last entry that it has applied. The replica continues after that entry, and restores
+   * a checkpoint only if the log no longer has the later ones.
+   */
+  position?: Position | undefined;
   /** The name of its checkpoints: see `Checkpoints.named`. */
   checkpointName?: string | undefined;
   /** Save a checkpoint after this many entries; 10,000 by default. */
@@ -64,6 +76,8 @@ export interface QueryOptions extends RequestOptions {
 
 const REPLICA_OPTIONS = {
   ...REQUEST_OPTIONS,
+  query: validateQuery,
+  position: validatePosition,
   checkpointName: validate.string,
   checkpointEvery: validate.positiveInteger,
   checkpointInterval: validate.positiveDuration,
@@ -87,6 +101,8 @@ export class ResultUnknownError extends SynodError {
 const RETAINED_RESULTS = 1_000;
 /** Milliseconds of applying after which the event loop gets to run timers and I/O. */
 const TIME_SLICE = 10;
+/** Milliseconds after which a replica with a query notes its progress over entries that do not match. */
+const IDLE_INTERVAL = 1_000;
 
 /** A copy of the state that follows the log. */
 export class Replica<M extends StateMachine> implements AsyncDisposable {
@@ -97,6 +113,7 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
   readonly done: Promise<void>;
   readonly #log: Client;
   readonly #machine: M;
+  readonly #query: OwnedQuery | undefined;
   readonly #checkpoints: Checkpoints;
   readonly #checkpointer: Checkpointer;
   /** Aborts with the error that every later call reports. */
@@ -114,10 +131,17 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
   #tailInFlight: Promise<unknown> = Promise.resolve();
   #nextTail: Promise<number> | undefined;
 
-  private constructor(log: Client, machine: M, checkpointEvery: number, checkpointName: string | undefined) {
+  private constructor(
+    log: Client,
+    machine: M,
+    checkpointEvery: number,
+    checkpointName: string | undefined,
+    query: OwnedQuery | undefined,
+  ) {
     if (checkpointEvery === undefined) throw new TypeError("a replica is created by Replica.start");
     this.#log = log;
     this.#machine = machine;
+    this.#query = query;
     this.#checkpoints = checkpointName ? log.checkpoints.named(checkpointName) : log.checkpoints;
     const { signal } = this.#stop;
     const source = {
@@ -145,16 +169,21 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
     if (!(log instanceof Client)) throw validate.wrongType("log", "a Client", log);
     validateMachine(machine, "machine");
     const {
+      query,
+      position,
       checkpointName,
       checkpointEvery = 10_000,
       checkpointInterval = 300_000,
       timeout,
       signal,
     } = validate.options(options, REPLICA_OPTIONS);
+    if (query && !checkpointName) {
+      throw new TypeError("query needs a checkpointName, so that the replica never restores another machine's state");
+    }
     signal?.throwIfAborted();
-    const replica = new Replica(log, machine, checkpointEvery, checkpointName);
+    const replica = new Replica(log, machine, checkpointEvery, checkpointName, query);
     const removeListener = onAbort([signal], (reason) => replica.#stop.abort(reason));
-    const subscription = await replica.#restoreAndSubscribe(timeout).finally(removeListener);
+    const subscription = await replica.#resume(position, timeout).finally(removeListener);
     replica.#stop.signal.throwIfAborted();
     replica.#startedFrom = replica.#applied;
     const tasks = [replica.#follow(subscription), replica.#checkpointer.run(checkpointInterval)];
@@ -167,7 +196,7 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
     return this.#applied;
   }
 
-  /** The index of the checkpoint that it started from; 0 for the initial state. */
+  /** The index of the checkpoint or position that it started from; 0 for the initial state. */
   get startedFrom(): number {
     return this.#startedFrom;
   }
@@ -182,6 +211,12 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
   async propose(command: NewEntry, options?: AppendOptions): Promise<ReturnType<M["apply"]>> {
     const entry = validateEntry(command, "command");
     const checked = validateAppendOptions(options);
+    if (
+      this.#query &&
+      !matches(this.#query, entry.type || checked.type || "", [...(entry.tags ?? []), ...(checked.tags ?? [])])
+    ) {
+      throw new RangeError("the command does not match the replica's query: give it the type or the tags");
+    }
     this.#stop.signal.throwIfAborted();
     checked.signal?.throwIfAborted();
     const deadline = now() + (checked.timeout ?? this.#log.timeout);
@@ -254,7 +289,7 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
   async #sharedTail(signals: Signals, timeout: number): Promise<number> {
     this.#nextTail ??= this.#tailInFlight.then(() => {
       // It ends before an attempt of the caller does, so that the caller learns the member's reason.
-      const tail = this.#log.tail({ timeout: ATTEMPT_TIMEOUT / 2, signal: this.#stop.signal });
+      const tail = this.#readIndex({ timeout: ATTEMPT_TIMEOUT / 2, signal: this.#stop.signal });
       this.#nextTail = undefined;
       this.#tailInFlight = tail.catch(() => undefined);
       return tail;
@@ -267,6 +302,24 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
     return tail;
   }
 
+  /**
+   * The index that a linearizable query waits for. The tail would do, but a subscription reports its progress over entries that
+   * do not match only about once a second.
+   */
+  async #readIndex(options: RequestOptions): Promise<number> {
+    if (this.#query) {
+      const applied = this.#applied;
+      const one = { ...options, query: this.#query, raw: true, limit: 1 };
+      try {
+        if ((await this.#log.read(applied + 1, one).next()).done) return applied;
+        for await (const last of this.#log.read(undefined, { ...one, reverse: true })) return last.index;
+      } catch (error) {
+        if (!(error instanceof CompactedError)) throw error;
+      }
+    }
+    return this.#log.tail(options);
+  }
+
   /** Resolves to false at the deadline. */
   async #waitUntilApplied(index: number, deadline: number, signals: Signals): Promise<boolean> {
     if (this.#applied >= index) return true;
@@ -275,9 +328,56 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
     return waiters.wait(signals, deadline - now());
   }
 
-  #wake(index: number): void {
-    this.#waiters.get(index)?.notify();
-    this.#waiters.delete(index);
+  /** Moves the position, and wakes those who wait for an index up to it. */
+  #advance(index: number): void {
+    const previous = this.#applied;
+    this.#applied = index;
+    const reached = index === previous + 1 ? [index] : [...this.#waiters.keys()].filter((awaited) => awaited <= index);
+    for (const awaited of reached) {
+      this.#waiters.get(awaited)?.notify();
+      this.#waiters.delete(awaited);
+    }
+  }
+
+  #subscribe(options: RequestOptions): Promise<Subscription> {
+    // Every replica must apply the same entries, whenever it reads them.
+    return this.#log.subscribe(this.#applied + 1, { ...options, query: this.#query, raw: true });
+  }
+
+  #ensureCheckpoint(options: RequestOptions): Promise<boolean> {
+    return ensureCheckpoint(this.#checkpoints, this.#applied, () => takeSnapshot(this.#machine, this.#applied), options);
+  }
+
+  /** Continues from the machine's position if it has one and the log has the later entries, or else from a checkpoint. */
+  async #resume(position: Position | undefined, timeout: number | undefined): Promise<Subscription> {
+    if (!position?.index) return this.#restoreAndSubscribe(timeout);
+    const options = { timeout, signal: this.#stop.signal };
+    if (position.logId !== (await this.#log.logId(options))) {
+      throw localError("OTHER_LOG", "the position belongs to another log: start with an empty state, and no position");
+    }
+    this.#applied = position.index;
+    await this.#ensureCheckpoint(options);
+    try {
+      return await this.#subscribe(options);
+    } catch (error) {
+      if (!(error instanceof CompactedError)) throw error;
+      return this.#restoreAndSubscribe(timeout);
+    }
+  }
+
+  /** The matches of the query. Meanwhile the position passes other entries, so that checkpoints do not hold those for ever. */
+  async *#commands(subscription: Subscription): AsyncGenerator<Entry> {
+    for (;;) {
+      try {
+        const { done, value } = await subscription.next({ timeout: IDLE_INTERVAL });
+        if (done) return;
+        yield value;
+      } catch (error) {
+        if (!hasReason(error, "DEADLINE")) throw error;
+        this.#advance(Math.max(this.#applied, subscription.through));
+        this.#checkpointer.saveIfDue();
+      }
+    }
   }
 
   /** Restores the newest checkpoint, and subscribes to the entries after the state. */
@@ -287,8 +387,7 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
     for (;;) {
       try {
         await this.#restore(options);
-        // Every replica must apply the same entries, whenever it reads them.
-        return await this.#log.subscribe(this.#applied + 1, { ...options, raw: true });
+        return await this.#subscribe(options);
       } catch (error) {
         // Newer checkpoints may have replaced this one during its transfer, or allowed a trim past it.
         if (hasReason(error, "NO_CHECKPOINT")) continue;
@@ -300,16 +399,15 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
   }
 
   async #restore(options: RequestOptions): Promise<void> {
-    if (!(await ensureCheckpoint(this.#checkpoints, () => takeSnapshot(this.#machine, 0), options))) return;
+    if (!(await this.#ensureCheckpoint(options))) return;
     const checkpoint = await this.#checkpoints.fetch(undefined, options);
     const { index } = checkpoint;
     const state = await checkpoint.bytes();
     this.#stop.signal.throwIfAborted();
     if (index < this.#applied) return;
     restoreState(this.#machine, index, state);
-    this.#applied = index;
+    this.#advance(index);
     this.#checkpointer.observe(index);
-    for (const awaited of [...this.#waiters.keys()]) if (awaited <= index) this.#wake(awaited);
   }
 
   /** Applies entries until the replica stops, and then rejects. */
@@ -318,7 +416,7 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
     for (let subscription = first; ; subscription = await retry(policy, () => this.#restoreAndSubscribe())) {
       try {
         let sliceEnd = 0;
-        for await (const entry of subscription) {
+        for await (const entry of this.#query ? this.#commands(subscription) : subscription) {
           if (now() > sliceEnd) {
             await setImmediate();
             sliceEnd = now() + TIME_SLICE;
@@ -342,14 +440,13 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
       this.#fail(error);
       throw error;
     }
-    this.#applied = index;
+    this.#advance(index);
     const [oldest] = this.#proposals;
     const expired = Math.min(oldest?.since ?? Infinity, index - RETAINED_RESULTS);
     for (const retained of this.#outcomes.keys()) {
       if (retained > expired) break;
       this.#outcomes.delete(retained);
     }
-    this.#wake(index);
     this.#checkpointer.saveIfDue();
   }
 }

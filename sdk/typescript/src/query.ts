@@ -33,7 +33,7 @@ export interface Condition {
   /** Consider only the entries that are still in the log, instead of failing with `COMPACTED`. */
   retainedOnly?: boolean | undefined;
   /**
-   * The entry at `after` must itself match `failIf`, unless `after` is 0 or has been trimmed. Set it if `after` is a stream's
+   * The entry at `after` must itself match `failIf`, and be no tombstone, unless `after` is 0. Set it if `after` is a stream's
    * version, and not if it is `through`.
    */
   exact?: boolean | undefined;
@@ -101,6 +101,15 @@ export function validateCondition(value: unknown, name: string): OwnedCondition 
   const { failIf, after, retainedOnly = false, exact = false } = validate.fields(value, name, schema);
   if (failIf === undefined || after === undefined) throw new TypeError(`${name} needs failIf and after`);
   return { failIf, after, retainedOnly, exact };
+}
+
+/** Whether the query selects an entry with this type and these tags. */
+export function matches(query: OwnedQuery, type: string, tags: readonly string[]): boolean {
+  const matchesItem = (item: OwnedItem): boolean =>
+    (item.types.length === 0 || item.types.includes(type)) &&
+    item.tags.every((tag) => tags.includes(tag)) &&
+    item.categories.every((category) => tags.some((tag) => tag.startsWith(`${category}:`)));
+  return query === "all" || query.some(matchesItem);
 }
 
 function encodeItem({ types, tags, categories }: OwnedItem): wire.QueryItem {

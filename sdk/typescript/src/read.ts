@@ -1,14 +1,14 @@
 /** Reading a range of the log, page by page. */
-import type { Batcher } from "./batcher.js";
 import type { Channel } from "./connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions } from "./context.js";
 import { decodeEntry, type Entry } from "./entry.js";
 import { CompactedError, outOfOrderError } from "./errors.js";
+import { changedDuringRead, requireStateReads } from "./load.js";
 import { encodeQuery, type Query, validateQuery } from "./query.js";
 import * as validate from "./validate.js";
 import { throwIfAborted } from "./wait.js";
 import { toNumber } from "./wire/codec.js";
-import type { ReadResponse } from "./wire/messages.js";
+import type { ReadRequest, ReadResponse } from "./wire/messages.js";
 
 /** How a read or a subscription treats removed entries. */
 export interface ModeOptions {
@@ -31,20 +31,11 @@ export interface ReadOptions extends ConsistencyOptions, ModeOptions {
   limit?: number | undefined;
   /** Read backwards, the newest entry first. */
   reverse?: boolean | undefined;
-}
-
-/** The options of `Client.load`. The timeout applies to each page. */
-export interface LoadOptions extends ConsistencyOptions {
-  /** The index from which to search; by default 1. */
-  start?: number | undefined;
-}
-
-/** The result of `Client.load`. */
-export interface Matches {
-  /** The matching entries, oldest first. */
-  entries: Entry[];
-  /** The log was searched up to this index. Use it as a condition's `after`. */
-  through: number;
+  /**
+   * Leave out tombstones and expired entries, as `load` does. The read then fails with CompactedError if one of the query's streams
+   * ends or is redacted between two pages.
+   */
+  state?: boolean | undefined;
 }
 
 const READ_OPTIONS = {
@@ -53,8 +44,8 @@ const READ_OPTIONS = {
   query: validateQuery,
   limit: validate.integer,
   reverse: validate.boolean,
+  state: validate.boolean,
 };
-const LOAD_OPTIONS = { ...CONSISTENCY_OPTIONS, start: validate.positiveInteger };
 
 /** Validates the arguments now, and reads when the result is iterated. */
 export function read(channel: Channel, from: unknown, given: unknown): AsyncGenerator<Entry, void, undefined> {
@@ -62,31 +53,23 @@ export function read(channel: Channel, from: unknown, given: unknown): AsyncGene
   return entries(channel, from === undefined ? undefined : validate.integer(from, "from", options.reverse ? 0 : 1), options);
 }
 
-/** All matches from a start to the end of the log. */
-export async function load(batcher: Batcher, query: unknown, given: unknown): Promise<Matches> {
-  const { start = 1, ...options } = validate.options(given, LOAD_OPTIONS);
-  const matches: Matches = { entries: [], through: 0 };
-  const source = entries(batcher.channel, start, { ...options, query: validateQuery(query, "query") }, matches, batcher);
-  for await (const entry of source) matches.entries.push(entry);
-  return matches;
-}
-
-/** Sets `end.through` to the end of the log at the first page. A page may be empty before the end. */
+/** A page may be empty before the end. */
 async function* entries(
   channel: Channel,
   from: number | undefined,
   options: validate.Fields<typeof READ_OPTIONS>,
-  end = { through: 0 },
-  batcher?: Batcher,
 ): AsyncGenerator<Entry, void, undefined> {
   const { context } = channel;
-  const { reverse = false, retainedOnly = false, raw = false, query } = options;
+  const { reverse = false, retainedOnly = false, raw = false, state = false, query } = options;
+  if (state) await requireStateReads(channel, options);
   const allowsGaps = query !== undefined || !raw;
   const signals = [options.signal, context.closed];
   let next = from ?? (reverse ? 0 : 1);
   let remaining = options.limit ?? Infinity;
   /** The end of the log at the first page. */
   let last = Infinity;
+  /** From the previous page. The member then reports a removal that has overtaken this read. */
+  let resumeToken = "";
   while (remaining > 0 && next <= last) {
     const isFirstPage = last === Infinity;
     const limit = Math.min(remaining, reverse ? Infinity : last - next + 1);
@@ -95,8 +78,8 @@ async function* entries(
     let page: ReadResponse;
     try {
       const read = { from: next, limit: limit === Infinity ? 0 : limit, reverse, retainedOnly, raw, consistency };
-      const request = { ...read, query: query ? encodeQuery(query) : null };
-      page = await (batcher ? batcher.page(request, options) : channel.request("Log/Read", request, options));
+      const request: ReadRequest = { ...read, state, resumeToken, query: query ? encodeQuery(query) : null };
+      page = await channel.request("Log/Read", request, options);
     } catch (error) {
       const isSeekingStart = isFirstPage && from === undefined && !reverse;
       if (!(isSeekingStart && error instanceof CompactedError && error.firstIndex > next)) throw error;
@@ -104,7 +87,8 @@ async function* entries(
       continue;
     }
     if (isFirstPage) last = toNumber(page.lastIndex);
-    end.through = last;
+    if (page.reset) throw changedDuringRead();
+    resumeToken = page.resumeToken ?? "";
     const found = (page.entries ?? []).map(decodeEntry);
     if (reverse && (next === 0 || next > last)) next = last;
     context.observeIndex(last);

@@ -4,8 +4,9 @@ import { REQUEST_OPTIONS } from "./context.js";
 import { decodeEntry, type Entry } from "./entry.js";
 import { isReconnectable, outOfOrderError, transportError } from "./errors.js";
 import { Feed, FeedBuffer } from "./feed.js";
+import { requireStateReads, startOfLast } from "./load.js";
 import { encodeQuery, type Query, validateQuery } from "./query.js";
-import { MODE_OPTIONS, type ModeOptions, read } from "./read.js";
+import { MODE_OPTIONS, type ModeOptions } from "./read.js";
 import { MIN_BACKOFF, retry } from "./retry.js";
 import * as validate from "./validate.js";
 import { now, sleep } from "./wait.js";
@@ -15,7 +16,8 @@ import type { SubscribeRequest, SubscribeResponse } from "./wire/messages.js";
 /**
  * Where a subscription starts: at an index; at the `first` retained entry; after everything that was acknowledged before the
  * call (`now`); after the position of a registered consumer; at the first entry with this time or a later one; or with the
- * `last` so many matches, at least 1. Tombstones count.
+ * `last` so many matches, at least 1. With a query, tombstones and expired entries do not count. From an index after 1, it fails
+ * with CompactedError if a later match or tombstone may have been removed.
  */
 export type Start = number | "first" | "now" | { consumer: string } | { time: Date } | { last: number };
 
@@ -26,6 +28,8 @@ type WireStart = Exclude<Start, { last: number }>;
 export interface SubscribeOptions extends ModeOptions {
   /** Deliver only the entries that match. */
   query?: Query | undefined;
+  /** Also deliver the redaction markers of the query's streams, and for an item of only types the tombstones of all streams. */
+  notices?: boolean | undefined;
   /** The index of the last entry, or `tail`: the last one that was acknowledged before the call. By default there is no end. */
   until?: number | "tail" | undefined;
   /** Milliseconds of reconnecting after which the subscription fails. By default there is no limit. */
@@ -58,6 +62,7 @@ const SUBSCRIBE_OPTIONS = {
   ...MODE_OPTIONS,
   query: validateQuery,
   until: validateUntil,
+  notices: validate.boolean,
   giveUpAfter: validate.duration,
 };
 
@@ -91,25 +96,26 @@ export class Subscription extends Feed<Entry> {
 export async function subscribe(channel: Channel, start: unknown, given: unknown): Promise<Subscription> {
   let position = validateStart(start, "start");
   const options = validate.options(given, SUBSCRIBE_OPTIONS);
+  const seen = typeof position === "number" && position > 1 ? position - 1 : null;
+  if (options.notices) await requireStateReads(channel, options);
   if (typeof position === "object" && "last" in position) {
     position = await indexOfLast(channel, position.last, options);
   }
   channel.context.throwIfClosing();
   options.signal?.throwIfAborted();
-  const receiver = new Receiver(channel, position, options);
+  const receiver = new Receiver(channel, position, seen, options);
   await receiver.start();
   return new Subscription(receiver);
 }
 
 /** The index at which the last `limit` matches begin. */
 async function indexOfLast(channel: Channel, limit: number, owned: OwnedOptions): Promise<number> {
-  const { query, raw, retainedOnly, timeout, signal } = owned;
+  const { query = "all", raw = false, retainedOnly = false, timeout, signal } = owned;
   // The tail comes first, so that an entry that is appended meanwhile is not skipped.
-  let start = toNumber((await channel.request("Log/Tail", {}, { timeout, signal })).lastIndex) + 1;
+  const afterTail = toNumber((await channel.request("Log/Tail", {}, { timeout, signal })).lastIndex) + 1;
   // In the subscription's mode, the read ends where the subscription may begin.
-  const options = { query, limit, reverse: true, raw, retainedOnly, timeout, signal };
-  for await (const entry of read(channel, undefined, options)) start = entry.index;
-  return start;
+  const request = { query: encodeQuery(query), raw, retainedOnly, state: query !== "all" && !raw };
+  return (await startOfLast(channel, request, limit, { timeout, signal })) ?? afterTail;
 }
 
 /** Fills the buffer of a subscription. */
@@ -124,13 +130,19 @@ class Receiver {
   /** The time of the start, once the position is an index. Earlier entries are dropped. */
   #notBefore: Date | undefined;
   #until = Infinity;
+  /** With notices the member finds the tail, because only it knows whether markers are still to be appended. */
+  readonly #endsAtMembersTail: boolean;
+  /** What the member needs to report a missed removal: `seen` at first, and then its own token. */
+  #continuation: Pick<SubscribeRequest, "seen" | "resumeToken">;
   #isComplete = false;
   #stream: ResponseStream<SubscribeResponse> | undefined;
 
-  constructor(channel: Channel, start: WireStart, options: OwnedOptions) {
+  constructor(channel: Channel, start: WireStart, seen: number | null, options: OwnedOptions) {
     this.#channel = channel;
     this.#position = start;
     this.#options = options;
+    this.#continuation = { seen };
+    this.#endsAtMembersTail = options.until === "tail" && options.notices === true;
     this.buffer = new FeedBuffer([options.signal, channel.context.closed]);
   }
 
@@ -145,8 +157,11 @@ class Receiver {
     const { signal } = this.buffer;
     const deadline = now() + timeout;
     try {
-      this.#until =
-        until === "tail" ? toNumber((await this.#channel.request("Log/Tail", {}, { timeout, signal })).lastIndex) : until;
+      if (until !== "tail") {
+        this.#until = until;
+      } else if (!this.#endsAtMembersTail) {
+        this.#until = toNumber((await this.#channel.request("Log/Tail", {}, { timeout, signal })).lastIndex);
+      }
       await retry({ deadline, signals: [signal] }, (timeout) => this.#receive(timeout));
     } catch (error) {
       this.buffer.close();
@@ -191,6 +206,7 @@ class Receiver {
       const message = await this.#stream.next([this.buffer.signal], timeout);
       if (message) this.#accept(message);
       this.#isComplete = typeof this.#position === "number" ? this.#position > this.#until : !message && this.#until < Infinity;
+      this.#isComplete ||= !message && this.#endsAtMembersTail;
       if (!message && !this.#isComplete) throw transportError("the member ended the stream");
     } catch (error) {
       this.#closeStream();
@@ -201,9 +217,12 @@ class Receiver {
   }
 
   #openStream(): ResponseStream<SubscribeResponse> {
-    const { query, retainedOnly = false, raw = false } = this.#options;
+    const { query, retainedOnly = false, raw = false, notices = false } = this.#options;
     return this.#channel.serverStream("Log/Subscribe", {
       ...this.#request(),
+      ...this.#continuation,
+      tail: this.#endsAtMembersTail ? {} : null,
+      notices,
       retainedOnly,
       raw,
       query: query ? encodeQuery(query) : null,
@@ -222,6 +241,7 @@ class Receiver {
   #accept(message: SubscribeResponse): void {
     // Entries that are not buffered must not move the position.
     this.buffer.signal.throwIfAborted();
+    if (message.resumeToken) this.#continuation = { resumeToken: message.resumeToken };
     const allowsGaps = this.#options.query !== undefined || !this.#options.raw;
     const entries = (message.entries ?? []).map(decodeEntry);
     let next = this.#position;

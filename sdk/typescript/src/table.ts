@@ -100,8 +100,9 @@ export class Table {
    * Sets the value of a key, and resolves to the row's new version. It is an append, with the same options and errors. `expected`
    * makes it a compare-and-swap; 0 expects that there is no such row.
    */
-  async put(key: string, value: NewEntry, options?: StreamAppendOptions): Promise<number> {
-    return (await this.#stream(key).append(value, options)).lastIndex;
+  async put(key: string, value: NewEntry, options: StreamAppendOptions = {}): Promise<number> {
+    if (!validate.isRecord(options as unknown)) throw validate.wrongType("options", "an object", options);
+    return (await this.#stream(key).append(value, { ...options, table: this.name })).lastIndex;
   }
 
   /** Deletes a row, if it exists: see `EventStream.delete`. It takes `expected`. */

@@ -158,6 +158,7 @@ const formatQueue = ({ config, deadLetters, oldestIndex, ...state }: QueueInfo):
   max_leased: config.maxLeased,
   rate: config.rate,
   on_dead_letter: config.onDeadLetter,
+  run_redacted: config.runRedacted,
 });
 const formatJob = ({ entry, startTime, nextTime, ...rest }: JobInfo): object => ({
   ...rest,
@@ -214,6 +215,7 @@ const queueOptions = (args: Record<string, Unchecked>): object => ({
   rate: args["rate"],
   orderBy: args["order_by"],
   onDeadLetter: args["on_dead_letter"],
+  runRedacted: args["run_redacted"],
 });
 
 /** The expected version and the lock of a write. */
@@ -340,7 +342,8 @@ const handlers: Record<string, Handler> = {
     const claimed = await log.queue(name).claim({ ...options, max, wait: wait_ms });
     for (const job of claimed) jobs.set(job.receipt, job);
     return {
-      jobs: claimed.map(({ entry, attempt, receipt, lease }) => ({
+      jobs: claimed.map(({ entry, attempt, receipt, lease, streamEnded }) => ({
+        stream_ended: streamEnded,
         entry: formatEntry(entry),
         attempt,
         receipt,

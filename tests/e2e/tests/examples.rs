@@ -82,16 +82,21 @@ fn rust_survives_a_deleted_leader() {
 fn python_survives_a_deleted_leader() {
     let test = Test::new("recipe-python");
     test.install_operator();
-    test.apply_example("kv-python");
-    let run = |pod: &str, args: &[&str]| {
-        let exec = ["exec", pod, "-c", "kv-python", "--", "python", "/kv.py"];
-        test.try_kubectl(&[&exec[..], args].concat()).map(|output| output.trim().to_owned())
+    test.apply_example("sqlite");
+    // From within the pod, because kubectl sends a body without its length.
+    let post = "import json, sys, urllib.request as http; \
+                rows = json.load(http.urlopen('http://127.0.0.1:8080', sys.argv[1].encode()))['rows'][1]; \
+                print(*(row[0] for row in rows))";
+    let execute = |pod: &str, sql: String| {
+        let body = format!(r#"[["CREATE TABLE IF NOT EXISTS kv (key, value)"], ["{sql}"]]"#);
+        let output = test.try_kubectl(&["exec", pod, "-c", "sqlite", "--", "python", "-c", post, &body]);
+        output.map(|output| output.trim().to_owned())
     };
     let store = Store {
         test: &test,
-        name: "kv-python",
-        set: &|pod, key, value| run(pod, &["set", key, value]),
-        get: &|pod, key| run(pod, &["get", key]),
+        name: "sqlite",
+        set: &|pod, key, value| execute(pod, format!("INSERT INTO kv VALUES ('{key}', '{value}')")),
+        get: &|pod, key| execute(pod, format!("SELECT value FROM kv WHERE key = '{key}'")),
     };
     store.assert_survives_leader_deletion();
 }

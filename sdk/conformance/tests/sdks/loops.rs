@@ -67,7 +67,8 @@ async fn project(
 ) -> Result<(Vec<u64>, Option<Position>), RequestError> {
     let (mut indexes, mut stored) = (Vec::new(), None);
     let consumer = Some("report".to_owned());
-    let options = ProjectOptions { position, consumer, retained_only, until: Until::Tail };
+    let options =
+        ProjectOptions { position, consumer, retained_only, until: Until::Tail, ..ProjectOptions::default() };
     let apply = |entries: Vec<Entry>, position: Position| {
         assert!(entries.len() <= 500 && entries.iter().all(|entry| entry.index <= position.index));
         indexes.extend(entries.iter().map(|entry| entry.index));

@@ -23,12 +23,12 @@ macro_rules! recipes {
 recipes! {
     jobs: "jobs",
     kv_go: "kv-go",
-    kv_python: "kv-python",
     kv_rust: "kv-rust",
     kv_typescript: "kv-typescript",
     orders: "orders",
     shards: "shards",
     singleton: "singleton",
+    sqlite: "sqlite",
 }
 
 #[tokio::test]

@@ -34,6 +34,7 @@ type queueArguments struct {
 	MaxLeased      *uint32         `json:"max_leased"`
 	Rate           *float64        `json:"rate"`
 	OnDeadLetter   string          `json:"on_dead_letter"`
+	RunRedacted    *bool           `json:"run_redacted"`
 	JobState       synod.JobState  `json:"job_state"`
 	DueMs          *int64          `json:"due_ms"`
 	Cancel         *cancellation   `json:"cancel"`
@@ -63,6 +64,7 @@ func (c call) queueConfig() synod.QueueConfig {
 		Backoff: milliseconds(c.BackoffMs), MaxBackoff: milliseconds(c.MaxBackoffMs),
 		MaxInFlight: c.MaxInFlight, MaxDeadLetters: c.MaxDeadLetters,
 		JobTimeout: milliseconds(c.JobTimeoutMs), MaxLeased: c.MaxLeased, Rate: c.Rate, OnDeadLetter: onDeadLetter[c.OnDeadLetter],
+		RunRedacted: c.RunRedacted,
 	}
 }
 
@@ -94,7 +96,10 @@ func (a *adapter) queueClaim(c call) (any, error) {
 	jobs, err := c.queue().Claim(c.ctx, limit, milliseconds(c.WaitMs))
 	return object{"jobs": listJSON(jobs, func(job synod.Job) object {
 		a.jobs.Store(job.Receipt, job)
-		return object{"entry": entryJSON(job.Entry), "attempt": job.Attempt, "receipt": job.Receipt, "lease_ms": job.Lease.Milliseconds()}
+		return object{
+			"entry": entryJSON(job.Entry), "attempt": job.Attempt, "receipt": job.Receipt, "lease_ms": job.Lease.Milliseconds(),
+			"stream_ended": job.StreamEnded,
+		}
 	})}, err
 }
 
@@ -137,7 +142,7 @@ func queueJSON(info synod.QueueInfo) object {
 		"stalled": info.Stalled, "lease_ms": info.Config.Lease.Milliseconds(), "max_attempts": info.Config.MaxAttempts,
 		"order_by": info.Config.OrderBy, "paused": info.Paused, "scheduled": info.Scheduled, "cancelled": info.Cancelled,
 		"job_timeout_ms": info.Config.JobTimeout.Milliseconds(), "max_leased": info.Config.MaxLeased, "rate": info.Config.Rate,
-		"on_dead_letter": nameOf(onDeadLetter, info.Config.OnDeadLetter),
+		"on_dead_letter": nameOf(onDeadLetter, info.Config.OnDeadLetter), "run_redacted": info.Config.RunRedacted,
 	}
 }
 

@@ -12,10 +12,12 @@ from typing import Any, Generic, TypeVar
 
 from synod import _validate
 from synod._append_request import AppendOptions, AppendRequest, Payload
-from synod._errors import ConditionFailedError
+from synod._errors import CompactedError, NotAppendedError, Reason
 from synod._ordered import Appended
 from synod._reads import Entry
 from synod._retry import Backoff
+from synod._state import Loaded, StateReader, check_start
+from synod.v1 import log_pb2
 
 S = TypeVar("S")
 
@@ -50,10 +52,13 @@ class Snapshot(Generic[S]):
     version: int
     #: The log that the version belongs to.
     log_id: str
+    #: The index of the log at which the state was current; 0 if that was not stored.
+    through: int = 0
 
     def __post_init__(self) -> None:
         _validate.integer("version", self.version)
         _validate.text("log_id", self.log_id)
+        _validate.integer("through", self.through)
 
 
 @dataclass(frozen=True)
@@ -76,22 +81,34 @@ def fold(
     aggregate: Aggregate[S],
     snapshot: Snapshot[S] | None,
     get_log_id: Callable[[], str],
-    load: Callable[[int], tuple[list[Entry], int]],
+    reader: StateReader,
+    reload_if_expired: bool,
 ) -> Snapshot[S]:
-    """The current state of the stream that `load` reads from an index."""
+    """The current state of a stream. An application's snapshot may be the only record of expired entries, so only one
+    that the SDK has made is discarded, with `reload_if_expired`."""
     if not isinstance(aggregate, Aggregate):
         raise _validate.wrong_type("aggregate", "an Aggregate", aggregate)
     if snapshot is not None and not isinstance(snapshot, Snapshot):
         raise _validate.wrong_type("snapshot", "a Snapshot", snapshot)
     log_id = get_log_id()
     if snapshot is not None and snapshot.log_id == log_id and snapshot.version > 0:
-        entries, version = load(snapshot.version)
-        # Its last entry proves that the stream was not deleted, even if the tombstone has been purged.
-        if entries and entries[0].index == snapshot.version:
-            return Snapshot(reduce(aggregate.evolve, entries[1:], snapshot.state), version, log_id)
-    entries, version = load(1)
+        loaded = reader.read_pages(snapshot.version + 1, seen=max(snapshot.through, snapshot.version))
+        if not loaded.reset:
+            check_start(snapshot.version + 1, loaded.through)
+            return _advance(aggregate, snapshot, loaded)
+        if loaded.reset == log_pb2.RESET_EXPIRED and not reload_if_expired:
+            message = (
+                "the stream, or entries that the snapshot lacks, may have expired: fold without the snapshot for the "
+                "state of what remains"
+            )
+            raise CompactedError(Reason.COMPACTED, message)
     initial = aggregate.initial() if callable(aggregate.initial) else aggregate.initial
-    return Snapshot(reduce(aggregate.evolve, entries, initial), version, log_id)
+    return _advance(aggregate, Snapshot(initial, 0, log_id), reader.load())
+
+
+def _advance(aggregate: Aggregate[S], old: Snapshot[S], loaded: Loaded) -> Snapshot[S]:
+    version = loaded.entries[-1].index if loaded.entries else old.version
+    return Snapshot(reduce(aggregate.evolve, loaded.entries, old.state), version, old.log_id, loaded.through)
 
 
 class Attempts(Generic[S]):
@@ -110,8 +127,9 @@ class Attempts(Generic[S]):
             raise _validate.wrong_type("the result of decide", "a list of entries", entries)
         return entries
 
-    def delay(self, conflict: ConditionFailedError) -> float:
+    def delay(self, error: NotAppendedError) -> float:
         """The seconds until the next attempt. Raises the error if there is to be none."""
-        if time.monotonic() >= self._deadline:
-            raise conflict
+        is_conflict = error.reason in (Reason.CONDITION_FAILED, Reason.COMPACTED)
+        if not is_conflict or time.monotonic() >= self._deadline:
+            raise error
         return self._backoff.next()

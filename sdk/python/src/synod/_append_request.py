@@ -67,6 +67,8 @@ class AppendOptions(TypedDict, total=False):
     type: str
     #: Tags to add to every entry.
     tags: Collection[str]
+    #: The table whose rows these are; `Table.put` sets it. The append fails if the default retention would remove them.
+    table: str
     #: Append only if this holds. None is an error, so that a condition is never dropped by accident.
     condition: Condition
     #: Acknowledge these jobs, 1 to 1,000 of one queue, together with the append: both happen, or neither. It fails with
@@ -153,6 +155,9 @@ class AppendRequest:
         self._headers, self._tags = sum(len(copy.headers) for copy in copies), sum(len(copy.tags) for copy in copies)
         self.size = _ENTRY_OVERHEAD * len(copies) + (len(self.key.key) if self.key is not None else 0)
         self._encode(copies, condition)
+        if "table" in options:
+            self.fields["table"] = _validate.text("table", options["table"])
+            self.size += len(options["table"])
 
     def _encode(self, copies: list[_Copy], condition: log_pb2.Condition | None) -> None:
         if condition is not None:
@@ -248,9 +253,9 @@ class _Copy(NamedTuple):
         return log_pb2.NewEntry(**fields, **due)
 
 
-def encode_entry(entry: Payload) -> log_pb2.NewEntry:
+def encode_entry(entry: Payload, options: AppendOptions | None = None) -> log_pb2.NewEntry:
     """The message of a single entry."""
-    return _copies([entry], {})[0].encode()
+    return _copies([entry], options or {})[0].encode()
 
 
 def _copies(entries: Sequence[Payload], options: AppendOptions) -> list[_Copy]:

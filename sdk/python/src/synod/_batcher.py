@@ -32,13 +32,15 @@ class _Load:
 
 def _range_of(request: log_pb2.ReadRequest) -> log_pb2.ReadRange | None:
     """The range of a linearizable load of one stream."""
+    if request.HasField("seen") or request.resume_token:
+        return None
     items = request.query.items
     if request.HasField("consistency") or len(items) != 1 or items[0].types or len(items[0].tags) != 1:
         return None
     tag = items[0].tags[0]
     if not 0 < len(tag.encode()) <= _MAX_TAG_BYTES or tag.endswith("*"):
         return None
-    return log_pb2.ReadRange(stream=tag, **{"from": getattr(request, "from")})
+    return log_pb2.ReadRange(stream=tag, state=request.state, **{"from": getattr(request, "from")})
 
 
 class Batcher:

@@ -8,7 +8,9 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
+from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from synod import _reads, _subscription, _validate
@@ -20,16 +22,17 @@ from synod._checkpoints import Checkpoints
 from synod._connection import Connection
 from synod._consumers import Consumers
 from synod._endpoint import Endpoint, Target
-from synod._errors import ConditionFailedError, Reason, SynodError
+from synod._errors import NotAppendedError
 from synod._listing import StreamInfo, list_streams, list_types
 from synod._locks import Lock, LockInfo, list_locks
 from synod._ordered import Appended
-from synod._projection import Position, Projection
+from synod._projection import Position, Projection, validate_position
 from synod._query import Query
 from synod._queues import Queue, QueueInfo, list_queues
 from synod._reads import Consistency, Entry, Matches
 from synod._role import Leadership, role_changes
 from synod._schedules import Schedule, ScheduleInfo, list_schedules
+from synod._state import StateReader
 from synod._stream import Stream
 from synod._subscription import Last, Start, Subscription, Until
 from synod._tables import Table
@@ -152,6 +155,7 @@ class Client:
         query: Query | None = None,
         retained_only: bool = False,
         raw: bool = False,
+        state: bool = False,
         limit: int | None = None,
         reverse: bool = False,
         consistency: Consistency = "linearizable",
@@ -163,9 +167,21 @@ class Client:
 
         The iterator raises CompactedError if the default retention may have removed a match, unless `retained_only` is
         set. With `raw` it returns the entries as they were appended, also those of deleted streams, and raises
-        CompactedError if any was removed; a remote client needs the permission "raw"."""
+        CompactedError if any was removed; a remote client needs the permission "raw".
+
+        With `state` it leaves out tombstones and expired entries, as `load` does, and raises CompactedError if one of the
+        query's streams ends or is redacted between two pages."""
         return _reads.read(
-            self._connection, start, query, limit, reverse, consistency, timeout, retained_only=retained_only, raw=raw
+            self._connection,
+            start,
+            query,
+            limit,
+            reverse,
+            consistency,
+            timeout,
+            retained_only=retained_only,
+            raw=raw,
+            state=state,
         )
 
     def load(
@@ -174,8 +190,11 @@ class Client:
         """All entries from the index `start` that match `query`, and the index up to which the log was searched. To append
         only if they are still all, pass `condition=Condition(query, after=through)`. `timeout` applies to each page.
 
-        Raises CompactedError if `start` has been trimmed: it never returns a part of the history as the whole."""
-        return _reads.load(self._batcher, query, start, consistency, timeout)
+        Raises CompactedError if `start` has been trimmed: it never returns a part of the history as the whole. A `start`
+        after 1 continues your copy of the earlier matches, so it also raises that if a deletion, a redaction or an expiry may
+        have made the copy out of date. Tombstones and expired entries are left out."""
+        loaded = StateReader(self._batcher, query, consistency, timeout).load(start)
+        return Matches(loaded.entries, loaded.through)
 
     def stream(self, tag: str) -> EventStream:
         """The stream of the entries with this tag. It sends no request: a stream needs no creation."""
@@ -236,6 +255,7 @@ class Client:
         query: Query | None = None,
         retained_only: bool = False,
         raw: bool = False,
+        notices: bool = False,
         consumer: str | None = None,
         until: Until | None = None,
         give_up_after: float | None = None,
@@ -245,13 +265,18 @@ class Client:
         the member has accepted the subscription, within `timeout`; its start and its end, `until`, are then fixed.
 
         With `query` it delivers only matching entries. It reconnects without a limit, or fails after `give_up_after`
-        seconds without a connection. `retained_only` and `raw` are as in `read`."""
+        seconds without a connection. `retained_only` and `raw` are as in `read`.
+
+        From an index after 1, it raises CompactedError if a later match or tombstone may have been removed. With `notices`
+        it also delivers the redaction markers of the query's streams, and for only types the tombstones of all streams."""
         timeout = self._connection.timeout(timeout)
         cursor = _subscription.cursor_of(
-            start, consumer, query, until, give_up_after, retained_only=retained_only, raw=raw
+            start, consumer, query, until, give_up_after, retained_only=retained_only, raw=raw, notices=notices
         )
+        if notices:
+            _reads.require_state_reads(self._connection, timeout)
         if isinstance(start, Last):
-            _subscription.start_with_last(self._connection, cursor, start.count, query, timeout)
+            _subscription.start_with_last(self._connection, cursor, start.count, timeout)
         subscription = Subscription(self._connection, lambda link: _subscription.follow(link, cursor, timeout))
         return subscription._open(timeout)
 
@@ -261,6 +286,8 @@ class Client:
         apply: Callable[[list[Entry], Position], object],
         *,
         position: tuple[str, int] | None = None,
+        reset: Callable[[], object] | None = None,
+        redaction_markers: bool = False,
         consumer: str | None = None,
         retained_only: bool = False,
         until: Until | None = None,
@@ -272,19 +299,27 @@ class Client:
         It registers and advances `consumer`, so that the log keeps entries and tombstones until the projection has them.
         `retained_only` is as in `read`.
 
+        A projection is out of date if it has missed a removal, or gets a redaction marker. It is then rebuilt after a call of
+        `reset`, which must delete its data and its position; without `reset`, it raises CompactedError. Set
+        `redaction_markers` if `apply` handles the markers itself.
+
         It returns at `until`, or about a second after `stop` is set. Once it has started, it waits out outages. It raises the
         error of `apply` or of the subscription. After OTHER_LOG or COMPACTED, rebuild the projection: empty it, and pass no
         position, which also moves the consumer back."""
         check_synchronous("apply", apply)
+        if reset is not None:
+            check_synchronous("reset", reset)
         if stop is not None and not isinstance(stop, threading.Event):
             raise _validate.wrong_type("stop", "a threading.Event", stop)
-        projection = self._open_projection(query, position, consumer, retained_only, until)
-        with projection.subscription:
+        projection = self._open_projection(
+            query, position, consumer, retained_only, until, reset is not None, redaction_markers
+        )
+        with closing(projection):
             while not projection.has_ended and not (stop and stop.is_set()):
                 if (entries := projection.next_batch()) is not None:
-                    result = apply(entries, projection.position)
-                    if inspect.isawaitable(result) or inspect.isgenerator(result):
-                        raise TypeError("apply returned before it did its work: it must be synchronous")
+                    _check_finished("apply", apply(entries, projection.position))
+                if projection.must_reset and reset is not None:
+                    _check_finished("reset", reset())
                 projection.advance_consumer()
 
     def _open_projection(
@@ -294,17 +329,17 @@ class Client:
         consumer: str | None,
         retained_only: bool,
         until: Until | None,
+        can_reset: bool,
+        redaction_markers: bool,
     ) -> Projection:
         if not isinstance(query, Query):
             raise _validate.wrong_type("query", "a Query", query)
-        if position is not None and not (isinstance(position, Sequence) and len(position) == 2):
-            raise _validate.wrong_type("position", "a log id and an index", position)
-        index = 0 if position is None else _validate.integer("the index of position", position[1])
-        log_id = self.log_id()
-        if position is not None and position[0] != log_id:
-            raise SynodError(Reason.OTHER_LOG, "the position belongs to another log: rebuild the projection")
-        subscription = self.subscribe(index + 1, query=query, retained_only=retained_only, until=until)
-        return Projection(subscription, Position(log_id, index), self.consumers, consumer)
+        _validate.flag("redaction_markers", redaction_markers)
+        start = validate_position(position, self.log_id)
+        subscribe = partial(self.subscribe, query=query, retained_only=retained_only, notices=True, until=until)
+        return Projection(
+            subscribe, start, self.consumers, consumer, can_reset=can_reset, redaction_markers=redaction_markers
+        )
 
     def watch_role(self, *, timeout: float | None = None) -> Stream[Leadership]:
         """Whether this member leads, now and at each change: for work that only one replica should do. Returns when the
@@ -381,27 +416,27 @@ class EventStream:
     ) -> History:
         """The stream's entries from the index `start`, and its version.
 
-        A tombstone ends the stream: earlier entries are left out, and the version is 0 until the next append. With a
-        `start` after 1, the tombstone is returned as the first entry, so that you discard the state that you have.
-
-        Raises CompactedError if `start` was trimmed, and BEYOND_TAIL if the log ends before `start - 1`."""
-        entries, through = self._client.load(self.query, start=start, consistency=consistency, timeout=timeout)
-        version = self._version_after(entries[-1]) if entries else self._version_before(start, through, timeout)
-        if ends := [at for at, entry in enumerate(entries) if self._ends_with(entry)]:
-            del entries[: ends[-1] + 1 if start == 1 else ends[-1]]
+        Raises CompactedError as `Client.load` does, and BEYOND_TAIL if the log ends before `start - 1`."""
+        reader = StateReader(self._client._batcher, self.query, consistency, timeout)
+        loaded = reader.load(start)
+        entries = loaded.entries
+        version = entries[-1].index if entries else reader.version_before(start, loaded.through)
         return History(entries, version)
 
     def fold(
         self, aggregate: Aggregate[S], snapshot: Snapshot[S] | None = None, *, timeout: float | None = None
     ) -> Snapshot[S]:
         """The stream's current state. With a snapshot it reads only the entries from that on; one of another log or of a
-        deleted stream is ignored. It fails as `load` does."""
-        return fold(
-            aggregate,
-            snapshot,
-            lambda: self._client.log_id(timeout=timeout),
-            lambda start: self.load(start=start, timeout=timeout),
-        )
+        stream that was deleted or redacted since is ignored. A snapshot keeps the effect of entries that have expired.
+
+        It fails as `load` does, and with CompactedError if the stream, or entries that the snapshot lacks, may have expired."""
+        return self._fold(aggregate, snapshot, timeout, reload_if_expired=False)
+
+    def _fold(
+        self, aggregate: Aggregate[S], snapshot: Snapshot[S] | None, timeout: float | None, reload_if_expired: bool
+    ) -> Snapshot[S]:
+        reader = StateReader(self._client._batcher, self.query, "linearizable", timeout)
+        return fold(aggregate, snapshot, lambda: self._client.log_id(timeout=timeout), reader, reload_if_expired)
 
     def decide(
         self,
@@ -415,34 +450,15 @@ class EventStream:
         another writer comes first, it decides again, so `decide` must have no side effects. After the timeout that is a
         ConditionFailedError. `snapshot` is as in `fold`, and the options are those of an append without a condition."""
         attempts = Attempts(decide, options, self._client._connection.timeout(options.get("timeout")))
+        reload_if_expired = snapshot is None
         while True:
-            snapshot = self.fold(aggregate, snapshot, timeout=options.get("timeout"))
+            snapshot = self._fold(aggregate, snapshot, options.get("timeout"), reload_if_expired)
             if not (entries := attempts.entries(snapshot.state)):
                 return Decision(snapshot, None)
             try:
                 return Decision(snapshot, self.append_many(entries, expected=snapshot.version, **options))
-            except ConditionFailedError as conflict:
-                time.sleep(attempts.delay(conflict))
-
-    def _ends_with(self, entry: Entry) -> bool:
-        return entry.tombstone is not None and self.tag in entry.tags
-
-    def _version_after(self, last: Entry) -> int:
-        return 0 if self._ends_with(last) else last.index
-
-    def _version_before(self, start: int, through: int, timeout: float | None) -> int:
-        """The version of a stream that has no entry from `start` up to `through`, the last index of the log."""
-        if start - 1 > through:
-            message = f"the log ends at index {through}: load from {through + 1} or earlier"
-            raise SynodError(Reason.BEYOND_TAIL, message, metadata={"tail": through})
-        if start == 1:
-            return 0
-        # The client has seen `through`, so a sequential read includes it.
-        with self.read(start - 1, limit=1, reverse=True, consistency="sequential", timeout=timeout) as earlier:
-            if (last := earlier.next()) is not None:
-                return self._version_after(last)
-        # Entries after `through` were not searched, and may have been trimmed since.
-        return min(self._client.bounds(consistency="sequential", timeout=timeout).first_index - 1, through)
+            except NotAppendedError as error:
+                time.sleep(attempts.delay(error))
 
     def append(self, entry: Payload, **options: Unpack[StreamAppendOptions]) -> Appended:
         """Appends an entry to the stream: see `append_many`."""
@@ -473,6 +489,11 @@ class EventStream:
     def subscribe(self, start: Start | None = None, **options: Any) -> Subscription:
         """`Client.subscribe` for this stream."""
         return self._client.subscribe(start, query=self.query, **options)
+
+
+def _check_finished(name: str, result: object) -> None:
+    if inspect.isawaitable(result) or inspect.isgenerator(result):
+        raise TypeError(f"{name} returned before it did its work: it must be synchronous")
 
 
 def _result(future: Future[Appended]) -> Appended:

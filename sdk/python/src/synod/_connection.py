@@ -133,6 +133,8 @@ class Connection:
         self._is_log_id_given = log_id is not None
         #: The highest index that the client has seen. Its sequential reads never show less.
         self.seen = 0
+        #: A member has reported the feature "state-reads".
+        self.has_state_reads = False
         self._lock = threading.Lock()
         self._process = os.getpid()
         self._root = Scope()

@@ -162,11 +162,11 @@ class OutcomeUnknownError(SynodError):
 
 
 class CompactedError(SynodError):
-    """The log does not have these entries any more."""
+    """The log does not have these entries any more, or a removal has made your copy of them out of date."""
 
     @property
     def first_index(self) -> int:
-        """Where the log begins now."""
+        """Where the log begins now; 0 if skipping ahead is no remedy."""
         return self.metadata.get("first_index", 0)
 
     @property

@@ -45,6 +45,8 @@ class Job:
     lease: float
     #: The queue's `job_timeout`: no extension lasts beyond it.
     timeout: float
+    #: One of the entry's streams was deleted or has expired since the append. A stream of that name is now a new one.
+    stream_ended: bool = field(default=False, kw_only=True)
     #: `Queue.work` sets it when the job is cancelled or times out, or its lease is lost or about to expire. The handler
     #: must then stop, because another worker may get the job.
     lease_lost: threading.Event = field(default_factory=threading.Event, repr=False)
@@ -64,7 +66,10 @@ def decode_jobs(connection: Connection, queue: str, response: queues_pb2.ClaimRe
     """The jobs of a response."""
     lease, timeout = (span.ToTimedelta().total_seconds() for span in (response.lease, response.timeout))
     connection.observe(max((job.entry.index for job in response.jobs), default=0))
-    return [Job(queue, decode_entry(job.entry), job.attempt, job.receipt, lease, timeout) for job in response.jobs]
+    return [
+        Job(queue, decode_entry(job.entry), job.attempt, job.receipt, lease, timeout, stream_ended=job.stream_ended)
+        for job in response.jobs
+    ]
 
 
 @dataclass(frozen=True)

@@ -104,6 +104,14 @@ def encode_query(name: str, query: Query) -> log_pb2.Query:
     return log_pb2.Query(items=[log_pb2.QueryItem(types=types, tags=tags) for types, tags in query._items])
 
 
+def matches(query: Query, entry: log_pb2.NewEntry) -> bool:
+    """Whether the query selects this entry."""
+    terms = {*entry.tags, *(f"{tag.partition(':')[0]}:*" for tag in entry.tags if ":" in tag)}
+    return not query._items or any(
+        (not types or entry.type in types) and terms.issuperset(tags) for types, tags in query._items
+    )
+
+
 def decode_query(wire: log_pb2.Query) -> Query:
     """The query of a response."""
     return Query._of(tuple((tuple(item.types), tuple(item.tags)) for item in wire.items))
@@ -119,7 +127,7 @@ class Condition:
     after: int
     #: Consider only the entries that are still in the log, instead of failing with COMPACTED.
     retained_only: bool = False
-    #: The entry at `after` must itself match `fail_if`, unless `after` is 0 or has been trimmed. Set it if `after` is a
+    #: The entry at `after` must itself match `fail_if`, and be no tombstone, unless `after` is 0. Set it if `after` is a
     #: stream's version, and not if it is `through`.
     exact: bool = False
 

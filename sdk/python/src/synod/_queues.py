@@ -52,6 +52,8 @@ class QueueOptions(TypedDict, total=False):
     order_by: str | None
     #: Whether such a group continues after a dead letter, the default, or waits for it.
     on_dead_letter: OnDeadLetter | None
+    #: Whether a job runs, without its payload, after an erasure has redacted its entry. By default it is cancelled.
+    run_redacted: bool | None
     #: How many of each the queue tracks; by default 1,000. They can only be raised.
     max_in_flight: int | None
     max_dead_letters: int | None
@@ -76,6 +78,7 @@ class QueueConfig:
     max_leased: int
     rate: float
     on_dead_letter: OnDeadLetter
+    run_redacted: bool
 
 
 @dataclass(frozen=True)
@@ -342,7 +345,7 @@ def _config(query: log_pb2.Query | None, options: QueueOptions) -> queues_pb2.Qu
     order_by, rate = options.get("order_by"), options.get("rate")
     if rate is not None and (not isinstance(rate, (int, float)) or isinstance(rate, bool)):
         raise _validate.wrong_type("rate", "a number of jobs per second", rate)
-    return queues_pb2.QueueConfig(
+    config = queues_pb2.QueueConfig(
         query=query,
         lease=_validate.duration("lease", options.get("lease")),
         timeout=_validate.duration("job_timeout", options.get("job_timeout")),
@@ -356,6 +359,9 @@ def _config(query: log_pb2.Query | None, options: QueueOptions) -> queues_pb2.Qu
         max_leased=_count("max_leased", options.get("max_leased"), minimum=0),
         rate=rate,
     )
+    if (run_redacted := options.get("run_redacted")) is not None:
+        config.run_redacted = _validate.flag("run_redacted", run_redacted)
+    return config
 
 
 def _count(name: str, value: int | None, minimum: int = 1) -> int | None:
@@ -379,6 +385,7 @@ def _info(wire: queues_pb2.Queue) -> QueueInfo:
         job_timeout=wire.config.timeout.ToTimedelta().total_seconds(),
         max_leased=wire.config.max_leased,
         rate=wire.config.rate,
+        run_redacted=wire.config.run_redacted,
         on_dead_letter=_ON_DEAD_LETTER[wire.config.on_dead_letter],
     )
     return QueueInfo(

@@ -10,16 +10,15 @@ from typing import Any, Literal, NamedTuple
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from synod import _validate
-from synod._batcher import Batcher
 from synod._connection import Connection
 from synod._errors import CompactedError, Reason, SynodError
 from synod._query import Query, encode_query
 from synod._stream import Page, Source, Stream
-from synod.v1 import log_pb2
+from synod.v1 import cluster_pb2, log_pb2
 
 EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 #: Maximum number of entries in a page.
-_PAGE_ENTRIES = 4_096
+PAGE_ENTRIES = 4_096
 
 
 @dataclass(frozen=True)
@@ -36,7 +35,7 @@ class StaleBounded:
 #: "sequential" is what this member has applied, but never less than this client has seen; it works without a leader.
 Consistency = Literal["linearizable", "sequential"] | StaleBounded
 
-#: How an entry ends its stream: by `EventStream.delete`, or because it has exceeded the maxIdle of its retention rule.
+#: How an entry ends its stream: by `EventStream.delete`, or because it has expired by its retention rule.
 Tombstone = Literal["delete", "erase", "idle"]
 _TOMBSTONES: dict[int, Tombstone] = {
     log_pb2.TOMBSTONE_DELETE: "delete",
@@ -71,6 +70,8 @@ class Entry:
     due_time: datetime | None = None
     #: The log has appended it for itself. Only raw reads, and queries for its type, return it.
     system: bool = False
+    #: It reports that an erasure has redacted earlier entries of the stream in `tags`: see `notices` of `Client.subscribe`.
+    redaction_marker: bool = False
 
     @property
     def text(self) -> str:
@@ -102,7 +103,18 @@ def decode_entry(wire: log_pb2.Entry) -> Entry:
     time, due = optional_time(wire, "time"), optional_time(wire, "due_time")
     headers, tags, tombstone = dict(wire.headers), tuple(wire.tags), _TOMBSTONES.get(wire.tombstone)
     return Entry(
-        wire.index, wire.payload, time, headers, wire.type, tags, wire.grant, tombstone, wire.redacted, due, wire.system
+        wire.index,
+        wire.payload,
+        time,
+        headers,
+        wire.type,
+        tags,
+        wire.grant,
+        tombstone,
+        wire.redacted,
+        due,
+        wire.system,
+        wire.redaction_marker,
     )
 
 
@@ -131,11 +143,11 @@ def consistency_of(consistency: Consistency, connection: Connection) -> log_pb2.
     if consistency == "linearizable":
         return None
     if consistency == "sequential":
-        return _sequential(connection.seen)
+        return sequential(connection.seen)
     raise ValueError(f'consistency must be "linearizable", "sequential" or a StaleBounded, not {consistency!r}')
 
 
-def _sequential(at_least: int) -> log_pb2.Consistency:
+def sequential(at_least: int) -> log_pb2.Consistency:
     return log_pb2.Consistency(sequential=log_pb2.Sequential(at_least=at_least))
 
 
@@ -145,6 +157,23 @@ def bounds(connection: Connection, consistency: Consistency, timeout: float | No
     response = connection.request(connection.log.Tail, request, timeout)
     connection.observe(response.last_index)
     return response
+
+
+def require_state_reads(connection: Connection, timeout: float | None) -> None:
+    """Raises if the member is too old to report removals. It would ignore the fields that ask for that."""
+    if connection.has_state_reads:
+        return
+    info = connection.request(connection.cluster.ServerInfo, cluster_pb2.ServerInfoRequest(), timeout)
+    if "state-reads" not in info.features:
+        raise SynodError(
+            Reason.INVALID, "the member lacks the feature state-reads: upgrade the log, or use the SDK of its version"
+        )
+    connection.has_state_reads = True
+
+
+def changed_during_read() -> CompactedError:
+    """The error of a read that cannot obey a reset."""
+    return CompactedError(Reason.COMPACTED, "entries were deleted, redacted or expired during the read: begin it again")
 
 
 def read(
@@ -158,6 +187,7 @@ def read(
     *,
     retained_only: bool,
     raw: bool,
+    state: bool,
 ) -> Stream[Entry]:
     """A lazy read with these options."""
     _validate.optional_integer("start", start, 1)
@@ -166,6 +196,7 @@ def read(
     wire = None if query is None else encode_query("query", query)
     reader = _Reader(connection, wire, consistency, connection.timeout(timeout))
     reader.retained_only, reader.raw = _validate.flag("retained_only", retained_only), _validate.flag("raw", raw)
+    reader.state = _validate.flag("state", state)
     pages = reader.backward if _validate.flag("reverse", reverse) else reader.forward
 
     def source(_: object) -> Source[Entry]:
@@ -173,14 +204,6 @@ def read(
             yield from pages(start, limit)
 
     return Stream(connection, source)
-
-
-def load(batcher: Batcher, query: Query, start: int, consistency: Consistency, timeout: float | None) -> Matches:
-    """All matches from `start` to the end of the log."""
-    connection = batcher.connection
-    reader = _Reader(connection, encode_query("query", query), consistency, connection.timeout(timeout), batcher)
-    pages = list(reader.forward(_validate.integer("start", start, 1), None))
-    return Matches([entry for page in pages for entry in page.items], pages[-1].through)
 
 
 @dataclass
@@ -191,22 +214,28 @@ class _Reader:
     query: log_pb2.Query | None
     consistency: Consistency
     timeout: float
-    #: Set for a load.
-    batcher: Batcher | None = None
     retained_only: bool = False
     raw: bool = False
+    state: bool = False
+    #: From the previous page. The member then reports a removal that has overtaken this read.
+    resume_token: str = ""
 
     @property
     def allows_gaps(self) -> bool:
         return self.query is not None or not self.raw
 
     def _page(self, start: int, limit: int | None, **fields: Any) -> Any:
-        request = log_pb2.ReadRequest(limit=min(limit or 0, _PAGE_ENTRIES), query=self.query, **fields)
+        request = log_pb2.ReadRequest(limit=min(limit or 0, PAGE_ENTRIES), query=self.query, **fields)
         request.retained_only, request.raw = self.retained_only, self.raw
         setattr(request, "from", start)
-        if self.batcher is not None:
-            return self.batcher.page(request, self.timeout)
-        return self.connection.request(self.connection.log.Read, request, self.timeout)
+        request.state, request.resume_token = self.state, self.resume_token
+        if self.state:
+            require_state_reads(self.connection, self.timeout)
+        page = self.connection.request(self.connection.log.Read, request, self.timeout)
+        if page.reset:
+            raise changed_during_read()
+        self.resume_token = page.resume_token
+        return page
 
     def forward(self, start: int | None, limit: int | None) -> Iterator[Page[Entry]]:
         """Pages up to the limit, or to the tail that the first page reports."""
@@ -230,7 +259,7 @@ class _Reader:
             yield Page(entries, is_last, through=min(due - 1, last))
             if is_last:
                 return
-            page = self._page(due, min(limit or last, last - due + 1), consistency=_sequential(last))
+            page = self._page(due, min(limit or last, last - due + 1), consistency=sequential(last))
 
     def backward(self, start: int | None, limit: int | None) -> Iterator[Page[Entry]]:
         """Pages down to the limit, or to the first retained entry."""
@@ -243,4 +272,4 @@ class _Reader:
             yield Page(entries, is_last)
             if is_last:
                 return
-            due, fresh = page.next if allows_gaps else entries[-1].index - 1, _sequential(page.next)
+            due, fresh = page.next if allows_gaps else entries[-1].index - 1, sequential(page.next)

@@ -13,13 +13,15 @@ from synod._errors import AttemptError, transport
 from synod._query import Query, encode_query
 from synod._reads import EPOCH, Entry
 from synod._retry import Backoff
+from synod._state import start_of_last
 from synod._stream import Link, Page, Source, Stream
 from synod.v1 import log_pb2
 
 
 @dataclass(frozen=True)
 class Last:
-    """The start of a subscription with the last `count` matches, at least 1, or all if there are fewer. Tombstones count."""
+    """The start of a subscription with the last `count` matches, at least 1, or all if there are fewer. With a query,
+    tombstones and expired entries do not count."""
 
     count: int
 
@@ -68,10 +70,15 @@ def cursor_of(
     *,
     retained_only: bool = False,
     raw: bool = False,
+    notices: bool = False,
 ) -> Cursor:
     """Validates the options of a subscription."""
     request = _request(start, consumer)
     request.retained_only, request.raw = _validate.flag("retained_only", retained_only), _validate.flag("raw", raw)
+    request.notices = _validate.flag("notices", notices)
+    if notices and until == "tail":
+        # Only the member knows whether markers are still to be appended.
+        request.tail.SetInParent()
     if query is not None:
         request.query.CopyFrom(encode_query("query", query))
     if isinstance(until, str) and until != "tail":
@@ -101,6 +108,8 @@ def _request(start: Start | None, consumer: str | None) -> log_pb2.SubscribeRequ
         raise ValueError(f'start must be an index (int), "first", "now", Last(count) or a datetime, not {start!r}')
     else:
         setattr(request, "from", _validate.integer("start", start, 1))
+        if start > 1:
+            request.seen = start - 1
     return request
 
 
@@ -139,6 +148,10 @@ class Cursor:
             setattr(request, "from", message.caught_up.last_index + 1)
         if allows_gaps and message.through >= max(getattr(request, "from"), 1):
             setattr(request, "from", message.through + 1)
+        if message.resume_token and request.HasField("from"):
+            # After a reconnect, it tells the member which removals had preceded the subscription.
+            request.resume_token = message.resume_token
+            request.ClearField("seen")
         if self.since is not None:
             entries = [entry for entry in entries if entry.time is not None and entry.time >= self.since]
             self.since = None if entries else self.since
@@ -162,7 +175,7 @@ class Cursor:
 
     def last_page(self) -> Page[Entry]:
         """The page for a stream that the member has ended. Raises AttemptError unless the subscription has an end."""
-        if not self.request.HasField("until"):
+        if not self.request.HasField("end"):
             raise transport("the member ended the stream")
         return Page(self.release(), is_last=True, caught_up=self.ends_at_tail, through=self.through)
 
@@ -177,31 +190,20 @@ class Cursor:
         return delay
 
 
-def start_with_last(connection: Connection, cursor: Cursor, count: int, query: Query | None, timeout: float) -> None:
+def start_with_last(connection: Connection, cursor: Cursor, count: int, timeout: float) -> None:
     """Sets the start to the index at which the last `count` matches begin."""
     # The tail comes first, so that an entry that is appended meanwhile is not skipped.
     start, request = _reads.bounds(connection, "linearizable", timeout).last_index + 1, cursor.request
     # In the subscription's mode, the read ends where the subscription may begin.
-    with _reads.read(
-        connection,
-        None,
-        query,
-        count,
-        True,
-        "linearizable",
-        timeout,
-        retained_only=request.retained_only,
-        raw=request.raw,
-    ) as newest:
-        for entry in newest:
-            start = entry.index
-    setattr(request, "from", start)
+    read = log_pb2.ReadRequest(query=request.query, retained_only=request.retained_only, raw=request.raw)
+    read.state = bool(request.query.items) and not request.raw
+    setattr(request, "from", start_of_last(connection, read, count, timeout) or start)
 
 
 def follow(link: Link, cursor: Cursor, timeout: float) -> Source[Entry]:
     """Yields a page for each message."""
     connection = link.connection
-    if cursor.ends_at_tail:
+    if cursor.ends_at_tail and not cursor.request.notices:
         # As an index, the end stays the same after a reconnect.
         with link.scope.entered():
             cursor.request.until = _reads.bounds(connection, "linearizable", timeout).last_index

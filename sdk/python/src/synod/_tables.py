@@ -87,11 +87,14 @@ class Table:
     def put(self, row_key: str, value: Payload, /, **options: Unpack[StreamAppendOptions]) -> int:
         """Sets the value of a key, and returns the row's new version. It is an append, with the same options and errors.
         `expected` makes it a compare-and-swap; 0 expects that there is no such row."""
-        return self._append(value, **self._options(row_key, options)).last_index
+        return self._append(value, **self._put_options(row_key, options)).last_index
 
     def delete(self, row_key: str, /, **options: Unpack[StreamAppendOptions]) -> None:
         """Deletes a row, if it exists: see `EventStream.delete`. It takes `expected`."""
-        self.put(row_key, tombstone(False), **options)
+        self._append(tombstone(False), **self._options(row_key, options))
+
+    def _put_options(self, key: str, options: StreamAppendOptions) -> AppendOptions:
+        return {**self._options(key, options), "table": self.name}
 
     def _options(self, key: str, options: StreamAppendOptions) -> AppendOptions:
         return stream_options(f"{self.name}:{_key(key)}", options)

@@ -19,11 +19,11 @@ import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import closing, suppress
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, Generic, ParamSpec, TypeVar
 
-from synod import _subscription, _validate
+from synod import _reads, _subscription, _validate
 from synod._aggregate import Aggregate, Attempts, Decision, Snapshot
 from synod._aio_subscription import Channels, TaskSubscription
 from synod._append_request import AppendOptions, Payload, StreamAppendOptions, stream_options, tombstone
@@ -33,7 +33,7 @@ from synod._client import Client, EventStream
 from synod._connection import Connection
 from synod._consumers import Consumers
 from synod._endpoint import Endpoint
-from synod._errors import ConditionFailedError, closed
+from synod._errors import NotAppendedError, closed
 from synod._job import Job
 from synod._locks import HeldLock, Lock, LockInfo, LockToken
 from synod._ordered import Appended
@@ -295,14 +295,18 @@ class AsyncEventStream(_Wrapper[EventStream]):
     ) -> Decision[S]:
         """See `synod.EventStream.decide`. The function `decide` is not async."""
         attempts = Attempts(decide, options, self._client._connection.timeout(options.get("timeout")))
+        reload_if_expired = snapshot is None
         while True:
-            snapshot = await self.fold(aggregate, snapshot, timeout=options.get("timeout"))
+            fold = functools.partial(
+                self._blocking._fold, aggregate, snapshot, options.get("timeout"), reload_if_expired
+            )
+            snapshot = await _in_thread(self._connection, fold)
             if not (entries := attempts.entries(snapshot.state)):
                 return Decision(snapshot, None)
             try:
                 return Decision(snapshot, await self.append_many(entries, expected=snapshot.version, **options))
-            except ConditionFailedError as conflict:
-                await asyncio.sleep(attempts.delay(conflict))
+            except NotAppendedError as error:
+                await asyncio.sleep(attempts.delay(error))
 
     def append(self, entry: Payload, **options: Unpack[StreamAppendOptions]) -> Coroutine[Any, Any, Appended]:
         """See `synod.EventStream.append`."""
@@ -489,12 +493,12 @@ class AsyncTable(_Wrapper[Table]):
 
     def put(self, row_key: str, value: Payload, /, **options: Unpack[StreamAppendOptions]) -> Coroutine[Any, Any, int]:
         """See `synod.Table.put`."""
-        future = self._client._blocking._submit("put", [value], self._blocking._options(row_key, options))
+        future = self._client._blocking._submit("put", [value], self._blocking._put_options(row_key, options))
         return _Request(lambda: future.result().last_index, future.add_inline_callback, future.cancel)
 
     def delete(self, row_key: str, /, **options: Unpack[StreamAppendOptions]) -> Coroutine[Any, Any, object]:
         """See `synod.Table.delete`."""
-        return self.put(row_key, tombstone(False), **options)
+        return self._client.append(tombstone(False), **self._blocking._options(row_key, options))
 
     async def watch(self, prefix: str = "", *, timeout: float | None = None) -> AsyncStream[TableUpdate]:
         """See `synod.Table.watch`."""
@@ -548,6 +552,7 @@ class AsyncClient(_Wrapper[Client]):
         query: Query | None = None,
         retained_only: bool = False,
         raw: bool = False,
+        state: bool = False,
         limit: int | None = None,
         reverse: bool = False,
         consistency: Consistency = "linearizable",
@@ -559,6 +564,7 @@ class AsyncClient(_Wrapper[Client]):
             query=query,
             retained_only=retained_only,
             raw=raw,
+            state=state,
             limit=limit,
             reverse=reverse,
             consistency=consistency,
@@ -593,6 +599,7 @@ class AsyncClient(_Wrapper[Client]):
         query: Query | None = None,
         retained_only: bool = False,
         raw: bool = False,
+        notices: bool = False,
         consumer: str | None = None,
         until: Until | None = None,
         give_up_after: float | None = None,
@@ -602,14 +609,14 @@ class AsyncClient(_Wrapper[Client]):
         timeout = self._connection.timeout(timeout)
         deadline = deadline_of(timeout)
         cursor = _subscription.cursor_of(
-            start, consumer, query, until, give_up_after, retained_only=retained_only, raw=raw
+            start, consumer, query, until, give_up_after, retained_only=retained_only, raw=raw, notices=notices
         )
         if isinstance(start, Last):
-            seek = functools.partial(
-                _subscription.start_with_last, self._connection, cursor, start.count, query, timeout
-            )
+            seek = functools.partial(_subscription.start_with_last, self._connection, cursor, start.count, timeout)
             await _in_thread(self._connection, seek)
-        if cursor.ends_at_tail:
+        if notices:
+            await _in_thread(self._connection, lambda: _reads.require_state_reads(self._connection, timeout))
+        elif cursor.ends_at_tail:
             cursor.request.until = await self.tail(timeout=timeout)
         subscription = TaskSubscription(self._connection, self._channels, cursor)
         return await AsyncSubscription(subscription)._open(time_left(deadline))
@@ -620,18 +627,27 @@ class AsyncClient(_Wrapper[Client]):
         apply: Callable[[list[Entry], Position], object],
         *,
         position: tuple[str, int] | None = None,
+        reset: Callable[[], object] | None = None,
+        redaction_markers: bool = False,
         consumer: str | None = None,
         retained_only: bool = False,
         until: Until | None = None,
     ) -> None:
-        """See `synod.Client.project`. `apply` runs on the event loop, and may be async. Cancel the task to stop."""
+        """See `synod.Client.project`. `apply` and `reset` run on the event loop, and may be async. Cancel the task
+        to stop."""
         if not callable(apply):
             raise _validate.wrong_type("apply", "a function", apply)
-        projection = await _awaited(Client._open_projection)(self, query, position, consumer, retained_only, until)
-        with projection.subscription:
+        if reset is not None and not callable(reset):
+            raise _validate.wrong_type("reset", "a function", reset)
+        projection = await _awaited(Client._open_projection)(
+            self, query, position, consumer, retained_only, until, reset is not None, redaction_markers
+        )
+        with closing(projection):
             while not projection.has_ended:
                 entries = await _in_thread(self._connection, projection.next_batch)
                 if entries is not None and inspect.isawaitable(result := apply(entries, projection.position)):
+                    await result
+                if projection.must_reset and reset is not None and inspect.isawaitable(result := reset()):
                     await result
                 await _in_thread(self._connection, projection.advance_consumer)
 

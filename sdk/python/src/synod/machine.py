@@ -26,10 +26,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from synod import _validate
-from synod._append_request import AppendOptions, Payload
+from synod._append_request import AppendOptions, Payload, encode_entry
 from synod._client import Client
 from synod._errors import CompactedError, OutcomeUnknownError, Reason, SynodError, closed
 from synod._ordered import Appended
+from synod._projection import validate_position
+from synod._query import Query, encode_query, matches
 from synod._reads import Entry
 from synod._retry import Backoff
 from synod._role import Leadership
@@ -44,6 +46,8 @@ if TYPE_CHECKING:
 _RETAINED_RESULTS = 1_024
 #: Longest delay of a remote replica before it saves a checkpoint, in seconds.
 _MAX_JITTER = 2.0
+#: Seconds after which a replica with a query notes its progress over entries that do not match.
+_IDLE_INTERVAL = 1.0
 #: Errors after which a replica cannot continue.
 _FATAL = (Reason.OTHER_LOG, Reason.CLOSED, Reason.COMPACTED, Reason.OUT_OF_ORDER)
 
@@ -112,6 +116,12 @@ class Replica(Generic[M]):
     that was restored, pass a machine in its initial state. Different machines on one log, with the same grant or none,
     each need their own `checkpoint_name`: see `synod.Checkpoints.named`.
 
+    With `query`, only its matches are commands: other entries, and their removal, do not concern the replica. It needs a
+    `checkpoint_name`, and all replicas of that name must have the same query.
+
+    A machine that stores its state passes `position`: the log id, and the last entry that it has applied. The replica
+    continues after that entry, and restores a checkpoint only if the log no longer has the later ones.
+
     The replica beside the leader saves a checkpoint every `checkpoint_every` entries, and after `checkpoint_interval`
     seconds if there is a new entry; None turns either off. A remote replica does so if its grant allows it and no other
     replica has. Warnings go to the logger "synod"."""
@@ -121,13 +131,21 @@ class Replica(Generic[M]):
         log: Client,
         machine: M,
         *,
+        query: Query | None = None,
+        position: tuple[str, int] | None = None,
         checkpoint_name: str | None = None,
         checkpoint_every: int | None = 10_000,
         checkpoint_interval: float | None = 300.0,
         timeout: float | None = None,
     ) -> None:
         _validate_machine(log, machine)
-        self._log, self._machine = log, machine
+        if query is not None:
+            encode_query("query", query)
+            if not checkpoint_name:
+                raise ValueError(
+                    "query needs a checkpoint_name, so that the replica never restores another machine's state"
+                )
+        self._log, self._machine, self._query = log, machine, query
         self._checkpoints = log.checkpoints
         if checkpoint_name is not None:
             self._checkpoints = log.checkpoints.named(_validate.text("checkpoint_name", checkpoint_name))
@@ -145,6 +163,8 @@ class Replica(Generic[M]):
         self._users: deque[int] = deque()
         self._tasks = 0
         self._applied = self._checkpoint = 0
+        if position is not None:
+            self._applied = validate_position(position, partial(log.log_id, timeout=timeout)).index
         self._results: dict[int, tuple[Any, InvalidEntryError | None]] = {}
         #: The number of proposals in flight, by the index that was applied when they began, in ascending order.
         self._proposals: Counter[int] = Counter()
@@ -208,6 +228,8 @@ class Replica(Generic[M]):
         """Submits the command. The caller must call the returned function, which waits for the result."""
         deadline = time.monotonic() + self._log._connection.timeout(options.get("timeout"))
         self._operation().check()
+        if self._query is not None and not matches(self._query, encode_entry(command, options)):
+            raise ValueError("the command does not match the replica's query: give it the type or the tags")
         with self._changed:
             began = self._applied
             self._proposals[began] += 1
@@ -272,7 +294,7 @@ class Replica(Generic[M]):
         scope, deadline = self._operation(), time.monotonic() + timeout
         if not local:
             with scope.entered():
-                index = self._log.tail(timeout=timeout)
+                index = self._read_index(timeout)
             with self._changed:
                 if not self._wait_for(scope, lambda: self._applied >= index, deadline):
                     raise SynodError(
@@ -280,6 +302,21 @@ class Replica(Generic[M]):
                     )
         with self._using_machine(scope, deadline):
             return read(self._machine)
+
+    def _read_index(self, timeout: float) -> int:
+        """The index that a linearizable query waits for. The tail would do, but a subscription reports its progress over
+        entries that do not match only about once a second."""
+        if self._query is not None:
+            applied, read_one = (
+                self._applied,
+                partial(self._log.read, query=self._query, raw=True, limit=1, timeout=timeout),
+            )
+            with suppress(CompactedError):
+                if not list(read_one(applied + 1)):
+                    return applied
+                if last := list(read_one(reverse=True)):
+                    return last[0].index
+        return self._log.tail(timeout=timeout)
 
     def _operation(self) -> Scope:
         """The scope of a call that waits for the replica."""
@@ -340,7 +377,7 @@ class Replica(Generic[M]):
     def _start(self, timeout: float) -> None:
         try:
             with self._scope.entered():
-                entries = self._restore_and_subscribe(timeout)
+                entries = self._resume_from_position(timeout) or self._restore_and_subscribe(timeout)
                 self._spawn(partial(self._follow, entries))
                 if self._every is not None or self._interval is not None:
                     self._spawn(partial(self._watch, self._log.watch_role(timeout=timeout)))
@@ -367,48 +404,78 @@ class Replica(Generic[M]):
             self._log._connection.workers.run(run)
             self._tasks += 1
 
+    def _subscribe(self, timeout: float | None) -> Subscription:
+        # Every replica must apply the same entries, whenever it reads them.
+        return self._log.subscribe(self._applied + 1, query=self._query, raw=True, timeout=timeout)
+
+    def _resume_from_position(self, timeout: float) -> Subscription | None:
+        """None if the machine has no position, or the log no longer has the entries after it."""
+        if self._applied == 0:
+            return None
+        try:
+            entries = self._subscribe(timeout)
+        except CompactedError:
+            return None
+        if listed := self._checkpoints.list(timeout=timeout):
+            self._checkpoint = max(checkpoint.index for checkpoint in listed)
+        else:
+            self._save_first_checkpoint(timeout)
+        return entries
+
     def _restore_and_subscribe(self, timeout: float | None) -> Subscription:
         trimmed_after = None
         while True:
-            index, state = self._newest_checkpoint(timeout)
-            if trimmed_after is not None and index <= trimmed_after:
-                raise _trimmed()
-            if index >= self._applied:
-                with self._using_machine(self._scope):
-                    self._call("restore", index, state)
-                    self._applied = self._checkpoint = index
+            self._restore(timeout)
             try:
-                # Every replica must apply the same entries, whenever it reads them.
-                return self._log.subscribe(self._applied + 1, raw=True, timeout=timeout)
-            except CompactedError:
+                return self._subscribe(timeout)
+            except CompactedError as error:
+                if self._applied == trimmed_after:
+                    raise _trimmed() from error
+                # A newer checkpoint may have allowed the trim.
                 trimmed_after = self._applied
 
-    def _newest_checkpoint(self, timeout: float | None) -> tuple[int, bytes]:
-        """The index and the state of the newest checkpoint. If there is none, it saves the initial state at index 0."""
-        checkpoints = self._checkpoints
-        fetched = checkpoints.fetch(timeout=timeout)
-        if fetched is None and self._applied == 0:
-            with self._using_machine(self._scope):
-                state = bytes(self._call("snapshot", 0))
-            try:
-                checkpoints.save(0, state, timeout=timeout)
-            except SynodError as error:
-                if error.reason is Reason.PERMISSION_DENIED:
-                    logger.warning("the log has no checkpoint, so retention may trim needed entries: %s", error)
-                    return 0, state
-                if error.reason not in (Reason.SUPERSEDED, Reason.COMPACTED):
-                    raise
-            # Another replica may have saved its own first.
-            fetched = checkpoints.fetch(timeout=timeout)
+    def _restore(self, timeout: float | None) -> None:
+        """Restores the newest checkpoint, unless the machine is ahead of it."""
+        fetched = self._checkpoints.fetch(timeout=timeout)
         if fetched is None:
-            raise _trimmed()
-        return fetched[0].index, fetched[1]
+            self._save_first_checkpoint(timeout)
+            # Another replica may have saved its own first. Without any, the subscription shows if a command is missing.
+            fetched = self._checkpoints.fetch(timeout=timeout)
+        if fetched is not None and (index := fetched[0].index) >= self._applied:
+            with self._using_machine(self._scope):
+                self._call("restore", index, fetched[1])
+                self._applied = self._checkpoint = index
+
+    def _save_first_checkpoint(self, timeout: float | None) -> None:
+        """The log is not trimmed past its newest checkpoint, but without any, retention alone decides."""
+        with self._using_machine(self._scope):
+            state = bytes(self._call("snapshot", self._applied))
+        try:
+            self._checkpoint = self._checkpoints.save(self._applied, state, timeout=timeout).index
+        except SynodError as error:
+            if error.reason in (Reason.PERMISSION_DENIED, Reason.COMPACTED):
+                logger.warning("the log has no checkpoint, so retention may trim needed entries: %s", error)
+            elif error.reason is not Reason.SUPERSEDED:
+                raise
+
+    def _next_command(self, entries: Subscription) -> Entry | None:
+        """While it waits, the position passes other entries, so that checkpoints do not hold those for ever."""
+        while True:
+            try:
+                return entries.next(timeout=None if self._query is None else _IDLE_INTERVAL)
+            except SynodError as error:
+                if error.reason is not Reason.DEADLINE:
+                    raise
+            if (through := entries.through) > self._applied:
+                with self._using_machine(self._scope):
+                    self._applied = through
+                self._due.set()
 
     def _follow(self, entries: Subscription) -> None:
         while True:
             # A replica that is far behind finds its next entry trimmed, and continues from a newer checkpoint.
             with entries, suppress(CompactedError):
-                for entry in entries:
+                while entry := self._next_command(entries):
                     self._apply(entry)
             entries = self._retry("restore a checkpoint", partial(self._restore_and_subscribe, None))
 
@@ -425,6 +492,7 @@ class Replica(Generic[M]):
             self._scope.sleep(backoff.next())
 
     def _apply(self, entry: Entry) -> None:
+        was_saved = self._applied <= self._checkpoint
         with self._using_machine(self._scope):
             result = invalid = None
             try:
@@ -441,7 +509,7 @@ class Replica(Generic[M]):
                 while len(self._results) > _RETAINED_RESULTS and (first := next(iter(self._results))) <= oldest:
                     del self._results[first]
         behind = entry.index - self._checkpoint
-        if behind == 1 or (self._saves and self._every is not None and behind >= self._every):
+        if was_saved or (self._saves and self._every is not None and behind >= self._every):
             self._due.set()
 
     def _watch(self, roles: Stream[Leadership]) -> None:
@@ -508,6 +576,7 @@ def _validate_machine(log: Client, machine: Machine) -> None:
 
 def _trimmed() -> CompactedError:
     message = (
-        "the log was trimmed without a checkpoint, so the state cannot be rebuilt: restore a backup, or use a new log"
+        "entries were removed without a checkpoint that covers them: if they were not this machine's commands, give the "
+        "replica a query that a retention rule keeps; otherwise restore a backup, or save a checkpoint"
     )
     return CompactedError(Reason.COMPACTED, message)

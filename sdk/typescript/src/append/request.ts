@@ -19,6 +19,8 @@ export interface AppendOptions extends RequestOptions, Due {
   type?: string | undefined;
   /** Tags to add to every entry. */
   tags?: readonly string[] | undefined;
+  /** The table whose rows these are; `Table.put` sets it. The append fails if the default retention would remove them. */
+  table?: string | undefined;
   /** Append only if this holds. `undefined` is an error, so that a condition is never dropped by accident. */
   condition?: Condition;
   /**
@@ -48,6 +50,7 @@ export const APPEND_OPTIONS = {
   ...REQUEST_OPTIONS,
   type: validate.string,
   tags: validate.stringSet,
+  table: validate.string,
   condition: validateCondition,
   ack: validateAck,
   cancel: validateCancellation,
@@ -135,13 +138,14 @@ export function encodeAppend(entries: OwnedEntry[], options: OwnedOptions): Enco
   if (lock) request.lock = { name: lock.name, token: lock.token };
   if (fence !== undefined) request.fence = fence;
   if (key) request.key = { key, mintedAt: mintedAt ?? null };
-  total.size += key?.length ?? 0;
+  if (options.table) request.table = options.table;
+  total.size += (key?.length ?? 0) + (options.table?.length ?? 0);
   return { request, size: total.size, excess: excess(entries.length, total) };
 }
 
 /** Whether an append has entries and nothing but their payloads, so that it cannot make the log reject others in its batch. */
-export function isPlain({ entries, condition, ack, cancel, lock, fence }: AppendRequest): boolean {
-  if (!entries?.length || condition || ack || cancel || lock || fence !== undefined) return false;
+export function isPlain({ entries, condition, ack, cancel, lock, fence, table }: AppendRequest): boolean {
+  if (!entries?.length || condition || ack || cancel || lock || table || fence !== undefined) return false;
   return entries.every(
     ({ headers, type, tags, tombstone, delay, dueTime }) =>
       !type && !tombstone && !delay && !dueTime && !tags?.length && (!headers || Object.keys(headers).length === 0),

@@ -20,6 +20,8 @@ export class Job {
   readonly entry: Entry;
   /** 1 for the first delivery, then one more each. */
   readonly attempt: number;
+  /** Whether one of the entry's streams was deleted or has expired since the append. A stream of that name is now a new one. */
+  readonly streamEnded: boolean;
   /** An opaque fencing token that settles this attempt. It is valid until the job is settled or claimed again. */
   readonly receipt: string;
   /** The length of the lease, in milliseconds. */
@@ -32,10 +34,11 @@ export class Job {
   #isAcked = false;
 
   /** @internal */
-  constructor(queue: string, { entry, attempt, receipt }: wire.Job, lease: number, timeout: number) {
+  constructor(queue: string, { entry, attempt, receipt, streamEnded }: wire.Job, lease: number, timeout: number) {
     this.queue = queue;
     this.entry = decodeEntry(entry ?? {});
     this.attempt = attempt ?? 0;
+    this.streamEnded = streamEnded ?? false;
     this.receipt = receipt ?? "";
     this.lease = lease;
     this.timeout = timeout;

@@ -50,6 +50,8 @@ export interface QueueConfig {
   rate: number;
   /** Whether an ordered group continues after a dead letter, the default, or waits for it. */
   onDeadLetter: "continue" | "block";
+  /** Whether a job runs, without its payload, after an erasure has redacted its entry. By default it is cancelled. */
+  runRedacted: boolean;
 }
 
 /** By their numbers in `synod.v1.OnDeadLetter`. */
@@ -161,6 +163,7 @@ const CONFIG_OPTIONS = {
   maxLeased: countUpTo(2 ** 32 - 1, 0),
   rate: validate.number,
   onDeadLetter: validate.enumeration(ON_DEAD_LETTER),
+  runRedacted: validate.boolean,
 };
 const CREATE_OPTIONS = { ...CONFIG_OPTIONS, after: validate.integer };
 const UPDATE_OPTIONS = { ...CONFIG_OPTIONS, query: validateQuery };
@@ -410,6 +413,7 @@ function decodeQueue(queue: wire.Queue): QueueInfo {
       maxLeased: config.maxLeased ?? 0,
       rate: config.rate ?? 0,
       onDeadLetter: ON_DEAD_LETTER[config.onDeadLetter ?? 0] ?? "continue",
+      runRedacted: config.runRedacted ?? false,
     },
     backlog: toNumber(queue.backlog),
     leased: queue.leased ?? 0,

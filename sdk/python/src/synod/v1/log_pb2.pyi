@@ -18,10 +18,19 @@ class Tombstone(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     TOMBSTONE_DELETE: _ClassVar[Tombstone]
     TOMBSTONE_ERASE: _ClassVar[Tombstone]
     TOMBSTONE_IDLE: _ClassVar[Tombstone]
+
+class Reset(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    RESET_UNSPECIFIED: _ClassVar[Reset]
+    RESET_CHANGED: _ClassVar[Reset]
+    RESET_EXPIRED: _ClassVar[Reset]
 TOMBSTONE_UNSPECIFIED: Tombstone
 TOMBSTONE_DELETE: Tombstone
 TOMBSTONE_ERASE: Tombstone
 TOMBSTONE_IDLE: Tombstone
+RESET_UNSPECIFIED: Reset
+RESET_CHANGED: Reset
+RESET_EXPIRED: Reset
 
 class Consistency(_message.Message):
     __slots__ = ("linearizable", "sequential", "stale_bounded")
@@ -52,13 +61,14 @@ class StaleBounded(_message.Message):
     def __init__(self, max: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., at_least: _Optional[int] = ...) -> None: ...
 
 class AppendRequest(_message.Message):
-    __slots__ = ("entries", "condition", "ack", "cancel", "fence", "lock", "session", "key")
+    __slots__ = ("entries", "condition", "ack", "cancel", "fence", "lock", "table", "session", "key")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     CONDITION_FIELD_NUMBER: _ClassVar[int]
     ACK_FIELD_NUMBER: _ClassVar[int]
     CANCEL_FIELD_NUMBER: _ClassVar[int]
     FENCE_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
+    TABLE_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     entries: _containers.RepeatedCompositeFieldContainer[NewEntry]
@@ -67,9 +77,10 @@ class AppendRequest(_message.Message):
     cancel: Cancellation
     fence: int
     lock: LockToken
+    table: str
     session: SessionCall
     key: IdempotencyKey
-    def __init__(self, entries: _Optional[_Iterable[_Union[NewEntry, _Mapping]]] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., ack: _Optional[_Union[Acknowledgement, _Mapping]] = ..., cancel: _Optional[_Union[Cancellation, _Mapping]] = ..., fence: _Optional[int] = ..., lock: _Optional[_Union[LockToken, _Mapping]] = ..., session: _Optional[_Union[SessionCall, _Mapping]] = ..., key: _Optional[_Union[IdempotencyKey, _Mapping]] = ...) -> None: ...
+    def __init__(self, entries: _Optional[_Iterable[_Union[NewEntry, _Mapping]]] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., ack: _Optional[_Union[Acknowledgement, _Mapping]] = ..., cancel: _Optional[_Union[Cancellation, _Mapping]] = ..., fence: _Optional[int] = ..., lock: _Optional[_Union[LockToken, _Mapping]] = ..., table: _Optional[str] = ..., session: _Optional[_Union[SessionCall, _Mapping]] = ..., key: _Optional[_Union[IdempotencyKey, _Mapping]] = ...) -> None: ...
 
 class NewEntry(_message.Message):
     __slots__ = ("payload", "headers", "type", "tags", "tombstone", "delay", "due_time")
@@ -215,7 +226,7 @@ class AppendStreamResponse(_message.Message):
     def __init__(self, request_id: _Optional[int] = ..., appended: _Optional[_Union[AppendResponse, _Mapping]] = ..., failure: _Optional[_Union[_errors_pb2.Failure, _Mapping]] = ...) -> None: ...
 
 class Entry(_message.Message):
-    __slots__ = ("index", "payload", "time", "headers", "type", "tags", "grant", "tombstone", "redacted", "due_time", "system")
+    __slots__ = ("index", "payload", "time", "headers", "type", "tags", "grant", "tombstone", "redacted", "due_time", "system", "redaction_marker")
     class HeadersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -234,6 +245,7 @@ class Entry(_message.Message):
     REDACTED_FIELD_NUMBER: _ClassVar[int]
     DUE_TIME_FIELD_NUMBER: _ClassVar[int]
     SYSTEM_FIELD_NUMBER: _ClassVar[int]
+    REDACTION_MARKER_FIELD_NUMBER: _ClassVar[int]
     index: int
     payload: bytes
     time: _timestamp_pb2.Timestamp
@@ -245,10 +257,11 @@ class Entry(_message.Message):
     redacted: bool
     due_time: _timestamp_pb2.Timestamp
     system: bool
-    def __init__(self, index: _Optional[int] = ..., payload: _Optional[bytes] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., headers: _Optional[_Mapping[str, str]] = ..., type: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ..., grant: _Optional[str] = ..., tombstone: _Optional[_Union[Tombstone, str]] = ..., redacted: bool = ..., due_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., system: bool = ...) -> None: ...
+    redaction_marker: bool
+    def __init__(self, index: _Optional[int] = ..., payload: _Optional[bytes] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., headers: _Optional[_Mapping[str, str]] = ..., type: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ..., grant: _Optional[str] = ..., tombstone: _Optional[_Union[Tombstone, str]] = ..., redacted: bool = ..., due_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., system: bool = ..., redaction_marker: bool = ...) -> None: ...
 
 class ReadRequest(_message.Message):
-    __slots__ = ("limit", "consistency", "max_bytes", "reverse", "query", "retained_only", "raw")
+    __slots__ = ("limit", "consistency", "max_bytes", "reverse", "query", "retained_only", "raw", "state", "seen", "resume_token")
     FROM_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
@@ -257,6 +270,9 @@ class ReadRequest(_message.Message):
     QUERY_FIELD_NUMBER: _ClassVar[int]
     RETAINED_ONLY_FIELD_NUMBER: _ClassVar[int]
     RAW_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    SEEN_FIELD_NUMBER: _ClassVar[int]
+    RESUME_TOKEN_FIELD_NUMBER: _ClassVar[int]
     limit: int
     consistency: Consistency
     max_bytes: int
@@ -264,7 +280,10 @@ class ReadRequest(_message.Message):
     query: Query
     retained_only: bool
     raw: bool
-    def __init__(self, limit: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ..., max_bytes: _Optional[int] = ..., reverse: bool = ..., query: _Optional[_Union[Query, _Mapping]] = ..., retained_only: bool = ..., raw: bool = ..., **kwargs) -> None: ...
+    state: bool
+    seen: int
+    resume_token: str
+    def __init__(self, limit: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ..., max_bytes: _Optional[int] = ..., reverse: bool = ..., query: _Optional[_Union[Query, _Mapping]] = ..., retained_only: bool = ..., raw: bool = ..., state: bool = ..., seen: _Optional[int] = ..., resume_token: _Optional[str] = ..., **kwargs) -> None: ...
 
 class ReadBatchRequest(_message.Message):
     __slots__ = ("ranges", "consistency")
@@ -275,13 +294,15 @@ class ReadBatchRequest(_message.Message):
     def __init__(self, ranges: _Optional[_Iterable[_Union[ReadRange, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ...) -> None: ...
 
 class ReadRange(_message.Message):
-    __slots__ = ("limit", "stream")
+    __slots__ = ("limit", "stream", "state")
     FROM_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     STREAM_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
     limit: int
     stream: str
-    def __init__(self, limit: _Optional[int] = ..., stream: _Optional[str] = ..., **kwargs) -> None: ...
+    state: bool
+    def __init__(self, limit: _Optional[int] = ..., stream: _Optional[str] = ..., state: bool = ..., **kwargs) -> None: ...
 
 class ReadBatchResponse(_message.Message):
     __slots__ = ("pages",)
@@ -290,21 +311,25 @@ class ReadBatchResponse(_message.Message):
     def __init__(self, pages: _Optional[_Iterable[_Union[ReadResponse, _Mapping]]] = ...) -> None: ...
 
 class ReadResponse(_message.Message):
-    __slots__ = ("entries", "next", "first_index", "last_index", "through")
+    __slots__ = ("entries", "next", "first_index", "last_index", "through", "resume_token", "reset")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     NEXT_FIELD_NUMBER: _ClassVar[int]
     FIRST_INDEX_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
     THROUGH_FIELD_NUMBER: _ClassVar[int]
+    RESUME_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    RESET_FIELD_NUMBER: _ClassVar[int]
     entries: _containers.RepeatedCompositeFieldContainer[Entry]
     next: int
     first_index: int
     last_index: int
     through: int
-    def __init__(self, entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., next: _Optional[int] = ..., first_index: _Optional[int] = ..., last_index: _Optional[int] = ..., through: _Optional[int] = ...) -> None: ...
+    resume_token: str
+    reset: Reset
+    def __init__(self, entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., next: _Optional[int] = ..., first_index: _Optional[int] = ..., last_index: _Optional[int] = ..., through: _Optional[int] = ..., resume_token: _Optional[str] = ..., reset: _Optional[_Union[Reset, str]] = ...) -> None: ...
 
 class SubscribeRequest(_message.Message):
-    __slots__ = ("first_retained", "now", "consumer", "time", "query", "retained_only", "raw", "until", "tail")
+    __slots__ = ("first_retained", "now", "consumer", "time", "query", "retained_only", "raw", "seen", "resume_token", "notices", "until", "tail")
     FROM_FIELD_NUMBER: _ClassVar[int]
     FIRST_RETAINED_FIELD_NUMBER: _ClassVar[int]
     NOW_FIELD_NUMBER: _ClassVar[int]
@@ -313,6 +338,9 @@ class SubscribeRequest(_message.Message):
     QUERY_FIELD_NUMBER: _ClassVar[int]
     RETAINED_ONLY_FIELD_NUMBER: _ClassVar[int]
     RAW_FIELD_NUMBER: _ClassVar[int]
+    SEEN_FIELD_NUMBER: _ClassVar[int]
+    RESUME_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    NOTICES_FIELD_NUMBER: _ClassVar[int]
     UNTIL_FIELD_NUMBER: _ClassVar[int]
     TAIL_FIELD_NUMBER: _ClassVar[int]
     first_retained: FirstRetained
@@ -322,9 +350,12 @@ class SubscribeRequest(_message.Message):
     query: Query
     retained_only: bool
     raw: bool
+    seen: int
+    resume_token: str
+    notices: bool
     until: int
     tail: AtTail
-    def __init__(self, first_retained: _Optional[_Union[FirstRetained, _Mapping]] = ..., now: _Optional[_Union[Now, _Mapping]] = ..., consumer: _Optional[str] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., query: _Optional[_Union[Query, _Mapping]] = ..., retained_only: bool = ..., raw: bool = ..., until: _Optional[int] = ..., tail: _Optional[_Union[AtTail, _Mapping]] = ..., **kwargs) -> None: ...
+    def __init__(self, first_retained: _Optional[_Union[FirstRetained, _Mapping]] = ..., now: _Optional[_Union[Now, _Mapping]] = ..., consumer: _Optional[str] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., query: _Optional[_Union[Query, _Mapping]] = ..., retained_only: bool = ..., raw: bool = ..., seen: _Optional[int] = ..., resume_token: _Optional[str] = ..., notices: bool = ..., until: _Optional[int] = ..., tail: _Optional[_Union[AtTail, _Mapping]] = ..., **kwargs) -> None: ...
 
 class FirstRetained(_message.Message):
     __slots__ = ()
@@ -339,16 +370,18 @@ class AtTail(_message.Message):
     def __init__(self) -> None: ...
 
 class SubscribeResponse(_message.Message):
-    __slots__ = ("entries", "through", "caught_up", "heartbeat")
+    __slots__ = ("entries", "through", "resume_token", "caught_up", "heartbeat")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     THROUGH_FIELD_NUMBER: _ClassVar[int]
+    RESUME_TOKEN_FIELD_NUMBER: _ClassVar[int]
     CAUGHT_UP_FIELD_NUMBER: _ClassVar[int]
     HEARTBEAT_FIELD_NUMBER: _ClassVar[int]
     entries: _containers.RepeatedCompositeFieldContainer[Entry]
     through: int
+    resume_token: str
     caught_up: CaughtUp
     heartbeat: Heartbeat
-    def __init__(self, entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., through: _Optional[int] = ..., caught_up: _Optional[_Union[CaughtUp, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ...) -> None: ...
+    def __init__(self, entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., through: _Optional[int] = ..., resume_token: _Optional[str] = ..., caught_up: _Optional[_Union[CaughtUp, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ...) -> None: ...
 
 class CaughtUp(_message.Message):
     __slots__ = ("last_index",)

@@ -39,7 +39,7 @@ JOB_STATE_BLOCKED: JobState
 JOB_STATE_DEAD: JobState
 
 class QueueConfig(_message.Message):
-    __slots__ = ("query", "lease", "max_attempts", "backoff", "max_backoff", "order_by", "max_in_flight", "max_dead_letters", "timeout", "max_leased", "rate", "on_dead_letter")
+    __slots__ = ("query", "lease", "max_attempts", "backoff", "max_backoff", "order_by", "max_in_flight", "max_dead_letters", "timeout", "max_leased", "rate", "on_dead_letter", "run_redacted")
     QUERY_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
     MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
@@ -52,6 +52,7 @@ class QueueConfig(_message.Message):
     MAX_LEASED_FIELD_NUMBER: _ClassVar[int]
     RATE_FIELD_NUMBER: _ClassVar[int]
     ON_DEAD_LETTER_FIELD_NUMBER: _ClassVar[int]
+    RUN_REDACTED_FIELD_NUMBER: _ClassVar[int]
     query: _log_pb2.Query
     lease: _duration_pb2.Duration
     max_attempts: int
@@ -64,7 +65,8 @@ class QueueConfig(_message.Message):
     max_leased: int
     rate: float
     on_dead_letter: OnDeadLetter
-    def __init__(self, query: _Optional[_Union[_log_pb2.Query, _Mapping]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_attempts: _Optional[int] = ..., backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., order_by: _Optional[str] = ..., max_in_flight: _Optional[int] = ..., max_dead_letters: _Optional[int] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_leased: _Optional[int] = ..., rate: _Optional[float] = ..., on_dead_letter: _Optional[_Union[OnDeadLetter, str]] = ...) -> None: ...
+    run_redacted: bool
+    def __init__(self, query: _Optional[_Union[_log_pb2.Query, _Mapping]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_attempts: _Optional[int] = ..., backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., order_by: _Optional[str] = ..., max_in_flight: _Optional[int] = ..., max_dead_letters: _Optional[int] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_leased: _Optional[int] = ..., rate: _Optional[float] = ..., on_dead_letter: _Optional[_Union[OnDeadLetter, str]] = ..., run_redacted: bool = ...) -> None: ...
 
 class CreateQueueRequest(_message.Message):
     __slots__ = ("name", "config", "after")
@@ -121,14 +123,16 @@ class ClaimResponse(_message.Message):
     def __init__(self, jobs: _Optional[_Iterable[_Union[Job, _Mapping]]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., waited: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Job(_message.Message):
-    __slots__ = ("entry", "attempt", "receipt")
+    __slots__ = ("entry", "attempt", "receipt", "stream_ended")
     ENTRY_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     RECEIPT_FIELD_NUMBER: _ClassVar[int]
+    STREAM_ENDED_FIELD_NUMBER: _ClassVar[int]
     entry: _log_pb2.Entry
     attempt: int
     receipt: str
-    def __init__(self, entry: _Optional[_Union[_log_pb2.Entry, _Mapping]] = ..., attempt: _Optional[int] = ..., receipt: _Optional[str] = ...) -> None: ...
+    stream_ended: bool
+    def __init__(self, entry: _Optional[_Union[_log_pb2.Entry, _Mapping]] = ..., attempt: _Optional[int] = ..., receipt: _Optional[str] = ..., stream_ended: bool = ...) -> None: ...
 
 class SettleRequest(_message.Message):
     __slots__ = ("name", "receipts", "ack", "retry", "extend", "dead_letter", "release")

@@ -1,8 +1,0 @@
-# The store with the SDK, whose wheel is in this folder (README.md).
-FROM python:3.13-slim
-COPY synod_client-*.whl /tmp/
-RUN pip install --no-cache-dir /tmp/synod_client-*.whl
-COPY kv.py /
-USER 65532:65532
-ENTRYPOINT ["python", "/kv.py"]
-CMD ["follow"]

@@ -1,0 +1,8 @@
+# The database with the SDK, whose wheel is in this folder (README.md).
+FROM python:3.13-slim
+COPY synod_client-*.whl /tmp/
+RUN pip install --no-cache-dir /tmp/synod_client-*.whl
+COPY database.py /
+USER 65532:65532
+ENTRYPOINT ["python", "/database.py"]
+CMD ["/data/replica.db", "0.0.0.0", "8080"]

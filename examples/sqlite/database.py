@@ -1,0 +1,170 @@
+"""A replicated SQLite: the log orders the transactions, and each replica runs them on its own file."""
+
+import json
+import signal
+import sqlite3
+import sys
+import threading
+from contextlib import closing
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from urllib.parse import parse_qs, urlsplit
+
+import synod
+from synod.machine import InvalidEntryError, Machine, Replica
+
+#: The log may have any other entries too.
+TRANSACTIONS = synod.Query(types=["sql"])
+#: Their results would differ between the replicas.
+NONDETERMINISTIC_FUNCTIONS = (
+    *("random", "randomblob", "changes", "total_changes", "last_insert_rowid", "sqlite_version", "sqlite_source_id"),
+    *("date", "time", "datetime", "julianday", "unixepoch", "strftime", "timediff"),
+    *("current_date", "current_time", "current_timestamp"),
+)
+READS = {sqlite3.SQLITE_SELECT, sqlite3.SQLITE_READ, sqlite3.SQLITE_FUNCTION, sqlite3.SQLITE_RECURSIVE}
+#: They would end the transaction, or leave state outside the file.
+FORBIDDEN = {sqlite3.SQLITE_TRANSACTION, sqlite3.SQLITE_SAVEPOINT, sqlite3.SQLITE_ATTACH, sqlite3.SQLITE_PRAGMA}
+#: Every replica gets these errors. Another one, such as a full disk, must stop the replica that has it.
+REJECTIONS = {
+    sqlite3.SQLITE_ERROR,
+    sqlite3.SQLITE_CONSTRAINT,
+    sqlite3.SQLITE_MISMATCH,
+    sqlite3.SQLITE_AUTH,
+    sqlite3.SQLITE_TOOBIG,
+}
+
+
+def authorize_read(action, *_):
+    return sqlite3.SQLITE_OK if action in READS else sqlite3.SQLITE_DENY
+
+
+def authorize_write(action, first, second, database, _trigger):
+    is_temporary = action == sqlite3.SQLITE_INSERT and database == "temp"
+    is_denied = action in FORBIDDEN or is_temporary or "synod_position" in (first, second)
+    return sqlite3.SQLITE_DENY if is_denied else sqlite3.SQLITE_OK
+
+
+def reject_call(*_):
+    raise ValueError("the function is not deterministic")
+
+
+def parse_statements(payload):
+    """A transaction is a list of statements. Each is a list of its SQL and its parameters."""
+    try:
+        statements = json.loads(payload)
+    except (ValueError, RecursionError) as error:
+        raise InvalidEntryError(f"not JSON: {error}") from None
+    is_list = isinstance(statements, list)
+    if not is_list or not all(isinstance(one, list) and one and isinstance(one[0], str) for one in statements):
+        raise InvalidEntryError('a transaction is [["SQL", parameter, ...], ...]')
+    return statements
+
+
+class Database(Machine):
+    """A SQLite file that also records its position in the log."""
+
+    def __init__(self, path, log_id):
+        self.log_id, self.time = log_id, None
+        # The replica lets one thread at a time use the machine.
+        self.db = sqlite3.connect(path, isolation_level=None, check_same_thread=False, cached_statements=0)
+        self.db.executescript("""
+            PRAGMA foreign_keys = ON;
+            CREATE TABLE IF NOT EXISTS synod_position (id INTEGER PRIMARY KEY, log_id TEXT, last INTEGER);
+        """)
+        for name in NONDETERMINISTIC_FUNCTIONS:
+            self.db.create_function(name, -1, reject_call)
+        self.db.create_function("transaction_time", 0, lambda: self.time)
+
+    def position(self):
+        return self.db.execute("SELECT log_id, last FROM synod_position").fetchone()
+
+    def apply(self, entry):
+        statements, self.time = parse_statements(entry.payload), entry.time.isoformat()
+        try:
+            # One transaction has the changes and the position, so each entry counts once, wherever the process is killed.
+            with self.db:
+                self.db.execute("BEGIN IMMEDIATE")
+                rows = [self.run(authorize_write, *statement) for statement in statements]
+                self.db.execute("REPLACE INTO synod_position VALUES (1, ?, ?)", (self.log_id, entry.index))
+            return {"rows": rows}
+        except (sqlite3.Error, OverflowError, ValueError) as error:
+            # An error without a code is about a parameter. The low byte is SQLite's primary result code.
+            if getattr(error, "sqlite_errorcode", sqlite3.SQLITE_ERROR) & 0xFF not in REJECTIONS:
+                raise
+            return {"error": str(error)}
+        finally:
+            self.time = None
+
+    def run(self, authorizer, sql, *parameters):
+        self.db.set_authorizer(authorizer)
+        try:
+            return self.db.execute(sql, parameters).fetchall()
+        finally:
+            self.db.set_authorizer(None)
+
+    def snapshot(self):
+        return self.db.serialize()
+
+    def restore(self, state):
+        with closing(sqlite3.connect(":memory:", isolation_level=None)) as checkpoint:
+            checkpoint.deserialize(state)
+            # A log that was restored from a backup has the checkpoints of its predecessor.
+            checkpoint.execute("UPDATE synod_position SET log_id = ?", (self.log_id,))
+            checkpoint.backup(self.db)
+
+
+def open_database(path, log_id):
+    """The file of another log may have transactions that this log lacks, so it is set aside."""
+    database = Database(path, log_id)
+    position = database.position()
+    if position is None or position[0] == log_id:
+        return database
+    database.db.close()
+    Path(path).rename(f"{path}.{position[0]}")
+    return Database(path, log_id)
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        fields = parse_qs(urlsplit(self.path).query, keep_blank_values=True)
+        statement = [fields.get("sql", [""])[0], *fields.get("parameter", [])]
+        self.respond(lambda: {"rows": self.server.replica.query(lambda db: db.run(authorize_read, *statement))})
+
+    def do_POST(self):
+        def propose():
+            payload = self.rfile.read(int(self.headers["Content-Length"] or 0))
+            parse_statements(payload)
+            return self.server.replica.propose(payload, type="sql", key=self.headers["Idempotency-Key"])
+
+        self.respond(propose)
+
+    def respond(self, request):
+        try:
+            result = request()
+            status = 409 if "error" in result else 200
+        except (InvalidEntryError, sqlite3.Error, ValueError) as error:
+            status, result = 400, {"error": str(error)}
+        except synod.SynodError as error:
+            status, result = 503, {"error": str(error)}
+        self.send_response(status)
+        self.send_header("Content-Type", "application/json")
+        self.end_headers()
+        self.wfile.write(json.dumps(result, default=bytes.hex).encode() + b"\n")
+
+
+def main(path, host, port):
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    with synod.Client() as log, ThreadingHTTPServer((host, int(port)), Handler) as server:
+        database = open_database(path, log.log_id())
+        position = database.position()
+        with Replica(log, database, query=TRANSACTIONS, checkpoint_name="sqlite", position=position) as replica:
+            server.replica = replica
+            threading.Thread(target=server.serve_forever, daemon=True).start()
+            print(f"serving on port {server.server_port}", flush=True)
+            replica.wait()  # raises the error that stops the replica
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 4:
+        sys.exit("usage: database.py FILE HOST PORT")
+    main(*sys.argv[1:])

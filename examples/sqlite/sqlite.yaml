@@ -1,0 +1,21 @@
+# A log of three members, and a database beside each.
+apiVersion: synod.dev/v1alpha1
+kind: PaxosCluster
+metadata:
+  name: sqlite
+spec:
+  replicas: 3
+  storage:
+    size: 1Gi
+  retention:
+    rules:
+      - {types: [sql], maxAge: 7d}
+  template:
+    spec:
+      containers:
+        - name: sqlite
+          image: REGISTRY/sqlite:0.2.0
+          volumeMounts:
+            - {name: replica, mountPath: /data}
+      volumes:
+        - {name: replica, emptyDir: {}}

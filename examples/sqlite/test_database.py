@@ -1,0 +1,104 @@
+"""Runs database.py beside the members, as a user does, and kills it and the leader on the way."""
+
+import json
+import os
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+from http.client import HTTPConnection
+from pathlib import Path
+from urllib.parse import urlencode
+
+import pytest
+
+PROGRAM = Path(__file__).parent / "database.py"
+CREATE = ["CREATE TABLE stock (count CHECK (count >= 0))"], ["INSERT INTO stock VALUES (?)", 10]
+TAKE = ["UPDATE stock SET count = count - 1"]
+
+
+class Server:
+    def __init__(self, socket, path):
+        command = [sys.executable, PROGRAM, path, "127.0.0.1", "0"]
+        self.path = path
+        self.process = subprocess.Popen(command, env={**os.environ, "SYNOD_SOCKET": socket}, stdout=subprocess.PIPE)
+        self.port = int(self.process.stdout.readline().split()[-1])
+
+    def request(self, *request):
+        with closing(HTTPConnection("127.0.0.1", self.port, timeout=60)) as connection:
+            connection.request(*request)
+            return json.load(connection.getresponse())
+
+    def execute(self, *statements):
+        return self.request("POST", "/", json.dumps(statements))
+
+    def select(self, sql="SELECT count FROM stock"):
+        return self.request("GET", "/?" + urlencode({"sql": sql})).get("rows")
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+        self.process.stdout.close()
+
+
+@pytest.fixture
+def start(synod_cluster, tmp_path):
+    servers = []
+
+    def start(member=0):
+        servers.append(Server(synod_cluster.sockets[member], tmp_path / f"{member}.db"))
+        return servers[-1]
+
+    yield start
+    for server in servers:
+        server.kill()
+
+
+@pytest.mark.synod(replicas=3)
+def test_a_killed_replica_continues_from_its_file(synod_cluster, synod_log, start):
+    leader = synod_cluster.leader()
+    first, second = start(leader), start((leader + 1) % 3)
+    first.execute(*CREATE)
+    first.execute(TAKE)
+    synod_log.append(json.dumps([TAKE]), type="not-for-the-database")
+    first.kill()
+    synod_cluster.kill(leader)
+    second.execute(TAKE)
+    # The restore of a checkpoint would remove this view.
+    with closing(sqlite3.connect(first.path)) as file:
+        file.execute("CREATE VIEW local AS SELECT 1")
+    synod_cluster.start(leader)
+    first = start(leader)
+    assert first.select() == second.select() == [[8]]
+    assert first.select("SELECT * FROM local") == [[1]]
+
+
+def test_a_rejected_transaction_changes_nothing(start):
+    server = start()
+    server.execute(*CREATE, ["CREATE TABLE stamped (time DEFAULT CURRENT_TIMESTAMP)"])
+    for statement in [
+        ["UPDATE stock SET count = -1"],
+        ["UPDATE OR ROLLBACK stock SET count = -1"],
+        ["UPDATE stock SET count = abs(random())"],
+        ["INSERT INTO stamped DEFAULT VALUES"],
+        ["DELETE FROM synod_position"],
+        ["CREATE TEMP TABLE lost (x)"],
+        ["COMMIT"],
+        ["SELECT ?", 2**70],
+        ["SELECT ?", {}],
+        [],
+    ]:
+        assert "error" in server.execute(TAKE, statement), statement
+    assert server.select("DELETE FROM stock") is None
+    assert server.select() == [[10]]
+    assert server.execute(["SELECT transaction_time() > '2020'"]) == {"rows": [[[1]]]}
+
+
+def test_a_restored_log_gets_a_new_file(synod_cluster, start):
+    server = start()
+    server.execute(*CREATE)
+    synod_cluster.backup()
+    server.execute(TAKE)
+    synod_cluster.restore()
+    assert server.process.wait(60) == 1
+    assert start().select() == [[10]]

@@ -1,0 +1,168 @@
+package synod
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"strconv"
+
+	"synod.dev/sdk/go/synodpb"
+)
+
+// A state read returns what streams are now. The member decides whether a copy is still valid, and the reader obeys its resets.
+
+// readAttempts is how often a read begins before it gives up on streams that keep changing.
+const readAttempts = 8
+
+// matches are all entries that match a query, after the index before and up to the index through.
+type matches struct {
+	entries         []Entry
+	before, through uint64
+	// firstIndex is the lowest index from which the query can be read.
+	firstIndex uint64
+	// If reset is set, the earlier pages or the caller's copy are out of date, and the other fields are empty.
+	reset synodpb.Reset
+}
+
+// checkStart fails if the caller's copy cannot be from this log, which ends before it.
+func (m matches) checkStart() error {
+	if m.before <= m.through {
+		return nil
+	}
+	err := local(ErrBeyondTail, "the log ends at index %d: load from %d or earlier", m.through, m.through+1)
+	err.Tail, err.Metadata["tail"] = m.through, strconv.FormatUint(m.through, 10)
+	return err
+}
+
+// requireStateReads fails if the member is too old to report removals. It would ignore the fields that ask for that.
+func (c *Client) requireStateReads(ctx context.Context) error {
+	if c.hasStateReads.Load() {
+		return nil
+	}
+	info, err := retry(ctx, c, c.cluster.ServerInfo, &synodpb.ServerInfoRequest{})
+	if err != nil {
+		return err
+	}
+	if !slices.Contains(info.GetFeatures(), "state-reads") {
+		return local(ErrInvalid, "the member lacks the feature state-reads: upgrade the log, or use the SDK of its version")
+	}
+	c.hasStateReads.Store(true)
+	return nil
+}
+
+func changedDuringRead() *Error {
+	return local(ErrCompacted, "entries were deleted, redacted or expired during the read: begin it again")
+}
+
+func loadOptions(ctx context.Context, query Query, options ...ReadOption) (readOptions, error) {
+	set := readOptions{start: new(FromIndex(1)), limit: math.MaxUint64, queries: []Query{query}}
+	if err := cmp.Or(validContext(ctx), set.apply(options)); err != nil {
+		return set, err
+	}
+	if set.reverse || set.mode != 0 || set.limit != math.MaxUint64 || set.start.kind != fromIndex {
+		return set, invalid("the options of Load are a Consistency and FromIndex: use Read for a part of the entries")
+	}
+	// The whole log is no stream, and has no state.
+	set.state = !query.all
+	return set, nil
+}
+
+// load begins again after a reset, unless the caller has the earlier matches.
+func (c *Client) load(ctx context.Context, query Query, options []ReadOption) (matches, error) {
+	set, err := loadOptions(ctx, query, options...)
+	if err != nil {
+		return matches{}, err
+	}
+	var seen *uint64
+	if set.start.index > 1 {
+		seen = new(set.start.index - 1)
+	}
+	for range readAttempts {
+		found, err := c.readState(ctx, set, seen)
+		if err != nil || found.reset == 0 {
+			return found, err
+		}
+		if seen != nil {
+			return matches{}, local(ErrCompacted, "entries may have been deleted, redacted or expired since the start of this "+
+				"load: discard your copy, and load from index 1")
+		}
+	}
+	return matches{}, changedDuringRead()
+}
+
+// readState reads all pages once. seen is the index at which the caller's copy of the earlier matches was current.
+func (c *Client) readState(ctx context.Context, set readOptions, seen *uint64) (matches, error) {
+	if err := c.requireStateReads(ctx); err != nil {
+		return matches{}, err
+	}
+	found, request := matches{before: set.start.index - 1}, set.request(set.start.index, c.wire(set.consistency))
+	request.Seen = seen
+	for {
+		page, err := c.batcher.readPage(ctx, request)
+		if err != nil {
+			return matches{}, err
+		}
+		c.NotBefore(page.GetLastIndex())
+		if page.GetReset_() != 0 {
+			return matches{reset: page.GetReset_()}, nil
+		}
+		if err := checkOrder(page.entries, request.From); err != nil {
+			return matches{}, err
+		}
+		if found.entries == nil && len(page.entries) > 0 {
+			found.entries = page.entries
+		} else {
+			found.entries = append(found.entries, page.entries...)
+		}
+		if page.GetNext() > page.GetLastIndex() {
+			found.through, found.firstIndex = page.GetThrough(), page.GetFirstIndex()
+			return found, nil
+		}
+		request = set.request(page.GetNext(), atLeast(page.GetLastIndex()))
+		request.ResumeToken = page.GetResumeToken()
+	}
+}
+
+// checkOrder keeps a duplicate, which would be a bug of the member, from reaching the application.
+func checkOrder(entries []Entry, due uint64) error {
+	for at := range entries {
+		if entries[at].Index < due {
+			return outOfOrder(entries[at].Index, due)
+		}
+		due = entries[at].Index + 1
+	}
+	return nil
+}
+
+// startOfLast returns the index of the oldest of the last count matches up to from, where 0 is the tail; 0 if there is none.
+func (c *Client) startOfLast(ctx context.Context, set readOptions, from, count uint64) (uint64, error) {
+	if set.state {
+		if err := c.requireStateReads(ctx); err != nil {
+			return 0, err
+		}
+	}
+	for range readAttempts {
+		set.reverse, set.limit = true, count
+		request, oldest := set.request(from, c.wire(set.consistency)), uint64(0)
+		for {
+			page, err := c.readPage(ctx, request)
+			if err != nil {
+				return 0, err
+			}
+			c.NotBefore(page.GetLastIndex())
+			if page.GetReset_() != 0 {
+				break
+			}
+			if found := len(page.entries); found > 0 {
+				oldest, set.limit = page.entries[found-1].Index, set.limit-uint64(found)
+			}
+			if set.limit == 0 || page.GetNext() == 0 {
+				return oldest, nil
+			}
+			request = set.request(page.GetNext(), atLeast(page.GetLastIndex()))
+			request.ResumeToken = page.GetResumeToken()
+		}
+	}
+	return 0, changedDuringRead()
+}

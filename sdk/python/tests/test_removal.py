@@ -1,0 +1,132 @@
+"""Copies that a deletion, a redaction or an expiry makes out of date, and replicas that share their log."""
+
+import asyncio
+import subprocess
+from dataclasses import replace
+
+import pytest
+
+from synod import Aggregate, CompactedError, Last, Query, SynodError
+from synod.aio import AsyncClient
+from synod.machine import Machine, Replica
+from synod.v1 import cluster_pb2
+
+pytestmark = pytest.mark.synod
+TEXTS = Aggregate("", lambda state, entry: state + entry.text)
+ORDERS = Query(categories=["order"])
+
+
+def purge(cluster):
+    subprocess.run([cluster.program, "purge", "--data-dir", cluster.directory / "dev-0"], check=True, timeout=60)
+
+
+def test_a_load_begins_again_after_a_deletion_between_its_pages(synod_log, monkeypatch):
+    stream, read_page = synod_log.stream("a"), synod_log._batcher.page
+    stream.append_many(["x"] * 2000)
+
+    def delete_before_the_second_page(request, timeout):
+        if getattr(request, "from") > 1:
+            stream.delete()
+            stream.append("new")
+        return read_page(request, timeout)
+
+    monkeypatch.setattr(synod_log._batcher, "page", delete_before_the_second_page)
+    assert stream.fold(TEXTS).state == "new"
+
+
+def test_an_old_member_is_reported(synod_log, monkeypatch):
+    monkeypatch.setattr(synod_log._connection, "request", lambda *_: cluster_pb2.ServerInfoResponse())
+    with pytest.raises(SynodError, match="lacks the feature state-reads"):
+        synod_log.stream("a").load()
+
+
+@pytest.mark.synod(retention={"rules": [{"category": "cart", "maxIdle": "1h"}]})
+def test_a_snapshot_learns_of_a_redaction_and_of_an_expiry(synod_cluster, synod_log):
+    cart = synod_log.stream("cart:1")
+    cart.append("address", tags=["user:1"])
+    snapshot, notices = cart.fold(TEXTS), cart.subscribe(2, notices=True)
+    synod_log.stream("user:1").delete(erase=True)
+    assert notices.next(timeout=60).redaction_marker
+    snapshot = cart.fold(TEXTS, snapshot)
+    assert snapshot.state == ""
+    assert cart.fold(TEXTS, replace(snapshot, state="kept")).state == "kept"
+    synod_cluster.advance_time(7200)
+    synod_cluster.advance_time(7200)
+    assert notices.next(timeout=60).tombstone == "idle"
+    with pytest.raises(CompactedError, match="expired"):
+        cart.fold(TEXTS, snapshot)
+
+
+def test_tombstones_are_not_among_the_last_entries(synod_log):
+    synod_log.stream("order:1").append("kept")
+    synod_log.stream("order:2").delete()
+    assert synod_log.subscribe(Last(1), query=ORDERS).next(timeout=60).text == "kept"
+
+
+@pytest.mark.parametrize("uses_asyncio", [False, True])
+def test_a_projection_that_is_out_of_date_fails_or_is_rebuilt(synod_cluster, synod_log, uses_asyncio):
+    async def project_on_loop(*arguments, **options):
+        async with AsyncClient() as log:
+            await log.project(*arguments, **options)
+
+    def project(can_reset=False, **options):
+        calls = []
+        options.update(
+            position=(synod_log.log_id(), 1), until="tail", reset=(lambda: calls.append("reset")) if can_reset else None
+        )
+
+        def apply(entries, _):
+            calls.extend("marker" if entry.redaction_marker else entry.text for entry in entries)
+
+        if uses_asyncio:
+            asyncio.run(project_on_loop(ORDERS, apply, **options))
+        else:
+            synod_log.project(ORDERS, apply, **options)
+        return calls
+
+    synod_log.append("address", tags=["order:1", "user:1"])
+    synod_log.stream("user:1").delete(erase=True)
+    assert project(redaction_markers=True) == ["marker"]
+    with pytest.raises(CompactedError, match="redacted"):
+        project()
+    assert project(can_reset=True) == ["reset", ""]
+    synod_log.stream("order:1").delete()
+    purge(synod_cluster)
+    with pytest.raises(CompactedError):
+        project(redaction_markers=True)
+    assert project(can_reset=True) == ["reset"]
+
+
+class Counter(Machine):
+    def __init__(self, count=0):
+        self.count = count
+
+    def apply(self, entry):
+        self.count += 1
+        return self.count
+
+    def snapshot(self):
+        return b"%d" % self.count
+
+    def restore(self, state):
+        self.count = int(state)
+
+
+def test_a_replica_follows_a_query_from_its_own_position(synod_cluster, synod_log):
+    synod_log.stream("other:1").append("")
+    synod_log.stream("other:1").delete()
+    purge(synod_cluster)
+    options = {"query": Query(types=["add"]), "checkpoint_name": "counter"}
+    with Replica(synod_log, Counter(), **options) as replica:
+        assert replica.propose("", type="add") == 1
+        position = synod_log.log_id(), replica.applied
+        with pytest.raises(ValueError, match="does not match"):
+            replica.propose("")
+    for kind in ("other", "add", "other"):
+        last = synod_log.append("", type=kind).last_index
+    with Replica(synod_log, Counter(100), position=position, **options) as replica:
+        assert replica.query(lambda counter: counter.count) == 101
+        with replica._changed:
+            assert replica._changed.wait_for(lambda: replica.applied == last, 60)
+    with pytest.raises(SynodError, match="OTHER_LOG"):
+        Replica(synod_log, Counter(), position=("other", 1), **options)
