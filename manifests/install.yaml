@@ -706,6 +706,10 @@ spec:
                       minimum: 0.001
                       nullable: true
                       type: number
+                    runRedacted:
+                      description: Whether a job runs, without its payload, after an erasure has redacted its entry. By default it is cancelled.
+                      nullable: true
+                      type: boolean
                     tags:
                       description: A job has all of these tags; `order:*` stands for a category. A change applies to the entries that are appended later.
                       items:

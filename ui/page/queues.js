@@ -99,6 +99,7 @@ function settingsPanel(queue) {
     ["Jobs", queue.query.length ? queue.query.map(item) : "All entries"],
     ["Lease", duration(queue.lease_ms / 1000)],
     ["Attempts", count(queue.max_attempts)],
+    ["Redacted jobs", queue.run_redacted ? "run without their payload" : "are cancelled"],
     ["Backoff", `${duration(queue.backoff_ms / 1000)} to ${duration(queue.max_backoff_ms / 1000)}`],
     ["Ordered by", queue.order_by ? printable(queue.order_by) : "Nothing"],
     ["In flight", `at most ${count(queue.max_in_flight)}`],

@@ -16,6 +16,7 @@ mod damaged_rows;
 mod deletion;
 mod dialling;
 mod duplicate_identity;
+mod expiry;
 mod full_disk;
 mod guides;
 mod history;

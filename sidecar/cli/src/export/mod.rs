@@ -15,7 +15,7 @@ use dataset::{Dataset, Extent, Report};
 use futures::TryStreamExt;
 use std::path::PathBuf;
 use synod_archive::{BranchId, Location, Repository};
-use synod_client::{Consistency, ReadOptions};
+use synod_client::{Client, Consistency, ReadOptions, Start};
 
 const EXAMPLES: &str = "Examples:
   synod export --format parquet --to s3://lake/shop
@@ -51,6 +51,9 @@ pub(crate) struct Options {
     /// The branch, if the archive has forked; `backup list` shows them.
     #[arg(long, value_name = "ID", requires = "archive")]
     branch: Option<BranchId>,
+    /// Export the entries that remain, also if a history file is lost and no administrator has accepted that.
+    #[arg(long, requires = "to")]
+    retained_only: bool,
     /// The summary: text for people, json for programs.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     output: Format,
@@ -115,7 +118,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
             let source = options.store.open(url)?.select(options.member.socket.log_id()).await?;
             archive::export(&source.with_branch(options.branch), to, file_bytes).await?
         }
-        None => export_running_log(&options.member, to, file_bytes).await?,
+        None => export_running_log(&options.member, to, file_bytes, options.retained_only).await?,
     };
     let Report { entries, files, last_index, .. } = report;
     match options.output {
@@ -126,7 +129,12 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     }
 }
 
-async fn export_running_log(member: &Member, to: Repository, file_bytes: u64) -> anyhow::Result<Report> {
+async fn export_running_log(
+    member: &Member,
+    to: Repository,
+    file_bytes: u64,
+    retained_only: bool,
+) -> anyhow::Result<Report> {
     let client = member.client()?;
     // This binds the client, so a restore during the export fails it.
     let log = client.log_id().await.map_err(|error| member.explain(error))?.parse()?;
@@ -134,11 +142,22 @@ async fn export_running_log(member: &Member, to: Repository, file_bytes: u64) ->
     let extent = Extent { log, first: bounds.first_index, last: bounds.last_index };
     let mut dataset = Dataset::open(to, extent, file_bytes).await?;
     if dataset.exported() < extent.last {
-        let options = ReadOptions { retained_only: true, ..ReadOptions::default() };
+        // An export accepts the gaps of retention, but not those of a lost file.
+        let has_gaps = dataset.exported() + 1 < extent.first;
+        if has_gaps && !retained_only {
+            check_no_loss(&client).await?;
+        }
+        let options = ReadOptions { retained_only: retained_only || has_gaps, ..ReadOptions::default() };
         let mut entries = std::pin::pin!(client.read(dataset.exported() + 1, options));
         while let Some(entry) = entries.try_next().await?.filter(|entry| entry.index <= extent.last) {
             dataset.push(&entry).await?;
         }
     }
     dataset.finish().await
+}
+
+/// A subscription from the first retained entry accepts every gap except a loss.
+async fn check_no_loss(client: &Client) -> anyhow::Result<()> {
+    client.subscribe(Start::First).await.context("the export would be incomplete without --retained-only")?;
+    Ok(())
 }

@@ -54,7 +54,7 @@ impl Handler {
     async fn execute(&self, job: &Job) -> anyhow::Result<ExitStatus> {
         let mut command = child::command(&self.options.command, &job.entry, &self.log_id)?;
         command.env("SYNOD_JOB_ATTEMPT", job.attempt.to_string());
-        command.env("SYNOD_JOB_STREAM_ENDED", job.stream_ended.to_string());
+        command.env("SYNOD_JOB_STREAM_ENDED", if job.stream_ended { "true" } else { "" });
         let Some(format) = self.options.output else {
             return self.watchdog.run(command, &job.entry.payload).await;
         };

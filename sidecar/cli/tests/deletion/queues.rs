@@ -5,7 +5,7 @@ use crate::common::TIMEOUT;
 use crate::streams::{claim_one, complete, rejection};
 
 #[tokio::test]
-async fn jobs_of_a_deleted_stream_are_dropped() {
+async fn jobs_of_a_deleted_stream_are_cancelled() {
     let (cluster, client) = start(1).await;
     for tags in
         [&["mail:1"][..], &["mail:1"], &["mail:1"], &["mail:2", "user:7"], &["mail:1", "audit"], &["mail:3"]]

@@ -16,6 +16,7 @@ mod consumers;
 mod coordination;
 mod openapi;
 mod property;
+mod removal;
 mod streams;
 
 /// curl's options for the two protocols.

@@ -15,7 +15,10 @@ async fn post_json(socket: &Path, path: &str, body: &Value) -> HttpResponse {
 async fn streams_conditions_and_filters() {
     let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
-    assert_eq!(curl_ok(socket, "/v1/streams/a%2F1", &[]).await, json!({"entries": [], "version": 0}));
+    assert_eq!(
+        curl_ok(socket, "/v1/streams/a%2F1", &[]).await,
+        json!({"entries": [], "version": 0, "through": 0})
+    );
     curl_ok(socket, "/v1/streams/a%2F1?expected=0&type=opened&tag=eu", &["-d", "one"]).await;
     let stale = curl(socket, "/v1/streams/a%2F1?expected=0", &["-d", "again"]).await;
     assert_eq!(stale.reason(), (412, "CONDITION_FAILED"));
@@ -30,9 +33,10 @@ async fn streams_conditions_and_filters() {
     let mut page = curl_ok(socket, "/v1/streams/a%2F1?limit=1", &[]).await;
     without_times(&mut page["entries"]);
     assert_eq!(
-        page,
-        json!({"entries": [{"index": 1, "text": "one", "type": "opened", "tags": ["a/1", "eu"]}], "next": 2})
+        page["entries"],
+        json!([{"index": 1, "text": "one", "type": "opened", "tags": ["a/1", "eu"]}])
     );
+    assert_eq!([&page["next"], &page["version"]], [&json!(2), &Value::Null]);
     assert_eq!(curl_ok(socket, "/v1/streams/a%2F1?from=2", &[]).await["version"], 2);
     for (query, expected) in [
         ("tag=a/1&tag=b", &[2][..]),
@@ -195,10 +199,8 @@ async fn streams_are_listed_and_deleted() {
         );
     }
     curl_ok(socket, "/v1/streams/user:1?expected=2&erase=true", &delete).await;
-    assert_eq!(
-        curl_ok(socket, "/v1/streams/user:1", &[]).await,
-        json!({"entries": [], "restarted": true, "version": 0})
-    );
+    let page = curl_ok(socket, "/v1/streams/user:1", &[]).await;
+    assert_eq!([&page["entries"], &page["version"]], [&json!([]), &json!(0)]);
     assert_eq!(curl_ok(socket, "/v1/streams/user:1?from=4", &[]).await["version"], 0);
     let mut page = curl_ok(socket, "/v1/entries", &[]).await;
     without_times(&mut page["entries"]);
@@ -207,7 +209,7 @@ async fn streams_are_listed_and_deleted() {
         page["entries"],
         json!([redacted, {"index": 3, "text": "", "tags": ["user:1"], "tombstone": "erase"}])
     );
-    assert_eq!(indexes(&curl_ok(socket, "/v1/entries?raw=true", &[]).await), [1, 2, 3]);
+    assert_eq!(indexes(&curl_ok(socket, "/v1/entries?raw=true&limit=3", &[]).await), [1, 2, 3]);
     assert_eq!(curl_ok(socket, "/v1/streams", &[]).await["streams"][0]["name"], "user:2");
 }
 

@@ -1,0 +1,126 @@
+//! A watch, a projection, a snapshot or a paged read that is out of date learns of it.
+
+use super::*;
+use std::cell::RefCell;
+use std::future::ready;
+use synod_client::{Aggregate, LoadOptions, ProjectOptions, Snapshot, TableEvent};
+
+#[derive(Clone, Debug, Default)]
+struct Text(String);
+
+impl Aggregate for Text {
+    fn evolve(&mut self, entry: &Entry) {
+        self.0 += entry.text().unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn watch_loses_a_row_however_it_expires() {
+    let log = Log::start(
+        "rules: [{category: aged, maxAge: 1h}, {category: idle, maxIdle: 1h}, {types: [brief], maxAge: 1h}]",
+    )
+    .await;
+    for (name, event_type) in [("aged", "put"), ("idle", "put"), ("unruled", "brief")] {
+        let table = log.client.table(name);
+        log.append(event_type, &[&format!("{name}:key")]).await;
+        let mut watch = std::pin::pin!(table.watch(""));
+        assert!(matches!(watch.try_next().await, Ok(Some(TableEvent::Snapshot(rows))) if rows.len() == 1));
+        log.age_until("the row has expired", async || table.get("key").await.unwrap().is_none()).await;
+        match tokio::time::timeout(TIMEOUT, watch.try_next()).await.unwrap().unwrap().unwrap() {
+            TableEvent::Snapshot(rows) => assert!(rows.is_empty()),
+            event => assert!(matches!(event, TableEvent::Delete { .. }), "{event:?}"),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn projection_that_misses_an_erasure_fails_or_is_rebuilt() {
+    let log = Log::start("").await;
+    let position = log.position(log.append("address", &["order:4", "user:17"]).await).await;
+    log.client.stream("user:17").erase(None).await.unwrap();
+    let options = ProjectOptions { position, until: Until::Tail, ..ProjectOptions::default() };
+    // The tombstone and the marker are in the log at first, and then they are purged.
+    for queries in [
+        [Query::category("order"), Query::types(["address"])],
+        [Query::category("order"), Query::category("user")],
+    ] {
+        for query in queries {
+            let copy = RefCell::new(b"address".to_vec());
+            let apply = |entries: Vec<Entry>, _| {
+                copy.borrow_mut().extend(entries.into_iter().flat_map(|entry| entry.payload));
+                ready(Ok::<_, RequestError>(()))
+            };
+            let error = log.client.project(query.clone(), options.clone(), apply).await.unwrap_err();
+            assert_eq!((error.reason, error.first_index), (Reason::Compacted, None), "{query:?}");
+            let reset = || {
+                copy.borrow_mut().clear();
+                ready(Ok(()))
+            };
+            log.client.project_with_reset(query, options.clone(), apply, reset).await.unwrap();
+            assert!(copy.borrow().is_empty());
+        }
+        log.purge().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn cached_state_does_not_outlast_a_redaction_or_a_deletion() {
+    let log = Log::start("").await;
+    let start = log.append("address", &["order:4", "user:17"]).await + 1;
+    let snapshot: Snapshot<Text> = log.client.stream("order:4").fold(None).await.unwrap();
+    log.client.stream("user:17").erase(None).await.unwrap();
+    for _ in 0..2 {
+        for stream in ["order:4", "user:17"].map(|tag| log.client.stream(tag)) {
+            assert_eq!(stream.fold(Some(snapshot.clone())).await.unwrap().state.0, "");
+            let error = stream.load_with(LoadOptions { start, ..LoadOptions::default() }).await.unwrap_err();
+            assert_eq!(error.reason, Reason::Compacted);
+        }
+        log.purge().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn snapshot_keeps_expired_entries_until_its_stream_ends() {
+    let log = Log::start("rules: [{category: account, maxAge: 10h}]").await;
+    let account = log.client.stream("account:1");
+    log.append("old", &["account:1"]).await;
+    let snapshot: Snapshot<Text> = account.fold(None).await.unwrap();
+    log.advance(6 * HOUR).await;
+    log.append("new", &["account:1"]).await;
+    log.advance(6 * HOUR).await;
+    until("the old entry has expired", || async {
+        (log.load("account:1").await == [2]).then_some(()).ok_or(())
+    })
+    .await;
+    let snapshot = account.fold(Some(snapshot)).await.unwrap();
+    assert_eq!(snapshot.state.0, "oldnew");
+
+    log.age_until("the stream has ended", async || log.load("account:1").await.is_empty()).await;
+    account.append("again", 0).await.unwrap();
+    for _ in 0..2 {
+        assert_eq!(account.fold(Some(snapshot.clone())).await.unwrap_err().reason, Reason::Compacted);
+        log.purge().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn read_of_a_state_never_ends_early_because_of_a_deletion() {
+    let log = Log::start("").await;
+    let stream = log.client.stream("long:1");
+    for (reverse, is_purged) in [(false, false), (false, true), (true, false), (true, true)] {
+        stream.append_with(vec![NewEntry::new("x"); 1_500], 0, AppendOptions::default()).await.unwrap();
+        let mut entries = stream.read(None, ReadOptions { state: true, reverse, ..ReadOptions::default() });
+        entries.try_next().await.unwrap();
+        stream.delete(None).await.unwrap();
+        if is_purged {
+            log.purge().await;
+        }
+        let rest = entries.try_collect::<Vec<_>>().await.map(|rest| rest.len());
+        assert_eq!(rest.unwrap_err().reason, Reason::Compacted);
+    }
+}
