@@ -122,7 +122,7 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     let (advances, query) = (!prints || options.auto_advance, options.filter.query());
     let tick = if advances && query.is_some() { refresh.min(SKIP_INTERVAL) } else { refresh };
     // A new consumer starts with the entries that remain, and holds them from then on.
-    let start = if registered.created { Start::First } else { Start::Index(position + 1) };
+    let start = if registered.created { Start::First } else { Start::Consumer(name.to_owned()) };
     let subscription = client.subscribe_with(
         start,
         SubscribeOptions { query, retained_only: options.retained_only, ..SubscribeOptions::default() },

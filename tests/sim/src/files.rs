@@ -8,9 +8,7 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::rc::Rc;
-use synod_log::history::{
-    Content, HistoryFile, Layout, Range, Source, Storage, StreamSummary, Tombstones,
-};
+use synod_log::history::{Content, HistoryFile, Layout, Range, Source, Storage, StreamSummary, Tombstones};
 use synod_log::query::{TermHash, TermHasher, TermQuery};
 use synod_log::resolver::{self, FirstMatch, Postings, RemoteStreams};
 use synod_log::state_machine::history::History;
@@ -226,8 +224,13 @@ impl<'a> LogView<'a> {
     /// All stored entries after an index that match a query with at least one item.
     pub fn all_matches(&self, query: &TermQuery, after: Index) -> Vec<Index> {
         let leading = query.items.iter().flat_map(|item| item.tags.get(..1).unwrap_or(&item.types));
-        let candidates = BTreeSet::from_iter(leading.flat_map(|term| self.postings(*term, Range { after, through: self.through })));
-        candidates.into_iter().filter(|index| self.get(*index).is_some_and(|entry| entry.matches(query))).collect()
+        let candidates = BTreeSet::from_iter(
+            leading.flat_map(|term| self.postings(*term, Range { after, through: self.through })),
+        );
+        candidates
+            .into_iter()
+            .filter(|index| self.get(*index).is_some_and(|entry| entry.matches(query)))
+            .collect()
     }
 
     /// The last entry of a stream that a reader gets, which may be a tombstone.
@@ -271,10 +274,12 @@ impl resolver::Source for LogView<'_> {
     }
 
     fn remote_streams(&self, category: &str, range: Range) -> Result<RemoteStreams, Infallible> {
-        let (file, whole) = self.parts.iter().find(|(_, part)| part.contains(range.after.next())).expect("a remote file");
+        let (file, whole) =
+            self.parts.iter().find(|(_, part)| part.contains(range.after.next())).expect("a remote file");
         let mut last_entries = BTreeMap::new();
         for (index, IndexedEntry { logged, .. }) in &file.entries {
-            for tag in logged.entry.tags().filter(|tag| synod_log::query::category_of(tag) == Some(category)) {
+            for tag in logged.entry.tags().filter(|tag| synod_log::query::category_of(tag) == Some(category))
+            {
                 last_entries.insert(tag, (*index, logged.entry.is_tombstone()));
             }
         }
@@ -308,7 +313,8 @@ impl resolver::Source for LogView<'_> {
 
     /// A search examines evicted entries in another way, which must give the same results.
     fn is_remote(&self, index: Index) -> bool {
-        index.0.is_multiple_of(2) && self.history.manifest.files.iter().any(|file| file.range().contains(index))
+        index.0.is_multiple_of(2)
+            && self.history.manifest.files.iter().any(|file| file.range().contains(index))
     }
 
     fn view_at(&self, index: Index, entry: Entry, through: Index) -> Option<Entry> {

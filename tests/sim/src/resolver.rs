@@ -98,7 +98,8 @@ pub(crate) fn on_queue(name: &str, action: QueueAction) -> Operation {
 
 /// The entry as a job of the queue, unless it is none, or is deleted or withdrawn.
 pub(crate) fn find_job(log: &LogView<'_>, queue: &QueueProgress, index: Index) -> Option<Match> {
-    let job = queue.job(index, &log.tombstones().view_at(index, log.stored(index)?.clone(), queue.deletions_through)?)?;
+    let job = queue
+        .job(index, &log.tombstones().view_at(index, log.stored(index)?.clone(), queue.deletions_through)?)?;
     let Ok(is_withdrawn) = queue.markers.is_withdrawn(log, index);
     (!is_withdrawn).then_some(job)
 }

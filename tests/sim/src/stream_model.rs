@@ -68,7 +68,9 @@ impl StreamModel {
 
     /// The rules in force for a type, the current one first.
     pub fn type_rules(&self, event_type: &str) -> Vec<Option<Lifetime>> {
-        self.lifetimes(|selector| matches!(selector, Selector::Types(all) if all.iter().any(|name| name == event_type)))
+        self.lifetimes(
+            |selector| matches!(selector, Selector::Types(all) if all.iter().any(|name| name == event_type)),
+        )
     }
 
     /// Whether any rule in force is for this stream.
@@ -89,7 +91,9 @@ impl StreamModel {
     /// Whether the stream's last entry has reached the `maxIdle` of all rules.
     pub fn is_idle(&self, tag: &str) -> bool {
         let Some(head) = self.events(tag).last() else { return false };
-        self.stream_rules(tag).iter().all(|rule| matches!(rule, Some(Lifetime::MaxIdle(idle)) if self.now - head.time >= *idle))
+        self.stream_rules(tag)
+            .iter()
+            .all(|rule| matches!(rule, Some(Lifetime::MaxIdle(idle)) if self.now - head.time >= *idle))
     }
 
     /// How far a type has expired.
@@ -135,7 +139,8 @@ impl StreamModel {
     /// Whether the stream may end by expiry now.
     pub fn may_expire(&self, tag: &str) -> bool {
         let Some(head) = self.events(tag).last() else { return self.truncated.contains(tag) };
-        let has_only_expired = !self.has_rule(tag) && self.events(tag).iter().all(|event| event.is_type_expired);
+        let has_only_expired =
+            !self.has_rule(tag) && self.events(tag).iter().all(|event| event.is_type_expired);
         has_only_expired || self.is_idle(tag) || self.is_past_max_age(&self.stream_rules(tag), head.time)
     }
 
@@ -188,15 +193,20 @@ impl StreamModel {
         }
         for tag in self.names() {
             let (rules, is_idle) = (self.stream_rules(&tag), self.is_idle(&tag));
-            let count = self.events(&tag).partition_point(|event| is_idle || self.is_past_max_age(&rules, event.time));
+            let count = self
+                .events(&tag)
+                .partition_point(|event| is_idle || self.is_past_max_age(&rules, event.time));
             self.streams.entry(tag).or_default().drain(..count);
         }
     }
 
     fn visible(&self, tag: &str) -> Vec<&Event> {
         let version = self.version(tag);
-        let mut events = Vec::from_iter(self.events(tag).iter().filter(|event| !event.is_type_expired || event.index == version));
-        let limit = |rule| if let Some(Lifetime::KeepLast(count)) = rule { count as usize } else { usize::MAX };
+        let mut events = Vec::from_iter(
+            self.events(tag).iter().filter(|event| !event.is_type_expired || event.index == version),
+        );
+        let limit =
+            |rule| if let Some(Lifetime::KeepLast(count)) = rule { count as usize } else { usize::MAX };
         let most_lenient = self.stream_rules(tag).into_iter().map(limit).max().unwrap_or(usize::MAX);
         events.split_off(events.len().saturating_sub(most_lenient))
     }
@@ -216,8 +226,12 @@ impl StreamModel {
         if tags.iter().all(|tag| *tag == tags[0]) && types.is_empty() {
             return self.state(&tags[0]);
         }
-        let is_match = |event: &&Event| !event.is_type_expired && (types.is_empty() || types.contains(&event.event_type));
-        let in_stream = |tag: &String| BTreeSet::from_iter(self.visible(tag).into_iter().filter(is_match).map(|event| event.index));
+        let is_match = |event: &&Event| {
+            !event.is_type_expired && (types.is_empty() || types.contains(&event.event_type))
+        };
+        let in_stream = |tag: &String| {
+            BTreeSet::from_iter(self.visible(tag).into_iter().filter(is_match).map(|event| event.index))
+        };
         Vec::from_iter(tags.iter().map(in_stream).reduce(|all, next| &all & &next).unwrap_or_default())
     }
 }

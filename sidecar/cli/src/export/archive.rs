@@ -1,7 +1,7 @@
 //! Reads an archive as a client reads the log. One history file at a time is on the local disk, so the log may have any size.
 
 use super::dataset::{Dataset, Extent, Report};
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use std::time::{Duration, UNIX_EPOCH};
 use synod_archive::{Archive, Error, Repository, Tail};
 use synod_client::{Entry, Tombstone};
@@ -11,12 +11,23 @@ use synod_log::history::{HistoryFile, LocalCopy, Range, Tombstones};
 use synod_log::value::{LogEntry, SystemEntryKind};
 use tempfile::TempDir;
 
-pub(super) async fn export(archive: &Archive, to: Repository, file_bytes: u64) -> anyhow::Result<Report> {
+pub(super) async fn export(
+    archive: &Archive,
+    to: Repository,
+    file_bytes: u64,
+    retained_only: bool,
+) -> anyhow::Result<Report> {
     let tail = synod_archive::read_tail(archive).await?;
     let (manifest, through) = (&tail.state.history().manifest, tail.state.last_index());
     let extent = Extent { log: archive.cluster(), first: manifest.empty_through().next().0, last: through.0 };
     let mut dataset = Dataset::open(to, extent, file_bytes).await?;
     let after = Index(dataset.exported()).min(through);
+    let lost = tail.state.history().removals.gaps.unaccepted_loss;
+    ensure!(
+        retained_only || lost <= after,
+        "entries up to index {} were lost with a history file: --retained-only exports what remains",
+        lost.0
+    );
     let tombstones = find_tombstones(archive, &tail, after).await?;
     let mut push = async |(index, LogEntry { time, entry }): (Index, LogEntry)| {
         let Some(entry) = tombstones.view(index, entry).filter(|entry| index > after && !entry.is_system())

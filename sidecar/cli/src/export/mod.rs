@@ -116,7 +116,8 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     let report = match &options.archive {
         Some(url) => {
             let source = options.store.open(url)?.select(options.member.socket.log_id()).await?;
-            archive::export(&source.with_branch(options.branch), to, file_bytes).await?
+            archive::export(&source.with_branch(options.branch), to, file_bytes, options.retained_only)
+                .await?
         }
         None => export_running_log(&options.member, to, file_bytes, options.retained_only).await?,
     };

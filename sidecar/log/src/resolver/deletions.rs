@@ -87,7 +87,8 @@ impl DeletionScan {
 
     fn fill<S: Source>(&self, source: &S, page: &mut DeletionPage) -> Result<(), S::Error> {
         let range = Range { after: self.from.through, through: self.last_deletion };
-        let (tombstones, through) = page_of_matches(source, &TermQuery::of(TermHash::TOMBSTONE), range, page.budget)?;
+        let (tombstones, through) =
+            page_of_matches(source, &TermQuery::of(TermHash::TOMBSTONE), range, page.budget)?;
         for index in tombstones {
             page.to = page.to.max(DeletionCursor { through: index.previous(), entry: Index(0) });
             let is_deletion = |entry: &Entry| entry.system_kind().is_some_and(SystemEntryKind::is_deletion);

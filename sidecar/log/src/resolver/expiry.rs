@@ -77,8 +77,12 @@ impl ExpiryScan {
             let page = search.page(source, limit)?;
             return self.read_tags(source, page.timers, page.through);
         }
-        let (found, through) =
-            page_of_matches(source, &query, Range { after: self.after.index, through: self.through.index }, limit)?;
+        let (found, through) = page_of_matches(
+            source,
+            &query,
+            Range { after: self.after.index, through: self.through.index },
+            limit,
+        )?;
         match found.first() {
             // The dictionary knows the last entry of each stream, so a category expires without object storage.
             Some(first) if self.lane != Lane::TypeAge && source.is_remote(*first) => {

@@ -129,7 +129,12 @@ pub(super) fn first_matches<S: Source>(
 }
 
 /// As [`first_matches`], and the index up to which these are all.
-pub(super) fn page_of_matches<S: Source>(source: &S, query: &TermQuery, range: Range, limit: usize) -> Result<(Vec<Index>, Index), S::Error> {
+pub(super) fn page_of_matches<S: Source>(
+    source: &S,
+    query: &TermQuery,
+    range: Range,
+    limit: usize,
+) -> Result<(Vec<Index>, Index), S::Error> {
     let matches = first_matches(source, query, range, limit)?;
     let through = matches.last().filter(|_| matches.len() == limit).copied().unwrap_or(range.through);
     Ok((matches, through))

@@ -100,7 +100,11 @@ impl AppendModel {
         }
         if let Some(open) = self.open.remove(&command.request) {
             let is_right = open.allows(command.result, log, state);
-            ensure!(is_right, "conditions are decided on the state of their streams", "{open:?}: {command:?}");
+            ensure!(
+                is_right,
+                "conditions are decided on the state of their streams",
+                "{open:?}: {command:?}"
+            );
         }
         if let Identity::Key { key, .. } = &append.identity {
             let used = self.keys.get(key);
@@ -188,7 +192,8 @@ impl OpenCondition {
     }
 
     fn allows(&self, result: &Result<Reply, ApplyError>, log: &RemovalModel, state: &SystemState) -> bool {
-        let (Condition { after, exact, retained_only, .. }, manifest) = (&self.condition, &state.history().manifest);
+        let (Condition { after, exact, retained_only, .. }, manifest) =
+            (&self.condition, &state.history().manifest);
         match result {
             Ok(Reply::Appended { duplicate: false, .. }) => self.holds(log, state),
             // A version, and the absence of entries, can be checked whatever rules and deletions have removed.

@@ -74,7 +74,9 @@ impl HoldModel {
             _ => {}
         }
         // Of each kind, the newest entry is the one that is held by most readers, and for the shortest time.
-        let newest = BTreeMap::from_iter(changes.iter().map(|change| ((change.is_expiry, change.is_overdue_tombstone), change)));
+        let newest = BTreeMap::from_iter(
+            changes.iter().map(|change| ((change.is_expiry, change.is_overdue_tombstone), change)),
+        );
         newest.into_values().try_for_each(|change| self.check_change(step, change, coverage))
     }
 
@@ -93,7 +95,9 @@ impl HoldModel {
             let owner = &self.owners[&reader];
             let cannot_continue =
                 owner.is_some() && position < step.before.history().manifest.min_reader_position();
-            let may_lose = cannot_continue || is_consumer && change.is_overdue_tombstone || self.may_be_overdue(owner, change.age);
+            let may_lose = cannot_continue
+                || is_consumer && change.is_overdue_tombstone
+                || self.may_be_overdue(owner, change.age);
             ensure!(
                 may_lose,
                 "readers hold their entries",

@@ -94,7 +94,11 @@ impl JobModel {
                 let queue = self.queues.get(&ack.queue);
                 let is_held =
                     queue.is_some_and(|queue| queue.is_leased(ack.receipts[0], step.after.log_time()));
-                ensure!(!is_held || !log.record(*index).has_payload(), "a receipt is valid during its lease", "{append:?}");
+                ensure!(
+                    !is_held || !log.record(*index).has_payload(),
+                    "a receipt is valid during its lease",
+                    "{append:?}"
+                );
                 coverage.count_case_if(!log.record(*index).has_payload(), Case::DeletedJob);
             }
             _ => {}
@@ -117,13 +121,19 @@ impl JobModel {
     }
 
     /// The follow-up of a deletion cancels all the jobs that it must, and no other.
-    fn check_follow_up(&self, step: &Transition<'_>, intent: &Intent, log: &RemovalModel) -> Result<(), Violation> {
+    fn check_follow_up(
+        &self,
+        step: &Transition<'_>,
+        intent: &Intent,
+        log: &RemovalModel,
+    ) -> Result<(), Violation> {
         let followed = step.after.history().removals.followed.through;
         let has_advanced = followed != step.before.history().removals.followed.through;
         for (name, queue) in &self.queues {
             let deletion = |job: &Job| queue.cancelled_by(log.record(job.place.index), job.group.as_deref());
             if has_advanced {
-                let left = queue.jobs.values().find(|job| deletion(job).is_some_and(|index| index <= followed));
+                let left =
+                    queue.jobs.values().find(|job| deletion(job).is_some_and(|index| index <= followed));
                 ensure!(left.is_none(), "a deletion cancels its jobs", "{left:?} of {name}");
             }
             if intent.queue == Some(step.before.queues().all()[name].id) {
@@ -194,8 +204,13 @@ impl JobModel {
             for receipt in &ack.receipts {
                 let record = log.record(receipt.index);
                 let queue = self.queue(&ack.queue)?;
-                let runs_redacted = queue.cancelled_by(record, None).is_none() && !queue.with_payload.contains(receipt);
-                ensure!(record.has_payload() || runs_redacted, "a deleted job appends no result", "{record:?}");
+                let runs_redacted =
+                    queue.cancelled_by(record, None).is_none() && !queue.with_payload.contains(receipt);
+                ensure!(
+                    record.has_payload() || runs_redacted,
+                    "a deleted job appends no result",
+                    "{record:?}"
+                );
                 self.queue(&ack.queue)?.settle(*receipt, &Settlement::Ack, true, step, log)?;
             }
         }
@@ -275,13 +290,25 @@ fn count_cases(queue: &Queue, coverage: &mut Coverage) {
 impl QueueModel {
     fn new(config: QueueConfig, owner: Owner) -> QueueModel {
         let (jobs, undefined, running, with_payload) = Default::default();
-        QueueModel { config, owner, is_paused: false, jobs, undefined, running, with_payload, is_overrun: false }
+        QueueModel {
+            config,
+            owner,
+            is_paused: false,
+            jobs,
+            undefined,
+            running,
+            with_payload,
+            is_overrun: false,
+        }
     }
 
     /// The first deletion that has taken the job's entry, its payload if the queue needs that, or the tag of its group.
     fn cancelled_by(&self, record: &Record, group: Option<&str>) -> Option<Index> {
         let redaction = record.redacted_by.filter(|_| !self.config.runs_redacted);
-        [record.deleted_by(), redaction, group.and_then(|tag| record.deleted_from(tag))].into_iter().flatten().min()
+        [record.deleted_by(), redaction, group.and_then(|tag| record.deleted_from(tag))]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn is_leased(&self, receipt: Receipt, now: Duration) -> bool {
@@ -292,7 +319,10 @@ impl QueueModel {
     /// Makes the entry a job if it matches.
     fn offer(&mut self, record: &Record) {
         let (index, entry) = (record.index, &record.original);
-        if entry.system_kind().is_some() || !self.config.query.matches(entry) || self.cancelled_by(record, None).is_some() {
+        if entry.system_kind().is_some()
+            || !self.config.query.matches(entry)
+            || self.cancelled_by(record, None).is_some()
+        {
             return;
         }
         if self.is_overrun {
@@ -301,7 +331,7 @@ impl QueueModel {
         let group = self.config.group_tag(entry).filter(|tag| record.is_in_stream(tag));
         let job = Job {
             place: Match { index, tick: entry.due_tick(), group: group.map(|tag| HASHER.tag(tag)), bytes: 0 },
-group: group.map(String::from),
+            group: group.map(String::from),
             due: entry.due_time().unwrap_or_default(),
             is_expedited: false,
             behind: index.previous(),

@@ -25,7 +25,9 @@ fn query_of(tags: Vec<String>, types: Vec<String>) -> Query {
 fn load(log: &LogView<'_>, query: &Query) -> (Vec<Index>, StateFilter) {
     let Ok(filter) = StateFilter::load(log, &query.items);
     let mut found = log.all_matches(&query.terms(HASHER), filter.start(&query.items));
-    found.retain(|index| log.visible(*index).is_some_and(|entry| filter.matches(&query.items, *index, &entry)));
+    found.retain(|index| {
+        log.visible(*index).is_some_and(|entry| filter.matches(&query.items, *index, &entry))
+    });
     (found, filter)
 }
 
@@ -46,7 +48,8 @@ fn check_load(log: &LogView<'_>, model: &RemovalModel, query: &Query) -> Result<
 /// Checks what a reader keeps of a stream: its entries, each with whether it has the payload.
 fn check_kept(model: &RemovalModel, tag: &str, kept: &[(Index, bool)]) -> Result<(), Violation> {
     let Some((first, _)) = kept.first() else { return Ok(()) };
-    let end = model.after(*first).iter().find(|later| later.original.is_tombstone() && later.was_in_stream(tag));
+    let end =
+        model.after(*first).iter().find(|later| later.original.is_tombstone() && later.was_in_stream(tag));
     ensure!(end.is_none(), "a copy learns of every end", "{tag} with {kept:?} has missed {end:?}");
     for (index, has_payload) in kept {
         // Nobody knows the other streams of an entry that has expired and left the log.
@@ -109,7 +112,12 @@ impl Projection {
     /// The record's streams that the projection keeps.
     fn streams_of(&self, record: &Record) -> Vec<String> {
         let prefix = self.query.items[0].tags.first().map_or("", |tag| tag.trim_end_matches('*'));
-        record.original.tags().filter(|tag| tag.starts_with(prefix) && record.is_in_stream(tag)).map(String::from).collect()
+        record
+            .original
+            .tags()
+            .filter(|tag| tag.starts_with(prefix) && record.is_in_stream(tag))
+            .map(String::from)
+            .collect()
     }
 
     /// Returns false if it gets an error.
@@ -120,9 +128,13 @@ impl Projection {
         }
         let found = log.all_matches(&self.query.terms(HASHER).with_notices(), self.cursor);
         let through = found.get(limit).map_or(log.through(), |unread| unread.previous());
-        for record in model.after(self.cursor.max(self.token.seen)).iter().take_while(|record| record.index <= through) {
+        for record in
+            model.after(self.cursor.max(self.token.seen)).iter().take_while(|record| record.index <= through)
+        {
             let is_missed = !record.expired_in.is_empty()
-                && record.matches_with(&self.query.items[0], &|tag| record.expired_in.iter().any(|own| own == tag));
+                && record.matches_with(&self.query.items[0], &|tag| {
+                    record.expired_in.iter().any(|own| own == tag)
+                });
             ensure!(!is_missed, "a feed skips no entry in silence", "{:?} misses {record:?}", self.query);
         }
         for index in found.into_iter().take(limit) {
@@ -154,10 +166,17 @@ impl Projection {
     /// The watch of a category has every stream's version, once it has caught up.
     fn check_rows(&self, model: &RemovalModel) -> Result<(), Violation> {
         let [category] = &self.query.items[0].tags[..] else { return Ok(()) };
-        for tag in model.streams.names().iter().filter(|tag| tag.starts_with(category.trim_end_matches('*'))) {
-            let found = self.streams.get(tag).and_then(|kept| kept.last()).map_or(Index(0), |(index, _)| *index);
+        for tag in model.streams.names().iter().filter(|tag| tag.starts_with(category.trim_end_matches('*')))
+        {
+            let found =
+                self.streams.get(tag).and_then(|kept| kept.last()).map_or(Index(0), |(index, _)| *index);
             let is_right = found == model.streams.version(tag) || model.streams.is_truncated(tag);
-            ensure!(is_right, "a watch converges", "{tag} is at {found:?}, not {:?}", model.streams.version(tag));
+            ensure!(
+                is_right,
+                "a watch converges",
+                "{tag} is at {found:?}, not {:?}",
+                model.streams.version(tag)
+            );
         }
         Ok(())
     }
@@ -171,7 +190,12 @@ pub(super) struct ReadModel {
 }
 
 impl ReadModel {
-    pub(super) fn check(&mut self, step: &Transition<'_>, model: &RemovalModel, coverage: &mut Coverage) -> Result<(), Violation> {
+    pub(super) fn check(
+        &mut self,
+        step: &Transition<'_>,
+        model: &RemovalModel,
+        coverage: &mut Coverage,
+    ) -> Result<(), Violation> {
         self.transitions += 1;
         let random = &mut Random::new(self.transitions << 20 ^ step.after.last_index().0);
         if matches!(step.history_operation(), Some(synod_log::value::HistoryOperation::AcceptLoss(_))) {
@@ -179,10 +203,13 @@ impl ReadModel {
             (self.snapshots, self.projections) = Default::default();
         }
         // The names in one entry make queries that have matches.
-        let Some(sample) = random.pick(model.after(Index(0))).filter(|record| record.original.system_kind().is_none()) else {
+        let Some(sample) =
+            random.pick(model.after(Index(0))).filter(|record| record.original.system_kind().is_none())
+        else {
             return Ok(());
         };
-        let (tags, types) = (Vec::from_iter(sample.original.tags().map(String::from)), vec![sample.event_type().to_owned()]);
+        let (tags, types) =
+            (Vec::from_iter(sample.original.tags().map(String::from)), vec![sample.event_type().to_owned()]);
         if step.changes_manifest() || step.before.history().rules != step.after.history().rules {
             for tag in model.streams.names() {
                 check_load(step.log, model, &query_of(vec![tag], Vec::new()))?;
@@ -190,7 +217,8 @@ impl ReadModel {
         }
         let Some(tag) = random.pick(&tags).cloned() else { return Ok(()) };
         if random.chance(300) {
-            let (tags, types) = if random.chance(600) { (tags, Vec::new()) } else { (vec![tag.clone()], types.clone()) };
+            let (tags, types) =
+                if random.chance(600) { (tags, Vec::new()) } else { (vec![tag.clone()], types.clone()) };
             check_load(step.log, model, &query_of(tags, types))?;
         }
         // A member makes these readers wait for the markers of an erasure.
@@ -203,13 +231,23 @@ impl ReadModel {
                 continue;
             }
             let limit = random.one_of(&[1, 3, 10, usize::MAX, usize::MAX]);
-            let new = || Snapshot { tag: tag.clone(), entries: Vec::new(), copy: None, seen: Index(0), unread: Vec::new() };
+            let new = || Snapshot {
+                tag: tag.clone(),
+                entries: Vec::new(),
+                copy: None,
+                seen: Index(0),
+                unread: Vec::new(),
+            };
             if !self.snapshots[number].get_or_insert_with(new).advance(step.log, model, limit)? {
                 coverage.count_case(Case::SnapshotReset);
                 self.snapshots[number] = None;
             }
             let category = vec![format!("{}:*", tag.split_once(':').unwrap_or_default().0)];
-            let query = if random.chance(750) { query_of(category, Vec::new()) } else { query_of(Vec::new(), types.clone()) };
+            let query = if random.chance(750) {
+                query_of(category, Vec::new())
+            } else {
+                query_of(Vec::new(), types.clone())
+            };
             let token = ResumeToken::of_feed(step.after.history(), step.after.last_index());
             let new = Projection { query, token, cursor: Index(0), streams: BTreeMap::new() };
             if !self.projections[number].get_or_insert(new).advance(step.log, model, limit)? {

@@ -6,12 +6,12 @@
 use super::transition::Transition;
 use crate::coverage::Coverage;
 use crate::operation_kinds::entry_kind;
+use crate::stream_model::StreamModel;
 use crate::violation::{Violation, ensure};
 use std::time::Duration;
 use synod_log::history::{Lifetime, Range};
-use crate::stream_model::StreamModel;
-use synod_log::state_machine::history::{AcceptedLoss, FollowUp, Lane};
 use synod_log::query::QueryItem;
+use synod_log::state_machine::history::{AcceptedLoss, FollowUp, Lane};
 use synod_log::value::{Entry, HistoryOperation, SystemEntryKind};
 use synod_log::{Index, SystemState};
 
@@ -161,7 +161,8 @@ impl RemovalModel {
         let is_match = |missing: &&Missing| {
             let is_in = |tag: &str| missing.streams.iter().any(|own| own == tag);
             let is_whole_stream = item.types.is_empty() && item.tags.len() == 1;
-            (is_whole_stream || !missing.is_type_expired) && self.record(missing.index).matches_with(item, &is_in)
+            (is_whole_stream || !missing.is_type_expired)
+                && self.record(missing.index).matches_with(item, &is_in)
         };
         self.missing.iter().filter(is_match).map(|missing| missing.index).max().unwrap_or_default()
     }
@@ -212,12 +213,18 @@ impl RemovalModel {
         self.missing.retain(|missing| {
             let record = &self.records[missing.index.0 as usize - 1];
             let is_in = |category: &String| record.original.tags().any(|tag| tag.starts_with(category));
-            let is_named = loss.categories.iter().any(is_in) || loss.types.iter().any(|name| name == record.event_type());
+            let is_named = loss.categories.iter().any(is_in)
+                || loss.types.iter().any(|name| name == record.event_type());
             if missing.is_lost { !loss.lost_files } else { !is_named }
         });
     }
 
-    fn expire_type(&mut self, step: &Transition<'_>, event_type: &str, through: Index) -> Result<(), Violation> {
+    fn expire_type(
+        &mut self,
+        step: &Transition<'_>,
+        event_type: &str,
+        through: Index,
+    ) -> Result<(), Violation> {
         if through > self.streams.type_expired_through(event_type) {
             let newest = self.record(through);
             let is_due = self.streams.is_past_max_age(&self.streams.type_rules(event_type), newest.time);
@@ -225,7 +232,12 @@ impl RemovalModel {
         }
         for tag in self.streams.expire_type(event_type, through) {
             let has_marker = step.entries.iter().any(|marker| marker.tags().eq([&tag]));
-            ensure!(has_marker, "a stream without a rule ends with its last entry", "{tag}: {:?}", step.command);
+            ensure!(
+                has_marker,
+                "a stream without a rule ends with its last entry",
+                "{tag}: {:?}",
+                step.command
+            );
         }
         Ok(())
     }
@@ -240,7 +252,9 @@ impl RemovalModel {
                 if entry.system_kind() == Some(SystemEntryKind::Erase) {
                     record.redacted_by.get_or_insert(index);
                 }
-                record.deletions.extend(record.tags.extract_if(.., |tag| *tag == tags[0]).map(|tag| (tag, index)));
+                record
+                    .deletions
+                    .extend(record.tags.extract_if(.., |tag| *tag == tags[0]).map(|tag| (tag, index)));
                 check_visibility(step, record)?;
             }
         }
@@ -251,14 +265,29 @@ impl RemovalModel {
         }
         let (original, stored) = (entry.clone(), Some(entry.clone()));
         let (deletions, redacted_by, expired_in) = Default::default();
-        self.records.push(Record { index, original, time: self.now, tags, deletions, redacted_by, stored, expired_in });
+        self.records.push(Record {
+            index,
+            original,
+            time: self.now,
+            tags,
+            deletions,
+            redacted_by,
+            stored,
+            expired_in,
+        });
         Ok(())
     }
 
     fn check_expiry_marker(&self, tag: &str, state: &SystemState) -> Result<(), Violation> {
         let entries = self.streams.state(tag);
-        ensure!(self.streams.may_expire(tag), "only an expired stream ends", "{tag} with {entries:?} at {:?}", self.now);
-        let is_waiting = |index: &&Index| self.record(**index).original.due_tick() >= state.due_end().timer.tick;
+        ensure!(
+            self.streams.may_expire(tag),
+            "only an expired stream ends",
+            "{tag} with {entries:?} at {:?}",
+            self.now
+        );
+        let is_waiting =
+            |index: &&Index| self.record(**index).original.due_tick() >= state.due_end().timer.tick;
         let timer = entries.iter().find(is_waiting).filter(|_| self.streams.is_idle(tag));
         ensure!(timer.is_none(), "a pending timer delays maxIdle", "{tag} with {timer:?}");
         Ok(())
@@ -280,7 +309,8 @@ impl RemovalModel {
                 ensure!(last_changed >= index, "replicas learn of every removal", "{record:?}");
                 let is_expiry = stored.is_none() && !self.may_be_purged(record, step.before);
                 let age = self.now - record.time;
-                let is_overdue_tombstone = record.is_deletion() && age >= step.before.history().rules.policy.purge_within;
+                let is_overdue_tombstone =
+                    record.is_deletion() && age >= step.before.history().rules.policy.purge_within;
                 if !step.abandons(index) {
                     changes.push(Change { index, age, is_expiry, is_overdue_tombstone });
                 }
@@ -297,7 +327,10 @@ impl RemovalModel {
     /// Whether a purge may take the whole entry. That waits until its jobs are cancelled.
     fn may_be_purged(&self, record: &Record, state: &SystemState) -> bool {
         if let Some(tag) = record.original.redacted_stream() {
-            return self.after(record.index).iter().any(|later| later.is_deletion() && later.was_in_stream(tag));
+            return self
+                .after(record.index)
+                .iter()
+                .any(|later| later.is_deletion() && later.was_in_stream(tag));
         }
         record.deleted_by().is_some_and(|deletion| deletion <= state.history().removals.followed.through)
     }
@@ -319,12 +352,22 @@ impl RemovalModel {
         let (is_lost, is_type_expired) = (step.abandons(index), self.is_type_expired(record));
         let is_missing = !visible.is_empty() || record.tags.is_empty() && !is_type_expired;
         if !is_lost {
-            let is_kept_by_type = !is_type_expired && self.streams.type_rules(record.event_type()).iter().any(Option::is_some);
+            let is_kept_by_type =
+                !is_type_expired && self.streams.type_rules(record.event_type()).iter().any(Option::is_some);
             let is_kept_by_stream = visible.iter().any(|tag| self.streams.has_rule(tag));
             let is_kept = is_kept_by_type || is_kept_by_stream || is_missing && index > self.default_floor;
-            ensure!(!is_kept, "only expired entries are removed", "{record:?} of {visible:?} at {:?}", self.now);
+            ensure!(
+                !is_kept,
+                "only expired entries are removed",
+                "{record:?} of {visible:?} at {:?}",
+                self.now
+            );
             let is_reported = step.after.history().manifest.last_expired_by_default >= index;
-            ensure!(!is_missing || is_reported, "readers learn what the default retention removes", "{record:?}");
+            ensure!(
+                !is_missing || is_reported,
+                "readers learn what the default retention removes",
+                "{record:?}"
+            );
         }
         for tag in visible.iter().chain(&hidden) {
             self.streams.forget(tag, index);
@@ -358,7 +401,8 @@ impl RemovalModel {
                 Some(Lifetime::MaxAge(_) | Lifetime::MaxIdle(_)) => true,
                 // Files cannot count the entries that may have expired by their types before the stream had this rule.
                 Some(Lifetime::KeepLast(count)) => {
-                    let may_have_holes = |later: &Record| self.streams.type_expired_through(later.event_type()) > record.index;
+                    let may_have_holes =
+                        |later: &Record| self.streams.type_expired_through(later.event_type()) > record.index;
                     later >= count && (count == 1 || !self.records.iter().any(may_have_holes))
                 }
             }
@@ -368,14 +412,18 @@ impl RemovalModel {
     /// Describes what an idle log without holds has yet to end, to remove or to purge, if there is anything.
     pub(crate) fn find_garbage(&self, state: &SystemState) -> Option<String> {
         for tag in self.streams.names() {
-            let must_end = matches!(self.streams.stream_rules(&tag)[0], Some(Lifetime::MaxAge(_) | Lifetime::MaxIdle(_)));
+            let must_end = matches!(
+                self.streams.stream_rules(&tag)[0],
+                Some(Lifetime::MaxAge(_) | Lifetime::MaxIdle(_))
+            );
             if must_end && self.streams.version(&tag) > Index(0) {
                 return Some(format!("{tag} lives with {:?}", self.streams.state(&tag)));
             }
         }
         let is_garbage = |record: &&Record| {
             let Some(stored) = &record.stored else { return false };
-            let is_purged = stored.tags().eq(&record.tags) && (record.redacted_by.is_none() || stored.payload.is_empty());
+            let is_purged =
+                stored.tags().eq(&record.tags) && (record.redacted_by.is_none() || stored.payload.is_empty());
             match stored.system_kind() {
                 Some(SystemEntryKind::Idle) => false,
                 Some(SystemEntryKind::Delete | SystemEntryKind::Erase | SystemEntryKind::Redaction) => true,

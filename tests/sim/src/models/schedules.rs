@@ -81,7 +81,9 @@ impl ScheduleModel {
         operation: &ScheduleOperation,
     ) -> Result<(), Violation> {
         match (&operation.action, self.schedules.get_mut(&operation.name)) {
-            (ScheduleAction::Put { config, .. }, Some(schedule)) => (schedule.owner, schedule.entry) = (step.owner(), config.entry.clone()),
+            (ScheduleAction::Put { config, .. }, Some(schedule)) => {
+                (schedule.owner, schedule.entry) = (step.owner(), config.entry.clone())
+            }
             (ScheduleAction::Put { config, start, .. }, None) => {
                 let start = start.unwrap_or_default().max(step.before.due_clock());
                 let allowed = intent.sent.lowest_estimate()..=step.clocks.highest_estimate();
@@ -93,7 +95,7 @@ impl ScheduleModel {
                 let schedule = Schedule {
                     owner: step.owner(),
                     missed: config.missed,
-entry: config.entry.clone(),
+                    entry: config.entry.clone(),
                     expected: Periodic::tick_after(start),
                 };
                 self.schedules.insert(operation.name.clone(), schedule);

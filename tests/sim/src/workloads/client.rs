@@ -45,7 +45,9 @@ impl Request {
         let query = Query::new(vec![item.clone()]).expect("a query within its bounds");
         let condition = Condition { exact, retained_only, ..Condition::new(&query, after, HASHER) };
         Request {
-            operation: Operation::Append(append_of(entry).with_condition(Some(condition.clone())).with_names(query, HASHER)),
+            operation: Operation::Append(
+                append_of(entry).with_condition(Some(condition.clone())).with_names(query, HASHER),
+            ),
             intent: Intent { condition: Some((item, condition)), ..Intent::default() },
         }
     }

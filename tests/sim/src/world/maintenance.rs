@@ -6,12 +6,12 @@ use crate::faults::Fault;
 use crate::files::{Files, LogView};
 use crate::maintenance::{self, TaskFault};
 use crate::models::Intent;
-use crate::workloads::Request;
-use synod_log::state_machine::queues::QueueAction;
 use crate::random::Random;
 use crate::resolver::Sender;
 use crate::violation::{Violation, ensure};
+use crate::workloads::Request;
 use synod_log::state_machine::history::Local;
+use synod_log::state_machine::queues::QueueAction;
 use synod_log::value::Operation;
 use synod_log::{Digest, MemberId};
 use synod_paxos::status::{MemberState, Role};
@@ -30,7 +30,9 @@ impl World {
         if let Some(operation) = self.run_history_worker(id, random) {
             self.send(id, Sender::HistoryWorker, operation.into(), random)?;
         }
-        for duty in [Sender::Expiry, Sender::Deletions, Sender::Ticker, Sender::QueueMonitor, Sender::Uploader] {
+        for duty in
+            [Sender::Expiry, Sender::Deletions, Sender::Ticker, Sender::QueueMonitor, Sender::Uploader]
+        {
             for operation in self.run_duty(id, duty, random).unwrap_or_default() {
                 let intent = self.cancellation_intent(id, &operation).unwrap_or_default();
                 self.send(id, duty, Request { operation, intent }, random)?;
@@ -162,7 +164,12 @@ impl World {
             _ if state.is_demoted() => None,
             Sender::Expiry => {
                 let log = LogView::of(slots, &member.files, state)?;
-                Some(vec![maintenance::expiry_step(&log, state, random.bits() as usize, random.one_of(&STEP_SIZES))?])
+                Some(vec![maintenance::expiry_step(
+                    &log,
+                    state,
+                    random.bits() as usize,
+                    random.one_of(&STEP_SIZES),
+                )?])
             }
             Sender::Deletions => {
                 let log = LogView::of(slots, &member.files, state)?;

@@ -161,7 +161,12 @@ impl World {
         workloads.last_request += 1;
         let request = RequestId(workloads.last_request);
         // A task waits for the reports of all members, and follow-up steps run one after the other. The full rate would leave few of them.
-        let rate = workloads.mix.late_proposals / if matches!(sender, Sender::HistoryWorker | Sender::Expiry | Sender::Deletions) { 4 } else { 1 };
+        let rate = workloads.mix.late_proposals
+            / if matches!(sender, Sender::HistoryWorker | Sender::Expiry | Sender::Deletions) {
+                4
+            } else {
+                1
+            };
         let is_late = !workloads.is_healed && random.chance(rate);
         let longest = Duration::from_millis(if is_late { random.one_of(&LONGEST_DELAYS) } else { 0 });
         let in_flight = InFlight {

@@ -244,3 +244,22 @@ async fn wider_queue_of_another_owner_delivers_nothing() {
         [Reason::PermissionDenied; 2]
     );
 }
+
+#[tokio::test]
+async fn erasure_in_another_category_is_reported_without_its_name() {
+    let (_secured, [shop, other]) = start(limited(&["order"])).await;
+    other.append(tombstone("salary:1")).await.unwrap();
+    let request = SubscribeRequest {
+        start: Some(Start::From(6)),
+        seen: Some(5),
+        notices: true,
+        end: Some(subscribe_request::End::Tail(AtTail {})),
+        ..SubscribeRequest::default()
+    };
+    let entries = shop.call::<SubscribeResponse>("Log/Subscribe", request).await.unwrap().entries;
+    assert!(
+        matches!(&entries[..], [marker] if marker.redaction_marker && marker.tags == ["order:2"]),
+        "{entries:?}"
+    );
+    assert!(!format!("{entries:?}").contains("salary"));
+}
