@@ -90,7 +90,7 @@ fn client_entry(index: Index, LogEntry { time, entry }: LogEntry) -> Entry {
         Some(SystemEntryKind::Delete) => Some(Tombstone::Delete),
         Some(SystemEntryKind::Erase) => Some(Tombstone::Erase),
         Some(SystemEntryKind::Idle) => Some(Tombstone::Idle),
-        Some(SystemEntryKind::Redacted | SystemEntryKind::KeyOnly | SystemEntryKind::Withdrawal) | None => {
+        Some(SystemEntryKind::Redacted | SystemEntryKind::KeyOnly | SystemEntryKind::Withdrawal | SystemEntryKind::Redaction) | None => {
             None
         }
     };
