@@ -147,6 +147,10 @@ func (c *Client) startOfLast(ctx context.Context, set readOptions, from, count u
 		request, oldest := set.request(from, c.wire(set.consistency)), uint64(0)
 		for {
 			page, err := c.readPage(ctx, request)
+			if err != nil && failed(err).Reason == ErrCompacted && failed(err).FirstIndex > 0 {
+				// The default retention has removed all earlier entries.
+				return oldest, nil
+			}
 			if err != nil {
 				return 0, err
 			}

@@ -2,6 +2,7 @@ package synod
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"slices"
 
@@ -73,7 +74,7 @@ func (s *Stream) earlierVersion(ctx context.Context, empty matches) (uint64, err
 	if err != nil {
 		return 0, err
 	}
-	if head, err := s.client.startOfLast(ctx, set, empty.before, 1); err != nil || head > 0 {
+	if head, err := s.client.startOfLast(ctx, set, empty.before, 1); head > 0 || err != nil && !errors.Is(err, ErrCompacted) {
 		return head, err
 	}
 	// If the stream has ended between the two reads, this fails. The caller's copy must not get the version of a new stream.

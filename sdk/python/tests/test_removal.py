@@ -26,6 +26,7 @@ def test_a_load_begins_again_after_a_deletion_between_its_pages(synod_log, monke
 
     def delete_before_the_second_page(request, timeout):
         if getattr(request, "from") > 1:
+            monkeypatch.setattr(synod_log._batcher, "page", read_page)
             stream.delete()
             stream.append("new")
         return read_page(request, timeout)

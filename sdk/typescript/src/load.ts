@@ -3,7 +3,7 @@ import type { Batcher } from "./batcher.js";
 import type { Channel } from "./connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions, type RequestOptions } from "./context.js";
 import { decodeEntry, type Entry } from "./entry.js";
-import { type CompactedError, localError, outOfDateError, outOfOrderError, SynodError } from "./errors.js";
+import { CompactedError, localError, outOfDateError, outOfOrderError, SynodError } from "./errors.js";
 import { encodeQuery, validateQuery } from "./query.js";
 import * as validate from "./validate.js";
 import { enumName, toNumber } from "./wire/codec.js";
@@ -124,7 +124,10 @@ export class StateReader {
     this.checkStart(through);
     if (this.#start === 1) return 0;
     const request = { from: this.#start - 1, query: this.#query, state: true, consistency: { sequential: { atLeast: through } } };
-    const head = await startOfLast(this.#batcher.channel, request, 1, this.#options);
+    const head = await startOfLast(this.#batcher.channel, request, 1, this.#options).catch((error: unknown) => {
+if (error instanceof CompactedError) return undefined;
+throw error;
+});
     // If the stream has ended between the two reads, the load fails. The copy must not get the version of a new stream.
     return head ?? Math.min((await this.load()).firstIndex - 1, through);
   }
@@ -141,7 +144,14 @@ export async function startOfLast(
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
     let oldest: number | undefined;
     for (let request = first, limit = count; ; ) {
-      const page = await channel.request("Log/Read", { ...request, reverse: true, limit }, options);
+let page: wire.ReadResponse;
+try {
+page = await channel.request("Log/Read", { ...request, reverse: true, limit }, options);
+} catch (error) {
+// The default retention has removed all earlier entries.
+if (error instanceof CompactedError && error.firstIndex > 0) return oldest;
+throw error;
+}
       channel.context.observeIndex(toNumber(page.lastIndex));
       if (page.reset) break;
       const found = page.entries ?? [];

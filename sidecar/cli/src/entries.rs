@@ -176,7 +176,17 @@ async fn start_of_last_matches(
     // With a filter, tombstones and expired entries do not count.
     let state = options.query.is_some() && !options.raw;
     let options = ClientReadOptions { limit: Some(count), reverse: true, state, ..options.clone() };
-    client.read(last, options).try_fold(last + 1, |start, entry| ready(Ok(start.min(entry.index)))).await
+    let (mut newest, mut start) = (client.read(last, options), last + 1);
+    loop {
+        match newest.try_next().await {
+            Ok(Some(entry)) => start = start.min(entry.index),
+            // With an index, the error says only that the log begins there.
+            Ok(None) | Err(RequestError { reason: Reason::Compacted, first_index: Some(_), .. }) => {
+                return Ok(start);
+            }
+            Err(error) => return Err(error),
+        }
+    }
 }
 
 /// Reads the matches from `from` to `to`, which this member has applied.

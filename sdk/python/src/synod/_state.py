@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import NamedTuple
 
 from synod import _reads, _validate
@@ -81,8 +82,9 @@ class StateReader:
             return 0
         request = log_pb2.ReadRequest(query=self._query, state=True, consistency=_reads.sequential(through))
         setattr(request, "from", start - 1)
-        if head := start_of_last(self._connection, request, 1, self._timeout):
-            return head
+        with suppress(CompactedError):
+            if head := start_of_last(self._connection, request, 1, self._timeout):
+                return head
         # If the stream has ended between the two reads, this raises. The copy must not get the version of a new stream.
         return min(self.load(start).first_index - 1, through)
 
@@ -103,7 +105,13 @@ def start_of_last(connection: Connection, first: log_pb2.ReadRequest, count: int
         request.MergeFrom(first)
         while True:
             request.limit = min(left, _reads.PAGE_ENTRIES)
-            page = connection.request(connection.log.Read, request, timeout)
+            try:
+                page = connection.request(connection.log.Read, request, timeout)
+            except CompactedError as error:
+                if not error.first_index:
+                    raise
+                # The default retention has removed all earlier entries.
+                return oldest
             connection.observe(page.last_index)
             if page.reset:
                 break

@@ -135,7 +135,13 @@ pub(crate) async fn start_of_last(
             ReadRequest { from, limit: count, reverse: true, consistency, ..ReadRequest::default() };
         let mut oldest = None;
         loop {
-            let page = pager.fetch(request.clone()).await?;
+            let page = match pager.fetch(request.clone()).await {
+                // The default retention has removed all earlier entries.
+                Err(RequestError { reason: Reason::Compacted, first_index: Some(_), .. }) => {
+                    return Ok(oldest);
+                }
+                page => page?,
+            };
             if page.reset() != Reset::Unspecified {
                 continue 'attempts;
             }
@@ -167,8 +173,10 @@ pub(crate) async fn version_before(
     let consistency = Consistency::Sequential;
     let options =
         ReadOptions { query: Some(query.clone()), state: true, consistency, ..ReadOptions::default() };
-    if let Some(head) = start_of_last(client, start - 1, 1, options).await? {
-        return Ok(head);
+    match start_of_last(client, start - 1, 1, options).await {
+        Ok(Some(head)) => return Ok(head),
+        Ok(None) | Err(RequestError { reason: Reason::Compacted, .. }) => {}
+        Err(error) => return Err(error),
     }
     // If the stream has ended between the two reads, this fails. The caller's copy must not get the version of a new stream.
     let again = load(client, query, LoadOptions { start, consistency }).await?;

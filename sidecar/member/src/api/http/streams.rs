@@ -158,7 +158,11 @@ impl StreamReader<'_> {
             ..self.request.clone()
         };
         while from > 0 {
-            let page = self.fetch(ReadRequest { from, ..backwards.clone() }).await?;
+            let page = match self.service.read(self.context, ReadRequest { from, ..backwards.clone() }).await
+            {
+                Err(failure) if failure.reason() == Reason::Compacted => break,
+                page => page?.response,
+            };
             if let Some(last) = page.entries.first() {
                 return Ok(Some(last.index));
             }
