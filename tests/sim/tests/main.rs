@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod archive;
-mod directed;
+mod scenarios;
 #[path = "../../../sidecar/paxos/tests/common/mutants.rs"]
 mod mutant_switch;
 mod mutants;

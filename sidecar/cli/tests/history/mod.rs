@@ -4,6 +4,7 @@ mod erasure;
 mod faults;
 mod files;
 mod loads;
+mod model;
 mod space;
 mod tiering;
 mod workload;

@@ -2,7 +2,7 @@
 //!
 //! | `POST` | member | effect |
 //! |---|---|---|
-//! | `/log-time/MILLISECONDS` | the leader | advances log time |
+//! | `/log-time/MILLISECONDS` | the leader | advances log time, and waits until all that is due by then has expired |
 //! | `/wall-clock` | each | reads the file of the offset again |
 //! | `/due-clock` | the leader | brings the due clock up to the wall clock |
 //! | `/election` | a sole voter | ends its election timeout |
@@ -96,7 +96,14 @@ async fn skip_log_time(
     let (handle, span) = (shared.handle(), Duration::from_millis(milliseconds));
     let target = handle.inspect(|state| state.log_time()).await.map_err(failure)?.unwrap_or_default() + span;
     handle.send_command(Command::SkipLogTime(span));
-    advance_until(&handle, move |state| state.log_time() >= target).await
+    advance_until(&handle, move |state| state.log_time() >= target).await?;
+    // A test can then check a TTL without polling. The time has advanced even if expiry is stuck, so that is no error.
+    let deadline = Instant::now() + TIMEOUT / 2;
+    let is_expiring = |state: &SystemState| !state.due_expiry_scans().is_empty();
+    while handle.inspect(is_expiring).await.map_err(failure)? == Some(true) && Instant::now() < deadline {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 async fn advance_due_clock(State(shared): State<Arc<Shared>>) -> Result<(), Failure> {

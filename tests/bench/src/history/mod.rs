@@ -3,6 +3,7 @@
 mod appends;
 mod disk;
 mod erasure;
+mod expiry;
 mod jobs;
 mod reads;
 pub(crate) mod subject;
@@ -55,6 +56,15 @@ pub(crate) struct Options {
     /// Streams of `erasure`, which erases every tenth.
     #[arg(long, default_value_t = 1_000_000, value_name = "N", value_parser = clap::value_parser!(u64).range(1_000..))]
     streams: u64,
+    /// Rows of `expiry`.
+    #[arg(long, default_value_t = 1_000_000, value_name = "N", value_parser = clap::value_parser!(u64).range(1_000..))]
+    rows: u64,
+    /// The time over which they are put, and so expire.
+    #[arg(long, default_value_t = 600, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(3..))]
+    row_seconds: u64,
+    /// Their `maxAge`.
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
+    row_ttl: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -69,6 +79,8 @@ enum Part {
     Jobs,
     /// The erasure of many streams, and one purge.
     Erasure,
+    /// How late the rows of a table with a TTL expire.
+    Expiry,
 }
 
 /// The figures of one piece of work.
@@ -128,6 +140,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
             Part::Appends => appends::run(&options).await?,
             Part::Reads => reads::run(&options).await?,
             Part::Jobs => jobs::run(&options).await?,
+            Part::Expiry => expiry::run(&options).await?,
             Part::Erasure => erasure::run(&options).await?,
         };
         println!("{}", figure::table(&figures));

@@ -16,7 +16,7 @@ const TESTS: &[(&str, &str)] = &[
     ("scripts", "paxos"),
     ("wal", "sim"),
     ("archive", "sim"),
-    ("directed", "sim"),
+    ("scenarios", "sim"),
 ];
 /// Number of seeds that must pass without a bug.
 const BASELINE_SEEDS: &str = "200";

@@ -1,5 +1,7 @@
 //! Exact sequences that random runs reach too rarely, or whose results the models only bound.
 
+mod removal;
+
 use std::time::Duration;
 use synod_log::configuration::{Change, ConfigurationEntry};
 use synod_log::due::{ClockReading, Due, delay_start};
@@ -7,7 +9,7 @@ use synod_log::history::{Lifetime, Policy, Rule, Selector};
 use synod_log::query::{Query, QueryItem};
 use synod_log::resolver::{QueueProgress, Resolver, Step};
 use synod_log::state_machine::Effect;
-use synod_log::state_machine::history::{Local, Report, Work};
+use synod_log::state_machine::history::{AcceptedLoss, Local, Report, Work};
 use synod_log::state_machine::queues::{
     Acknowledgement, JobAction, Match, Queue, QueueAction, QueueConfig, QueueOperation, QueueReply, Scan,
     Withdrawal,
@@ -21,7 +23,7 @@ use synod_log::{
     ApplyError, Ballot, ClusterId, Genesis, Index, Instant, MemberId, Reply, RequestId, SystemState, Time,
 };
 use synod_sim::files::{Files, LogView, Segment, TaskStorage};
-use synod_sim::maintenance::{HistoryWorker, ticks};
+use synod_sim::maintenance::{HistoryWorker, deletion_step, expiry_step, ticks};
 use synod_sim::terms::TERM_KEY;
 
 const BALLOT: Ballot = Ballot { round: 1, member: MemberId(1) };
@@ -76,7 +78,20 @@ impl Log {
         self.apply(Operation::Queue(Box::new(QueueOperation { name: "jobs".into(), action })))
     }
 
+    /// Does all follow-up work that is due.
+    fn follow_up(&mut self) {
+        while let Some(step) = expiry_step(&self.view(), &self.state, 0, 100) {
+            self.apply(step).unwrap();
+        }
+        while self.state.has_unfollowed_deletions() {
+            for operation in deletion_step(&self.view(), &self.state, 100) {
+                self.apply(operation).unwrap();
+            }
+        }
+    }
+
     fn step_worker(&mut self) {
+        self.follow_up();
         let local = Local {
             now: Instant(0),
             member: BALLOT.member,
@@ -100,6 +115,17 @@ impl Log {
             self.choose(&Value::SnapshotPoint);
             (0..9).for_each(|_| self.step_worker());
         }
+    }
+
+    /// Seals the whole log, and runs the tasks that become due.
+    fn seal(&mut self) {
+        self.choose(&Value::SnapshotPoint);
+        let point = self.state.applied();
+        self.apply(HistoryOperation::Begin(Work::Seal(point)).into()).unwrap();
+        while self.state.history().task.is_some() || !self.state.due_tasks(0).is_empty() {
+            self.step_worker();
+        }
+        self.choose(&Value::Trim { through: point });
     }
 
     fn view(&self) -> LogView<'_> {
@@ -203,7 +229,7 @@ fn a_commit_respects_what_began_to_hold_its_entries_during_the_task() {
 /// The append that expects the stream `a:1` to be empty.
 fn first_of_stream(log: &Log, retained_only: bool) -> Append {
     let query = Query::new(vec![QueryItem { types: Vec::new(), tags: vec!["a:1".into()] }]).unwrap();
-    let condition = Condition { retained_only, ..Condition::new(&query, Index(0), log.state.hasher()) };
+    let condition = Condition { retained_only, exact: true, ..Condition::new(&query, Index(0), log.state.hasher()) };
     Append::plain(vec!["first".into()]).with_condition(Some(condition))
 }
 
@@ -216,6 +242,9 @@ fn a_condition_is_searched_when_a_new_rule_covers_it() {
     let mut append = first_of_stream(&log, false);
     assert!(log.state.refresh_check(&mut append));
     log.apply(keep_forever("a")).unwrap();
+    assert!(matches!(log.apply(Operation::Append(append.clone())), Err(ApplyError::Compacted { .. })));
+    let loss = AcceptedLoss { categories: vec!["a".into()], ..AcceptedLoss::default() };
+    log.apply(HistoryOperation::AcceptLoss(loss).into()).unwrap();
     assert_eq!(log.apply(Operation::Append(append)), Err(ApplyError::Recheck));
 }
 
@@ -393,6 +422,7 @@ fn a_job_behind_its_group_does_not_expire() {
     log.append(event("job", "a:1"));
     log.on_queue(claim_last(&log)).unwrap();
     log.outgrow_retention();
+    log.seal();
     assert_eq!((queue(&log).jobs.blocked(), log.stored_through(3)), (1, vec![1, 2]));
 }
 

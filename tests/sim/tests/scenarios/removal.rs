@@ -1,0 +1,241 @@
+//! Where expiry, deletion and their follow-up meet each other or a bound.
+
+use super::*;
+use synod_log::history::Footprint;
+use synod_log::query::{TermHash, TermQuery};
+use synod_log::resolver::{ResumeToken, StateFilter};
+
+const HOUR: Duration = Duration::from_hours(1);
+
+fn category(name: &str, lifetime: Lifetime) -> Rule {
+    Rule { selector: Selector::Category(name.into()), lifetime }
+}
+
+fn jobs_expire() -> Rule {
+    Rule { selector: Selector::Types(vec!["job".into()]), lifetime: Lifetime::MaxAge(HOUR) }
+}
+
+fn query(types: &[&str], tag: &str) -> Query {
+    Query { items: vec![QueryItem { types: types.iter().map(|name| (*name).into()).collect(), tags: vec![tag.into()] }] }
+}
+
+fn shared_job() -> Entry {
+    Entry::default().with_tags("job", &["b:1".into(), "user:1".into()]).unwrap()
+}
+
+impl Log {
+    fn with_rules(rules: &[Rule]) -> Log {
+        let mut log = Log::new();
+        log.set_rules(rules);
+        log
+    }
+
+    fn set_rules(&mut self, rules: &[Rule]) {
+        let policy = Policy { rules: rules.into(), grace_period: Duration::ZERO, ..Policy::default() };
+        self.apply(HistoryOperation::SetPolicy(policy).into()).unwrap();
+    }
+
+    /// Advances log time, without the follow-up work.
+    fn skip(&mut self, advance: Duration) {
+        self.choose(&Value::Batch { ballot: BALLOT, advance, fields: Fields::NONE, commands: Vec::new() });
+    }
+
+    fn age(&mut self, advance: Duration) {
+        self.skip(advance);
+        self.follow_up();
+    }
+
+    fn purge(&mut self) {
+        self.follow_up();
+        self.apply(HistoryOperation::Purge.into()).unwrap();
+        self.seal();
+    }
+
+    fn load(&self, tag: &str) -> Vec<u64> {
+        let (view, items) = (self.view(), query(&[], tag).items);
+        let Ok(filter) = StateFilter::load(&view, &items);
+        let is_visible = |index| view.stored(index).is_some_and(|entry| filter.matches(&items, index, entry));
+        (1..=self.state.last_index().0).filter(|index| is_visible(Index(*index))).collect()
+    }
+
+    fn conditional(&self, query: Query, after: u64) -> Append {
+        let condition = Condition::new(&query, Index(after), self.state.hasher());
+        Append::plain(vec!["next".into()]).with_condition(Some(condition)).with_names(query, self.state.hasher())
+    }
+}
+
+#[test]
+fn a_more_lenient_rule_brings_nothing_back() {
+    let mut log = Log::with_rules(&[jobs_expire(), category("a", Lifetime::Forever), category("b", Lifetime::MaxAge(HOUR))]);
+    for (event_type, tag) in [("x", "a:1"), ("job", "a:1"), ("x", "a:1"), ("x", "b:1")] {
+        log.append(event(event_type, tag));
+    }
+    log.age(HOUR / 2);
+    log.append(event("x", "b:1"));
+    log.age(HOUR / 2);
+    log.set_rules(&[category("a", Lifetime::KeepLast(2))]);
+    for _ in 0..2 {
+        assert_eq!((log.load("a:1"), log.load("b:1")), (vec![1, 3], vec![5]));
+        log.seal();
+    }
+}
+
+#[test]
+fn a_step_is_void_after_an_append_to_its_stream_or_a_change_of_the_rules() {
+    let changes: [fn(&mut Log); 2] = [|log| log.append(event("x", "a:1")), |log| log.set_rules(&[])];
+    for change in changes {
+        let mut log = Log::with_rules(&[category("a", Lifetime::MaxAge(HOUR))]);
+        log.append(event("x", "a:1"));
+        log.skip(HOUR);
+        let step = expiry_step(&log.view(), &log.state, 0, 100).unwrap();
+        change(&mut log);
+        assert_eq!(log.apply(step), Err(ApplyError::Recheck));
+    }
+}
+
+#[test]
+fn a_conflict_is_searched_again_after_a_floor_has_passed_it() {
+    let mut log = Log::with_rules(&[jobs_expire(), category("a", Lifetime::Forever)]);
+    log.append(event("job", "a:1"));
+    let unsearched = log.conditional(query(&["job"], "a:1"), 0);
+    let mut searched = unsearched.clone();
+    assert!(log.state.refresh_check(&mut searched));
+    log.age(HOUR);
+    for append in [searched, unsearched] {
+        assert_eq!(log.apply(Operation::Append(append)), Err(ApplyError::Recheck));
+    }
+}
+
+#[test]
+fn a_writer_and_a_feed_that_have_missed_a_purged_deletion_fail() {
+    let mut log = Log::with_rules(&[category("a", Lifetime::Forever)]);
+    log.append(event("x", "a:1"));
+    log.append(tombstone("a:1", SystemEntryKind::Delete));
+    log.purge();
+    let stale = log.conditional(query(&["x"], "a:1"), 1);
+    assert_eq!(log.apply(Operation::Append(stale)), Err(ApplyError::Compacted { first: Index(3) }));
+    let history = log.state.history();
+    let gap = |tag| {
+        let names = Footprint::of(&query(&[], tag), log.state.hasher());
+        ResumeToken::of_feed(history, Index(1)).feed_gap(history, &names, Index(1), true)
+    };
+    assert_eq!((gap("a:*"), gap("b:*")), (Some(Index(2)), None));
+}
+
+#[test]
+fn a_feed_that_catches_up_learns_of_an_end_that_is_dropped_ahead_of_it() {
+    let mut log = Log::with_rules(&[category("a", Lifetime::MaxAge(HOUR))]);
+    log.append(event("x", "a:1"));
+    log.age(HOUR);
+    let token = ResumeToken::of_feed(log.state.history(), Index(2));
+    for _ in 0..2 {
+        log.seal();
+        log.age(48 * HOUR);
+    }
+    assert!(log.stored_through(2).is_empty(), "markers expire too");
+    let (history, names) = (log.state.history(), Footprint::of(&query(&[], "a:*"), log.state.hasher()));
+    assert_eq!(token.feed_gap(history, &names, Index(1), true), Some(Index(2)));
+    assert_eq!(ResumeToken::of_feed(history, Index(2)).feed_gap(history, &names, Index(1), true), None);
+}
+
+#[test]
+fn a_timer_delays_max_idle_but_not_max_age() {
+    let mut log = Log::with_rules(&[category("a", Lifetime::MaxIdle(HOUR)), category("b", Lifetime::MaxAge(HOUR))]);
+    for tag in ["a:1", "b:1"] {
+        log.append(event("job", tag).with_due(Due::After(10 * HOUR)));
+    }
+    log.age(11 * HOUR);
+    log.advance_clock(11 * HOUR);
+    log.age(HOUR);
+    assert_eq!((log.load("a:1"), log.load("b:1")), (vec![1], vec![]));
+    log.age(HOUR);
+    assert!(log.load("a:1").is_empty());
+}
+
+#[test]
+fn a_purge_waits_for_the_markers_which_also_find_purged_tags() {
+    let mut log = Log::with_rules(&[category("b", Lifetime::Forever)]);
+    log.append(shared_job());
+    log.append(tombstone("user:1", SystemEntryKind::Delete));
+    log.purge();
+    log.seal();
+    log.append(tombstone("user:1", SystemEntryKind::Erase));
+    log.apply(HistoryOperation::Purge.into()).unwrap();
+    assert_eq!(log.state.due_tasks(0), []);
+    log.follow_up();
+    assert_eq!(log.view().all_matches(&TermQuery::of(TermHash::REDACTION), Index(0)), [Index(4)]);
+    assert_ne!(log.state.due_tasks(0), []);
+}
+
+#[test]
+fn a_consumer_holds_only_the_tombstone_and_only_until_the_deadline() {
+    let mut log = Log::with_rules(&[category("a", Lifetime::Forever)]);
+    log.apply(Operation::Consumer(ConsumerOperation::Set { name: "slow".into(), index: Index(0) })).unwrap();
+    log.append(event("x", "a:1"));
+    log.append(tombstone("a:1", SystemEntryKind::Erase));
+    log.purge();
+    assert_eq!((log.stored_through(2), log.state.consumers().check_intact("slow")), (vec![2], Ok(())));
+    log.age(Policy::default().purge_within);
+    log.seal();
+    assert!(log.stored_through(2).is_empty() && log.state.consumers().check_intact("slow").is_err());
+}
+
+#[test]
+fn a_worker_that_has_seen_an_erased_payload_appends_no_result() {
+    let mut log = Log::new();
+    let config = QueueConfig { runs_redacted: true, ..QueueConfig::new(query(&["job"], "b:*")) };
+    log.on_queue(QueueAction::Create { config, after: None }).unwrap();
+    log.append(shared_job());
+    log.on_queue(claim_last(&log)).unwrap();
+    let token = |log: &Log| queue(log).row(Index(1)).unwrap().token;
+    let leased = token(&log);
+    log.append(tombstone("user:1", SystemEntryKind::Erase));
+    log.follow_up();
+    assert!(token(&log) != leased && queue(&log).cancelled == 0);
+}
+
+#[test]
+fn a_lost_file_is_an_error_whatever_the_rules() {
+    let mut log = Log::with_rules(&[category("a", Lifetime::Forever)]);
+    log.on_queue(create_queue()).unwrap();
+    log.append(event("job", "a:1"));
+    log.seal();
+    log.apply(HistoryOperation::Abandon(log.state.history().manifest.files[0].range()).into()).unwrap();
+    let first = Operation::Append(log.conditional(query(&[], "a:1"), 0));
+    assert_eq!(log.apply(first.clone()), Err(ApplyError::Compacted { first: Index(2) }));
+    assert!(log.state.may_have_lost_jobs(queue(&log)));
+    log.apply(HistoryOperation::AcceptLoss(AcceptedLoss { lost_files: true, ..AcceptedLoss::default() }).into()).unwrap();
+    assert!(log.apply(first).is_ok() && !log.state.may_have_lost_jobs(queue(&log)));
+}
+
+#[test]
+fn names_beyond_the_table_of_gaps_do_not_concern_a_category_with_a_rule() {
+    let mut log = Log::with_rules(&[category("a", Lifetime::Forever), category("b", Lifetime::KeepLast(1))]);
+    let count = synod_log::limits::GAP_NAMES + 10;
+    for number in 0..=count {
+        log.append(event(&format!("type-{number}"), "b:1"));
+    }
+    log.seal();
+    let changed = |query: Query| log.state.history().changed_match(&Footprint::of(&query, log.state.hasher())).0;
+    assert_eq!(changed(query(&[], "a:*")), 0);
+    assert!((0..count).all(|number| changed(query(&[&format!("type-{number}")], "b:*")) > number as u64));
+}
+
+#[test]
+fn a_large_file_is_rewritten_only_for_a_share_of_it_or_at_its_deadline() {
+    let mut log = Log::with_rules(&[category("a", Lifetime::KeepLast(1))]);
+    let row = |key: u64, bytes| Entry::from(bytes::Bytes::from(vec![0; bytes])).with_tags("x", &[format!("a:{key}")]).unwrap();
+    for (key, bytes) in (1..).zip([1, 1, 100_000, 100_000]) {
+        log.append(row(key, bytes));
+    }
+    log.seal();
+    for (key, remaining) in [(1, &[1, 2, 3, 4][..]), (3, &[2, 4]), (2, &[2, 4])] {
+        log.append(row(key, 1));
+        log.age(HOUR);
+        log.seal();
+        assert_eq!(log.stored_through(4), remaining, "after the row {key}");
+    }
+    log.age(90 * 24 * HOUR);
+    log.seal();
+    assert_eq!(log.stored_through(4), [4]);
+}
