@@ -125,9 +125,9 @@ export class StateReader {
     if (this.#start === 1) return 0;
     const request = { from: this.#start - 1, query: this.#query, state: true, consistency: { sequential: { atLeast: through } } };
     const head = await startOfLast(this.#batcher.channel, request, 1, this.#options).catch((error: unknown) => {
-if (error instanceof CompactedError) return undefined;
-throw error;
-});
+      if (error instanceof CompactedError) return undefined;
+      throw error;
+    });
     // If the stream has ended between the two reads, the load fails. The copy must not get the version of a new stream.
     return head ?? Math.min((await this.load()).firstIndex - 1, through);
   }
@@ -144,14 +144,14 @@ export async function startOfLast(
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
     let oldest: number | undefined;
     for (let request = first, limit = count; ; ) {
-let page: wire.ReadResponse;
-try {
-page = await channel.request("Log/Read", { ...request, reverse: true, limit }, options);
-} catch (error) {
-// The default retention has removed all earlier entries.
-if (error instanceof CompactedError && error.firstIndex > 0) return oldest;
-throw error;
-}
+      let page: wire.ReadResponse;
+      try {
+        page = await channel.request("Log/Read", { ...request, reverse: true, limit }, options);
+      } catch (error) {
+        // The default retention has removed all earlier entries.
+        if (error instanceof CompactedError && error.firstIndex > 0) return oldest;
+        throw error;
+      }
       channel.context.observeIndex(toNumber(page.lastIndex));
       if (page.reset) break;
       const found = page.entries ?? [];
