@@ -76,13 +76,14 @@ async fn rows_locks_and_schedules_outlast_retention_and_purges() {
     let guard = client.lock("lock").acquire(lasting("")).await.unwrap();
     let ticks = synod_client::ScheduleConfig::new("* * * * * *", NewEntry::new("").tag("ticks"));
     client.put_schedule("ticks", ticks).await.unwrap();
-    unruled.put("a", "expires", None).await.unwrap();
+    unruled.put("a", "rejected", None).await.unwrap_err();
+    client.stream("unruled:a").append("expires", None).await.unwrap();
     table.put("a", "old", None).await.unwrap();
     let version = table.put("a", "new", None).await.unwrap();
     let before_deletion = table.put("b", "deleted", None).await.unwrap();
     table.delete("b", None).await.unwrap();
     await_tick(&client, "ticks").await;
-    client.stream("ticks").erase(None).await.unwrap();
+    client.stream("ticks").delete(None).await.unwrap();
     seal(&cluster).await;
     administer(&cluster, &["purge", "--timeout=60s"]).await;
     until("the default retention applies", || async { unruled.get("a").await.err().ok_or("it does not") })
@@ -120,8 +121,8 @@ async fn watch_starts_over_only_if_an_erasure_has_redacted_its_rows() {
     let mut events = table.watch("a");
     next(&mut events).await;
     client.stream("user:bob").erase(None).await.unwrap();
-    client.stream("mail:al").erase(None).await.unwrap();
-    assert_eq!(next(&mut events).await, TableEvent::Delete { key: "al".into(), version: 5 });
+    let version = client.stream("mail:al").erase(None).await.unwrap().last_index;
+    assert_eq!(next(&mut events).await, TableEvent::Delete { key: "al".into(), version });
     client.stream("user:ada").erase(None).await.unwrap();
     let row = table.get("ada").await.unwrap().unwrap();
     assert!(row.value.is_empty());
