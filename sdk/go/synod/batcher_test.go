@@ -36,7 +36,7 @@ func (m batchingMember) Invoke(ctx context.Context, _ string, request, response 
 		<-ctx.Done()
 	} else {
 		alone := response.(*page)
-		alone.LastIndex, alone.entries = 1, pageWith("", "alone").entries
+		alone.Next, alone.LastIndex, alone.entries = 2, 1, pageWith("", "alone").entries
 	}
 	return ctx.Err()
 }
@@ -46,6 +46,7 @@ func TestLoadsShareTheNextBatchAndWhatItDoesNotServeIsReadAlone(t *testing.T) {
 		member := batchingMember{responses: make(chan pageBatch)}
 		client := &Client{timeout: time.Minute, requests: member}
 		client.batcher.client = client
+		client.hasStateReads.Store(true)
 		client.ctx, client.cancel = context.WithCancelCause(t.Context())
 		load := func(tag string) chan string {
 			result := make(chan string, 1)

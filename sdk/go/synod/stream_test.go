@@ -49,14 +49,37 @@ func (sparseLog) Read(_ context.Context, request *synodpb.ReadRequest) (*synodpb
 	return map[uint64]*synodpb.ReadResponse{
 		1: {Next: 4, LastIndex: 9},
 		4: {Entries: []*synodpb.Entry{{Index: 5}}, Next: 7, LastIndex: 10},
-		7: {Entries: []*synodpb.Entry{{Index: 9}, {Index: 11}}, Next: 13, LastIndex: 12},
+		7: {Entries: []*synodpb.Entry{{Index: 9}, {Index: 11}}, Next: 13, Through: 12, LastIndex: 12},
 	}[request.GetFrom()], nil
 }
 
-func TestLoadContinuesAfterAnEmptyPageAndEndsAtTheFirstTail(t *testing.T) {
-	client := serve(t, func(server *grpc.Server) { synodpb.RegisterLogServer(server, sparseLog{}) })
-	entries, through, err := client.Load(within(t, time.Minute), synod.Tags("t"))
-	if err != nil || len(entries) != 2 || entries[1].Index != 9 || through != 9 {
+// memberInfo reports these features.
+type memberInfo struct {
+	synodpb.UnimplementedClusterServer
+	features []string
+}
+
+func (m memberInfo) ServerInfo(context.Context, *synodpb.ServerInfoRequest) (*synodpb.ServerInfoResponse, error) {
+	return &synodpb.ServerInfoResponse{Features: m.features}, nil
+}
+
+func loadSparseLog(t *testing.T, features ...string) ([]synod.Entry, uint64, error) {
+	client := serve(t, func(server *grpc.Server) {
+		synodpb.RegisterLogServer(server, sparseLog{})
+		synodpb.RegisterClusterServer(server, memberInfo{features: features})
+	})
+	return client.Load(within(t, time.Minute), synod.Tags("t"))
+}
+
+func TestLoadReportsAnOldMember(t *testing.T) {
+	if _, _, err := loadSparseLog(t); !errors.Is(err, synod.ErrInvalid) {
+		t.Errorf("it ended with %v", err)
+	}
+}
+
+func TestLoadContinuesAfterAnEmptyPageAndEndsWithTheLastPage(t *testing.T) {
+	entries, through, err := loadSparseLog(t, "state-reads")
+	if err != nil || len(entries) != 3 || through != 12 {
 		t.Errorf("%v through %d: %v", entries, through, err)
 	}
 }

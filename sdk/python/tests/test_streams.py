@@ -35,6 +35,7 @@ def fake_member(folder: Path, **methods) -> Iterator[synod.Client]:
         server.start()
         try:
             with synod.Client(f"{folder}/s", log_id="fake") as log:
+                log._connection.has_state_reads = True
                 yield log
         finally:
             server.stop(None).wait()
@@ -54,15 +55,15 @@ def test_beyond_tail_does_not_settle_an_earlier_attempt_with_a_key(tmp_path: Pat
                 log.append("x", key=kind.__name__, condition=synod.Condition.last_index_is(7))
 
 
-def test_a_load_continues_after_an_empty_page_and_ends_where_the_log_ended_at_first(tmp_path: Path) -> None:
+def test_a_load_continues_after_an_empty_page_and_ends_with_the_last_page(tmp_path: Path) -> None:
     pages = {
         1: log_pb2.ReadResponse(next=4, last_index=9),
         4: log_pb2.ReadResponse(entries=[{"index": 5}], next=7, last_index=10),
-        7: log_pb2.ReadResponse(entries=[{"index": 9}, {"index": 11}], next=13, last_index=12),
+        7: log_pb2.ReadResponse(entries=[{"index": 9}, {"index": 11}], next=13, through=12, last_index=12),
     }
     with fake_member(tmp_path, Read=lambda request, _: pages[getattr(request, "from")]) as log:
         entries, through = log.load(synod.Query(tags=["t"]))
-    assert ([entry.index for entry in entries], through) == ([5, 9], 9)
+    assert ([entry.index for entry in entries], through) == ([5, 9, 11], 12)
 
 
 def test_the_options_of_an_append_apply_to_every_entry(synod_log: synod.Client) -> None:

@@ -28,13 +28,17 @@ type Message = any;
 const { descriptor } = await import(new URL("wire/messages.js", import.meta.resolve("@synod/client")).href);
 const service = protobuf.Root.fromJSON({ nested: descriptor }).resolveAll().lookupService("synod.v1.Log");
 
-/** A client of a member that has only this method of the service Log. */
+/** A client of a member that has only this method of the service Log, and reports its features. */
 async function fakeMember(name: string, handler: handleUnaryCall<Message, Message> | handleBidiStreamingCall<Message, Message>) {
   const [server, socket] = [new Server(), join(cluster.directory, name)];
   const method: Message = service.methods[name];
   const encode = (message: Message): Buffer => method.resolvedResponseType.encode(message).finish();
   const decode = (bytes: Buffer): Message => method.resolvedRequestType.decode(bytes);
   server.register(`/synod.v1.Log/${name}`, handler, encode, decode, method.requestStream ? "bidi" : "unary");
+  const info = service.lookupType("synod.v1.ServerInfoResponse");
+  const serverInfo: handleUnaryCall<Message, Message> = (_, respond) =>
+    respond(null, info.encode({ features: ["state-reads"] }).finish());
+  server.register("/synod.v1.Cluster/ServerInfo", serverInfo, Buffer.from, Buffer.from, "unary");
   await promisify(server.bindAsync.bind(server))(`unix:${socket}`, ServerCredentials.createInsecure());
   const client = new Client({ socket });
   return { client, [Symbol.asyncDispose]: () => client.close().then(() => server.forceShutdown()) };
@@ -55,16 +59,16 @@ test("BEYOND_TAIL does not settle an earlier attempt with a key", async () => {
   }
 });
 
-test("a load continues after an empty page, and ends where the log ended at first", async () => {
+test("a load continues after an empty page, and ends with the last page", async () => {
   const pages: Record<number, object> = {
     1: { next: 4, lastIndex: 9 },
     4: { entries: [{ index: 5 }], next: 7, lastIndex: 10 },
-    7: { entries: [{ index: 9 }], next: 13, lastIndex: 12 },
+    7: { entries: [{ index: 9 }], next: 13, through: 12, lastIndex: 12 },
   };
   const read: handleUnaryCall<Message, Message> = ({ request }, respond) => respond(null, pages[Number(request.from)]);
   await using member = await fakeMember("Read", read);
   const { entries, through } = await member.client.load({ tags: ["t"] });
-  assert.deepEqual([entries.map(({ index }) => index), through], [[5, 9], 9]);
+  assert.deepEqual([entries.map(({ index }) => index), through], [[5, 9], 12]);
 });
 
 test("a guard that is undefined is an error, not an unconditional append", async () => {
