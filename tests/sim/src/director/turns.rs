@@ -53,7 +53,7 @@ pub(super) fn draw_small_bounds(random: &mut Random) -> (StreamSettings, History
         conflict_window: random.one_of(&[8, 64, 256]),
         deduplication_window: nanos(Duration::from_secs(random.one_of(&[1, 4]))),
     };
-    let age = random.chance(600).then(|| nanos(Duration::from_secs(1 + random.below(8))));
+    let age = random.chance(400).then(|| nanos(Duration::from_secs(1 + random.below(8))));
     (streams, HistorySettings { age, seal_bytes: 2_048 << random.below(5) })
 }
 

@@ -97,8 +97,10 @@ impl Client<'_> {
         self.random.one_of(names).into()
     }
 
+    /// The names in use change every few seconds, and come back later. Otherwise no stream would live to expire.
     pub(super) fn stream(&mut self) -> String {
-        format!("{}:{}", self.name(&CATEGORIES), self.random.below(self.mix.streams))
+        let first = self.clocks.elapsed.as_secs() / 3 % 4 * self.mix.streams.div_ceil(2);
+        format!("{}:{}", self.name(&CATEGORIES), first + self.random.below(self.mix.streams))
     }
 
     pub(super) fn group(&mut self) -> String {

@@ -43,6 +43,8 @@ pub(super) fn set_policy(client: &mut Client<'_>) -> Option<Request> {
     let types = TYPES[..2].iter().map(|name| Selector::Types(vec![(*name).into()]));
     let categories = CATEGORIES.iter().chain([&GROUP]).map(|name| Selector::Category((*name).into()));
     let density = client.random.one_of(&[0, 400, 600, 900]);
+    let current = &client.state.history().rules.policy.rules;
+    let is_small_change = !current.is_empty() && client.random.chance(800);
     let mut rules = Vec::new();
     for selector in types.chain(categories) {
         let age = Duration::from_secs(client.random.one_of(&[1, 1, 2, 4, 8]));
@@ -50,7 +52,10 @@ pub(super) fn set_policy(client: &mut Client<'_>) -> Option<Request> {
         let lifetimes =
             [Lifetime::Forever, Lifetime::MaxAge(age), Lifetime::MaxIdle(age), Lifetime::KeepLast(count)];
         let allowed = if matches!(selector, Selector::Types(_)) { &lifetimes[..2] } else { &lifetimes[..] };
-        if client.random.chance(density) {
+        // Nothing expires during the grace period of its rule, so most changes leave most rules alone.
+        if is_small_change && client.random.chance(800) {
+            rules.extend(current.iter().find(|rule| rule.selector == selector).cloned());
+        } else if client.random.chance(density) {
             rules.push(Rule { selector, lifetime: client.random.one_of(allowed) });
         }
     }
