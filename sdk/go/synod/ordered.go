@@ -210,6 +210,7 @@ func (n *numbered) request(now time.Time) (*synodpb.AppendRequest, time.Time) {
 		Condition: first.Condition,
 		Ack:       first.Ack,
 		Fence:     first.Fence,
+		Table:     first.Table,
 		Lock:      first.Lock,
 		Cancel:    first.Cancel,
 	}
