@@ -203,6 +203,7 @@ impl Adapter {
             query: query.clone(),
             retained_only,
             raw,
+            ..SubscribeOptions::default()
         };
         let open = async {
             match arguments.tag() {
@@ -223,6 +224,7 @@ impl Adapter {
                     query,
                     retained_only,
                     raw,
+                    ..ReadOptions::default()
                 };
                 let entries = match arguments.tag() {
                     Some(tag) => client.stream(tag).read(arguments.from, options),
@@ -366,6 +368,7 @@ impl Adapter {
                     .checkpoint_interval_ms
                     .map(Duration::from_millis)
                     .or(defaults.checkpoint_interval),
+                ..ReplicaOptions::default()
             };
             let client = self.client(arguments)?;
             let replica = Replica::start_with(client.clone(), TestMachine::new(client), options).await?;
