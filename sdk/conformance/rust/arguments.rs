@@ -284,6 +284,7 @@ impl Payload {
                 tags: tags.clone(),
                 tombstone: None,
                 due: delay_ms.map(Duration::from_millis).map(Due::After),
+                table: None,
             },
         }
     }

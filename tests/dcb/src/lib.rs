@@ -85,6 +85,7 @@ fn to_entry(event: &Event) -> NewEntry {
             .collect(),
         event_type: Some(event.event_type().as_str().to_owned()),
         tags: event.tags().iter().map(|tag| tag.as_str().to_owned()).collect(),
+        ..NewEntry::default()
     }
 }
 
