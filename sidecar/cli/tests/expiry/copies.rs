@@ -111,8 +111,9 @@ async fn snapshot_keeps_expired_entries_until_its_stream_ends() {
 #[ignore = "suite: process"]
 async fn read_of_a_state_never_ends_early_because_of_a_deletion() {
     let log = Log::start("").await;
-    let stream = log.client.stream("long:1");
     for (reverse, is_purged) in [(false, false), (false, true), (true, false), (true, true)] {
+        // A new stream, so that its first page has only 1,024 of these entries.
+        let stream = log.client.stream(format!("long:{reverse}-{is_purged}"));
         stream.append_with(vec![NewEntry::new("x"); 1_500], 0, AppendOptions::default()).await.unwrap();
         let mut entries = stream.read(None, ReadOptions { state: true, reverse, ..ReadOptions::default() });
         entries.try_next().await.unwrap();

@@ -281,6 +281,7 @@ async fn the_documented_commands_work() {
         count += 1;
     }
     assert_eq!(count, 35);
-    assert_eq!(curl_ok(socket, "/v1/tail", &[]).await["last_index"], 9);
+    // Not the tail: a redaction marker follows the erasure.
+    assert_eq!(curl_ok(socket, "/v1/entries?reverse=true", &[]).await["entries"][0]["index"], 9);
     assert_eq!(curl_ok(socket, "/v1/queues/welcome", &[]).await["acknowledged"], 1);
 }

@@ -103,7 +103,7 @@ async fn expected_version_is_exact() {
     assert_eq!((beyond.reason(), &beyond.body["tail"]), ((409, "BEYOND_TAIL"), &json!(3)));
     for (stream, version) in [("a", 1), ("new", 0)] {
         let page = curl_ok(socket, &format!("/v1/streams/{stream}?from=4"), &[]).await;
-        assert_eq!(page, json!({"entries": [], "version": version}));
+        assert_eq!([&page["entries"], &page["version"]], [&json!([]), &json!(version)]);
         curl_ok(socket, &format!("/v1/streams/{stream}?expected={version}"), &["-d", "x"]).await;
     }
 }

@@ -247,8 +247,8 @@ async fn wider_queue_of_another_owner_delivers_nothing() {
 
 #[tokio::test]
 async fn erasure_in_another_category_is_reported_without_its_name() {
-    let (_secured, [shop, other]) = start(limited(&["order"])).await;
-    other.append(tombstone("salary:1")).await.unwrap();
+    let (secured, [shop, _]) = start(limited(&["order"])).await;
+    secured.cluster.members[0].client().stream("salary:1").erase(None).await.unwrap();
     let request = SubscribeRequest {
         start: Some(Start::From(6)),
         seen: Some(5),
