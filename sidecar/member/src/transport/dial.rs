@@ -131,7 +131,7 @@ impl Dialer {
                     let listed = self.listed.borrow().clone();
                     listed.iter().for_each(|address| self.start(address));
                     // This also repeats the report, for a core that a recovery or a restore has replaced.
-                    self.context.identified.send_modify(|known| known.retain(|address, _| listed.contains(address)));
+                    self.context.identified.send_modify(|known| known.retain(|address, _| self.tasks.contains_key(address)));
                 }
                 _ = identified.changed() => {
                     if let Some(members) = self.listed_members() {
@@ -445,10 +445,10 @@ async fn connect(context: &Context, address: &str, listed: bool) -> Result<(), D
         Link::new(NEXT_LINK.fetch_add(1, Ordering::Relaxed), outbox, space);
     let (peer, mut control) = open(context, address, listed, StreamKind::Control, &own, control).await?;
     let Peer { member, incarnation, name, remote, process } = peer;
-    if listed {
-        let other = (member != own.member).then_some(member);
-        context.identified.send_modify(|known| _ = known.insert(address.to_owned(), other));
-    }
+    // Also for an address that is not listed yet: a peer may dial this member before the list is read, and the connection
+    // that is made in return then stays.
+    let other = (member != own.member).then_some(member);
+    context.identified.send_modify(|known| _ = known.insert(address.to_owned(), other));
     if member == own.member {
         return Err(DialError::Own);
     }

@@ -158,7 +158,7 @@ pub struct Context {
     linked: Arc<Mutex<BTreeMap<MemberId, LinkedPeer>>>,
     /// Signals that a member was removed from `linked`.
     unlinked: watch::Sender<()>,
-    /// The member that each listed address has last led to; `None` for this member itself.
+    /// The member that each dialled address has last led to; `None` for this member itself.
     identified: watch::Sender<BTreeMap<String, Option<MemberId>>>,
     /// A random id of this process.
     process: u64,
