@@ -231,9 +231,9 @@ opsim: rust ## Simulate the operator with fresh seeds: make opsim FOR=10m, or SE
 opsim-explain: rust ## Explain how a seed violates a rule of the operator: make opsim-explain SEED=7
 	@$(OPSIM) explain $(SEED) $(OPSIM_ARGS)
 
-archive-sim: rust $(NEXTEST) ## Simulate restores, takeovers and tiering with fresh seeds
+archive-sim: rust $(NEXTEST) ## Simulate restores, takeovers, erasures and tiering with fresh seeds
 	@echo 'Seeds from FIRST=$(FIRST)'
-	@export SYNOD_ARCHIVE_SEED=$(FIRST); for simulation in simulation lifecycle tiering; do \
+	@export SYNOD_ARCHIVE_SEED=$(FIRST); for simulation in simulation lifecycle erasures tiering; do \
 		$(SUITE) run backup --only "archive::$$simulation::" || exit; done
 
 mutants: rust ## Search again for a sweep or test that kills each mutant of the core

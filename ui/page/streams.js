@@ -67,6 +67,12 @@ function describeTiering({ enabled, recalling, damaged_files: damaged, ...sizes 
   ];
 }
 
+function describeCopy({ kind, name, state, waits_for: delay, due_in_ms: due }) {
+  const deadline = due === null ? "no deadline" : due ? `due in ${span(due)}` : "due now";
+  const details = state === "clean" ? "" : `: waits for ${delay} (${deadline})`;
+  return element("div", {}, badge(state, state === "clean" ? "" : "warning"), printable(` ${kind} ${name}${details}`));
+}
+
 function retentionPanel({ history, settings } = {}) {
   if (!history || !settings) return panel("Retention", null, emptyState("Unknown", "On a client port, this needs a grant with allConsumers."));
   const { policy, purge, grace_left_ms: grace } = history;
@@ -78,5 +84,6 @@ function retentionPanel({ history, settings } = {}) {
     ["History", `${bytes(history.bytes)} in ${count(history.files)} files, up to index ${count(history.sealed_through)}`],
     ["Tiering", describeTiering(history.tiering)],
     ["Purge", purge.complete ? "Nothing to purge" : printable(`Waits for ${purge.waits_for.join("; ")}`)],
+    ...(purge.deleted_through > 0 ? [["Deleted entries", purge.copies.map(describeCopy)]] : []),
   ]));
 }

@@ -2250,6 +2250,11 @@ spec:
                     description: No member's volume has what the tombstones up to this index have deleted. `leftoverPVCs` may.
                     format: int64
                     type: integer
+                  uncleanCopies:
+                    description: The copies outside the members' volumes that may have deleted entries, each with what it waits for.
+                    items:
+                      type: string
+                    type: array
                 type: object
               selector:
                 description: Label selector of the pods, for `/scale`.

@@ -124,6 +124,10 @@ pub struct RetentionStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive_purged_through: Option<i64>,
 
+    /// The copies outside the members' volumes that may have deleted entries, each with what it waits for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unclean_copies: Vec<String>,
+
     /// What the purge waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub purge_waits_for: Vec<String>,

@@ -15,7 +15,7 @@ use crate::crd::{
 };
 use crate::model::backup::{
     ArchiveListing, ArchiveLocation, ArchiveSummary, BackupProblem, BackupReport, BackupState,
-    RestoreRequest, RestoreState, RestoreTarget, SecretPurpose, TrimHold,
+    ErasureOverride, RestoreRequest, RestoreState, RestoreTarget, SecretPurpose, TrimHold,
 };
 use crate::model::names::ClusterId;
 
@@ -59,7 +59,13 @@ pub(super) async fn restore(channel: Channel, request: &RestoreRequest) -> Resul
         RestoreMode::Takeover => wire::RestoreMode::Takeover,
         RestoreMode::Force => wire::RestoreMode::Force,
     };
+    let erasures = match request.erasures {
+        None => wire::ErasurePolicy::Unspecified,
+        Some(ErasureOverride::SkipUnreadable) => wire::ErasurePolicy::SkipUnreadable,
+        Some(ErasureOverride::Undo) => wire::ErasurePolicy::Undo,
+    };
     let request = wire::RestoreRequest {
+        erasures: erasures.into(),
         location: Some(location(&request.location)),
         source_cluster_id: request.source.map(cluster_id_bytes).unwrap_or_default().into(),
         until: request.until.map(|until| match until {
@@ -171,7 +177,7 @@ fn summary(archive: wire::ArchiveSummary) -> Result<ArchiveSummary, MemberError>
         last_slot: archive.last_slot,
         objects: signed(archive.objects),
         bytes: signed(archive.bytes),
-        is_superseded: archive.lineage() == wire::Lineage::Superseded,
+        is_superseded: matches!(archive.lineage(), wire::Lineage::Superseded | wire::Lineage::Copy),
     })
 }
 

@@ -192,7 +192,14 @@ fn history_status(tiering: &wire::TieringStatus) -> HistoryStatus {
 fn retention_status(history: &wire::HistoryStatus) -> RetentionStatus {
     let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
     let purge = history.purge.clone().unwrap_or_default();
+    let unclean = purge
+        .copies
+        .iter()
+        .filter(|copy| copy.kind != "member" && copy.clean_through < purge.deleted_through);
+    let describe =
+        |copy: &wire::CopyStatus| format!("{} {} waits for {}", copy.kind, copy.name, copy.waits_for);
     RetentionStatus {
+        unclean_copies: unclean.map(describe).collect(),
         grace_minutes_left: history.grace_left_ms.map(|left| number(left.div_ceil(60_000))),
         deleted_through: number(purge.deleted_through),
         purged_through: number(purge.purged_through),

@@ -82,6 +82,31 @@ pub enum RestoreTarget {
     Time(u64),
 }
 
+/// A user's permission for one restore to bring erased streams back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErasureOverride {
+    /// Those whose records cannot be read.
+    SkipUnreadable,
+    /// All that were erased after the target.
+    Undo,
+}
+
+impl ErasureOverride {
+    /// Parses the annotation. It names the new log, so that it cannot decide for the next disaster too. A copy does not
+    /// wait until a user could learn its id, so the word `copy` stands for that.
+    pub fn parse(annotation: &str, request: &RestoreRequest) -> Option<ErasureOverride> {
+        let (restore, choice) = annotation.split_once('/')?;
+        let is_named =
+            restore == request.cluster.to_string() || restore == "copy" && request.mode == RestoreMode::Copy;
+        match choice {
+            _ if !is_named => None,
+            "skip-unreadable" => Some(ErasureOverride::SkipUnreadable),
+            "undo" => Some(ErasureOverride::Undo),
+            _ => None,
+        }
+    }
+}
+
 /// A request to restore a log on an empty disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoreRequest {
@@ -99,6 +124,8 @@ pub struct RestoreRequest {
     pub confirmed: bool,
     /// Whether evicted history is copied into the cluster's own archive, instead of being downloaded.
     pub tiered: bool,
+    /// `None` applies every later erasure.
+    pub erasures: Option<ErasureOverride>,
     /// The new log's id.
     pub cluster: ClusterId,
 }

@@ -73,6 +73,8 @@ pub const ANNOTATION_CONFIRM_RESTORE: &str = "synod.dev/confirm-restore";
 /// Annotation of a PaxosCluster, whose value must be `status.restore.newClusterId`, a slash and the id of the source's log:
 /// replace that log at once.
 pub const ANNOTATION_FORCE_TAKEOVER: &str = "synod.dev/force-takeover";
+/// On a PaxosCluster: `NEW-CLUSTER-ID/undo` or `NEW-CLUSTER-ID/skip-unreadable` lets that restore bring erased streams back.
+pub const ANNOTATION_ERASURES: &str = "synod.dev/erasures";
 /// Name of the sidecar's container.
 pub const CONTAINER: &str = "synod";
 /// Name of the pod's volume for the ConfigMap.

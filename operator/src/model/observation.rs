@@ -47,6 +47,8 @@ pub struct Observed {
     pub confirm_restore: Option<String>,
     /// The annotation `synod.dev/force-takeover`.
     pub force_takeover: Option<String>,
+    /// The value of the annotation `synod.dev/erasures`.
+    pub erasure_override: Option<String>,
     /// The current status.
     pub status: PaxosClusterStatus,
     /// The StatefulSet, if there is one.

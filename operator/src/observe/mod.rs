@@ -20,8 +20,8 @@ use crate::context::{Candidate, ClusterObjects, Context, budget_key, stateful_se
 use crate::crd::PaxosCluster;
 use crate::members::{Access, MemberError, MemberRequest, MemberResponse, target};
 use crate::model::names::{
-    ANNOTATION_CONFIRM_RESTORE, ANNOTATION_FORCE_TAKEOVER, ANNOTATION_IGNORE_ARCHIVE, ANNOTATION_REPLACE,
-    ANNOTATION_ROTATE, ANNOTATION_TRANSFER, ClusterName, FINALIZER, MemberId,
+    ANNOTATION_CONFIRM_RESTORE, ANNOTATION_ERASURES, ANNOTATION_FORCE_TAKEOVER, ANNOTATION_IGNORE_ARCHIVE,
+    ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER, ClusterName, FINALIZER, MemberId,
 };
 use crate::model::observation::{Observed, Write};
 use crate::model::rejection::Rejection;
@@ -95,10 +95,8 @@ pub async fn observe(
     add_warnings(ctx, name, &mut pods).await;
     add_pvc_warning(ctx, name, &mut pods, &pvcs).await;
     let has_unreachable = (0..set.as_ref().map_or(0, |s| s.replicas)).any(|o| !reports.contains_key(&o));
-    // A member is about to be given up, and its node may have returned since the nodes were listed.
-    let lost = status_of(cluster).members.iter().any(|m| m.lost_since.is_some());
     let needs_nodes = has_unreachable || pods.values().any(|pod| pod.node_unreachable);
-    let nodes = if needs_nodes { list_nodes(ctx, &pods, lost).await } else { None };
+    let nodes = if needs_nodes { list_nodes(ctx, &pods, has_lost_member(cluster)).await } else { None };
     if let Some(nodes) = &nodes {
         for (_, pvc) in pvcs.iter_mut().filter(|(ordinal, _)| !reports.contains_key(ordinal)) {
             // A volume that cannot be read is not considered stranded.
@@ -120,6 +118,7 @@ pub async fn observe(
         rotate: annotation(ANNOTATION_ROTATE).cloned(),
         ignores_archive: annotation(ANNOTATION_IGNORE_ARCHIVE) == Some(&name.uid),
         confirm_restore: annotation(ANNOTATION_CONFIRM_RESTORE).cloned(),
+        erasure_override: annotation(ANNOTATION_ERASURES).cloned(),
         force_takeover: annotation(ANNOTATION_FORCE_TAKEOVER).cloned(),
         status: status_of(cluster),
         set,
@@ -146,6 +145,11 @@ pub async fn observe(
     placement::add_obstacles(ctx, desired, &mut observed).await;
     add_rejected_writes(ctx, name, &mut observed, &mut rejections);
     Observation { observed, set_hash, access, rejections }
+}
+
+/// Whether a member is about to be given up. Its node may have returned since the nodes were listed.
+fn has_lost_member(cluster: &PaxosCluster) -> bool {
+    status_of(cluster).members.iter().any(|member| member.lost_since.is_some())
 }
 
 fn add_rejected_writes(

@@ -3,7 +3,7 @@
 
 use super::View;
 use crate::crd::{RestoreMode, RestoreStatus};
-use crate::model::backup::{ArchiveLocation, RestoreRequest};
+use crate::model::backup::{ArchiveLocation, ErasureOverride, RestoreRequest};
 use crate::model::names::{ANNOTATION_IGNORE_ARCHIVE, ClusterId};
 use crate::validate::RestoreSource;
 
@@ -29,6 +29,8 @@ impl<'a> View<'a> {
             .confirm_restore
             .as_ref()
             .is_some_and(|value| *value == request.confirmation() || mutant!(ConfirmationReused));
+        request.erasures =
+            self.observed.erasure_override.as_ref().and_then(|value| ErasureOverride::parse(value, &request));
         let Some(forced) = self.forced_source(order) else { return Some(request) };
         if request.source.is_some_and(|chosen| chosen != forced) {
             (request.until, request.branch) = (None, None);
@@ -60,6 +62,7 @@ impl<'a> View<'a> {
             until: None,
             mode: RestoreMode::Takeover,
             confirmed: false,
+            erasures: None,
             tiered: self.is_backup_pinned() || self.desired.is_tiered(),
             cluster: order.new_cluster_id.parse().ok()?,
         };

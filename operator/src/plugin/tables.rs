@@ -124,7 +124,7 @@ pub(super) fn status(object: &Value, responses: &[Response]) -> String {
     format!("{}\n{}", render_table(&summary), pods_table(responses))
 }
 
-/// Rows about the zones, the backup and tiering.
+/// Rows about the zones, the backup, tiering, and the copies that may have deleted entries.
 fn redundancy(status: &Value) -> impl Iterator<Item = (&'static str, String)> {
     let zones = condition(status, "ZoneRedundant").map(|zones| ("Zones", format_scalar(&zones["message"])));
     let backup = condition(status, "BackupReady").map(|backup| ("Backup", backup_state(backup)));
@@ -138,7 +138,11 @@ fn redundancy(status: &Value) -> impl Iterator<Item = (&'static str, String)> {
             ["localBytes", "remoteBytes"].map(|key| history[key].as_u64().unwrap_or(0).div_ceil(1 << 20));
         ("History", format!("{state}: {local} MiB local, {remote} MiB remote"))
     });
-    [zones, backup, history].into_iter().flatten()
+    let unclean = status["retention"]["uncleanCopies"].as_array().into_iter().flatten();
+    [zones, backup, history]
+        .into_iter()
+        .flatten()
+        .chain(unclean.map(|copy| ("Not purged", format_scalar(copy))))
 }
 
 /// Rows about the log that takes over from this one, and about the archive that a standby or a restore reads.

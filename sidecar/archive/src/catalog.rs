@@ -1,6 +1,6 @@
 //! A listing of an archive, and what follows from the names alone.
 
-use crate::names::{CheckpointPart, Name, SlotsName};
+use crate::names::{CheckpointPart, LedgerName, Name, SlotsName};
 use crate::records::Prefix;
 use std::collections::BTreeMap;
 use synod_log::history::HistoryFile;
@@ -82,6 +82,12 @@ impl Catalog {
     pub(crate) fn successors(&self) -> impl Iterator<Item = ClusterId> {
         let all = self.objects.range(Name::Successor(ClusterId([0; 16]))..);
         all.filter_map(|(name, _)| if let Name::Successor(cluster) = name { Some(*cluster) } else { None })
+    }
+
+    /// The parts of the erasure ledger that the log itself has written, ascending. Only a full listing has them.
+    pub(crate) fn ledger_parts(&self) -> impl Iterator<Item = LedgerName> {
+        let all = self.objects.range(Name::CopyOf..Name::InheritedLedger);
+        all.filter_map(|(name, _)| if let Name::Ledger(part) = name { Some(*part) } else { None })
     }
 
     /// A catalog of the objects whose names pass a test.

@@ -1,7 +1,8 @@
-//! The deletions that a restore to an earlier point undoes.
+//! The tombstones in an archive's slots.
 
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
+use crate::ledger::{Ledger, Salt};
 use crate::replay::{ObjectReader, Replay};
 use crate::store::Archive;
 use crate::target::Target;
@@ -20,39 +21,56 @@ pub struct Deletion {
     pub is_erasure: bool,
 }
 
-/// Adds the deletions after `restored` to `found`, by a replay up to the end of the archive. After an error, there may be more.
-pub(crate) async fn find_later(
-    archive: &Archive,
-    catalog: &Catalog,
-    restored: &SystemState,
-    found: &mut Vec<Deletion>,
-) -> Result<()> {
-    let gap = || Error::Gap("the archive has a gap after the target".to_owned());
-    // The restore may have cut its last slot short.
-    let before = restored.applied().previous();
-    let starts = catalog.runs().into_iter().flat_map(|run| run.starts);
-    let mut replay = Replay::new(match starts.filter(|start| *start <= before).max().ok_or_else(gap)? {
-        Slot(0) => SystemState::new(&archive.get_genesis(catalog).await?),
-        slot => archive.get_snapshot(archive.find_snapshot(catalog, slot).await?.ok_or_else(gap)?).await?,
-    });
-    let mut reader = ObjectReader::new(archive, catalog, replay.state.applied());
-    while let Some((name, slots)) = reader.next(replay.state.applied()).await? {
-        replay.apply(&reader, name, slots, Target::End, &mut |_, effect, _| {
+/// What a replay has found.
+#[derive(Debug, Default)]
+pub(crate) struct FoundDeletions {
+    pub(crate) deletions: Vec<Deletion>,
+    /// The records of the erasures among them. They stand in for objects that the ledger has lost, and for the whole ledger in
+    /// an archive of version 0.2.
+    pub(crate) ledger: Ledger,
+}
+
+impl FoundDeletions {
+    /// Adds the deletions after the index `after`, by a replay from before the slot `from` to the end of the archive. After an
+    /// error, there may be more.
+    pub(crate) async fn search(
+        &mut self,
+        archive: &Archive,
+        catalog: &Catalog,
+        from: Slot,
+        after: Index,
+    ) -> Result<()> {
+        let gap = || Error::Gap("the archive has a gap after the target".to_owned());
+        let starts = Vec::from_iter(catalog.runs().into_iter().flat_map(|run| run.starts));
+        let start = *starts.iter().rfind(|start| **start < from).or(starts.first()).ok_or_else(gap)?;
+        let genesis = archive.get_genesis(catalog).await?;
+        let mut replay = Replay::new(archive.get_state(catalog, start).await?);
+        let mut reader = ObjectReader::new(archive, catalog, start);
+        let mut observe = |effect: &Effect, state: &SystemState| {
             let Effect::Batch { first, entries, .. } = effect else { return Ok(()) };
             for (index, entry) in (first.0..).map(Index).zip(entries) {
-                if index > restored.last_index()
-                    && entry.system_kind().is_some_and(SystemEntryKind::is_deletion)
-                {
+                if index > after && entry.system_kind().is_some_and(SystemEntryKind::is_deletion) {
                     let is_erasure = entry.system_kind() == Some(SystemEntryKind::Erase);
-                    found.push(Deletion { index, stream: entry.tags().collect(), is_erasure });
+                    let stream: String = entry.tags().collect();
+                    if is_erasure {
+                        self.ledger.add(&Salt::new(&genesis, state), state, index, &stream);
+                    }
+                    self.deletions.push(Deletion { index, stream, is_erasure });
                 }
             }
-            if found.len() as u64 > limits::TOMBSTONES {
-                Err(Error::local("there are too many to list"))
-            } else {
-                Ok(())
+            if self.deletions.len() as u64 > limits::TOMBSTONES {
+                return Err(Error::local("there are too many to list"));
             }
-        })?;
+            Ok(())
+        };
+        while let Some((name, slots)) = reader.next(replay.state.applied()).await? {
+            replay
+                .apply(&reader, name, slots, Target::End, &mut |_, effect, state| observe(effect, state))?;
+        }
+        if catalog.last().is_some_and(|last| last.last > replay.state.applied()) {
+            Err(gap())
+        } else {
+            Ok(())
+        }
     }
-    if catalog.last().is_some_and(|last| last.last > replay.state.applied()) { Err(gap()) } else { Ok(()) }
 }

@@ -91,6 +91,12 @@ pub enum Error {
         "the backup of the new log does not work, so it cannot take over; correct or remove that backup: {0}"
     )]
     OwnBackup(String),
+    /// A restore cannot tell which streams must stay erased, for this reason.
+    #[error(
+        "the erasure ledger cannot be read or applied, so this restore might bring erased streams back: {0}. To accept that, \
+         use `synod restore --skip-unreadable-erasures`, or the annotation synod.dev/erasures (docs/erasure.md)"
+    )]
+    Ledger(String),
     /// The target is not restorable.
     #[error("{0}")]
     Target(String),
@@ -119,7 +125,10 @@ impl Error {
             Error::Key { .. } | Error::Unencrypted(_) => "encryption",
             Error::SeveralArchives(_) | Error::Superseded(_) => "clusterId",
             Error::Forked(_) => "branch",
-            Error::SuccessorExists(_) | Error::ConfirmationRequired(_) | Error::OwnBackup(_) => "",
+            Error::Ledger(_)
+            | Error::SuccessorExists(_)
+            | Error::ConfirmationRequired(_)
+            | Error::OwnBackup(_) => "",
             Error::Target(_) | Error::Gap(_) => "until",
             Error::Damaged { .. } | Error::Missing(_) | Error::Conflict(_) | Error::Local(_) => "",
         }
@@ -145,6 +154,7 @@ impl Error {
             Error::SuccessorExists(_) => "SuccessorExists",
             Error::ConfirmationRequired(_) => "ConfirmationRequired",
             Error::OwnBackup(_) => "BackupUnavailable",
+            Error::Ledger(_) => "LedgerUnreadable",
             Error::Target(_) => "TargetOutOfRange",
             Error::Local(_) => "LocalError",
         }

@@ -2,13 +2,12 @@
 
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
-use crate::limits::MAX_BRANCHES;
+use crate::limits::{MAX_BRANCHES, SOURCE_TIMEOUT};
 use crate::lineage::{Directory, covers};
 use crate::listing::Listing;
 use crate::names::{Name, SlotsName};
 use crate::records::Prefix;
 use crate::store::Archive;
-use crate::takeover::SOURCE_TIMEOUT;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use synod_log::history::Manifest;
@@ -110,7 +109,7 @@ pub async fn purged_through(archive: &Archive) -> Result<Index> {
 /// Returns the archives of the logs that this one took over from more than `keep` of log time ago, each with its objects in
 /// the order in which to delete them. An archive that has grown since then never expires.
 ///
-/// The markers stay, so that a former log that starts again still learns of its successor.
+/// The markers stay, so that a former log that starts again still learns of its successor. So does the erasure ledger.
 ///
 /// # Errors
 /// If the store fails.
@@ -137,7 +136,8 @@ pub async fn expired_predecessors(archive: &Archive, keep: Duration) -> Result<V
             && Duration::from_millis(end.log_millis.saturating_sub(marker.log_millis)) > keep
         {
             // The last slots go last, so that the marker still covers the archive after an interruption.
-            let others = listing.catalog.filter(|name| !matches!(name, Name::Slots(_) | Name::Successor(_)));
+            let others =
+                listing.catalog.filter(|name| !matches!(name, Name::Slots(_)) && !name.is_permanent());
             let names = others.objects.into_keys().chain(listing.catalog.slots().map(Name::Slots));
             expired.push((archive.repository().archive(*former), names.collect()));
         }
@@ -177,9 +177,12 @@ pub async fn branch_objects(archive: &Archive) -> Result<Vec<Name>> {
     slots.retain(|name| !others.iter().any(|other| other.contains(Name::Slots(*name))));
     let shared = slots.iter().map(|name| name.first.previous()).min().unwrap_or_default();
     let snapshots = unwanted.snapshots().map(|snapshot| (Name::Snapshot(snapshot), snapshot));
+    let ledger = unwanted.ledger_parts().map(|part| (Name::Ledger(part), part.end));
     let mut names = Vec::new();
     // What the branch has stated about its end would otherwise count as evidence of missing objects.
-    for (name, Prefix { slot, digest: history }) in listing.liveness.ends().into_iter().chain(snapshots) {
+    for (name, Prefix { slot, digest: history }) in
+        listing.liveness.ends().into_iter().chain(snapshots).chain(ledger)
+    {
         let mut is_needed = slot < shared;
         for other in &others {
             let objects: Vec<SlotsName> = other.slots().collect();

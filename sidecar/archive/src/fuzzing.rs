@@ -3,6 +3,7 @@
 use crate::format::{open, seal};
 use crate::frames::{FrameCodec, frames_of};
 use crate::keys::Keys;
+use crate::ledger::Ledger;
 use crate::limits::BLOCK_BYTES;
 use crate::marker::TakeoverMarker;
 use crate::names::Name;
@@ -38,6 +39,7 @@ pub fn check_decoders(data: &[u8]) {
     drop(lz4_flex::block::decompress(&bytes, 4_096));
     let (position, values) = bytes.split_at(bytes.len().min(64));
     drop(Slots::from_blocks(vec![bytes.slice_ref(position), bytes.slice_ref(values)]));
+    drop(Ledger::decode(bytes.clone()));
     drop(TakeoverMarker::decode(bytes.clone()));
     drop((Heartbeat::decode(bytes.clone()), Verification::decode(bytes.clone()), LogView::decode(bytes)));
     if let Some(Name::Checkpoint(part)) = Name::parse(&String::from_utf8_lossy(data)) {

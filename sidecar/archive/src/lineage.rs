@@ -3,12 +3,14 @@
 //! Neither clocks nor recovery counts decide: a log is superseded only by one that knew where its archive ends.
 
 use crate::error::{Error, Result};
-use crate::limits::MAX_RECOVERIES;
+use crate::limits::{MAX_RECOVERIES, SOURCE_TIMEOUT};
 use crate::listing::Listing;
 use crate::marker::{MarkerKind, TakeoverMarker};
+use crate::names::Name;
 use crate::store::{Archive, Repository};
 use crate::summary::{Lineage, Summary, format_time};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use synod_log::ClusterId;
 
 /// The archives in a directory, as they were last listed.
@@ -111,9 +113,44 @@ impl Directory {
         self.successors(listing).find(|(_, marker)| covers(marker, listing))
     }
 
-    /// Whether a log has archived something that no other has taken over from.
+    /// Whether a log is a copy that archives beside its source. In a directory of its own, a copy is a log like any other.
+    pub(crate) fn is_copy(&self, cluster: ClusterId) -> bool {
+        let source = self.archives.get(&cluster).and_then(|listing| listing.copy_of);
+        source.is_some_and(|source| self.archives.contains_key(&source)) && !mutant!(CopyIsHead)
+    }
+
+    /// The copies that have archived something, and that no log has taken over from.
+    pub(crate) fn copies(&self) -> impl Iterator<Item = (ClusterId, &Listing)> {
+        let all = self.archives.iter().map(|(cluster, listing)| (*cluster, listing));
+        all.filter(|(id, listing)| {
+            self.is_copy(*id) && !listing.is_empty() && self.successor_of(listing).is_none()
+        })
+    }
+
+    /// Fails if a copy seems to have replaced `head`: that has written nothing since the copy began, although the copy ran for
+    /// long enough to tell. Somebody has then recovered from a disaster without a takeover.
+    pub(crate) fn check_no_copy_has_replaced(&self, head: ClusterId) -> Result<()> {
+        let last_write = |listing: &Listing| {
+            let own = listing.catalog.objects.iter().filter(|(name, _)| !name.is_permanent());
+            Duration::from_micros(own.map(|(_, object)| object.modified.0).max().unwrap_or(0))
+        };
+        let head_ended = self.archives.get(&head).map(last_write).unwrap_or_default();
+        for (copy, listing) in self.copies() {
+            let began = listing.catalog.objects.get(&Name::CopyOf).map_or(0, |object| object.modified.0);
+            if head_ended <= Duration::from_micros(began) && head_ended + SOURCE_TIMEOUT < last_write(listing)
+            {
+                return Err(Error::SeveralArchives(format!(
+                    "{head}; its copy {copy}, which has run only after that ended"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a log that is no copy has archived something that no other has taken over from.
     pub(crate) fn is_head(&self, cluster: ClusterId) -> bool {
         self.is_established(cluster)
+            && !self.is_copy(cluster)
             && self.archives.get(&cluster).and_then(|own| self.successor_of(own)).is_none()
     }
 
@@ -135,6 +172,7 @@ impl Directory {
         let lineage = |cluster: ClusterId| match self.is_head(cluster) {
             true if newest.is_some() => Lineage::Newest,
             true => Lineage::Conflicting,
+            false if self.is_copy(cluster) => Lineage::Copy,
             false => Lineage::Superseded,
         };
         let archives = self.archives.iter().filter(|(_, listing)| !listing.is_empty());
@@ -206,6 +244,7 @@ fn describe(summary: &Summary) -> String {
     let relation = match summary.lineage {
         Some(Lineage::Superseded) => "; superseded".to_owned(),
         Some(Lineage::Conflicting) => summary.successors.iter().take(3).map(successor).collect(),
+        Some(Lineage::Copy) => "; a copy".to_owned(),
         Some(Lineage::Newest) | None => String::new(),
     };
     let (seen, ranges) = (format_time(summary.heartbeat), summary.describe_ranges());

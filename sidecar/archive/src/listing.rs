@@ -5,7 +5,7 @@ use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::marker::TakeoverMarker;
 use crate::names::{BranchId, Name};
-use crate::records::Prefix;
+use crate::records::{Prefix, decode};
 use crate::store::Archive;
 use crate::summary::{Liveness, Summary, format_time};
 use std::collections::BTreeMap;
@@ -13,6 +13,11 @@ use synod_log::ClusterId;
 
 /// Number of markers in one archive that are read.
 const MAX_MARKERS: usize = 256;
+
+/// A partial listing does not show what merges and expiry have deleted. So after this many of them, the next one is full.
+const MAX_PARTIAL_LISTINGS: usize = 600;
+/// It is also full once the objects have grown by a quarter, and by this many.
+const MIN_GROWTH: usize = 16;
 
 /// An archive as it was last listed. The default is that of an empty one.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +28,19 @@ pub(crate) struct Listing {
     /// None unless the archive has forked.
     pub(crate) branches: Vec<(Branch, Catalog)>,
     pub(crate) markers: BTreeMap<ClusterId, Result<TakeoverMarker>>,
+    /// The log of which this one is a copy.
+    pub(crate) copy_of: Option<ClusterId>,
+    /// The number of objects in the last full listing, and of partial listings since.
+    fully_listed: usize,
+    partial_listings: usize,
+}
+
+/// The log of which an archive's log is a copy. If that cannot be read, the log competes with the others, so a restore asks.
+async fn read_role(archive: &Archive) -> Result<Option<ClusterId>> {
+    match archive.get_record(Name::CopyOf, |bytes| decode(bytes, |r| r.array().map(ClusterId))).await {
+        Err(error) if error.is_of_one_object() => Ok(None),
+        read => read.map(Some),
+    }
 }
 
 impl Listing {
@@ -34,8 +52,11 @@ impl Listing {
 
     /// Lists what is new. After an error, the listing is unchanged.
     pub(crate) async fn refresh(&mut self, archive: &Archive) -> Result<()> {
+        let is_stale = self.partial_listings >= MAX_PARTIAL_LISTINGS
+            || self.catalog.objects.len() >= self.fully_listed / 4 * 5 + MIN_GROWTH;
         // A shorter branch grows below the last slot, where only a full listing looks.
-        let mut catalog = if self.branches.is_empty() { self.catalog.clone() } else { Catalog::default() };
+        let mut catalog =
+            if self.branches.is_empty() && !is_stale { self.catalog.clone() } else { Catalog::default() };
         let is_partial = catalog.last().is_some();
         let liveness = Liveness::load(archive, &mut catalog).await?;
         let known = self.liveness.ends();
@@ -54,14 +75,26 @@ impl Listing {
             }
         }
         let branches = branches::split(archive, &catalog).await?;
-        *self = Listing { catalog, liveness, branches, markers };
+        let copy_of = match self.copy_of {
+            None if catalog.contains(Name::CopyOf) => read_role(archive).await?,
+            known => known.filter(|_| catalog.contains(Name::CopyOf)),
+        };
+        let (fully_listed, partial_listings) = if is_partial {
+            (self.fully_listed, self.partial_listings + 1)
+        } else {
+            (catalog.objects.len(), 0)
+        };
+        *self = Listing { catalog, liveness, branches, markers, copy_of, fully_listed, partial_listings };
         Ok(())
     }
 
     /// Whether the log itself has left nothing here. Markers outlive an expired archive, and a restore copies history files
     /// before its log exists.
     pub(crate) fn is_empty(&self) -> bool {
-        self.catalog.objects.len() == self.catalog.successors().count() + self.catalog.history_parts().count()
+        self.catalog
+            .objects
+            .keys()
+            .all(|name| name.is_permanent() || matches!(name, Name::History(..) | Name::CopyOf))
             && self.liveness == Liveness::default()
     }
 

@@ -16,6 +16,14 @@ const MAX_NUMBER: u64 = 1 << 62;
 pub enum Name {
     /// A part of a checkpoint.
     Checkpoint(CheckpointPart),
+    /// The id of the log of which this one is a copy.
+    CopyOf,
+    /// A part of the erasure ledger, with erasures of this log.
+    Ledger(LedgerName),
+    /// The erasure ledger with which a restored log began.
+    InheritedLedger,
+    /// How far the standby with this id has purged its volume.
+    Standby(ClusterId),
     /// The last [`Heartbeat`](crate::Heartbeat).
     Heartbeat,
     /// A part of a history file, after the first version of the manifest that lists it.
@@ -32,6 +40,17 @@ pub enum Name {
     Successor(ClusterId),
     /// The last [`Verification`](crate::Verification).
     Verification,
+}
+
+/// Names a part of the erasure ledger.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LedgerName {
+    /// A prefix of the log that has all its erasures. It tells which branch they belong to.
+    pub end: Prefix,
+    /// A hash of the content, so that two writers never replace each other's records.
+    pub(crate) content: u64,
+    /// Whether it is the result of a merge, which has checked the branch of its inputs.
+    pub(crate) is_merged: bool,
 }
 
 /// The slots of an object, and the position of the log after the last one.
@@ -148,6 +167,13 @@ impl fmt::Display for Name {
             Name::History(version, CheckpointPart { index, digest, length, number }) => {
                 write!(f, "history/{version:020}-{index}-{digest}-{length}-{number}")
             }
+            Name::CopyOf => f.write_str("copy-of"),
+            Name::Ledger(LedgerName { end, content, is_merged }) => {
+                let kind = if *is_merged { "merged" } else { "small" };
+                write!(f, "erasures/{:020}-{:016x}-{content:016x}-{kind}", end.slot.0, end.digest)
+            }
+            Name::InheritedLedger => f.write_str("erasures/inherited"),
+            Name::Standby(cluster) => write!(f, "standbys/{cluster}"),
             Name::Heartbeat => f.write_str("heartbeat"),
             Name::Origin(recoveries) => write!(f, "origin-{recoveries}"),
             Name::Slots(SlotsName {
@@ -181,6 +207,11 @@ pub(crate) fn as_checkpoint(file: &HistoryFile) -> Checkpoint {
 }
 
 impl Name {
+    /// Whether the object stays when the archive of a former log expires. None of these has an entry.
+    pub(crate) fn is_permanent(&self) -> bool {
+        matches!(self, Name::Successor(_) | Name::Ledger(_) | Name::InheritedLedger | Name::Standby(_))
+    }
+
     /// The parts of a history file, in order.
     pub(crate) fn parts_of(file: &HistoryFile) -> impl Iterator<Item = Name> {
         CheckpointPart::all(as_checkpoint(file)).map(|part| Name::History(file.version, part))
@@ -209,6 +240,14 @@ impl Name {
         let name = match fields[..] {
             ["checkpoints", ..] => Name::Checkpoint(part(&fields[1..])?),
             ["history", version, ..] => Name::History(number(version)?, part(&fields[2..])?),
+            ["copy", "of"] => Name::CopyOf,
+            ["erasures", "inherited"] => Name::InheritedLedger,
+            ["erasures", slot, history, content, kind] => Name::Ledger(LedgerName {
+                end: Prefix { slot: Slot(number(slot)?), digest: digest(history)? },
+                content: digest(content)?,
+                is_merged: kind == "merged",
+            }),
+            ["standbys", ..] => Name::Standby(text.split_once('/')?.1.parse().ok()?),
             ["heartbeat"] => Name::Heartbeat,
             ["origin", recoveries] => Name::Origin(recoveries.parse().ok()?),
             ["slots", last, first, index, time, log_millis, base, parent, history, kind] => {

@@ -265,6 +265,10 @@ pub struct LogView {
     pub trim_limit: Index,
     /// Whether the log is demoted, and the successors whose markers it ignores.
     pub demotions: Demotions,
+    /// The newest tombstone that deletes or erases.
+    pub last_deletion: Index,
+    /// The log of which this one is a copy.
+    pub copy_of: Option<ClusterId>,
 }
 
 impl LogView {
@@ -284,6 +288,8 @@ impl LogView {
             checkpoints: state.checkpoints().clone(),
             trim_limit: state.trim_limit(),
             demotions: state.demotions().clone(),
+            last_deletion: state.history().deletions.last,
+            copy_of: state.copies().copy_of,
         }
     }
 
@@ -300,6 +306,8 @@ impl LogView {
             self.checkpoints.write(w);
             w.u64(self.trim_limit.0);
             self.demotions.write(w);
+            w.u64(self.last_deletion.0);
+            w.option(self.copy_of, |w, source| w.array(&source.0));
         })
     }
 
@@ -321,6 +329,8 @@ impl LogView {
                 checkpoints: Checkpoints::read(r)?,
                 trim_limit: Index(r.u64()?),
                 demotions: Demotions::read(r)?,
+                last_deletion: Index(r.position("index")?),
+                copy_of: r.option(|r| r.array().map(ClusterId))?,
             })
         })
     }

@@ -1,63 +1,32 @@
 //! A restore: streams an archive into a [`Sink`], up to a target, and ends the log with the start of a new cluster.
 
 use crate::catalog::Catalog;
-use crate::deletions::{self, Deletion};
+use crate::deletions::Deletion;
+use crate::erasures::{ErasurePlan, ErasurePolicy, ErasureSearch};
 use crate::error::{Error, Result};
+use crate::ledger::Ledger;
 use crate::listing::Listing;
 use crate::names::{Name, SlotsName};
+use crate::rebuild::HistoryFinder;
 use crate::replay::{ObjectReader, Replay};
 use crate::restore_history::{Destination, HistoryOptions};
+use crate::sink::Sink;
 use crate::store::Archive;
 use crate::summary::Summary;
 use crate::target::{Plan, Target};
-use bytes::Bytes;
 use std::collections::BTreeMap;
 use synod_log::history::{HistoryFile, LocalCopy, Manifest, Range};
-use synod_log::state_machine::{Checkpoints, Demotions, Effect};
+use synod_log::state_machine::{Checkpoints, Demotions};
 use synod_log::value::{
     Checkpoint, CheckpointOperation, DemotionOperation, HistoryOperation, Operation, Value,
 };
-use synod_log::{Genesis, Index, MemberId, Slot, SystemState, Time};
+use synod_log::{ClusterId, Index, MemberId, Slot, SystemState, Time};
 
 /// How often the archive is listed before a missing object is an error: a merge may replace objects at any time.
 const LISTINGS: usize = 3;
 
 /// Opens the archive of the new log, if remote files are to be copied there.
 pub(crate) type OpenDestination<'a> = &'a dyn Fn() -> Result<Option<Archive>>;
-
-/// Receives a restored log. Nothing of it may be used before [`Restore::complete`] has succeeded.
-pub trait Sink {
-    /// Discards the slots so far, and begins a log after `state`, which is the initial one or a snapshot.
-    ///
-    /// # Errors
-    /// [`Error::Local`] if it cannot be stored; likewise for the other methods.
-    fn begin(&mut self, genesis: &Genesis, state: &SystemState) -> Result<()>;
-
-    /// Adds the next slot, with its effect and the state after it.
-    fn push(&mut self, value: &Bytes, effect: &Effect, state: &SystemState) -> Result<()>;
-
-    /// Adds the next part of a checkpoint. Offset 0 begins it; it is complete and verified with its last byte.
-    fn push_checkpoint(&mut self, checkpoint: &Checkpoint, offset: u64, bytes: &[u8]) -> Result<()>;
-
-    /// Discards a complete checkpoint.
-    fn remove_checkpoint(&mut self, checkpoint: &Checkpoint) -> Result<()>;
-
-    /// Discards all history files but these copies, and returns those of them that it lacks.
-    fn retain_history<'a>(
-        &mut self,
-        files: Vec<(&'a HistoryFile, LocalCopy)>,
-    ) -> Result<Vec<(&'a HistoryFile, LocalCopy)>>;
-
-    /// Takes the next part of a history file, as [`Sink::push_checkpoint`] does, and keeps what belongs to `copy`.
-    fn push_history(&mut self, file: &HistoryFile, copy: LocalCopy, offset: u64, bytes: &[u8]) -> Result<()>;
-
-    /// Makes the slots so far, whose last gave `state`, survive a restart.
-    fn persist(&mut self, state: &SystemState) -> Result<()>;
-
-    /// Continues after the last [`Sink::persist`] of an earlier process, and returns the slot after which its log begins
-    /// and its state; `None` if there is nothing to continue. It is called once, before any other method.
-    fn resume(&mut self) -> Option<(Slot, SystemState)>;
-}
 
 /// How far a restore is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -85,6 +54,10 @@ pub struct Completion {
     pub lost_history: Vec<Range>,
     /// The source's deletions after the target, whose streams are back. Only a [`Takeover`](crate::Takeover) looks for them.
     pub undone_deletions: Vec<Deletion>,
+    /// The number of streams that the restore has erased again.
+    pub repeated_erasures: usize,
+    /// The ledger that the new log inherits, with indexes of that log.
+    pub ledger: Ledger,
 }
 
 /// A restore in progress. It keeps its position between calls, so a standby only reads what is new.
@@ -112,7 +85,16 @@ pub struct Restore<S> {
     destination: Option<Destination>,
     pub(crate) history: HistoryOptions,
     lost_history: Vec<Range>,
-    undone_deletions: Vec<Deletion>,
+    finder: HistoryFinder,
+    erasures: ErasurePlan,
+    /// What the new log records of this restore.
+    pub(crate) last_operations: Vec<Operation>,
+    /// Whether it follows the source, and so purges what that purges.
+    pub(crate) is_standby: bool,
+    /// What the source had purged at the start of the replay; 0 if an earlier process began that.
+    purged_through: Index,
+    /// The best start that the archive offered then.
+    newest_start: Slot,
     progress: Progress,
 }
 
@@ -126,6 +108,7 @@ impl<S: Sink> Restore<S> {
             ..Progress::default()
         };
         Restore {
+            finder: HistoryFinder::new(sink.history_directory()),
             archive,
             sink,
             listing: Listing::default(),
@@ -139,7 +122,11 @@ impl<S: Sink> Restore<S> {
             destination: None,
             history: HistoryOptions::default(),
             lost_history: Vec::new(),
-            undone_deletions: Vec::new(),
+            erasures: ErasurePlan::default(),
+            last_operations: Vec::new(),
+            is_standby: false,
+            purged_through: Index(0),
+            newest_start: Slot(0),
             progress: replay.as_ref().map(position).unwrap_or_default(),
             replay,
         }
@@ -231,7 +218,7 @@ impl<S: Sink> Restore<S> {
             return Err(error);
         }
         let plan = target.plan(&self.catalog, &liveness, &summary)?;
-        let continues = self.continues(&plan, target).await?;
+        let continues = !self.is_purge_due(&plan) && self.continues(&plan, target).await?;
         self.target = target;
         let mut replay = match self.replay.take().filter(|_| continues) {
             Some(replay) => replay,
@@ -278,7 +265,7 @@ impl<S: Sink> Restore<S> {
     async fn give_up_lost_history(&mut self, manifest: &mut Manifest) -> Result<()> {
         self.lost_history.clear();
         for file in manifest.files.iter().filter(|file| self.history.expendable.contains(&file.digest)) {
-            match self.archive.find_history_file(file, |_, _| Ok(())).await {
+            match self.finder.read_file(&self.archive, file, |_, _| Ok(())).await {
                 Err(error) if error.is_of_one_object() => self.lost_history.push(file.range()),
                 read => read?,
             }
@@ -318,7 +305,7 @@ impl<S: Sink> Restore<S> {
             };
             let mut own = destination.as_mut().filter(|_| copy == LocalCopy::Tables);
             if let Some(own) = &mut own {
-                own.copy(&self.archive, file, &mut count).await?;
+                own.copy(&self.archive, &self.finder, file, &mut count).await?;
             }
             let push = |offset, bytes: &[u8]| {
                 count(bytes.len() as u64);
@@ -326,33 +313,47 @@ impl<S: Sink> Restore<S> {
             };
             match own {
                 Some(own) => own.read_back(file, push).await?,
-                None => self.archive.find_history_file(file, push).await?,
+                None => self.finder.read_file(&self.archive, file, push).await?,
             }
         }
         self.destination = destination;
         Ok(())
     }
 
-    /// Finds the deletions after the target, and returns the warnings about them. These name no stream, since they are logged.
-    pub(crate) async fn find_undone_deletions(&mut self) -> Vec<String> {
-        self.undone_deletions.clear();
-        let Some(replay) = self.replay.as_ref().filter(|_| self.target != Target::End) else {
-            return Vec::new();
+    /// Finds the erasures that the restored entries do not reflect, for [`Restore::complete`] to apply. Returns warnings,
+    /// which name no stream, since they are logged.
+    pub(crate) async fn plan_erasures(
+        &mut self,
+        policy: ErasurePolicy,
+        new_cluster: ClusterId,
+    ) -> Result<Vec<String>> {
+        let replay = self.replay.as_ref().ok_or_else(|| Error::local("the restore has not begun"))?;
+        let search = ErasureSearch {
+            archive: &self.archive,
+            restored: &replay.state,
+            is_at_end: self.target == Target::End,
+            lost_history: &self.lost_history,
+            policy,
+            new_cluster,
         };
-        let search =
-            deletions::find_later(&self.archive, &self.catalog, &replay.state, &mut self.undone_deletions)
-                .await;
-        let count = self.undone_deletions.len();
-        let undone = (count > 0).then(|| {
-            format!(
-                "this restore undoes {count} deletions of streams: delete or erase them again. `synod restore -o json` to the \
-                 same target lists them"
-            )
-        });
-        let unknown = search
-            .err()
-            .map(|error| format!("streams that were deleted after the target may be back: {error}"));
-        undone.into_iter().chain(unknown).collect()
+        self.erasures = search.run(&mut self.sink, &self.finder).await?;
+        Ok(self.erasures.warnings.clone())
+    }
+
+    /// The sink has no byte of what the source deleted up to this index, once a call of [`Restore::advance`] has succeeded.
+    pub(crate) fn purged_through(&self) -> Index {
+        self.purged_through
+    }
+
+    /// Whether a standby starts over to purge its volume. The sink has the bytes of every slot since the start of the replay,
+    /// and so the replay must begin after the source's purge. History files and checkpoints are not downloaded again.
+    fn is_purge_due(&self, plan: &Plan) -> bool {
+        synod_log::inject!(StandbyKeepsErasedSlots, return false);
+        let Some(Replay { state, .. }) = &self.replay else { return false };
+        // A switchover must not wait for it.
+        let may_start_over = self.is_standby && !state.is_demoted();
+        let has_newer_start = plan.starts.first().is_some_and(|start| *start > self.newest_start);
+        may_start_over && has_newer_start && state.history().deletions.trimmed > self.purged_through
     }
 
     /// Whether the replay so far is a part of the plan's history, and not beyond the target.
@@ -410,6 +411,8 @@ impl<S: Sink> Restore<S> {
                     let state = state?;
                     self.sink.begin(&genesis, &state)?;
                     (self.progress, self.is_resumed) = (Progress::default(), false);
+                    self.purged_through = state.history().manifest.purged_through;
+                    self.newest_start = plan.starts[0];
                     return Ok(Replay::new(state));
                 }
             }
@@ -545,16 +548,25 @@ impl<S: Sink> Restore<S> {
                 std::iter::once(DemotionOperation::Reset).chain(dismissal).map(Operation::Demotion);
             values.insert(0, Value::internal_batch(source.highest_ballot(), operations));
         }
+        // Before the recoveries, so that these tombstones do not pass for erasures of a new generation.
+        values.extend(self.erasures.values(&source)?);
         // Each recovery counts one, so a higher count takes several, which leave the members as they are.
         let members = source.configurations().latest().members.iter();
         let members: BTreeMap<MemberId, String> =
             members.map(|(id, member)| (*id, member.name.clone())).collect();
         let missing = if mutant!(EpochFalls) { 0 } else { recoveries.saturating_sub(source.recoveries()) };
         values.extend((0..missing).map(|_| Value::Recovered { members: members.clone() }));
+        if !self.last_operations.is_empty() {
+            values.push(Value::internal_batch(source.highest_ballot(), self.last_operations));
+        }
         let mut state = source.clone();
         for value in values.iter().map(Value::encode) {
             let effect = state.apply(state.applied().next(), &value).map_err(Error::local)?;
             self.sink.push(&value, &effect, &state)?;
+        }
+        let repeated_erasures = self.erasures.tags.len();
+        if state.last_index() != source.last_index().plus(repeated_erasures as u64) {
+            return Err(Error::local("the restored log has rejected an erasure of the ledger"));
         }
         Ok((
             Completion {
@@ -562,7 +574,9 @@ impl<S: Sink> Restore<S> {
                 state,
                 lost_checkpoints,
                 lost_history: self.lost_history,
-                undone_deletions: self.undone_deletions,
+                undone_deletions: self.erasures.undone,
+                repeated_erasures,
+                ledger: self.erasures.ledger,
             },
             self.sink,
         ))

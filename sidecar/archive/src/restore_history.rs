@@ -4,6 +4,7 @@ use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::history::parts;
 use crate::names::Name;
+use crate::rebuild::HistoryFinder;
 use crate::store::Archive;
 use std::collections::BTreeSet;
 use synod_log::Digest;
@@ -47,14 +48,16 @@ impl Destination {
     pub(crate) async fn copy(
         &mut self,
         source: &Archive,
+        finder: &HistoryFinder,
         file: &HistoryFile,
         mut copied: impl FnMut(u64),
     ) -> Result<()> {
         if mutant!(RestoreReliesOnParent) {
             self.archive = source.clone();
         }
+        let mut rebuilt = None;
         for part in parts(file) {
-            let content = source.find_history(file, part.bytes()).await?;
+            let content = finder.read(source, file, part.bytes(), &mut rebuilt).await?;
             let length = content.len() as u64;
             let object = self.archive.put_history_part(file, part, content).await.map_err(own_error)?;
             self.catalog.objects.insert(Name::History(file.version, part), object);

@@ -222,10 +222,13 @@ impl Archive {
         catalog.objects.retain(|name, _| match name {
             Name::History(version, _) => *version < newest,
             Name::Slots(slots) => slots.last < last,
+            Name::CopyOf | Name::Ledger(_) | Name::InheritedLedger => true,
             other => matches!(other, Name::Origin(_) | Name::Heartbeat),
         });
         catalog.objects.extend(fresh.objects);
-        if catalog.recoveries().is_none() {
+        // If the last object is gone, the whole archive may have expired, and the older names would pass for its end.
+        let has_shrunk = catalog.last().is_none_or(|name| name.last < last);
+        if has_shrunk || catalog.recoveries().is_none() {
             *catalog = self.list().await?;
         }
         Ok(())
@@ -233,8 +236,12 @@ impl Archive {
 
     /// Lists only the markers of successors.
     pub(crate) async fn list_markers(&self) -> Result<Catalog> {
+        self.list_folder("successors").await
+    }
+
+    pub(crate) async fn list_folder(&self, folder: &str) -> Result<Catalog> {
         let mut catalog = Catalog::default();
-        self.collect(self.repository.request().list(Some(&self.path("successors"))), &mut catalog).await?;
+        self.collect(self.repository.request().list(Some(&self.path(folder))), &mut catalog).await?;
         Ok(catalog)
     }
 
@@ -339,15 +346,18 @@ impl Archive {
         Error::Damaged { object: self.label(name), why: why.to_string() }
     }
 
-    /// Downloads and checks an object whose content has at most `limit` bytes.
-    pub(crate) async fn get(&self, name: Name, limit: u64) -> Result<Bytes> {
+    /// Downloads, checks and decrypts an object whose content has at most `limit` bytes. History files have another format.
+    ///
+    /// # Errors
+    /// If the store fails, or the object is missing or damaged.
+    pub async fn get(&self, name: Name, limit: u64) -> Result<Bytes> {
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
         Ok(format::open(&self.repository.keys, &self.label(name), self.fetch(name).await?, limit)?
             .concat()
             .into())
     }
 
-    async fn get_record<T>(
+    pub(crate) async fn get_record<T>(
         &self,
         name: Name,
         decode: fn(Bytes) -> std::result::Result<T, DecodeError>,
@@ -422,6 +432,15 @@ impl Archive {
         Ok(catalog
             .snapshots()
             .find(|found| found.slot == slot && history.is_none_or(|own| own == found.digest)))
+    }
+
+    /// The state at one of the starts of a run of the branch `catalog`.
+    pub(crate) async fn get_state(&self, catalog: &Catalog, start: Slot) -> Result<SystemState> {
+        if start == Slot(0) {
+            return Ok(SystemState::new(&self.get_genesis(catalog).await?));
+        }
+        let missing = || Error::Missing(format!("{}/snapshots/{:020}-*", self.cluster, start.0));
+        self.get_snapshot(self.find_snapshot(catalog, start).await?.ok_or_else(missing)?).await
     }
 
     pub(crate) async fn get_marker(&self, successor: ClusterId) -> Result<TakeoverMarker> {

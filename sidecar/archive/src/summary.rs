@@ -101,6 +101,8 @@ pub enum Lineage {
     Superseded,
     /// It has something that no successor has, and so may another log.
     Conflicting,
+    /// It is that of a copy of another log in the directory, such as a drill.
+    Copy,
 }
 
 /// The state of an archive. If it has forked, the ranges and the end are those of one branch.

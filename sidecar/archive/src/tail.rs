@@ -37,13 +37,7 @@ pub async fn read_tail(archive: &Archive) -> Result<Tail> {
     let mut reader = ObjectReader::new(archive, catalog, replay.state.applied());
     while let Some((name, slots)) = reader.next(replay.state.applied()).await? {
         replay.apply(&reader, name, slots, Target::End, &mut |_, effect, state| {
-            if let Effect::Batch { first, time, entries, .. } = effect {
-                let entries = entries.iter().map(|entry| LogEntry { time: *time, entry: entry.clone() });
-                unsealed.extend((first.0..).map(Index).zip(entries));
-            }
-            unsealed.drain(
-                ..unsealed.partition_point(|(index, _)| *index <= state.history().manifest.sealed_through),
-            );
+            track_unsealed(&mut unsealed, effect, state);
             Ok(())
         })?;
     }
@@ -51,4 +45,18 @@ pub async fn read_tail(archive: &Archive) -> Result<Tail> {
         return Err(reader.failures.pop().map_or_else(gap, |(_, error)| error));
     }
     Ok(Tail { state: replay.state, unsealed })
+}
+
+/// Adds the entries of a slot, and drops those that are sealed in the state after it.
+pub(crate) fn track_unsealed(
+    unsealed: &mut VecDeque<(Index, LogEntry)>,
+    effect: &Effect,
+    state: &SystemState,
+) {
+    if let Effect::Batch { first, time, entries, .. } = effect {
+        let entries = entries.iter().map(|entry| LogEntry { time: *time, entry: entry.clone() });
+        unsealed.extend((first.0..).map(Index).zip(entries));
+    }
+    unsealed
+        .drain(..unsealed.partition_point(|(index, _)| *index <= state.history().manifest.sealed_through));
 }

@@ -1,27 +1,33 @@
 //! Decides which log a restore reads, when it may create the new one, and which markers it leaves
 //! (docs: backup.md, "Takeover"). The caller supplies the clock, so that the simulation runs these decisions.
 
+use crate::erasures::ErasurePolicy;
 use crate::error::{Error, Result};
+use crate::inventory::{location_of, report_standby};
+use crate::limits::SOURCE_TIMEOUT;
 use crate::lineage::Directory;
 use crate::marker::{Choice, MarkerKind, TakeoverMarker};
 use crate::names::{BranchId, Name};
 use crate::records::{Position, Prefix};
-use crate::restore::{Completion, OpenDestination, Progress, Restore, Sink};
+use crate::restore::{Completion, OpenDestination, Progress, Restore};
 use crate::restore_history::HistoryOptions;
+use crate::sink::Sink;
 use crate::store::{Archive, Repository};
 use crate::summary::{Liveness, Summary};
 use crate::target::Target;
+use std::cell::Cell;
 use std::time::Duration;
-use synod_log::ClusterId;
+use synod_log::state_machine::history::{HistoryOperation, RestoreRecord};
 use synod_log::state_machine::{Demotion, DemotionPhase};
+use synod_log::{ClusterId, Index, Time};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A takeover waits until it has observed its source's silence for this long: three missed heartbeats.
-pub const SOURCE_TIMEOUT: Duration = Duration::from_mins(3);
 /// Time between two listings of the whole directory, and between two syncs of a standby's log.
 const DIRECTORY_INTERVAL: Duration = Duration::from_secs(5);
 /// A longer time between two responses of the store is not observed: the store may have been down for both sides.
 const MAX_OBSERVATION_GAP: Duration = Duration::from_secs(15);
+/// Pause after a standby has failed to write its report.
+const REPORT_RETRY_DELAY: Duration = Duration::from_mins(1);
 /// Number of attempts to write a marker.
 const MARKER_ATTEMPTS: usize = 3;
 
@@ -142,10 +148,19 @@ pub struct Takeover<S> {
     /// When the directory was last listed; `None` after a failure.
     listed_at: Option<Duration>,
     timer: SilenceTimer,
-    persisted: Option<Prefix>,
+    persisted: Option<(Prefix, Index)>,
     warnings: Vec<String>,
     /// The recovery count to exceed; `None` until the restore is ready.
     recoveries: Option<u32>,
+    /// What to do about later erasures, from the next poll on.
+    pub erasures: ErasurePolicy,
+    /// The time, from which the new log takes its fencing epochs. Set it before [`Takeover::complete`].
+    pub wall_time: Time,
+    /// What a standby has last told which log about its purge, and when it may try again after a failure.
+    reported: Option<(ClusterId, Index)>,
+    report_after: Duration,
+    /// The new log's directory, as it was last opened.
+    own_backup: Option<Repository>,
 }
 
 impl<S: Sink> Takeover<S> {
@@ -154,7 +169,22 @@ impl<S: Sink> Takeover<S> {
         // The first poll replaces the archive.
         let restore = Restore::new(repository.archive(ClusterId([0; 16])), sink);
         let (directory, listed_at, timer, persisted, warnings, recoveries) = Default::default();
-        Takeover { repository, restore, directory, listed_at, timer, persisted, warnings, recoveries }
+        let (erasures, wall_time, reported, report_after, own_backup) = Default::default();
+        Takeover {
+            repository,
+            restore,
+            directory,
+            listed_at,
+            timer,
+            persisted,
+            warnings,
+            recoveries,
+            erasures,
+            wall_time,
+            reported,
+            report_after,
+            own_backup,
+        }
     }
 
     /// The options for history files, which apply from the next poll on.
@@ -217,24 +247,36 @@ impl<S: Sink> Takeover<S> {
     ) -> Result<Readiness> {
         (self.recoveries, self.restore.is_copy) = (None, order.mode == Mode::Copy);
         self.restore.is_resumable |= order.mode == Mode::Standby;
-        let keeps_tiering = self.restore.history.keeps_tiering;
+        self.restore.is_standby = order.mode == Mode::Standby;
+        let (keeps_tiering, last_opened) =
+            (self.restore.history.keeps_tiering, Cell::new(self.own_backup.clone()));
         let open = &|| {
-            let backup = if keeps_tiering { open_backup().map_err(own_backup_error)? } else { None };
+            let backup =
+                if keeps_tiering { or_last_opened(open_backup(), &last_opened, order.mode)? } else { None };
             Ok(backup.map(|backup| backup.archive(order.new_cluster)))
         };
         let polled = async {
             let mut readiness = self.catch_up(order, false, open, clock, report).await?;
-            let undone = if readiness == Readiness::Ready {
-                self.restore.find_undone_deletions().await
-            } else {
-                Vec::new()
-            };
+            if readiness == Readiness::Following {
+                self.report_purge(order.new_cluster, clock()).await;
+            }
             if readiness == Readiness::Ready && order.mode != Mode::Copy {
                 // The download may have taken long, and a partial listing misses a branch below the last slot.
                 readiness = self.catch_up(order, true, open, clock, report).await?;
             }
             if readiness == Readiness::Ready {
-                self.warnings.extend(undone);
+                // As late as possible, so that it sees every erasure that is archived before the new log exists.
+                let planned_at = clock();
+                let warnings = self.restore.plan_erasures(self.erasures, order.new_cluster).await?;
+                if order.mode == Mode::Takeover && clock().saturating_sub(planned_at) >= DIRECTORY_INTERVAL {
+                    // The source may have come back meanwhile. If it has archived anything, the takeover waits again.
+                    readiness = self.catch_up(order, true, open, clock, report).await?;
+                }
+                self.warnings.extend(warnings);
+            }
+            if readiness == Readiness::Ready {
+                self.restore.last_operations =
+                    vec![HistoryOperation::Restored(self.restore_record(order)).into()];
                 self.recoveries = Some(self.leave_markers(order, open_backup()).await?);
             }
             // A switchover can still be aborted now, and must not hand over to a log whose backup fails.
@@ -248,12 +290,40 @@ impl<S: Sink> Takeover<S> {
             Ok(readiness)
         };
         let polled = polled.await;
+        self.own_backup = last_opened.take();
         self.listed_at.take_if(|_| polled.is_err());
         if polled.as_ref().is_err_and(Error::is_outage) && !mutant!(OutageIsSilence) {
             // The source may have been cut off from the store, too, and needs time to show itself.
             self.timer = SilenceTimer::default();
         }
         polled
+    }
+
+    fn restore_record(&self, order: &Order) -> RestoreRecord {
+        RestoreRecord {
+            source: self.restore.archive().cluster(),
+            cluster: order.new_cluster,
+            location: location_of(&self.repository),
+            is_copy: order.mode == Mode::Copy,
+        }
+    }
+
+    /// Tells the source that this standby exists, and how far it has purged. Read access must be enough to follow a log, so a
+    /// failure is only a warning.
+    async fn report_purge(&mut self, standby: ClusterId, now: Duration) {
+        let (source, purged_through) = (self.restore.archive(), self.restore.purged_through());
+        let current = Some((source.cluster(), purged_through));
+        if self.reported != current && now >= self.report_after {
+            match report_standby(source, standby, purged_through).await {
+                Ok(()) => self.reported = current,
+                Err(_) => self.report_after = now + REPORT_RETRY_DELAY,
+            }
+        }
+        if self.reported != current {
+            let warning = "this standby cannot write to standbys/ in its source's archive, so the source's erasure status \
+                           may not list it";
+            self.warnings.push(warning.to_owned());
+        }
     }
 
     async fn catch_up(
@@ -286,7 +356,8 @@ impl<S: Sink> Takeover<S> {
         };
         self.restore.advance_tiered(resolved.target, open, &mut report).await?;
         let readiness = self.decide(&resolved)?;
-        let end = self.restore.state().map(Prefix::of);
+        // A purge starts the sink over, and ends where it was.
+        let end = self.restore.state().map(|state| (Prefix::of(state), self.restore.purged_through()));
         if readiness == Readiness::Following && lists && self.persisted != end {
             self.restore.persist()?;
             self.persisted = end;
@@ -299,6 +370,7 @@ impl<S: Sink> Takeover<S> {
         let watched =
             self.directory.archives.iter().filter(|(cluster, listing)| match (order.mode, order.source) {
                 (Mode::Standby, Some(source)) => **cluster == source,
+                _ if self.directory.is_copy(**cluster) => order.source == Some(**cluster),
                 _ => self.directory.successor_of(listing).is_none(),
             });
         let activity: Vec<Activity> = watched
@@ -357,6 +429,12 @@ impl<S: Sink> Takeover<S> {
             Mode::Copy | Mode::Force => {}
         }
         let source = self.directory.select(label, order.source)?;
+        if order.source.is_none() && order.mode != Mode::Standby {
+            self.directory.check_no_copy_has_replaced(source)?;
+            self.warnings.extend(self.directory.copies().take(3).map(|(copy, _)| {
+                format!("the log {copy} is a copy, and is ignored. If applications have moved to it, name its cluster id")
+            }));
+        }
         for successor in self
             .directory
             .archives
@@ -459,6 +537,8 @@ impl<S: Sink> Takeover<S> {
             // A promotion is no choice between the source and a third log.
             let is_replaced = match *cluster == source.cluster() {
                 true => !is_local,
+                // A marker would let the archive of a running copy expire.
+                false if own.is_copy(*cluster) => false,
                 false => is_local && order.mode != Mode::Standby || !own.is_head(*cluster),
             };
             if let Some(backup) = backup.filter(|_| is_replaced) {
@@ -480,9 +560,26 @@ impl<S: Sink> Takeover<S> {
     ///
     /// # Errors
     /// If the last poll did not return [`Readiness::Ready`], or the sink fails.
-    pub fn complete(self) -> Result<(Completion, S)> {
+    pub fn complete(mut self) -> Result<(Completion, S)> {
+        self.restore.last_operations.push(HistoryOperation::SetEpochTime(self.wall_time).into());
         self.restore.complete(self.recoveries.ok_or_else(|| Error::local("the restore is not ready"))?)
     }
+}
+
+/// The directory to which remote files are copied. Credentials that cannot be read any more leave the previous ones in use.
+/// A forced takeover that never had any downloads the files instead, since it must not wait for its own backup.
+fn or_last_opened(
+    opened: Result<Option<Repository>>,
+    last: &Cell<Option<Repository>>,
+    mode: Mode,
+) -> Result<Option<Repository>> {
+    let backup = match (opened, last.take()) {
+        (Ok(backup), _) => backup,
+        (Err(error), None) if mode != Mode::Force => return Err(own_backup_error(error)),
+        (Err(_), previous) => previous,
+    };
+    last.set(backup.clone());
+    Ok(backup)
 }
 
 fn own_backup_error(error: Error) -> Error {

@@ -2,6 +2,7 @@
 
 use crate::catalog::{Catalog, Run};
 use crate::error::{Error, Result};
+use crate::ledger::Ledger;
 use crate::listing::Listing;
 use crate::names::{CheckpointPart, Name};
 use crate::replay::{ObjectReader, Replay};
@@ -79,20 +80,28 @@ pub async fn verify(archive: &Archive, since: Slot, progress: &mut dyn FnMut(u64
 
 /// Reads one of [`SCRUB_ROUNDS`] shares of the objects again, and returns those that have been
 /// damaged or have lost their key since they were verified. The files of `manifest` are authenticated, and replaced ones only
-/// compared with their checksums.
+/// compared with their checksums. Parts of the erasure ledger are encrypted again, with the current key.
 ///
 /// # Errors
 /// If the store fails.
 pub async fn scrub(archive: &Archive, round: u64, manifest: &Manifest) -> Result<Vec<(Name, Error)>> {
     let is_due = |name: &Name| {
-        matches!(name, Name::Slots(_) | Name::Snapshot(_) | Name::Checkpoint(_) | Name::History(..))
-            && xxh3_64(name.to_string().as_bytes()) % SCRUB_ROUNDS == round % SCRUB_ROUNDS
+        matches!(
+            name,
+            Name::Slots(_)
+                | Name::Snapshot(_)
+                | Name::Checkpoint(_)
+                | Name::History(..)
+                | Name::Ledger(_)
+                | Name::InheritedLedger
+        ) && xxh3_64(name.to_string().as_bytes()) % SCRUB_ROUNDS == round % SCRUB_ROUNDS
     };
     let mut failures = Vec::new();
     for name in archive.list().await?.objects.into_keys().filter(is_due) {
         let read = match (name, name.file_in(manifest)) {
             (Name::History(_, part), Some(file)) => archive.get_history_part(file, part).await.map(drop),
             (Name::History(..), None) => archive.check_history_object(name).await,
+            (Name::Ledger(_) | Name::InheritedLedger, _) => Ledger::renew(archive, name).await,
             _ => archive.get(name, limits::SNAPSHOT_BYTES).await.map(drop),
         };
         match read {
@@ -151,6 +160,11 @@ async fn verify_once(
         verifier.files.extend(listed.map(|file| (file.version, file.clone())));
     }
     verifier.read_history().await?;
+    let new_parts = catalog.ledger_parts().filter(|part| part.end.slot >= since).map(Name::Ledger);
+    let inherited = Some(Name::InheritedLedger).filter(|name| since == Slot(0) && catalog.contains(*name));
+    for name in new_parts.chain(inherited) {
+        verifier.check(name, Ledger::get(archive, name).await)?;
+    }
     let report = verifier.report;
     Ok((report, catalog))
 }

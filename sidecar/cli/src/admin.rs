@@ -40,12 +40,15 @@ pub(super) enum Command {
     Renew(Renew),
     /// Give up a history file that all members and the backup have lost. Its entries are gone permanently.
     ///
-    /// Its tombstones are lost too: delete or erase again the streams that were not purged yet. Earlier entries stay, but
+    /// Its tombstones are lost too: erasures are repeated, but delete again the streams that were not purged yet. Earlier entries stay, but
     /// any stream may now be incomplete: reads from before the gap get COMPACTED, unless they use --retained-only or a retention
     /// rule covers their streams.
     AbandonFile {
         /// The file's name; `status -o json` shows it in history.missing_files or history.tiering.damaged_files.
         name: String,
+        /// Give it up even if its erasures cannot be repeated, so that erased entries may come back.
+        #[arg(long)]
+        undo_erasures: bool,
         #[command(flatten)]
         data_dir: DataDir,
     },
@@ -190,7 +193,9 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
         Command::TransferLeader(options) => transfer_leadership(options).await,
         Command::Settings(options) => show_or_change_settings(options).await,
         Command::Renew(options) => renew(options).await,
-        Command::AbandonFile { name, data_dir } => abandon_file(name, &data_dir).await,
+        Command::AbandonFile { name, undo_erasures, data_dir } => {
+            abandon_file(name, undo_erasures, &data_dir).await
+        }
     }
 }
 
@@ -380,11 +385,9 @@ async fn renew(options: Renew) -> anyhow::Result<()> {
     print_done(format_args!("this disk is member {} now", views::member(response.into_inner().member)))
 }
 
-async fn abandon_file(name: String, data_dir: &DataDir) -> anyhow::Result<()> {
-    let response = data_dir.admin()?.abandon_file(AbandonFileRequest { name }).await;
+async fn abandon_file(name: String, undo_erasures: bool, data_dir: &DataDir) -> anyhow::Result<()> {
+    let response = data_dir.admin()?.abandon_file(AbandonFileRequest { name, undo_erasures }).await;
     let entries = response.map_err(|status| data_dir.explain(status))?.into_inner().entries;
-    eprintln!(
-        "warning: its tombstones are lost too: repeat the deletions and erasures that were not purged yet"
-    );
+    eprintln!("warning: its tombstones are lost too: repeat the deletions that were not purged yet");
     print_done(format_args!("the file is abandoned, and {entries} entries are lost"))
 }

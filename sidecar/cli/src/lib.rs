@@ -12,6 +12,7 @@ mod consumers;
 mod demotion;
 mod dev;
 mod entries;
+mod erasure;
 mod escape;
 mod export;
 mod failure;
@@ -93,6 +94,9 @@ enum Command {
     /// Remove the bytes of deleted streams from all volumes now, and wait for it.
     #[command(mut_arg("timeout", admin_request::long_timeout))]
     Purge(admin_request::Options),
+    /// Show which copies of the log still have deleted or erased entries.
+    #[command(subcommand)]
+    Erasure(erasure::Command),
     /// Save, fetch and list checkpoints: the application's state at an index.
     #[command(subcommand)]
     Checkpoint(checkpoints::Command),
@@ -269,6 +273,7 @@ async fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Types(options) => streams::types(options).await,
         Command::Retention(command) => retention::run(command).await,
         Command::Tiering(command) => tiering::run(command).await,
+        Command::Erasure(command) => erasure::run(command).await,
         Command::Purge(options) => purge::run(options).await,
         Command::Checkpoint(command) => checkpoints::run(command).await,
         Command::Consumers(command) => consumers::run(command).await,

@@ -3,7 +3,7 @@
 use crate::Format;
 use crate::admin_request::Options;
 use crate::failure::{UnknownOutcome, print_done, print_stderr};
-use crate::status::describe_archive_purge;
+use crate::status::describe_other_copies;
 use anyhow::Context;
 use std::time::Duration;
 use synod_proto::admin::v1::PurgeRequest;
@@ -15,13 +15,14 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     let (mut admin, began) = (options.member.admin()?, Instant::now());
-    let through = options.send(PurgeRequest {}, async |request| admin.purge(request).await).await?.through;
+    let through =
+        options.send(PurgeRequest::default(), async |request| admin.purge(request).await).await?.through;
     let (mut reported, mut reported_at) = (String::new(), began);
     loop {
         let status = options.status().await.context("the purge has started, but its progress is unknown")?;
         let purge = status.history.and_then(|history| history.purge).unwrap_or_default();
         if purge.purged_through >= through {
-            if let Some(note) = describe_archive_purge(&purge) {
+            if let Some(note) = describe_other_copies(&purge) {
                 print_stderr(format_args!("synod: {note}"));
             }
             break;

@@ -327,7 +327,8 @@ fn create_cluster(
     storage::check_empty(&options.to)?;
     copy_checkpoints(sources, &options.to)?;
     history.copy(&options.to)?;
-    let destination = storage::Destination { dir: &options.to, cluster, member, name: &options.name };
+    let time = synod_member::runtime::clock::wall_time();
+    let destination = storage::Destination { dir: &options.to, cluster, member, name: &options.name, time };
     survivors.draft(choices, plan, destination)?;
     storage::install_draft(&options.to)?;
     Ok((cluster, member))

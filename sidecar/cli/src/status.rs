@@ -143,12 +143,15 @@ fn history_rows(history: &HistoryStatus, row: &mut impl FnMut(&str, String)) {
             row("Purge", format!("{overdue}waits for {}", purge.waits_for.join("; ")));
         }
         Some(purge) if purge.purged_through > 0 => {
-            row("Purge", format!("complete, up to index {}", purge.purged_through))
+            let through = purge.purged_through;
+            match describe_other_copies(purge) {
+                Some(note) => {
+                    row("Purge", format!("the members are purged up to index {through}, but {note}"))
+                }
+                None => row("Purge", format!("complete, up to index {through}")),
+            }
         }
         _ => {}
-    }
-    if let Some(note) = history.purge.as_ref().and_then(describe_archive_purge) {
-        row("Backup", note);
     }
 }
 
@@ -163,12 +166,12 @@ pub(super) fn describe_tiering(tiering: &TieringStatus) -> Option<String> {
     tiering.recalling.then(|| format!("ending, so keep the backup: this member has {evicted} to download, and needs that much free space"))
 }
 
-/// Says so if the archive has deleted entries that the volumes no longer have.
-pub(super) fn describe_archive_purge(purge: &PurgeStatus) -> Option<String> {
-    let through = purge.archive_purged_through.filter(|through| *through < purge.purged_through)?;
-    Some(format!(
-        "the archive has what was deleted after index {through}, until the backup's keep has passed"
-    ))
+/// Says so if other copies may have deleted entries that the members no longer have.
+pub(super) fn describe_other_copies(purge: &PurgeStatus) -> Option<String> {
+    let through = purge.copies.iter().map(|copy| copy.clean_through).min()?;
+    (through < purge.purged_through).then(|| {
+        format!("other copies may have what was deleted after index {through}: see `synod erasure status`")
+    })
 }
 
 pub(super) fn describe_grace(history: &HistoryStatus) -> Option<String> {

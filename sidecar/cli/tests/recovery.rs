@@ -269,6 +269,7 @@ async fn leader_can_use_its_fence_after_a_recovery_and_in_a_new_log() {
     };
     let recovered = next_leadership(&mut roles).await.unwrap();
     assert!(old < 1 << 44 && recovered >> 44 == 1, "{old} {recovered}");
+    assert!(recovered % (1 << 44) > 1 << 32, "the epoch {recovered} lacks the time of the recovery");
     assert!(fenced(recovered).await && !fenced(recovered - (1 << 44)).await);
 
     destroy(&mut cluster.members[0]);

@@ -4,6 +4,7 @@ use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::Entry;
 use crate::limits;
 use crate::terms::check_name;
+pub use crate::terms::{NameDigest, digest_tag, erased_digests, name_digest};
 pub use crate::terms::{QueryError, TermHash, TermHasher, TermKey, category_of, wildcard_category};
 use alloc::string::String;
 use alloc::vec::Vec;

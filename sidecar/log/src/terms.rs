@@ -13,12 +13,28 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub struct TermHash(pub u64);
 
 /// The first half of a name's SHA-256. Unlike a [`TermHash`], nobody can make it equal that of another's name.
-pub(crate) type NameDigest = [u8; 16];
+pub type NameDigest = [u8; 16];
 
-pub(crate) fn name_digest(name: &[u8]) -> NameDigest {
+/// The digest of a tag or an idempotency key.
+pub fn name_digest(name: &[u8]) -> NameDigest {
     let digest = Sha256::digest(name);
     inject!(TagsComparedByShortHash, return core::array::from_fn(|_| digest[0] & 3));
     core::array::from_fn(|position| digest[position])
+}
+
+/// The start of a tag that stands for a stream of which only the digest is left. It has no colon, so it is in no category, and
+/// only a client that may erase every stream can name it.
+const DIGEST_TAG_PREFIX: &str = "synod.digest.";
+
+/// The tag of a tombstone for a stream whose name is no longer known, because it was deleted and purged.
+pub fn digest_tag(digest: NameDigest) -> String {
+    alloc::format!("{DIGEST_TAG_PREFIX}{:032x}", u128::from_be_bytes(digest))
+}
+
+/// The digests of the streams that an erasure with this tag covers: its own, and the one that a [`digest_tag`] stands for.
+pub fn erased_digests(tag: &str) -> impl Iterator<Item = NameDigest> + use<> {
+    let named = tag.strip_prefix(DIGEST_TAG_PREFIX).and_then(|hex| u128::from_str_radix(hex, 16).ok());
+    core::iter::once(name_digest(tag.as_bytes())).chain(named.map(u128::to_be_bytes))
 }
 
 /// The category of a tag: what precedes its first colon, unless that is nothing.

@@ -283,6 +283,20 @@ fn apply_row(
 }
 
 impl Plan {
+    /// This plan with one more slot, by which the cluster of [`Plan::bootstrap`] takes its fencing epochs from `time`.
+    #[must_use]
+    pub fn with_epoch_time(mut self, time: synod_log::Time) -> Plan {
+        let (slot, ballot) = (self.kept_through.next(), self.state.highest_ballot());
+        let batch =
+            Value::internal_batch(ballot, [synod_log::value::HistoryOperation::SetEpochTime(time).into()]);
+        let value = batch.encode();
+        self.state.apply_decoded(slot, &value, batch);
+        let checksum = row::checksum(self.genesis.cluster, slot, ballot, &value);
+        self.rows.push(Row { slot, ballot, chosen: true, value, checksum });
+        self.kept_through = slot;
+        self
+    }
+
     /// Returns the disks of a new cluster whose log continues where this plan's ends. `members` must have ids
     /// that were never used.
     ///

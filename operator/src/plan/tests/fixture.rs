@@ -50,6 +50,7 @@ pub(crate) fn empty_observation() -> Observed {
         ignores_archive: false,
         confirm_restore: None,
         force_takeover: None,
+        erasure_override: None,
         backups: BTreeMap::new(),
         archives: Default::default(),
         status: PaxosClusterStatus::default(),

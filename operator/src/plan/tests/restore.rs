@@ -65,6 +65,25 @@ fn empty_log_is_created_only_if_no_archive_has_its_name() {
 }
 
 #[test]
+fn erasures_are_overridden_only_for_the_named_restore() {
+    use crate::model::backup::ErasureOverride::{SkipUnreadable, Undo};
+    let (takeover, copy) = (json!({}), json!({ "name": "other" }));
+    for (from, annotation, expected) in [
+        (&takeover, "ID/undo", Some(Undo)),
+        (&takeover, "ID/skip-unreadable", Some(SkipUnreadable)),
+        (&takeover, "earlier/undo", None),
+        (&takeover, "copy/undo", None),
+        (&copy, "copy/undo", Some(Undo)),
+    ] {
+        let mut f = restoring(from.clone(), RestorePhase::Restoring);
+        let order = f.observed.status.restore.clone().unwrap();
+        f.observed.erasure_override = Some(annotation.replace("ID", &order.new_cluster_id));
+        let request = View::new(&f.desired, &f.observed).restore_request(&order).unwrap();
+        assert_eq!(request.erasures, expected, "{annotation}");
+    }
+}
+
+#[test]
 fn if_empty_applies_only_to_an_empty_listing() {
     for (if_empty, listing, step) in [
         ("Create", Ok(Vec::new()), "record 3 members"),

@@ -92,13 +92,22 @@ impl Uploader {
     /// Before its first upload, a recovered log marks the archive that it continues without a loss, with which it would otherwise
     /// compete for being the newest, and inherits its parent's markers. A copy does neither.
     pub(super) async fn mark_ancestors(&mut self, view: &LogView, source: &impl Source) -> Result<()> {
-        if view.recoveries == 0 {
+        if view.recoveries == 0 || self.is_beside_source(view).await? {
             return Ok(());
         }
         match self.try_mark_ancestors(view, source).await {
             // The credentials may cover only this log's own directory. The next restore then asks.
             Err(Error::Denied(_)) => Ok(()),
             marked => marked,
+        }
+    }
+
+    /// Whether this log is a copy whose source archives to the same directory.
+    async fn is_beside_source(&self, view: &LogView) -> Result<bool> {
+        let Some(source) = view.copy_of else { return Ok(false) };
+        match self.archive.repository().clusters().await {
+            Err(Error::Denied(_)) => Ok(false),
+            listed => Ok(listed?.contains(&source)),
         }
     }
 

@@ -4,6 +4,7 @@
 
 mod comparison;
 mod conflicts;
+mod erasures;
 mod remote_copy;
 mod source;
 
@@ -42,7 +43,7 @@ pub struct Uploader {
     /// Whether no origin could be read, whatever is listed.
     is_origin_lost: bool,
     object_bytes: usize,
-    /// While there is a backlog: a replay that finds the positions at which objects end.
+    /// A replay that finds erasures, and the positions at which the objects of a backlog end.
     replay: Option<SystemState>,
     /// Older checkpoints that the source could not supply.
     unavailable: Vec<Checkpoint>,
@@ -215,7 +216,11 @@ impl Uploader {
         self.compare(view, source).await?;
         let next = self.uploaded_through(view.trimmed).next();
         let last = if mutant!(UnchosenUploaded) { view.end.slot.next() } else { view.end.slot };
-        if self.is_origin_lost || !self.catalog.contains(Name::Origin(view.recoveries)) {
+        if let Some(original) = view.copy_of.filter(|_| !self.catalog.contains(Name::CopyOf)) {
+            // Before anything that would make this archive compete with that of the original.
+            let object = self.archive.put(Name::CopyOf, original.0.to_vec().into()).await?;
+            self.record(Name::CopyOf, object);
+        } else if self.is_origin_lost || !self.catalog.contains(Name::Origin(view.recoveries)) {
             self.mark_ancestors(view, source).await?;
             self.upload(Name::Origin(view.recoveries), view, source).await?;
             self.is_origin_lost = false;
@@ -245,7 +250,11 @@ impl Uploader {
             }
         } else {
             let Some(slot) = self.missing_snapshot(view) else {
-                self.replay = None;
+                // While streams are being erased, the next upload continues the replay.
+                let newest_point = view.points.last().map_or(view.trimmed, |(slot, _)| *slot);
+                self.replay.take_if(|state| {
+                    state.history().deletions.pending == 0 || state.applied() < newest_point
+                });
                 return Ok(false);
             };
             self.upload_snapshot(slot, source).await?;
@@ -357,6 +366,7 @@ impl Uploader {
         values.truncate(usize::try_from(end.slot.0 - first.0 + 1).unwrap_or(usize::MAX));
         let is_final = memory_bytes(&values) >= self.object_bytes / SMALL_DIVISOR;
         let slots = Slots { end, values };
+        self.record_erasures(first, &slots, view, source).await?;
         self.put_slots(SlotsName::of(&slots, is_final), slots).await
     }
 

@@ -88,6 +88,7 @@ impl From<ArchiveSummary> for ArchiveReport {
                 Lineage::Unspecified => None,
                 Lineage::Newest => Some("newest"),
                 Lineage::Superseded => Some("superseded"),
+                Lineage::Copy => Some("copy"),
                 Lineage::Conflicting => Some("conflicting"),
             },
             recoveries: summary.recoveries,

@@ -9,10 +9,15 @@ use crate::{Format, offline, units};
 use anyhow::Context;
 use clap::Args;
 use serde::Serialize;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use synod_archive::{BranchId, Deletion, HistoryOptions, Mode, Order, Repository, Takeover, Target};
+use synod_archive::{
+    BranchId, Deletion, ErasurePolicy, HistoryOptions, Mode, Order, Repository, Takeover, Target,
+};
+use synod_history::{Cache, Direction, FileReader};
 use synod_log::Digest;
+use synod_log::history::Manifest;
+use synod_log::value::SystemEntryKind;
 use synod_member::maintenance::backup::DraftSink;
 use synod_member::storage;
 use synod_paxos::{ClusterId, Index, Time};
@@ -40,6 +45,12 @@ pub(crate) struct RestoreOptions {
     /// name of the object that a failed restore reports. May be repeated.
     #[arg(long, value_name = "SHA256", value_parser = |text: &str| text.parse::<Digest>().map_err(|_| "it has 64 hexadecimal digits"))]
     abandon_file: Vec<Digest>,
+    /// Bring back the streams that were erased after the target. By default, the restore erases them again.
+    #[arg(long)]
+    undo_erasures: bool,
+    /// Restore even if a part of the erasure ledger cannot be read or applied, so that erased streams may come back.
+    #[arg(long, conflicts_with = "undo_erasures")]
+    skip_unreadable_erasures: bool,
     /// An empty directory for the first member of the new cluster.
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
@@ -73,6 +84,8 @@ struct RestoreReport {
     new_member: String,
     warnings: Vec<String>,
     undone_deletions: Vec<UndoneDeletion>,
+    /// The number of tombstones that the restore has appended after `last_index`.
+    repeated_erasures: usize,
 }
 
 /// A stream that the source deleted after the target.
@@ -83,12 +96,40 @@ struct UndoneDeletion {
     erase: bool,
 }
 
+fn to_time(time: SystemTime) -> Time {
+    Time(u64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros()).unwrap_or(u64::MAX))
+}
+
+/// The first entry in a restored directory. Retention may have removed the beginning of a file's range.
+fn first_index(dir: &Path, manifest: &Manifest) -> anyhow::Result<Index> {
+    for file in &manifest.files {
+        let reader = FileReader::open(dir, &file.digest, &Cache::default())?;
+        if reader.is_evicted() {
+            return Ok(reader.time_from(file.after.next())?.map_or(file.after.next(), |(index, _)| index));
+        }
+        for read in reader.entries(file.after.next()..=file.through, Direction::Forward) {
+            let (index, logged) = read?;
+            if logged.entry.system_kind() != Some(SystemEntryKind::KeyOnly) {
+                return Ok(index);
+            }
+        }
+    }
+    Ok(manifest.sealed_through.next())
+}
+
 impl RestoreOptions {
+    fn erasure_policy(&self) -> ErasurePolicy {
+        match (self.undo_erasures, self.skip_unreadable_erasures) {
+            (true, _) => ErasurePolicy::Undo,
+            (false, true) => ErasurePolicy::SkipUnreadable,
+            (false, false) => ErasurePolicy::Apply,
+        }
+    }
+
     fn target(&self) -> Target {
-        let micros = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();
         match (self.until_index, self.until_time) {
             (Some(index), _) => Target::Index(Index(index)),
-            (None, Some(time)) => Target::Time(Time(u64::try_from(micros(time)).unwrap_or(u64::MAX))),
+            (None, Some(time)) => Target::Time(to_time(time)),
             (None, None) => Target::End,
         }
     }
@@ -98,7 +139,9 @@ pub(crate) async fn restore(options: RestoreOptions) -> anyhow::Result<()> {
     storage::check_empty(&options.to)?;
     // An interrupted attempt may have left these.
     let is_ours = |name: &std::ffi::OsStr| {
-        ["lost+found", "successor", "checkpoints", "history", "log"].iter().any(|ours| name == *ours)
+        ["lost+found", "successor", "checkpoints", "erasures", "history", "log"]
+            .iter()
+            .any(|ours| name == *ours)
     };
     let mut files = std::fs::read_dir(&options.to).into_iter().flatten().flatten();
     anyhow::ensure!(
@@ -131,6 +174,7 @@ async fn restore_archive(repository: Repository, options: &RestoreOptions) -> an
     let mut takeover = Takeover::new(repository.clone(), DraftSink::new(&options.to, cluster)?);
     *takeover.history() =
         HistoryOptions { keeps_tiering: options.tiered, expendable: options.abandon_file.clone() };
+    takeover.erasures = options.erasure_policy();
     let bar =
         byte_progress_bar(0)?.with_message("restoring").with_finish(indicatif::ProgressFinish::AndClear);
     let mut report = |progress: synod_archive::Progress| {
@@ -140,20 +184,22 @@ async fn restore_archive(repository: Repository, options: &RestoreOptions) -> an
     // Neither mode waits, so it needs no clock.
     takeover.poll(&order, &|| Ok(Some(repository.clone())), &|| Duration::ZERO, &mut report).await?;
     let status = takeover.status();
+    takeover.wall_time = to_time(SystemTime::now());
     let install = || {
         let (completion, sink) = takeover.complete()?;
-        let member = sink.finish(&completion.state, &options.name)?;
+        let member = sink.finish(&completion, &options.name)?;
+        let first = first_index(&options.to, &completion.state.history().manifest)?;
         storage::install_draft(&options.to)?;
-        anyhow::Ok((completion, member))
+        anyhow::Ok((completion, member, first))
     };
     let marked = "no log was created, but the marker may stop the old one: retry, or run `synod demotion resume` there";
-    let (completion, member) =
+    let (completion, member, first) =
         install().map_err(|error| if options.take_over { error.context(marked) } else { error })?;
     let undone =
         |Deletion { index, stream, is_erasure }| UndoneDeletion { index: index.0, stream, erase: is_erasure };
     Ok(RestoreReport {
         source_cluster_id: status.source.map(|source| source.cluster.to_string()).unwrap_or_default(),
-        first_index: completion.source.history().manifest.empty_through().next().0,
+        first_index: first.0,
         last_index: completion.source.last_index().0,
         last_time: known_time(completion.source.entry_time()),
         lost_checkpoints: completion.lost_checkpoints.iter().map(|index| index.0).collect(),
@@ -161,6 +207,7 @@ async fn restore_archive(repository: Repository, options: &RestoreOptions) -> an
         new_cluster_id: cluster.to_string(),
         new_member: member.to_string(),
         warnings: status.warnings,
+        repeated_erasures: completion.repeated_erasures,
         undone_deletions: completion.undone_deletions.into_iter().map(undone).collect(),
     })
 }
@@ -183,11 +230,14 @@ fn print_report(report: &RestoreReport, output: Format) -> anyhow::Result<()> {
         ("New cluster", report.new_cluster_id.clone()),
         ("New member", report.new_member.clone()),
     ];
+    if report.repeated_erasures > 0 {
+        rows.push(("Erased again", format!("{} streams", report.repeated_erasures)));
+    }
     rows.extend(report.warnings.iter().map(|warning| ("Warning", warning.clone())));
     let undone = report.undone_deletions.iter().take(20);
     rows.extend(
         undone
-            .map(|undone| (if undone.erase { "Erase again" } else { "Delete again" }, undone.stream.clone())),
+            .map(|undone| (if undone.erase { "NOT erased" } else { "Delete again" }, undone.stream.clone())),
     );
     rows.retain(|(_, what)| !what.is_empty());
     offline::print(&rows)

@@ -4,6 +4,7 @@ use anyhow::{Context, bail};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use synod_member::maintenance::{checkpoints, history};
+use synod_member::runtime::clock;
 use synod_member::storage::{self, Offline, Rows};
 use synod_paxos::ClusterId;
 use synod_paxos::recovery::{self, Plan, RecoveryOptions};
@@ -42,7 +43,8 @@ impl Backup {
         }
         let name = |dir: &Path| dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let names = dirs.iter().map(|(member, dir)| (*member, name(dir))).collect();
-        let disks = self.plan.bootstrap(ClusterId(uuid::Uuid::new_v4().into_bytes()), &names)?;
+        let plan = self.plan.clone().with_epoch_time(clock::wall_time());
+        let disks = plan.bootstrap(ClusterId(uuid::Uuid::new_v4().into_bytes()), &names)?;
         // Both are ordered by member id.
         for (disk, dir) in disks.iter().zip(dirs.values()) {
             std::fs::remove_dir_all(dir).with_context(|| format!("{} cannot be removed", dir.display()))?;

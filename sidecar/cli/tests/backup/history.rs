@@ -39,9 +39,23 @@ async fn restores_and_a_standby_have_the_history_of_their_target() {
         assert_eq!(read(&restore(archive, &[]).await.members[0].client(), None).await, before[1..]);
     }
 
+    // The first file's range still begins with the erased entry.
+    let to = source.dir.path().join("reported");
+    assert_eq!(run_json(&["restore", "--from", url, "--to", text(&to)])["first_index"], 2);
+
     let earlier = Cluster::start_with(1, |member| {
         let (to, name) = (text(&member.data_dir), &member.name);
-        let report = run_json(&["restore", "--from", url, "--to", to, "--name", name, "--until-index=3"]);
+        let report = run_json(&[
+            "restore",
+            "--from",
+            url,
+            "--to",
+            to,
+            "--name",
+            name,
+            "--until-index=3",
+            "--undo-erasures",
+        ]);
         assert_eq!(report["undone_deletions"], json!([{"index": 4, "stream": "user:1", "erase": true}]));
     })
     .await;

@@ -2,6 +2,7 @@
 
 mod coordination;
 mod demotion;
+mod erasures;
 mod export;
 mod failures;
 mod forks;
@@ -109,6 +110,18 @@ async fn restore(url: &str, options: &[&str]) -> Cluster {
     .await;
     cluster.cluster_id = uuid::Uuid::from_slice(&cluster.members[0].ready().await.cluster_id).unwrap();
     cluster
+}
+
+/// Deletes the archived slots up to that of the entry `index`, so that its history file cannot be rebuilt.
+fn lose_slots_through(archive: &Path, index: u64) {
+    let objects = std::fs::read_dir(archive.join("slots")).unwrap().map(|file| file.unwrap().path());
+    for object in std::collections::BTreeSet::from_iter(objects) {
+        std::fs::remove_file(&object).unwrap();
+        let last_index = text(object.file_name().unwrap().as_ref()).split('-').nth(2).unwrap();
+        if last_index.parse::<u64>().unwrap() >= index {
+            return;
+        }
+    }
 }
 
 fn change_settings(member: &Member, option: &str) {

@@ -7,12 +7,12 @@ use std::io::Write;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
-const SECRET: &str = "synod-secret-key";
+pub(super) const SECRET: &str = "synod-secret-key";
 
 /// A server with the bucket `backups`.
-struct Server {
+pub(super) struct Server {
     process: Child,
-    endpoint: String,
+    pub(super) endpoint: String,
     dir: TempDir,
 }
 
@@ -147,15 +147,21 @@ async fn back_up_and_restore(server: &Server, wrong_secret: Option<&str>) {
     assert_eq!(read_all(&early.members[0].client()).await.len(), 10);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "suite: backup"]
-async fn gofakes3_holds_a_backup() {
+pub(super) async fn start_gofakes3() -> Server {
     let address = free_address();
     let mut command = program("gofakes3");
     command.args(["-backend=memory", "-initialbucket=backups", &format!("-host={address}")]);
     let (process, dir) = (command.spawn().unwrap(), tempfile::tempdir().unwrap());
     let server = Server { process, endpoint: format!("http://{address}"), dir };
     until("gofakes3 listens", || tokio::net::TcpStream::connect(address)).await;
+    server
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: backup"]
+async fn gofakes3_holds_a_backup() {
+    let server = start_gofakes3().await;
+    let address = server.endpoint.strip_prefix("http://").unwrap();
     // Foreign keys, which are no valid paths for the client library.
     for key in ["/notes.txt", "tab%09.txt"] {
         let mut stream = std::net::TcpStream::connect(address).unwrap();

@@ -7,7 +7,7 @@ use crate::history::{administer, await_metric, read, seal};
 use bytes::Bytes;
 use synod_proto::admin::v1::{RestoreMode, RestorePhase};
 
-async fn await_evicted(member: &Member, count: u64) {
+pub(super) async fn await_evicted(member: &Member, count: u64) {
     await_metric(member, "synod_history_files_evicted", |files| files == count).await;
 }
 
@@ -151,6 +151,14 @@ async fn lost_object_is_repaired_from_a_volume_or_else_reported_without_stopping
     await_evicted(member, 2).await;
     assert!(std::fs::read(&object).unwrap() == content);
 
+    // No volume has it now, but the archived slots do.
+    std::fs::remove_file(&object).unwrap();
+    drop(service(member).flush_backup(FlushBackupRequest {}).await);
+    until("it is rebuilt", || async { std::fs::metadata(&object) }).await;
+    await_metric(member, "synod_history_remote_files_damaged", |files| files == 0).await;
+    assert!(read(&member.client(), None).await == entries);
+
+    lose_slots_through(&bucket.path().join(cluster.cluster_id.to_string()), 1);
     std::fs::remove_file(&object).unwrap();
     let failure = service(member).flush_backup(FlushBackupRequest {}).await.unwrap_err();
     assert!(failure.message().contains("entries 1-1"), "{failure}");
@@ -173,6 +181,8 @@ async fn object_that_is_lost_with_the_cluster_costs_only_its_entries() {
     assert_eq!(source.members[0].terminate(), Some(0));
     let object = first_object(bucket.path(), &source);
     std::fs::remove_file(&object).unwrap();
+    assert!(read(&restore(url, &[]).await.members[0].client(), None).await == entries);
+    lose_slots_through(&bucket.path().join(source.cluster_id.to_string()), 1);
     let name = text(&object).rsplit('-').nth(2).unwrap();
     assert!(run_failing(&["restore", "--from", url, "--to", text(&wrong.path().join("new"))]).contains(name));
     let restored = restore(url, &["--abandon-file", name]).await;
@@ -189,4 +199,19 @@ async fn object_that_is_lost_with_the_cluster_costs_only_its_entries() {
     await_metric(member, "synod_history_remote_files_damaged", |files| files == 1).await;
     seal(&recovered).await;
     await_evicted(member, 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn missing_credentials_of_its_own_backup_do_not_block_a_forced_tiered_takeover() {
+    let bucket = tempfile::tempdir().unwrap();
+    let (source, entries) = tiered_log("0", |member| prepare(member, &settings(text(bucket.path())))).await;
+    let broken = json!({"location": {"url": "s3://own", "credentialsDir": bucket.path().join("missing")}});
+    let target = Cluster::start_with(1, |member| prepare(member, &broken)).await;
+    let (member, mut order) = (&target.members[0], request(text(bucket.path()), RestoreMode::Force));
+    backup_until(member, "the backup file is loaded", |_| true).await;
+    (order.tiered, order.source_cluster_id) = (true, source.cluster_id.as_bytes().to_vec().into());
+    reach(member, &order, RestorePhase::Done, 0).await;
+    member.ready().await;
+    assert!(read(&member.client(), None).await == entries);
 }

@@ -46,6 +46,7 @@ async fn evicted_file_is_abandoned_only_when_no_copy_can_exist() {
     assert!(stderr(&abandon()).contains("the archive has an intact copy"));
 
     other.kill();
+    lose_slots_through(&bucket.path().join(cluster.cluster_id.to_string()), 1);
     std::fs::remove_dir_all(bucket.path().join(cluster.cluster_id.to_string()).join("history")).unwrap();
     assert!(stderr(&abandon()).contains("start that member"));
     assert!(!command(&["read", "1", "--timeout=1s", "--socket", text(&member.socket)]).status.success());

@@ -8,9 +8,9 @@ use synod_client::QueueOptions;
 use synod_log::codec::Reader;
 
 /// In everything that must go.
-const SECRET: &str = "Zq7secret";
+pub(crate) const SECRET: &str = "Zq7secret";
 /// In an entry that must stay, so that a search which finds nothing at all fails.
-const CONTROL: &str = "Xv4control";
+pub(crate) const CONTROL: &str = "Xv4control";
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
 /// The decompressed blocks of an archive's object.
@@ -34,7 +34,7 @@ fn history_content(bytes: &[u8], path: &str) -> Option<Vec<u8>> {
 }
 
 /// Whether the text is in the bytes, or in any zstd frame among them.
-fn contains(bytes: &[u8], text: &str) -> bool {
+pub(crate) fn contains(bytes: &[u8], text: &str) -> bool {
     let in_frame = |at: usize| {
         let length = zstd::zstd_safe::find_frame_compressed_size(&bytes[at..]).ok();
         let content = length.and_then(|length| zstd::decode_all(&bytes[at..at + length]).ok());
@@ -45,7 +45,7 @@ fn contains(bytes: &[u8], text: &str) -> bool {
 }
 
 /// The files below `path` that have the text. One that is removed meanwhile has nothing.
-fn files_with(path: &Path, text: &str) -> BTreeSet<String> {
+pub(crate) fn files_with(path: &Path, text: &str) -> BTreeSet<String> {
     if let Ok(folder) = std::fs::read_dir(path) {
         return folder.flat_map(|file| files_with(&file.unwrap().path(), text)).collect();
     }

@@ -1,6 +1,6 @@
 //! History files on real members (docs: storage.md, "History files").
 
-mod erasure;
+pub(crate) mod erasure;
 mod faults;
 mod files;
 mod loads;

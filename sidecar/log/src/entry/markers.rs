@@ -120,6 +120,11 @@ impl Entry {
             .with_system_kind(SystemEntryKind::Redacted)
     }
 
+    /// The entry without its key record.
+    pub(crate) fn without_key(&self) -> Entry {
+        Entry { fields: self.fields.with(KEY, None), ..self.clone() }
+    }
+
     /// Gives what remains of `original` its key record, with the key hashed, so that a retry is still recognized.
     pub(crate) fn keep_hashed_key(&mut self, original: &Entry, hasher: TermHasher) {
         match original.key_record() {
@@ -138,7 +143,7 @@ impl Entry {
     }
 
     /// The digests of the deleted streams that the entry was in, by which a later erasure finds it.
-    pub(crate) fn former_tags(&self) -> &[NameDigest] {
+    pub fn former_tags(&self) -> &[NameDigest] {
         self.fields.find(FORMER_TAGS).unwrap_or_default().as_chunks().0
     }
 

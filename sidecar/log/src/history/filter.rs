@@ -106,6 +106,7 @@ impl<'a> Filter<'a> {
                 entry = self.stub_of(index, &entry)?;
             }
         }
+        self.expire_redacted_key(index, &mut entry);
         self.note_written(index, &entry);
         Some((index, LogEntry { time, entry }))
     }
@@ -234,6 +235,23 @@ impl<'a> Filter<'a> {
     fn stub_of(&mut self, index: Index, entry: &Entry) -> Option<Entry> {
         let stub = self.retain_key(index, entry);
         self.retain_withdrawal(index, entry, stub)
+    }
+
+    /// A key record has the digest of the payload, by which a retry would confirm a guess of it. So a redacted entry keeps
+    /// that record no longer than a removed one does.
+    fn expire_redacted_key(&mut self, index: Index, entry: &mut Entry) {
+        let has_digest =
+            entry.system_kind() == Some(SystemEntryKind::Redacted) && entry.key_record().is_some();
+        if !has_digest {
+            return;
+        }
+        if index > self.task.reader_hold {
+            // The commit would reject a change ahead of a reader.
+            self.note_held(index, Hold::Reader);
+        } else if self.retain_key(index, entry).is_none() {
+            *entry = entry.without_key();
+            self.outcome.last_changed = index;
+        }
     }
 
     /// Returns a stub with the entry's idempotency key, while a retry may need it.

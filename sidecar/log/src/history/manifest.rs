@@ -169,7 +169,7 @@ pub struct Expiry {
     pub(crate) last_key: Index,
     /// Whether a deletion has taken a tag from an entry. The file's dictionary no longer lists the entry for that stream, but a
     /// later erasure of the stream must still redact it.
-    pub(crate) has_former_tags: bool,
+    pub has_former_tags: bool,
 }
 stored!(Expiry: rules_version, examined_at, due_at, kept_by_default, held_by_readers, held_by_queues, job_count, queues, streams_through, last_key, has_former_tags);
 

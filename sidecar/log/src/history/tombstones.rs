@@ -1,7 +1,7 @@
 //! The deletions that are not purged yet. Each member derives this table from its log.
 
 use crate::entry::{Entry, SystemEntryKind};
-use crate::terms::{NameDigest, name_digest};
+use crate::terms::{NameDigest, erased_digests, name_digest};
 use crate::types::Index;
 use alloc::collections::BTreeSet;
 
@@ -28,6 +28,9 @@ impl Tombstones {
             _ => return,
         };
         table.extend(entry.tag_bytes().map(|tag| (name_digest(tag), index)));
+        if entry.system_kind() == Some(SystemEntryKind::Erase) {
+            table.extend(entry.tags().flat_map(erased_digests).map(|digest| (digest, index)));
+        }
     }
 
     /// Forgets the tombstones up to [`Manifest::purged_through`](super::Manifest::purged_through).

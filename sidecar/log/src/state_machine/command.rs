@@ -415,7 +415,7 @@ impl Operation {
             tag @ 56..72 => Operation::Queue(Box::new(QueueOperation::read(tag, r)?)),
             tag @ 80..88 => Operation::Demotion(DemotionOperation::read(tag, r)?),
             tag @ 88..96 => Operation::Grants(GrantOperation::read(tag, r)?),
-            tag @ 96..112 => HistoryOperation::read(tag, r)?.into(),
+            tag @ 96..128 => HistoryOperation::read(tag, r)?.into(),
             tag @ 160..176 => Operation::Lock(Box::new(LockOperation::read(tag, r)?)),
             tag @ 176..184 => Operation::Schedule(Box::new(ScheduleOperation::read(tag, r)?)),
             tag @ 128..136 => Operation::Clock(ClockOperation::read(tag, r)?),

@@ -15,11 +15,7 @@ const MAX_LEADERSHIPS: usize = 1_024;
 /// Bits of an epoch that hold the slot. Epochs stay below 2^53, and so exact in JSON and JavaScript, for 511 recoveries.
 const SLOT_BITS: u32 = 44;
 
-pub(super) fn epoch(recoveries: u64, slot: Slot) -> Slot {
-    Slot(recoveries.saturating_mul(1 << SLOT_BITS).saturating_add(slot.0))
-}
-
-/// The slot in an epoch.
+/// An epoch without its recovery count.
 pub(super) fn epoch_slot(epoch: Slot) -> Slot {
     Slot(epoch.0 % (1 << SLOT_BITS))
 }
@@ -79,6 +75,19 @@ impl Leaders {
 }
 
 impl SystemState {
+    /// The epoch of a slot in the log as it was after this many recoveries. A restore adds its time (docs: decisions/0216).
+    fn epoch(&self, recoveries: u32, slot: Slot) -> Slot {
+        let base = u64::from(recoveries).saturating_mul(1 << SLOT_BITS);
+        Slot(base.saturating_add(self.copies.epoch_offset(recoveries)).saturating_add(slot.0))
+    }
+
+    /// The number after which the tokens of locks continue, at the recovery that is being applied.
+    pub(super) fn token_floor(&self) -> u64 {
+        // The offset of a restore is its time less its last slot, and the floor must depend on the time alone.
+        let has_offset = self.copies.epoch_offset(self.recoveries) > 0;
+        self.epoch(self.recoveries, if has_offset { self.applied } else { Slot(0) }).0
+    }
+
     /// The newest LeaderStart: its slot and its ballot.
     pub fn newest_leader(&self) -> Option<(Slot, Ballot)> {
         self.leaders.starts.last().copied()
@@ -100,7 +109,7 @@ impl SystemState {
 
     /// The fencing epoch of the newest applied leadership; 0 if there is none.
     pub fn fencing_epoch(&self) -> Slot {
-        self.newest_leader().map_or(Slot(0), |(slot, _)| epoch(self.recoveries.into(), slot))
+        self.newest_leader().map_or(Slot(0), |(slot, _)| self.epoch(self.recoveries, slot))
     }
 
     /// The fencing epoch and ballot of each retained leadership, oldest first.
@@ -110,8 +119,8 @@ impl SystemState {
         let recovered: Vec<Slot> =
             configurations.filter(|c| c.operation == [0; 16]).map(|c| c.slot).collect();
         let with_epoch = |&(slot, ballot): &(Slot, Ballot)| {
-            let later = recovered.iter().filter(|recovery| **recovery > slot).count() as u64;
-            (epoch(u64::from(self.recoveries).saturating_sub(later), slot), ballot)
+            let later = recovered.iter().filter(|recovery| **recovery > slot).count() as u32;
+            (self.epoch(self.recoveries.saturating_sub(later), slot), ballot)
         };
         self.leaders.starts.iter().map(with_epoch).collect()
     }
@@ -119,6 +128,6 @@ impl SystemState {
     /// The slot that a client's fence names in this history. A fence of another history gives a slot that no
     /// LeaderStart has.
     pub fn slot_of_fence(&self, fence: Slot) -> Slot {
-        Slot(fence.0.saturating_sub(epoch(self.recoveries.into(), Slot(0)).0))
+        Slot(fence.0.saturating_sub(self.epoch(self.recoveries, Slot(0)).0))
     }
 }

@@ -91,7 +91,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 use grants::{HoldLimits, Owner, Share};
-use history::{DeletionShares, History};
+use history::{Copies, DeletionShares, History};
 use locks::Locks;
 use queues::Queues;
 use schedules::Schedules;
@@ -135,6 +135,7 @@ pub struct SystemState {
     overhead: Option<Overhead>,
     archive: Option<ArchiveHold>,
     demotions: Demotions,
+    copies: Copies,
     hold_limits: HoldLimits,
     chain: Chain,
 }
@@ -244,6 +245,7 @@ impl SystemState {
             overhead: None,
             archive: None,
             demotions: Demotions::default(),
+            copies: Copies::default(),
             hold_limits: HoldLimits::default(),
             chain: Chain::default(),
         }
@@ -295,7 +297,7 @@ impl SystemState {
             Value::Recovered { members } => {
                 self.recoveries += 1;
                 self.history.recover();
-                self.locks.recover(leaders::epoch(self.recoveries.into(), Slot(0)).0, self.log_time);
+                self.locks.recover(self.token_floor(), self.log_time);
                 // The log has a new id, which invalidates every receipt.
                 self.queues.release_leases();
                 Effect::Configuration {
@@ -521,6 +523,10 @@ impl SystemState {
             self.overhead.write(&mut w);
             self.deletion_shares.write(&mut w);
         }
+        // Most logs know of no copy, so this part is optional. It must stay the last one.
+        if self.copies != Copies::default() {
+            self.copies.write(&mut w);
+        }
         w.finish()
     }
 
@@ -568,6 +574,7 @@ impl SystemState {
             hasher: if is_v0_2 { TermHasher::Unkeyed } else { Stored::read(&mut r)? },
             overhead: if is_v0_2 { None } else { Stored::read(&mut r)? },
             deletion_shares: if is_v0_2 { DeletionShares::default() } else { Stored::read(&mut r)? },
+            copies: if r.is_at_end() { Copies::default() } else { Stored::read(&mut r)? },
         };
         r.end()?;
         // Each state has only one valid encoding: a repeated session would make its tables

@@ -282,7 +282,12 @@ impl Admin for AdminService {
     }
 
     async fn purge(&self, request: Request<PurgeRequest>) -> Result<Response<PurgeResponse>, Status> {
-        let through = retention::purge(&self.shared, split_request(request).0.deadline).await?;
+        let (context, PurgeRequest { destroyed_copy }) = split_request(request);
+        if !destroyed_copy.is_empty() {
+            retention::forget_copy(&self.shared, destroyed_copy, context.deadline).await?;
+            return Ok(Response::new(PurgeResponse::default()));
+        }
+        let through = retention::purge(&self.shared, context.deadline).await?;
         Ok(Response::new(PurgeResponse { through: through.0 }))
     }
 
@@ -291,7 +296,9 @@ impl Admin for AdminService {
         request: Request<AbandonFileRequest>,
     ) -> Result<Response<AbandonFileResponse>, Status> {
         let (context, request) = split_request(request);
-        let entries = retention::abandon_file(&self.peers, &request.name, context.deadline).await?;
+        let entries =
+            retention::abandon_file(&self.peers, &request.name, request.undo_erasures, context.deadline)
+                .await?;
         Ok(Response::new(AbandonFileResponse { entries }))
     }
 

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_archive::{Error, Lineage, Location, Mode, Order, Source, Summary, Target};
+use synod_archive::{ErasurePolicy, Error, Lineage, Location, Mode, Order, Source, Summary, Target};
 use synod_paxos::{Index, Slot, Time};
 use synod_proto::admin::v1::backup_server::{self, BackupServer};
 use synod_proto::admin::v1::export_server::{Export, ExportServer};
@@ -88,6 +88,7 @@ pub fn archive_summary(summary: &Summary) -> wire::ArchiveSummary {
         None => wire::Lineage::Unspecified,
         Some(Lineage::Newest) => wire::Lineage::Newest,
         Some(Lineage::Superseded) => wire::Lineage::Superseded,
+        Some(Lineage::Copy) => wire::Lineage::Copy,
         Some(Lineage::Conflicting) => wire::Lineage::Conflicting,
     };
     wire::ArchiveSummary {
@@ -252,8 +253,17 @@ impl backup_server::Backup for BackupService {
             is_confirmed: request.confirmed,
             new_cluster: parse_cluster_id(&request.new_cluster_id)?,
         };
-        let order =
-            RestoreOrder { location: location(request.location)?, details, is_tiered: request.tiered };
+        let erasures = match request.erasures() {
+            wire::ErasurePolicy::Unspecified => ErasurePolicy::Apply,
+            wire::ErasurePolicy::SkipUnreadable => ErasurePolicy::SkipUnreadable,
+            wire::ErasurePolicy::Undo => ErasurePolicy::Undo,
+        };
+        let order = RestoreOrder {
+            location: location(request.location)?,
+            details,
+            is_tiered: request.tiered,
+            erasures,
+        };
         let status = self.restorer.request(Some(order)).map_err(|why| rejected(Reason::NotRenewable, why))?;
         Ok(Response::new(wire::RestoreResponse { restore: Some(restore_state(status)) }))
     }

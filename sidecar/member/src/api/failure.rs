@@ -65,6 +65,16 @@ pub(super) fn ensure_writable(shared: &Shared) -> Result<()> {
     demotion.map_or(Ok(()), |demotion| Err(state_error(&ApplyError::Demoted(demotion)).into()))
 }
 
+/// Fails if another log has taken over.
+pub(super) fn ensure_not_moved(shared: &Shared) -> Result<()> {
+    let phase = shared.handle().summary().demotion.map(|demotion| demotion.phase);
+    if phase == Some(synod_log::state_machine::DemotionPhase::Prepared) {
+        Ok(())
+    } else {
+        ensure_writable(shared)
+    }
+}
+
 /// The status for what a listener rejects before the service sees it, in the same form as the service's errors.
 pub fn rejection_status(why: SocketRejection) -> Status {
     let busy = rejected(Reason::Backpressure, why).retry_after(BACKPRESSURE_RETRY_HINT);

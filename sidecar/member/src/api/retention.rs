@@ -4,6 +4,7 @@ use super::convert::changed_settings;
 use super::failure::{self, Result, ensure_active};
 use super::retention_status::policy_from_proto;
 use super::service::read::pages::PAGE;
+use super::{copy_status, lost_erasures};
 use crate::maintenance::history::confirm_no_copy;
 use crate::replica::driver::Handle;
 use crate::replica::log_view::{Page, with_view};
@@ -173,6 +174,17 @@ pub(super) async fn purge(shared: &Shared, deadline: Instant) -> Result<Index> {
     Ok(through)
 }
 
+/// Records that a copy which no purge reaches was destroyed.
+pub(super) async fn forget_copy(shared: &Shared, name: String, deadline: Instant) -> Result<()> {
+    let copies = read_state(shared, deadline, |state| copy_status::copies(state, "")).await?;
+    let is_out_of_reach =
+        |copy: &v1::CopyStatus| copy.kind == "standby" || copy.unknown && copy.kind != "unlisted";
+    if !copies.iter().any(|copy| copy.name == name && is_out_of_reach(copy)) {
+        return Err(failure::invalid("`synod erasure status` lists no standby or unknown copy of that name"));
+    }
+    propose(shared, HistoryOperation::ForgetCopy(name), deadline).await
+}
+
 /// The check for a backup only gives an early error: without one, no file is ever verified or evicted.
 pub(super) async fn set_tiering(
     shared: &Shared,
@@ -194,7 +206,12 @@ pub(super) async fn set_tiering(
 }
 
 /// Returns the number of entries that are lost.
-pub(super) async fn abandon_file(peers: &Context, name: &str, deadline: Instant) -> Result<u64> {
+pub(super) async fn abandon_file(
+    peers: &Context,
+    name: &str,
+    undoes_erasures: bool,
+    deadline: Instant,
+) -> Result<u64> {
     let (shared, me) = (&peers.shared, peers.shared.identity().borrow().member);
     let read =
         |state: &SystemState| (state.history().clone(), state.configurations().latest().members.clone());
@@ -228,8 +245,32 @@ pub(super) async fn abandon_file(peers: &Context, name: &str, deadline: Instant)
             "the file may be at the URL of the former log: see `synod backup status`",
         ));
     }
+    if read_state(shared, deadline, |state| state.archive().is_some()).await? {
+        ensure_beyond_repair(shared, file, deadline).await?;
+    }
+    if let Err(why) = lost_erasures::repeat(&shared.handle(), &history, file, deadline).await
+        && !undoes_erasures
+    {
+        return Err(failure::invalid(format!(
+            "giving up this file may bring erased entries back, because {why}. Erase the streams of all recent erasures \
+             again, and repeat this with --undo-erasures"
+        )));
+    }
     propose(shared, HistoryOperation::Abandon(file.range()), deadline).await?;
     Ok(file.entries)
+}
+
+/// Entries are given up only if no object of the archive has them.
+async fn ensure_beyond_repair(shared: &Shared, file: &HistoryFile, deadline: Instant) -> Result<()> {
+    let unknown = |why: &dyn Display| {
+        failure::invalid(format!("the archive may have its entries, so try again: {why}"))
+    };
+    let tier = shared.handle().history_store().cold().tier().map_err(|error| unknown(&error))?;
+    match timeout_at(deadline, tier.repair(file)).await.map_err(|elapsed| unknown(&elapsed))? {
+        Ok(()) => Err(failure::invalid("the archive has an intact copy now, so the file is not lost")),
+        Err(synod_archive::Error::Missing(_)) => Ok(()),
+        Err(error) => Err(unknown(&error)),
+    }
 }
 
 /// Reads the file again, because the replicated mark may be older than a repair of the bucket.

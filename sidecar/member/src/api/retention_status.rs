@@ -1,6 +1,6 @@
 //! The retention rules, the history files and the purge, as the status reports them.
 
-use super::failure;
+use super::{copy_status, failure};
 use crate::replica::shared::Shared;
 use std::time::Duration;
 use synod_log::history::{HistoryFile, LocalCopy, Policy, PolicyError, RemoteCopy};
@@ -119,11 +119,13 @@ fn purge_status(state: &SystemState) -> v1::PurgeStatus {
             format!("member {id} ({name}) to clear its volume")
         }
     };
+    let waits_for: Vec<String> = status.delays.iter().take(MAX_DELAYS).map(describe).collect();
     v1::PurgeStatus {
+        copies: copy_status::copies(state, &waits_for.join("; ")),
         deleted_through: status.last_deletion.0,
         purged_through: status.through.0,
         archive_purged_through: status.archive_through.map(|index| index.0),
-        waits_for: status.delays.iter().take(MAX_DELAYS).map(describe).collect(),
+        waits_for,
         overdue: status.age > Some(state.history().rules.policy.purge_within),
     }
 }

@@ -332,7 +332,30 @@ fn history_status(wire: &v1::HistoryStatus) -> Value {
             "archive_purged_through": purge.archive_purged_through,
             "overdue": purge.overdue,
             "waits_for": purge.waits_for,
+            "copies": Vec::from_iter(purge.copies.iter().map(|copy| copy_status(copy, purge.deleted_through))),
         },
+    })
+}
+
+/// The state of a copy, for the deletions up to the index `through`.
+pub fn copy_state(copy: &v1::CopyStatus, through: u64) -> &'static str {
+    match (copy.clean_through >= through, copy.unknown) {
+        (true, _) => "clean",
+        (false, true) => "unknown",
+        (false, false) => "pending",
+    }
+}
+
+/// A copy of the log, for the deletions up to the index `through`.
+pub fn copy_status(copy: &v1::CopyStatus, through: u64) -> Value {
+    let is_waiting = copy.clean_through < through;
+    json!({
+        "kind": copy.kind,
+        "name": copy.name,
+        "state": copy_state(copy, through),
+        "clean_through": copy.clean_through,
+        "waits_for": is_waiting.then_some(&copy.waits_for),
+        "due_in_ms": copy.due_in_ms.filter(|_| is_waiting),
     })
 }
 

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use synod_log::state_machine::Effect;
 use synod_log::value::{HistoryOperation, Value};
-use synod_log::{Genesis, SystemState};
+use synod_log::{Genesis, SystemState, Time};
 use synod_paxos::recovery::{self, Plan, RecoveryError, RecoveryOptions, RowStream};
 use synod_paxos::{Ballot, ClusterId, DurableState, MemberId, Row, Slot, Storage, Write, WriteCounter, row};
 
@@ -186,16 +186,21 @@ impl Draft {
         Ok(())
     }
 
-    /// Adds the slot that gives up a plan's lost history files, if there are any. Returns the state after it.
-    fn abandon_lost_history(&mut self, plan: &Plan) -> Result<SystemState, StorageError> {
+    /// A reader of the slots so far, of which the last gave `state`.
+    pub fn reader(&mut self, state: &SystemState) -> Result<LogReader, StorageError> {
+        self.commit(state)?;
+        Ok(LogReader::new(self.storage.layout.clone()))
+    }
+
+    /// Adds the slot that gives up a plan's lost history files, and records the time of the recovery. Returns the state after it.
+    fn close_plan(&mut self, plan: &Plan, time: Time) -> Result<SystemState, StorageError> {
         let mut state = plan.state.clone();
-        if !plan.lost_history.is_empty() {
-            let operations = plan.lost_history.iter().map(|range| HistoryOperation::Abandon(*range).into());
-            let value = Value::internal_batch(state.highest_ballot(), operations);
-            let bytes = value.encode();
-            let effect = state.apply_decoded(state.applied().next(), &bytes, value);
-            self.push(&bytes, &effect, &state)?;
-        }
+        let abandoned = plan.lost_history.iter().map(|range| HistoryOperation::Abandon(*range).into());
+        let operations = abandoned.chain([HistoryOperation::SetEpochTime(time).into()]);
+        let value = Value::internal_batch(state.highest_ballot(), operations);
+        let bytes = value.encode();
+        let effect = state.apply_decoded(state.applied().next(), &bytes, value);
+        self.push(&bytes, &effect, &state)?;
         Ok(state)
     }
 
@@ -267,6 +272,8 @@ pub struct Destination<'a> {
     pub member: MemberId,
     /// That member's name.
     pub name: &'a str,
+    /// The wall-clock time, from which the new cluster takes its fencing epochs.
+    pub time: Time,
 }
 
 /// Reads the survivors' rows, and writes the kept ones if it has a destination.
@@ -340,7 +347,7 @@ impl Survivors {
         });
         let finished = stream.result.and_then(|()| match stream.draft.filter(|_| is_same) {
             Some(mut draft) => {
-                let state = draft.abandon_lost_history(plan)?;
+                let state = draft.close_plan(plan, destination.time)?;
                 draft.finish(&state, plan.promised, destination.member, destination.name)
             }
             None => Err(StorageError::damaged("the log", "it has changed since the recovery was planned")),

@@ -110,6 +110,7 @@ fn erasure_is_listed_by_earlier_restores_until_it_expires_from_a_merged_object()
     block_on(synod_archive::merge(&bucket.archive, 1 << 20)).unwrap();
 
     let mut takeover = Takeover::new(bucket.archive.repository().clone(), MemorySink::default());
+    takeover.erasures = synod_archive::ErasurePolicy::Undo;
     let (target, new_cluster) = (Target::Index(Index(1)), ClusterId([9; 16]));
     let order =
         Order { mode: Mode::Copy, source: None, branch: None, target, is_confirmed: true, new_cluster };

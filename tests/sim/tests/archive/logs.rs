@@ -4,10 +4,14 @@ use super::MemorySink;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use synod_archive::{Error, LogView, Position, Result, Source, Target};
 use synod_log::history::{Content, FileKey, HistoryFile, Layout, Range};
-use synod_log::value::{Append, Checkpoint, CheckpointOperation, Command, Fields, Operation, Origin, Value};
+use synod_log::state_machine::Effect;
+use synod_log::value::{
+    Append, Checkpoint, CheckpointOperation, Command, Fields, LogEntry, Operation, Origin, Value,
+};
 use synod_log::{
     Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, Slot, SystemState, Time,
 };
@@ -24,6 +28,27 @@ pub(super) fn checkpoint_content(length: u64) -> Vec<u8> {
     let mut content = b"application state".repeat(length as usize / 17 + 1);
     content.truncate(length as usize);
     content
+}
+
+/// The bytes of a real file in `files`, or else the arbitrary ones of this length.
+pub(super) fn file_content(files: Option<&Path>, digest: Digest, length: u64) -> Vec<u8> {
+    files.map_or_else(
+        || checkpoint_content(length),
+        |dir| std::fs::read(synod_history::path(dir, &digest)).unwrap(),
+    )
+}
+
+/// The entries that these values add to a state.
+pub(super) fn entries_after(mut state: SystemState, values: &[Bytes]) -> Vec<(Index, LogEntry)> {
+    let mut all = Vec::new();
+    for value in values {
+        if let Effect::Batch { first, time, entries, .. } =
+            state.apply(state.applied().next(), value).unwrap()
+        {
+            all.extend((first.0..).map(Index).zip(entries.into_iter().map(|entry| LogEntry { time, entry })));
+        }
+    }
+    all
 }
 
 pub(super) fn checkpoint(index: Index, length: u64) -> Checkpoint {
@@ -45,6 +70,8 @@ pub(super) struct Log {
     states: Vec<SystemState>,
     /// The wall clock of the leader, for a log that is built by hand.
     pub(super) clock: Time,
+    /// The directory with its history files, if they are real ones.
+    pub(super) files: Option<PathBuf>,
 }
 
 impl Log {
@@ -54,6 +81,7 @@ impl Log {
             states: vec![SystemState::new(&genesis)],
             genesis,
             values: Vec::new(),
+            files: None,
             clock: Time(1_000 * SECOND),
         }
     }
@@ -161,7 +189,7 @@ impl Log {
     pub(super) fn rolled_back(&self, slot: Slot) -> Log {
         let (values, states) =
             (self.values[..slot.0 as usize].to_vec(), self.states[..=slot.0 as usize].to_vec());
-        Log { genesis: self.genesis.clone(), values, states, clock: self.clock }
+        Log { genesis: self.genesis.clone(), values, states, clock: self.clock, files: self.files.clone() }
     }
 
     /// Adds the first slot of a new leader, as after every start.
@@ -183,6 +211,11 @@ impl Log {
         });
         log.elect();
         log
+    }
+
+    pub(super) fn unsealed(&self) -> Vec<(Index, LogEntry)> {
+        let sealed_at = self.last().history().sealed_point.slot;
+        entries_after(self.state(sealed_at).clone(), &self.values[sealed_at.0 as usize..])
     }
 
     /// Whether this log has had that position.
@@ -245,7 +278,10 @@ impl Source for Member<'_> {
     }
 
     async fn checkpoint(&self, checkpoint: Checkpoint, offset: u64) -> Result<Bytes> {
-        let content = || Bytes::from(checkpoint_content(checkpoint.length)).slice(offset as usize..);
+        let content = || {
+            Bytes::from(file_content(self.log.files.as_deref(), checkpoint.digest, checkpoint.length))
+                .slice(offset as usize..)
+        };
         let is_history = self.view.manifest.files.iter().any(|file| file.digest == checkpoint.digest);
         let is_listed = is_history || self.view.checkpoints.states().contains(&checkpoint);
         is_listed.then(content).ok_or(Error::local("no such checkpoint"))

@@ -1,6 +1,7 @@
 //! The archive without processes: logs of the simulator or built by hand, and a store that fails on demand.
 
 mod damage;
+mod erasures;
 mod forks;
 mod history;
 mod lifecycle;
@@ -17,10 +18,12 @@ use bytes::Bytes;
 use futures::executor::block_on;
 use logs::{Log, checkpoint_content};
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use store::FaultyStore;
 use synod_archive::{
-    Archive, Completion, Error, Keys, Name, Prefix, Repository, Restore, Result, Sink, Target, Uploader,
+    Archive, Completion, Error, Keys, Name, Prefix, Repository, Restore, Result, Sink, StreamVisitor, Target,
+    Uploader,
 };
 use synod_log::history::{HistoryFile, LocalCopy};
 use synod_log::state_machine::Effect;
@@ -113,6 +116,8 @@ struct MemorySink {
     values: Vec<Bytes>,
     checkpoints: BTreeMap<Index, Vec<u8>>,
     history: BTreeMap<Digest, LocalCopy>,
+    /// See [`Log::files`].
+    files: Option<PathBuf>,
     /// What survives a restart.
     disk: Arc<parking_lot::Mutex<Option<PersistedLog>>>,
 }
@@ -136,6 +141,19 @@ impl Sink for MemorySink {
         assert_eq!(start.applied().plus(values.len() as u64), state.applied());
         *self.disk.lock() = Some(PersistedLog { start, values, state: state.clone() });
         Ok(())
+    }
+
+    fn visit_unsealed(&mut self, end: &SystemState, visitor: &mut dyn StreamVisitor) -> Result<()> {
+        for (index, logged) in logs::entries_after(self.start.clone().unwrap(), &self.values) {
+            if index > end.history().manifest.sealed_through {
+                visitor.visit_entry(index, &logged.entry);
+            }
+        }
+        Ok(())
+    }
+
+    fn history_directory(&self) -> Option<PathBuf> {
+        self.files.clone()
     }
 
     fn resume(&mut self) -> Option<(Slot, SystemState)> {
@@ -167,7 +185,7 @@ impl Sink for MemorySink {
     }
 
     fn push_history(&mut self, file: &HistoryFile, copy: LocalCopy, _: u64, bytes: &[u8]) -> Result<()> {
-        assert!(bytes == checkpoint_content(file.length));
+        assert!(bytes == logs::file_content(self.files.as_deref(), file.digest, file.length));
         self.history.insert(file.digest, copy);
         Ok(())
     }

@@ -197,7 +197,7 @@ fn each_restore_has_a_higher_recovery_count() {
         assert_eq!(log.last().recoveries(), count);
         append(&bucket, &mut log);
     }
-    let error = block_on(bucket.archive.repository().select(None)).unwrap_err();
+    let error = block_on(bucket.archive.repository().select(Some(ClusterId([9; 16])))).unwrap_err();
     assert!(
         error.field() == "clusterId" && error.to_string().matches("indexes 1 to").count() == 4,
         "{error}"
@@ -245,7 +245,7 @@ fn a_former_log_expires_unless_it_has_continued() {
 fn a_copy_beside_its_source_does_not_become_the_newest_log() {
     let (source, bucket) = archived(Keys::default());
     append(&bucket, &mut Attempt::new(&bucket, order(Mode::Copy, 2)).finish(&source).unwrap());
-    assert_eq!(lineages(&bucket), [Lineage::Conflicting; 2]);
+    assert_eq!(lineages(&bucket), [Lineage::Newest, Lineage::Copy]);
 }
 
 #[test]

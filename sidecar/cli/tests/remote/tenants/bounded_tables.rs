@@ -55,7 +55,7 @@ const STATE_FIELDS: [&str; 4] = [
     // They have the tables of `SHARED`.
     "sessions consumers queues locks schedules checkpoints history deletion_shares",
     // Only administrators and members add rows.
-    "released_timers configurations leaders demotions hold_limits",
+    "released_timers configurations leaders demotions copies hold_limits",
     // The log evicts or thins out the rows.
     "conflicts keys trimming timeline overhead chain",
     // They have a fixed size.

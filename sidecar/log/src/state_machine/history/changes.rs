@@ -20,6 +20,12 @@ impl SystemState {
                 progress.version = progress.version.max(self.history.progress_of(member).version);
                 self.history.progress.insert(member, progress);
             }
+            HistoryOperation::SetEpochTime(time) => self.set_epoch_time(time),
+            HistoryOperation::Restored(record) => self.record_restore(&record),
+            HistoryOperation::Inventory(inventory) => {
+                self.copies.record_inventory(inventory, self.history.deletions.trimmed, self.log_time)
+            }
+            HistoryOperation::ForgetCopy(name) => self.forget_copy(&name),
             HistoryOperation::Archived { destination, version } => {
                 if self.is_current_archive(destination) {
                     self.history.archived = self.history.archived.max(version);

@@ -8,6 +8,7 @@
 
 mod changes;
 mod commit;
+mod copies;
 mod deletions;
 mod invariants;
 mod operation;
@@ -17,6 +18,7 @@ mod state;
 mod tiering;
 mod worker;
 
+pub use copies::{Copies, Inventory, KnownCopy, RestoreRecord};
 pub use deletions::{PurgeDelay, PurgeStatus};
 pub use operation::{HistoryOperation, RemoteCheck, Report, Work};
 pub use shares::DeletionShares;

@@ -1,11 +1,13 @@
 //! The operations on history, and their encoding.
 
+use super::copies::{Inventory, RestoreRecord};
 use super::state::Progress;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::history::stored::{Stored, stored};
 use crate::history::{Outcome, Policy, Range};
-use crate::types::{Index, MemberId, Slot};
+use crate::types::{Index, MemberId, Slot, Time};
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 const SET_POLICY: u8 = 96;
@@ -20,6 +22,10 @@ const ABANDON: u8 = 104;
 const SET_TIERING: u8 = 105;
 const CHECKED: u8 = 106;
 const RESET_TIERING: u8 = 107;
+const RESTORED: u8 = 122;
+const INVENTORY: u8 = 123;
+const FORGET_COPY: u8 = 124;
+const SET_EPOCH_TIME: u8 = 125;
 
 /// What a task does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +91,14 @@ pub enum HistoryOperation {
         /// See [`Deletions::archive_purged`](super::Deletions::archive_purged).
         through: Index,
     },
+    /// Gives the wall-clock time to the recovery in the next slot, for its fencing epochs. No leader proposes it.
+    SetEpochTime(Time),
+    /// Records where a restored log has come from. Only a restore writes this.
+    Restored(RestoreRecord),
+    /// Records the archives and standbys in the log's directory.
+    Inventory(Inventory),
+    /// Records an administrator's confirmation that the copy with this name is destroyed.
+    ForgetCopy(String),
     /// Gives up the lost files that make up this range.
     Abandon(Range),
     /// Changes the settings of [`Tiering`](super::Tiering).
@@ -131,6 +145,10 @@ impl HistoryOperation {
                 tagged(w, ARCHIVE_PURGED, destination);
                 through.write(w);
             }
+            Self::SetEpochTime(time) => tagged(w, SET_EPOCH_TIME, time),
+            Self::Restored(record) => tagged(w, RESTORED, record),
+            Self::Inventory(inventory) => tagged(w, INVENTORY, inventory),
+            Self::ForgetCopy(name) => tagged(w, FORGET_COPY, name),
             Self::Abandon(range) => tagged(w, ABANDON, range),
             Self::SetTiering { is_enabled, local_bytes } => {
                 tagged(w, SET_TIERING, is_enabled);
@@ -153,6 +171,10 @@ impl HistoryOperation {
             ARCHIVE_PURGED => {
                 Self::ArchivePurged { destination: Stored::read(r)?, through: Stored::read(r)? }
             }
+            SET_EPOCH_TIME => Self::SetEpochTime(Stored::read(r)?),
+            RESTORED => Self::Restored(Stored::read(r)?),
+            INVENTORY => Self::Inventory(Stored::read(r)?),
+            FORGET_COPY => Self::ForgetCopy(Stored::read(r)?),
             ABANDON => Self::Abandon(Stored::read(r)?),
             SET_TIERING => Self::SetTiering { is_enabled: Stored::read(r)?, local_bytes: Stored::read(r)? },
             CHECKED => Self::Checked(Stored::read(r)?),

@@ -107,6 +107,7 @@ impl Service {
                 format!("{limit} checkpoints are already being fetched from this member: retry later");
             failure::rejected(Reason::Backpressure, message).retry_after(BUSY_RETRY_HINT)
         })?;
+        failure::ensure_not_moved(&self.shared)?;
         let fresh = || consistency::read_point(&self.shared, consistency, context.deadline);
         let found = match digest {
             None => {

@@ -69,7 +69,8 @@ impl Service {
             failure::rejected(Reason::Backpressure, message).retry_after(failure::BACKPRESSURE_RETRY_HINT)
         })?;
         let log = self.shared.cluster();
-        let (handle, last) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
+        let (handle, last) =
+            consistency::data_read_point(&self.shared, consistency, context.deadline).await?;
         let limit = if limit == 0 { DEFAULT_NAMES } else { MAX_NAMES.min(limit as usize) };
         // One more name shows whether there is another page.
         let page = &Listing::new(kind, (after + "\0").max(prefix.to_owned()), limit + 1);

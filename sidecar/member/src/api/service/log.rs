@@ -189,7 +189,8 @@ impl Service {
         }
         // An error, and not an unserved page: the client would repeat that as a query, where the name is a wildcard.
         ranges.iter().try_for_each(|range| convert::check_stream(&range.stream))?;
-        let (handle, last) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
+        let (handle, last) =
+            consistency::data_read_point(&self.shared, consistency, context.deadline).await?;
         let view = ReadView::new(&handle).at(last);
         let Batch { pages, bytes, permit, .. } =
             Batch::read(view, last, context.remote.as_ref(), ranges, context.deadline).await;
@@ -205,7 +206,8 @@ impl Service {
         if from == 0 && !reverse {
             return Err(index_zero());
         }
-        let (handle, last) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
+        let (handle, last) =
+            consistency::data_read_point(&self.shared, consistency, context.deadline).await?;
         let bounds = PageSize {
             entries: clamp(limit, PAGE.entries, MAX_PAGE.entries),
             bytes: clamp(u64::from(max_bytes), PAGE.bytes, MAX_PAGE.bytes),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::{Archive, BranchId, Error, OBJECT_BYTES, Report, Result, Uploader, Verification};
 use synod_log::value::HistoryOperation;
-use synod_paxos::{Slot, Time};
+use synod_paxos::{Index, Slot, Time};
 use tokio::time::{Instant, sleep};
 
 /// Number of checks for due work in one maintenance interval.
@@ -76,7 +76,11 @@ async fn check(job: &Job, started: Instant, compacted: &mut Option<Instant>) -> 
         job.with_progress(|progress| progress.verification = Some(verification.clone()));
         archive.put_verification(&verification).await?;
     }
+    if core.leads {
+        report_copies(job, &archive).await?;
+    }
     if core.leads && compacted.is_none_or(|at| at.elapsed() >= config.maintenance_interval) {
+        synod_archive::compact_ledger(&archive).await?;
         let merged = synod_archive::merge(&archive, OBJECT_BYTES).await?;
         let mut deleted = synod_archive::delete_merged(&archive, ago(config.verify_interval)).await?;
         if let Some(keep) = config.keep {
@@ -95,6 +99,29 @@ async fn check(job: &Job, started: Instant, compacted: &mut Option<Instant>) -> 
         }
         tracing::debug!(merged, deleted, "the archive was compacted");
         *compacted = Some(Instant::now());
+    }
+    Ok(())
+}
+
+/// Tells the log about the other archives and the standbys, once it has a deletion that they may not reflect.
+async fn report_copies(job: &Job, archive: &Archive) -> Result<()> {
+    let handle = job.state.shared().handle();
+    let read = handle.inspect(|state| (state.history().deletions, state.copies().clone())).await;
+    let Some((deletions, known)) = read.map_err(Error::local)? else { return Ok(()) };
+    if deletions.last == Index(0) {
+        return Ok(());
+    }
+    let inventory =
+        synod_archive::take_inventory(archive, deletions.last, &known.destroyed_standbys, job.config.keep)
+            .await?;
+    let has_changed =
+        known.inventory.as_ref() != Some(&inventory) || known.purged_through < deletions.trimmed;
+    if has_changed || !known.destroyed_standbys.is_empty() {
+        let operation = HistoryOperation::Inventory(inventory).into();
+        handle
+            .propose_and_wait(operation, Some(Instant::now() + PROPOSAL_TIMEOUT))
+            .await
+            .map_err(Error::local)?;
     }
     Ok(())
 }

@@ -13,6 +13,7 @@
 
 mod config;
 mod control;
+mod ledger_file;
 mod maintenance;
 mod remote_copies;
 mod restore;

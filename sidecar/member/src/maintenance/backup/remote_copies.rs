@@ -133,7 +133,11 @@ impl Verifier<'_> {
         let (job, handle) = (self.job, self.job.state.shared().handle());
         let local =
             handle.history_store().has(file).then(|| MemberSource::for_upload(&job.state.checkpoints));
-        let is_intact = check_remote_copy(&job.open()?, file, local.as_ref()).await?;
+        let archive = job.open()?;
+        let mut is_intact = check_remote_copy(&archive, file, local.as_ref()).await?;
+        if !is_intact && file.remote == RemoteCopy::Damaged && local.is_none() {
+            is_intact = job.state.rebuild(&archive, file).await?;
+        }
         if !is_intact && !file.is_remote() {
             return Err(Error::Local(format!(
                 "the store does not return the history file {} as it was uploaded",

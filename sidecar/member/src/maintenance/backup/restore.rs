@@ -7,12 +7,15 @@ use super::sink::DraftSink;
 use super::state::{State, run_on_thread};
 use crate::maintenance::recovery::LogReplacement;
 use crate::runtime::backoff::Backoff;
+use crate::runtime::clock;
 use crate::runtime::task::spawn;
 use crate::storage;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_archive::{Error, Location, Mode, Order, Readiness, Result, Takeover, TakeoverStatus};
+use synod_archive::{
+    ErasurePolicy, Error, Location, Mode, Order, Readiness, Result, Takeover, TakeoverStatus,
+};
 use synod_paxos::status::MemberState;
 use synod_paxos::{Index, MemberId};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -35,6 +38,7 @@ pub(crate) struct RestoreOrder {
     pub(crate) details: Order,
     /// See [`synod_archive::HistoryOptions::keeps_tiering`].
     pub(crate) is_tiered: bool,
+    pub(crate) erasures: ErasurePolicy,
 }
 
 impl RestoreOrder {
@@ -270,6 +274,7 @@ impl Inner {
         let config = self.state.config.borrow().clone();
         let open_backup = || config.as_ref().map(|config| config.location.open()).transpose();
         takeover.history().keeps_tiering = order.is_tiered;
+        takeover.erasures = order.erasures;
         let polled_at = Instant::now();
         let poll = async {
             if order.location.has_changed(takeover.repository()) {
@@ -299,9 +304,10 @@ impl Inner {
         }
     }
 
-    async fn commit(&self, order: &RestoreOrder, takeover: Takeover<DraftSink>) -> Result<MemberId> {
+    async fn commit(&self, order: &RestoreOrder, mut takeover: Takeover<DraftSink>) -> Result<MemberId> {
+        takeover.wall_time = clock::wall_time();
         let (completion, sink) = takeover.complete()?;
-        sink.finish(&completion.state, &self.name)?;
+        sink.finish(&completion, &self.name)?;
         self.update(order, |status| status.lost_checkpoints = completion.lost_checkpoints);
         if self.state.shared().cluster().is_some() {
             return Err(Error::local("this member has joined a cluster meanwhile"));

@@ -1,15 +1,20 @@
 //! Writes a restored log as a draft in a data directory.
 
+use super::ledger_file;
 use crate::maintenance::checkpoints::Import;
 use crate::storage::{self, Draft};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use synod_archive::{Error, Result, Sink};
+use synod_archive::{Completion, Error, HistoryFinder, Result, Sink, StreamVisitor};
 use synod_log::history::{Content, HistoryFile, LocalCopy};
 use synod_log::state_machine::Effect;
 use synod_log::value::Checkpoint;
 use synod_log::{Ballot, ClusterId, Genesis, MemberId, Slot, SystemState};
+
+/// Limits of one read of the draft.
+const PAGE_ENTRIES: usize = 4_096;
+const PAGE_BYTES: usize = 4 << 20;
 
 /// The log, history files and checkpoints of a new cluster, beside whatever the directory holds. All methods block.
 pub struct DraftSink {
@@ -32,6 +37,7 @@ impl DraftSink {
         if !storage::is_draft_resumable(dir) {
             storage::discard_draft(dir).map_err(Error::local)?;
         }
+        HistoryFinder::remove_leftovers(&Draft::directory(dir)).map_err(history_error)?;
         Ok(DraftSink {
             dir: dir.to_owned(),
             cluster,
@@ -46,12 +52,14 @@ impl DraftSink {
         self.log.as_mut().ok_or_else(|| Error::local("the restored log was not begun"))
     }
 
-    /// Completes the draft, whose last slot gave `state`, for a new member with this name, and moves the other files into
+    /// Completes the draft for a new member with this name, and moves the other files into
     /// the directory. The caller then installs the draft. Returns the member's id.
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn finish(self, state: &SystemState, name: &str) -> Result<MemberId> {
+    pub fn finish(self, completion: &Completion, name: &str) -> Result<MemberId> {
+        let state = &completion.state;
+        ledger_file::write(&self.dir, self.cluster, &completion.ledger).map_err(Error::local)?;
         let member = storage::random_member_id().map_err(Error::local)?;
         let log = self.log.ok_or_else(|| Error::local("the restored log was not begun"))?;
         log.finish(state, Ballot::ZERO, member, name).map_err(Error::local)?;
@@ -95,6 +103,24 @@ impl Sink for DraftSink {
 
     fn push(&mut self, value: &Bytes, effect: &Effect, state: &SystemState) -> Result<()> {
         self.log()?.push(value, effect, state).map_err(Error::local)
+    }
+
+    fn visit_unsealed(&mut self, state: &SystemState, visitor: &mut dyn StreamVisitor) -> Result<()> {
+        let reader = self.log()?.reader(state).map_err(Error::local)?;
+        let mut next = state.history().manifest.sealed_through.next();
+        while next <= state.last_index() {
+            for logged in
+                reader.entries(next, state.last_index(), PAGE_ENTRIES, PAGE_BYTES).map_err(Error::local)?
+            {
+                visitor.visit_entry(next, &logged.entry);
+                next = next.next();
+            }
+        }
+        Ok(())
+    }
+
+    fn history_directory(&self) -> Option<PathBuf> {
+        Some(Draft::directory(&self.dir))
     }
 
     fn persist(&mut self, state: &SystemState) -> Result<()> {

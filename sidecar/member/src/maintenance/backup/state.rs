@@ -6,9 +6,10 @@ use crate::replica::shared::Shared;
 use crate::runtime::blocking::run_blocking;
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, VecDeque};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_archive::{Archive, Error, LogView, Position, Summary, Traffic, Verification};
+use synod_archive::{Archive, Error, HistoryFinder, LogView, Position, Summary, Traffic, Verification};
 use synod_log::history::{HistoryFile, Range};
 use synod_paxos::{ClusterId, Index, Slot};
 use tokio::sync::{oneshot, watch};
@@ -117,6 +118,21 @@ impl State {
 
     pub(super) fn shared(&self) -> &Arc<Shared> {
         self.checkpoints.shared()
+    }
+
+    pub(super) fn data_dir(&self) -> PathBuf {
+        self.shared().handle().history_store().data_dir().to_owned()
+    }
+
+    /// Rebuilds a lost history file from the archive's older objects, and returns whether the archive has it now.
+    pub(super) async fn rebuild(&self, archive: &Archive, file: &HistoryFile) -> Result<bool, Error> {
+        // The inputs take about as much space as the output, and appends need the rest more.
+        if !self.shared().space().has_room_to_fetch(2 * file.length) {
+            return Err(Error::local(
+                "the disk has no space to rebuild a history file: make the volume larger",
+            ));
+        }
+        HistoryFinder::new(Some(self.data_dir())).repair(archive, file).await
     }
 
     /// Has a remote file read back, and repaired if it is lost.

@@ -23,11 +23,18 @@ const BLOCKING_THREADS: usize = 16;
 /// What is added to the thread's nice value.
 const NICE: i32 = 10;
 
+/// The methods of [`Tier`].
+#[derive(Debug)]
+enum Action {
+    Read(Range<u64>),
+    Confirm,
+    Repair,
+}
+
 #[derive(Debug)]
 struct Request {
     file: HistoryFile,
-    /// `None` only confirms that the objects exist.
-    bytes: Option<Range<u64>>,
+    action: Action,
     reply: oneshot::Sender<Result<Bytes>>,
 }
 
@@ -57,21 +64,25 @@ impl ArchiveTier {
         ArchiveTier(sender)
     }
 
-    fn request(&self, file: &HistoryFile, bytes: Option<Range<u64>>) -> BoxFuture<'static, Result<Bytes>> {
+    fn request(&self, file: &HistoryFile, action: Action) -> BoxFuture<'static, Result<Bytes>> {
         let (reply, response) = oneshot::channel();
         // A request that is not queued drops its `reply`.
-        drop(self.0.unbounded_send(Request { file: file.clone(), bytes, reply }));
+        drop(self.0.unbounded_send(Request { file: file.clone(), action, reply }));
         response.unwrap_or_else(|_| Err(Error::local("this member is stopping"))).boxed()
     }
 }
 
 impl Tier for ArchiveTier {
     fn read(&self, file: &HistoryFile, bytes: Range<u64>) -> BoxFuture<'static, Result<Bytes>> {
-        self.request(file, Some(bytes))
+        self.request(file, Action::Read(bytes))
     }
 
     fn confirm(&self, file: &HistoryFile) -> BoxFuture<'static, Result<()>> {
-        self.request(file, None).map_ok(drop).boxed()
+        self.request(file, Action::Confirm).map_ok(drop).boxed()
+    }
+
+    fn repair(&self, file: &HistoryFile) -> BoxFuture<'static, Result<()>> {
+        self.request(file, Action::Repair).map_ok(drop).boxed()
     }
 }
 
@@ -87,11 +98,11 @@ fn serve(state: &Arc<State>, requests: impl Stream<Item = Request>) -> std::io::
         .max_blocking_threads(BLOCKING_THREADS)
         .build()?;
     let mut connection = None;
-    let serving = requests.for_each_concurrent(None, |Request { file, bytes, mut reply }| {
+    let serving = requests.for_each_concurrent(None, |Request { file, action, mut reply }| {
         let archive = connect(state, &mut connection);
         async move {
             tokio::select! {
-                outcome = async { read(state, &archive?, &file, bytes).await } => drop(reply.send(outcome)),
+                outcome = async { read(state, &archive?, &file, action).await } => drop(reply.send(outcome)),
                 () = reply.closed() => {}
             }
         }
@@ -134,16 +145,15 @@ fn connect(state: &Arc<State>, current: &mut Option<Connection>) -> Result<Archi
     Ok(archive.clone())
 }
 
-async fn read(
-    state: &State,
-    archive: &Archive,
-    file: &HistoryFile,
-    bytes: Option<Range<u64>>,
-) -> Result<Bytes> {
-    let outcome = match (bytes, file.remote) {
-        (None, _) => archive.confirm_history(file).await.map(|()| Bytes::new()),
-        (Some(bytes), RemoteCopy::Inherited) => archive.find_history(file, bytes).await,
-        (Some(bytes), _) => archive.read_history(file, bytes).await,
+async fn read(state: &State, archive: &Archive, file: &HistoryFile, action: Action) -> Result<Bytes> {
+    let outcome = match (action, file.remote) {
+        (Action::Repair, _) => match state.rebuild(archive, file).await? {
+            true => Ok(Bytes::new()),
+            false => Err(Error::Missing(file.digest.to_string())),
+        },
+        (Action::Confirm, _) => archive.confirm_history(file).await.map(|()| Bytes::new()),
+        (Action::Read(bytes), RemoteCopy::Inherited) => archive.find_history(file, bytes).await,
+        (Action::Read(bytes), _) => archive.read_history(file, bytes).await,
     };
     if outcome.as_ref().is_err_and(Error::is_of_one_object) {
         state.suspect(file);

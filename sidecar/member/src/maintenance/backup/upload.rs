@@ -1,5 +1,6 @@
 //! Decides when this member uploads (docs: backup.md, "Uploads").
 
+use super::ledger_file;
 use super::source::MemberSource;
 use super::state::{Job, State, record_outcome};
 use crate::runtime::backoff::Backoff;
@@ -162,6 +163,7 @@ impl Session {
         if let Err(error) = uploader.resume(member, &source.view().await?).await {
             tracing::warn!(%error, "this member's stop marker cannot be deleted");
         }
+        upload_inherited_ledger(job, uploader).await?;
         if apply_required_operation(job, uploader, &source).await? {
             // Restores learn of it only from the archive.
             upload_view(job, uploader, &source.view().await?, || true).await?;
@@ -273,6 +275,20 @@ impl Session {
         );
         Ok(())
     }
+}
+
+/// Uploads the ledger with which this member has restored the log, if the archive lacks it.
+async fn upload_inherited_ledger(job: &Job, uploader: &mut Uploader) -> Result<()> {
+    if uploader.has_inherited_ledger() {
+        return Ok(());
+    }
+    match ledger_file::read(&job.state.data_dir(), job.cluster) {
+        Ok(Some(encoded)) => uploader.put_inherited_ledger(encoded).await?,
+        Ok(None) => {}
+        // The archives of the former logs still have these records, so this must not stop the backup.
+        Err(error) => tracing::warn!(%error, "the inherited erasure ledger cannot be read from this volume"),
+    }
+    Ok(())
 }
 
 /// Applies the operation that the last listing calls for, if any. Returns whether it did.

@@ -10,6 +10,7 @@
 
 mod admission;
 mod eviction;
+mod expired_slots;
 mod garbage;
 mod idle;
 mod offline;
@@ -42,6 +43,7 @@ pub(crate) async fn run(context: Context, tier: Arc<dyn Tier>) {
             () = shared.stopped() => return,
             () = handle.stopped() => {}
             () = worker::run(&context, &handle, &evictor) => {}
+            () = expired_slots::run(&handle) => {}
             () = evictor.run(&context, &handle) => {}
             () = repair::run(&context, &handle) => {}
             () = repair::recall(&context, &handle) => {}

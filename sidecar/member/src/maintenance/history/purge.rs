@@ -74,6 +74,7 @@ fn clear_other_files(dir: &Path, through: Index) -> io::Result<bool> {
         fs::remove_dir_all(&log)?;
         tracing::warn!(log = %log.display(), "removed the log of a former member, which may have erased entries");
     }
+    synod_archive::HistoryFinder::remove_leftovers(dir)?;
     if index.exists() {
         File::open(index)?.sync_all()?;
     }

@@ -312,8 +312,13 @@ impl Recovery {
         self.check_space(&plan)?;
         let (dir, choices) = (self.0.data_dir.clone(), RecoveryOptions::default());
         run_blocking(move || {
-            let destination =
-                storage::Destination { dir: &dir, cluster: approval.new_cluster, member, name: &name };
+            let destination = storage::Destination {
+                dir: &dir,
+                cluster: approval.new_cluster,
+                member,
+                name: &name,
+                time: crate::runtime::clock::wall_time(),
+            };
             disks.draft(&choices, &plan, destination)
         })
         .await?;

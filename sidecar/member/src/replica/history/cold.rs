@@ -226,6 +226,10 @@ mod tests {
     struct FakeTier(Mutex<Vec<Range<u64>>>);
 
     impl Tier for FakeTier {
+        fn repair(&self, file: &HistoryFile) -> BoxFuture<'static, synod_archive::Result<()>> {
+            self.confirm(file)
+        }
+
         fn read(&self, _: &HistoryFile, bytes: Range<u64>) -> BoxFuture<'static, Result<Bytes>> {
             self.0.lock().push(bytes.clone());
             Box::pin(async move {

@@ -13,4 +13,7 @@ pub(crate) trait Tier: Send + Sync {
 
     /// Checks that the archive still has the file.
     fn confirm(&self, file: &HistoryFile) -> BoxFuture<'static, Result<()>>;
+
+    /// Rebuilds the archive's copy from its older objects if necessary. `Error::Missing` means that none of them has the entries.
+    fn repair(&self, file: &HistoryFile) -> BoxFuture<'static, Result<()>>;
 }

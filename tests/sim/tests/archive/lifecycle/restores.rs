@@ -113,6 +113,10 @@ impl World<'_> {
             Ok(Readiness::Ready) => return self.complete(restorer),
             Ok(_) | Err(Error::Store(_)) => {}
             Err(error @ (Error::Conflict(_) | Error::Damaged { .. } | Error::Local(_))) => panic!("{error}"),
+            // The user cannot reach the ledger at the other site.
+            Err(Error::Ledger(_)) => {
+                restorer.takeover.erasures = synod_archive::ErasurePolicy::SkipUnreadable
+            }
             Err(error) => {
                 self.count(error.reason());
                 match self.random.below(8) {

@@ -177,7 +177,7 @@ impl Service {
             JobState::try_from(state).map_err(|_| failure::invalid("`state` is no state of a job"))?;
         let limit = if limit == 0 { DEFAULT_LIMIT } else { limits::JOBS_PER_REQUEST.min(limit as usize) };
         let _permit = self.read_permit(context)?;
-        let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
+        let (handle, _) = consistency::data_read_point(&self.shared, consistency, context.deadline).await?;
         let queue =
             QueueState::read(&self.shared, &handle, &name).await?.ok_or_else(|| unknown_queue(&name))?;
         context.check_job_filter(&queue.progress.filter)?;

@@ -39,3 +39,15 @@ pub(crate) async fn read_point(
     let last = point?;
     Ok((handle, last))
 }
+
+/// Like [`read_point`], for a response with entries, names of streams or state that is made of them. A log that another has
+/// taken over from serves none of these, because its successor's erasures do not reach it.
+pub(crate) async fn data_read_point(
+    shared: &Shared,
+    consistency: Option<Consistency>,
+    deadline: Instant,
+) -> Result<(Handle, Index)> {
+    let point = read_point(shared, consistency, deadline).await?;
+    failure::ensure_not_moved(shared)?;
+    Ok(point)
+}

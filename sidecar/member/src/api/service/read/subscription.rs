@@ -88,6 +88,7 @@ impl Subscription {
         deadline: Instant,
     ) -> Result<Subscription> {
         ensure_active(&shared)?;
+        failure::ensure_not_moved(&shared)?;
         let handle = shared.handle();
         // These refer to the log's present state, which a lagging member does not know.
         let needs_linearizable_read = matches!(request.start, Some(Start::Now(_) | Start::Consumer(_)))
@@ -159,6 +160,7 @@ impl Subscription {
             match self.next_step().await {
                 // Boxed, so that an idle subscription does not carry the state of a read.
                 Step::Read(through) => {
+                    failure::ensure_not_moved(&self.shared)?;
                     match Box::pin(self.read(self.until.map_or(through, |until| until.min(through)))).await {
                         Ok(None) => {}
                         Ok(message) => return Ok(message),

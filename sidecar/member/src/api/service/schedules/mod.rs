@@ -111,7 +111,7 @@ impl Service {
     ) -> Result<v1::GetScheduleResponse> {
         context.check_schedule(&name)?;
         let _permit = self.read_permit(context)?;
-        let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
+        let (handle, _) = consistency::data_read_point(&self.shared, consistency, context.deadline).await?;
         let wanted = name.clone();
         match handle.inspect(move |state| state.schedules().all().get(&wanted).cloned()).await?.flatten() {
             Some(schedule) => Ok(v1::GetScheduleResponse { schedule: Some(to_proto(name, schedule)) }),
@@ -129,7 +129,7 @@ impl Service {
     ) -> Result<v1::ListSchedulesResponse> {
         let _permit = self.read_permit(context)?;
         let (handle, _) =
-            consistency::read_point(&self.shared, request.consistency, context.deadline).await?;
+            consistency::data_read_point(&self.shared, request.consistency, context.deadline).await?;
         let all = handle.inspect(|state| state.schedules().all().clone()).await?.unwrap_or_default();
         let visible = all.into_iter().filter(|(name, _)| context.may_see(name));
         Ok(v1::ListSchedulesResponse {

@@ -82,7 +82,7 @@ impl Service {
         let tags: Vec<String> = keys.iter().map(|key| row_tag(&table, key)).collect::<Result<_>>()?;
         let permit = self.read_permit(context)?;
         let (handle, read_point) =
-            consistency::read_point(&self.shared, consistency, context.deadline).await?;
+            consistency::data_read_point(&self.shared, consistency, context.deadline).await?;
         let response =
             RowReader { handle: &handle, read_point, deadline: context.deadline }.read(&tags).await?;
         // Also if all rows were found: another stream's rule may have kept an older value.
@@ -97,7 +97,7 @@ impl Service {
     ) -> Result<Page<ListRowsResponse>> {
         let (prefix, deadline) = (context.check_table(&table, &prefix)?, context.deadline);
         let permit = self.read_permit(context)?;
-        let (handle, through) = consistency::read_point(&self.shared, consistency, deadline).await?;
+        let (handle, through) = consistency::data_read_point(&self.shared, consistency, deadline).await?;
         let page = ListTypesRequest {
             after: format!("{table}:{after}"),
             limit,

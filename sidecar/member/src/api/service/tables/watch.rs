@@ -161,6 +161,7 @@ impl Service {
         WatchTableRequest { table, prefix, after }: WatchTableRequest,
     ) -> Result<ResponseStream<WatchTableResponse>> {
         context.check_table(&table, &prefix)?;
+        crate::api::failure::ensure_not_moved(&self.shared)?;
         let permit = self.subscriber_permit(context)?;
         let (handle, position) = match after {
             Some(after) => (self.shared.handle(), Index(after)),

@@ -1,0 +1,168 @@
+//! Erasures among restores, standbys, drills, cloned volumes and lost objects. These logs have real history files.
+//!
+//! | invariant | checked in `world` by |
+//! |---|---|
+//! | No restored or promoted log serves what an archived erasure covers. | `check_restore` |
+//! | Nothing that was appended after an erasure is erased by it. | `check_restore` |
+//! | The erasure of a drill or a clone never reaches its source. | `check_restore` |
+//! | No drill blocks its source's standby, or deletes its source's objects. | `follow`, `drill` |
+//! | A standby purges, and says so. | `purge` |
+//! | No entry is given up while all slots are there. | `lose_objects` |
+
+mod files;
+mod site;
+mod world;
+
+use super::*;
+use files::served;
+use site::{Pod, Site};
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use synod_archive::{ErasurePolicy, Mode, Order, Readiness, Takeover};
+use synod_log::ClusterId;
+use synod_log::value::{Append, Entry, Operation, SystemEntryKind};
+
+fn append(log: &mut Log, entry: Entry) {
+    log.batch(vec![Operation::Append(Append { entries: vec![entry], ..Append::plain(Vec::new()) })]);
+}
+
+fn register(log: &mut Log, tags: &[&str], payload: &str) {
+    let tags = Vec::from_iter(tags.iter().map(ToString::to_string));
+    append(log, Entry::from(Bytes::from(payload.to_owned())).with_tags("", &tags).unwrap());
+}
+
+fn erase(log: &mut Log, tag: &str) {
+    append(log, Entry::tombstone(tag, SystemEntryKind::Erase).unwrap());
+}
+
+fn sweep(seeds: u64) -> BTreeSet<&'static str> {
+    let mut coverage = BTreeSet::new();
+    seed_range(seeds).for_each(|seed| world::simulate(seed, &mut coverage));
+    println!("{coverage:?}");
+    coverage
+}
+
+/// As many seeds as kill the mutants.
+#[test]
+#[ignore = "suite: simulation"]
+fn erasures_are_permanent_and_stay_in_their_lineage() {
+    assert!(sweep(12).contains("repeated erasure"));
+}
+
+#[test]
+#[ignore = "suite: backup"]
+fn many_lives_reach_every_kind_of_erasure() {
+    let expected = [
+        "abandoned file",
+        "erasure by digest",
+        "former log expired",
+        "lost object",
+        "repeated erasure",
+        "standby purged",
+    ];
+    assert_eq!(sweep(100), expected.into());
+}
+
+/// An archived log with one entry, "secret" in `user:1`.
+fn log_with_secret() -> (Site, Log) {
+    let site = Site::new(1, 0);
+    let mut log = site.first_log();
+    register(&mut log, &["user:1"], "secret");
+    site.upload(&log);
+    (site, log)
+}
+
+/// Whether a restore to the first entry serves it.
+fn is_secret_back(site: &Site, log: &Log, policy: ErasurePolicy) -> Result<bool> {
+    let mut pod = site.prepare(Mode::Copy, log);
+    (pod.order.target, pod.takeover.erasures) = (Target::Index(Index(1)), policy);
+    Ok(served(&site.restore(pod, log)?.0).contains("secret"))
+}
+
+#[test]
+fn unreadable_ledger_stops_a_restore_until_it_is_overridden() {
+    let (site, mut log) = log_with_secret();
+    erase(&mut log, "user:1");
+    site.upload(&log);
+    let part = site.paths(&log, "erasures/").remove(0);
+    site.store.write(&part, Some("damaged".into()));
+    assert!(matches!(is_secret_back(&site, &log, ErasurePolicy::Apply), Err(Error::Ledger(_))));
+    let report = block_on(synod_archive::verify(&site.archive(&log), Slot(0), &mut drop)).unwrap();
+    assert!(matches!(report.failures[..], [(Name::Ledger(_), Error::Damaged { .. })]));
+    // The slots still have the tombstone.
+    assert_eq!(is_secret_back(&site, &log, ErasurePolicy::SkipUnreadable), Ok(false));
+    assert_eq!(is_secret_back(&site, &log, ErasurePolicy::Undo), Ok(true));
+    site.store.write(&part, None);
+    assert_eq!(is_secret_back(&site, &log, ErasurePolicy::Apply), Ok(false));
+}
+
+#[test]
+fn scrub_moves_the_ledger_to_the_current_key() {
+    let (site, mut log) = log_with_secret();
+    erase(&mut log, "user:1");
+    site.upload(&log);
+    let files = [("new", "09".repeat(32)), ("current", "new".into()), ("key", "07".repeat(32))];
+    let [both_keys, new_key] = [&files[..], &files[..1]].map(|files| {
+        let keys = Keys::parse(files.iter().map(|(name, text)| (name.to_string(), text.clone())).collect());
+        Repository::new(site.store.clone(), "shop".into(), keys.unwrap()).archive(log.genesis.cluster)
+    });
+    for round in 0..synod_archive::SCRUB_ROUNDS {
+        block_on(synod_archive::scrub(&both_keys, round, &log.last().history().manifest)).unwrap();
+    }
+    let part =
+        block_on(new_key.list()).unwrap().objects.into_keys().find(|name| matches!(name, Name::Ledger(_)));
+    block_on(new_key.get(part.unwrap(), u64::MAX)).unwrap();
+}
+
+#[test]
+fn former_log_needs_the_ledger_of_a_successor_in_another_directory() {
+    let (site, log) = log_with_secret();
+    let (elsewhere, mut pod) = (Site::new(2, 0), site.prepare(Mode::Force, &log));
+    let backup = Repository::new(elsewhere.store.clone(), "west".into(), test_keys());
+    block_on(pod.takeover.poll(&pod.order, &|| Ok(Some(backup.clone())), &|| Duration::ZERO, &mut drop))
+        .unwrap();
+    let mut successor = log.restored(&pod.takeover.complete().unwrap().1, pod.order.new_cluster);
+    erase(&mut successor, "user:1");
+    elsewhere.upload(&successor);
+    assert!(matches!(is_secret_back(&site, &log, ErasurePolicy::Apply), Err(Error::Ledger(_))));
+    for path in elsewhere.paths(&successor, "erasures/") {
+        site.store.write(&path, Some(elsewhere.store.read(&path)));
+    }
+    assert_eq!(is_secret_back(&site, &log, ErasurePolicy::Apply), Ok(false));
+}
+
+#[test]
+fn later_restore_of_one_backup_has_higher_epochs_and_tokens() {
+    let (site, mut log) = log_with_secret();
+    for _ in 0..50 {
+        log.append(&[1], "later");
+    }
+    site.upload(&log);
+    let [first, second] = [(0, Target::End), (1, Target::Index(Index(1)))].map(|(seconds, target)| {
+        let mut pod = site.prepare(Mode::Copy, &log);
+        (pod.order.target, pod.takeover.wall_time) = (target, Time((1_800_000_000 + seconds) * logs::SECOND));
+        site.restore(pod, &log).unwrap().0.last().clone()
+    });
+    assert_eq!(second.fencing_epoch(), first.fencing_epoch().plus(4_000));
+    assert_eq!(second.locks().last_token(), first.locks().last_token() + 4_000);
+    assert_eq!(second.slot_of_fence(second.fencing_epoch()), second.applied());
+    assert_eq!(second.leaderships()[0], log.last().leaderships()[0]);
+    assert_eq!(SystemState::decode(second.encode()), Ok(second));
+}
+
+#[test]
+fn standby_forgets_merged_objects() {
+    let (site, mut log) = log_with_secret();
+    let (mut standby, archive) = (site.prepare(Mode::Standby, &log), site.archive(&log));
+    for round in 1..=80 {
+        log.append(&[1], "entry");
+        site.upload(&log);
+        site.poll(&mut standby).unwrap();
+        if round % 10 == 0 {
+            block_on(synod_archive::merge(&archive, OBJECT_BYTES)).unwrap();
+            block_on(synod_archive::delete_merged(&archive, Time::LATEST)).unwrap();
+        }
+    }
+    assert!(standby.takeover.status().source.unwrap().objects < 45);
+}
