@@ -40,8 +40,14 @@ async fn a_restart_does_not_wait_for_peers_that_were_reached_before_they_were_li
     std::fs::remove_file(&member.peers_file).unwrap();
     // A peer that dials before the member has started completely is not dialled back.
     others.iter().for_each(Member::pause);
+    member.extra.push("--log=info".into());
+    let log_file = member.log_file.insert(member.data_dir.with_extension("restarted")).clone();
     member.start();
-    member.status().await;
+    until("it has tried to read the list", || async {
+        let log = std::fs::read_to_string(&log_file).unwrap();
+        if log.contains("the list of peers cannot be read") { Ok(()) } else { Err(log) }
+    })
+    .await;
     others.iter().for_each(|other| other.signal(Signal::CONT));
     until("it has dialled both peers back", || async {
         let peers = member.status().await.peers;
