@@ -107,6 +107,34 @@ groups:
         annotations:
           summary: The queue {{ $labels.queue }} of {{ $labels.namespace }}/{{ $labels.paxoscluster }} has dead letters or is stalled.
           description: The log is not trimmed past these jobs until they are finished, requeued or discarded.
+      - alert: SynodChangePending
+        expr: >-
+          max by (namespace, paxoscluster, reason) (synod_operator_cluster_condition{condition="ChangesPending"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A change of {{ $labels.namespace }}/{{ $labels.paxoscluster }} could lose entries or jobs, and waits ({{ $labels.reason }}).
+          description: With GracePeriod it applies by itself unless it is reverted. The condition ChangesPending says what is at stake, and when.
+      - alert: SynodNotAsDeclared
+        expr: >-
+          max by (namespace, paxoscluster, condition, reason) (
+          synod_operator_cluster_condition{condition=~"JobsReady|ZoneRedundant", reason!="ChangeBlocked"}) == 0
+          unless on (namespace, paxoscluster) synod_operator_cluster_condition{condition="Available"} == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The condition {{ $labels.condition }} of {{ $labels.namespace }}/{{ $labels.paxoscluster }} is false.
+          description: A queue or a schedule is not applied, or the loss of one zone would stop the log.
+      - alert: SynodBacklogGrowing
+        expr: >-
+          max by (namespace, paxoscluster, queue) (synod_queue_backlog_jobs)
+          > max by (namespace, paxoscluster, queue) (synod_queue_backlog_jobs offset 30m)
+          and max by (namespace, paxoscluster, queue) (synod_queue_oldest_job_age_seconds) > 900
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The backlog of the queue {{ $labels.queue }} of {{ $labels.namespace }}/{{ $labels.paxoscluster }} keeps growing.
+          description: Its oldest job has waited for more than 15 minutes. Unfinished jobs do not expire.
       - alert: SynodAccessFailing
         expr: >-
           sum by (namespace, paxoscluster, grant, reason) (

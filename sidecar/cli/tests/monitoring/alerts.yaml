@@ -16,6 +16,49 @@ tests:
             exp_annotations:
               summary: "The log ns/shop accepts no appends."
               description: "No leader is known, or too few members are reachable. Appends and linearizable reads wait or fail."
+  - name: "SynodChangePending"
+    interval: 1m
+    input_series:
+      - {series: 'synod_operator_cluster_condition{namespace="ns", paxoscluster="shop", condition="ChangesPending", reason="GracePeriod"}', values: '1x10'}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: SynodChangePending, exp_alerts: []}
+      - eval_time: 2m
+        alertname: SynodChangePending
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: ns, paxoscluster: shop, reason: GracePeriod}
+            exp_annotations:
+              summary: "A change of ns/shop could lose entries or jobs, and waits (GracePeriod)."
+              description: "With GracePeriod it applies by itself unless it is reverted. The condition ChangesPending says what is at stake, and when."
+  - name: "SynodNotAsDeclared"
+    interval: 1m
+    input_series:
+      - {series: 'synod_operator_cluster_condition{namespace="ns", paxoscluster="shop", condition="JobsReady", reason="Rejected"}', values: '0x40'}
+      - {series: 'synod_operator_cluster_condition{namespace="ns", paxoscluster="shop", condition="ZoneRedundant", reason="AsDesired"}', values: '1x40'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: SynodNotAsDeclared, exp_alerts: []}
+      - eval_time: 35m
+        alertname: SynodNotAsDeclared
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, condition: JobsReady, reason: Rejected}
+            exp_annotations:
+              summary: "The condition JobsReady of ns/shop is false."
+              description: "A queue or a schedule is not applied, or the loss of one zone would stop the log."
+  - name: "SynodBacklogGrowing"
+    interval: 1m
+    input_series:
+      - {series: 'synod_queue_backlog_jobs{namespace="ns", paxoscluster="shop", queue="mail"}', values: '0+10x60'}
+      - {series: 'synod_queue_oldest_job_age_seconds{namespace="ns", paxoscluster="shop", queue="mail"}', values: '0+60x60'}
+      - {series: 'synod_queue_backlog_jobs{namespace="ns", paxoscluster="shop", queue="draining"}', values: '900-10x60'}
+      - {series: 'synod_queue_oldest_job_age_seconds{namespace="ns", paxoscluster="shop", queue="draining"}', values: '0+60x60'}
+    alert_rule_test:
+      - {eval_time: 35m, alertname: SynodBacklogGrowing, exp_alerts: []}
+      - eval_time: 50m
+        alertname: SynodBacklogGrowing
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, queue: mail}
+            exp_annotations:
+              summary: "The backlog of the queue mail of ns/shop keeps growing."
+              description: "Its oldest job has waited for more than 15 minutes. Unfinished jobs do not expire."
   - name: "SynodUnavailable: no member can be scraped, and the operator says it; a hibernated log is not meant"
     interval: 1m
     input_series:
