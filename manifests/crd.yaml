@@ -78,7 +78,7 @@ spec:
                     default: 3m
                     description: |-
                       How long a new CA is published to clients before the members use it, such as 3m. The default covers the kubelet's
-                      refresh of mounted ConfigMaps. Raise it if you copy the CA to clients yourself.
+                      refresh of mounted ConfigMaps. Raise it if you copy the CA to clients yourself. Edit: reversible.
                     maxLength: 16
                     type: string
                     x-kubernetes-validations:
@@ -91,10 +91,10 @@ spec:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Annotations of the Service, such as those of a cloud's load balancer.
+                        description: 'Annotations of the Service, such as those of a cloud''s load balancer. Edit: reversible.'
                         type: object
                       dnsNames:
-                        description: The names or IPv4 addresses that clients dial, which are added to the members' certificates. The DNS records are yours to create.
+                        description: 'The names or IPv4 addresses that clients dial, which are added to the members'' certificates. The DNS records are yours to create. Edit: reversible.'
                         items:
                           maxLength: 253
                           pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -103,7 +103,7 @@ spec:
                         minItems: 1
                         type: array
                       sourceRanges:
-                        description: The CIDRs from which the load balancer accepts connections. All by default.
+                        description: 'The CIDRs from which the load balancer accepts connections. All by default. Edit: reversible.'
                         items:
                           maxLength: 43
                           type: string
@@ -114,7 +114,7 @@ spec:
                           rule: self.all(range, isCIDR(range))
                       type:
                         default: LoadBalancer
-                        description: The type of the Service.
+                        description: 'The type of the Service. Edit: reversible.'
                         enum:
                         - LoadBalancer
                         - NodePort
@@ -132,14 +132,14 @@ spec:
                       description: Permissions for a set of clients.
                       properties:
                         allConsumers:
-                          description: Whether the permissions cover all consumers, queues and checkpoints of the log, whatever their names.
+                          description: 'Whether the permissions cover all consumers, queues and checkpoints of the log, whatever their names. Edit: reversible.'
                           type: boolean
                         allow:
                           description: |-
                             `read`: entries, checkpoints and the status. `append`: appends and sessions. `consume`: the consumers and queues
                             whose name begins with the grant's name and a slash. `checkpoint`: saving checkpoints. `delete`: with `append`, deleting
                             and erasing streams. `raw`: reading deleted entries until they are purged, which replicated state machines need.
-                            `lock`, and with `append` `schedule`: the locks and schedules whose name begins with the grant's name and a slash.
+                            `lock`, and with `append` `schedule`: the locks and schedules whose name begins with the grant's name and a slash. Edit: reversible.
                           items:
                             description: What a grant can allow.
                             enum:
@@ -161,7 +161,7 @@ spec:
                           nullable: true
                           properties:
                             append:
-                              description: Those that it may append to.
+                              description: 'Those that it may append to. Edit: reversible.'
                               items:
                                 maxLength: 253
                                 pattern: ^[^:*]+$
@@ -170,7 +170,7 @@ spec:
                               nullable: true
                               type: array
                             read:
-                              description: Those that it may read.
+                              description: 'Those that it may read. Edit: reversible.'
                               items:
                                 maxLength: 253
                                 pattern: ^[^:*]+$
@@ -180,7 +180,7 @@ spec:
                               type: array
                           type: object
                         name:
-                          description: Scopes the clients' idempotency keys, sessions and consumers, so renaming a grant discards its keys and sessions.
+                          description: 'Scopes the clients'' idempotency keys, sessions and consumers, so renaming a grant discards its keys and sessions. Edit: reversible.'
                           maxLength: 63
                           minLength: 1
                           pattern: ^[a-z0-9-]+$
@@ -190,13 +190,13 @@ spec:
                           nullable: true
                           properties:
                             bytesPerSecond:
-                              description: Bytes of requests per second at each member, such as 1Mi. Unlimited by default.
+                              description: 'Bytes of requests per second at each member, such as 1Mi. Unlimited by default. Edit: reversible.'
                               maxLength: 16
                               nullable: true
                               pattern: ^[1-9][0-9]{0,8}(\.[0-9]{1,3})?(k|M|G|Ki|Mi|Gi)?$
                               type: string
                             requestsPerSecond:
-                              description: Requests per second at each member. Unlimited by default.
+                              description: 'Requests per second at each member. Unlimited by default. Edit: reversible.'
                               format: int32
                               maximum: 1000000000.0
                               minimum: 1.0
@@ -205,7 +205,7 @@ spec:
                             retentionHold:
                               description: |-
                                 How long the grant may hold back retention, such as 24h, and at least 10m. After that the log is trimmed, and its
-                                consumers get COMPACTED. Unlimited by default.
+                                consumers get COMPACTED. Unlimited by default. Edit: delayed by the grace period.
                               maxLength: 8
                               nullable: true
                               type: string
@@ -215,14 +215,14 @@ spec:
                             rowsPercent:
                               description: |-
                                 The grant's share of each table of the log, such as that of sessions, in percent of the rows that others leave free.
-                                By default 50.
+                                By default 50. Edit: reversible.
                               format: int32
                               maximum: 100.0
                               minimum: 1.0
                               nullable: true
                               type: integer
                             subscriptions:
-                              description: Subscriptions at each member. At most `sidecar.maxSubscriptions`, and by default half of that.
+                              description: 'Subscriptions at each member. At most `sidecar.maxSubscriptions`, and by default half of that. Edit: reversible.'
                               format: int32
                               maximum: 100000.0
                               minimum: 1.0
@@ -235,12 +235,12 @@ spec:
                             description: A ServiceAccount.
                             properties:
                               name:
-                                description: Its name. There are no wildcards.
+                                description: 'Its name. There are no wildcards. Edit: reversible.'
                                 maxLength: 253
                                 pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                                 type: string
                               namespace:
-                                description: Its namespace. Defaults to that of the PaxosCluster.
+                                description: 'Its namespace. Defaults to that of the PaxosCluster. Edit: reversible.'
                                 maxLength: 63
                                 nullable: true
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -256,12 +256,12 @@ spec:
                             description: An identity of an OpenID Connect provider.
                             properties:
                               issuer:
-                                description: The name of an entry of `issuers`.
+                                description: 'The name of an entry of `issuers`. Edit: reversible.'
                                 maxLength: 63
                                 minLength: 1
                                 type: string
                               subject:
-                                description: The `sub` claim of its tokens.
+                                description: 'The `sub` claim of its tokens. Edit: reversible.'
                                 maxLength: 512
                                 minLength: 1
                                 type: string
@@ -293,30 +293,30 @@ spec:
                         audience:
                           description: |-
                             The `aud` claim that its tokens need. The default, `status.access.issuerAudience`, has the UID of this PaxosCluster.
-                            Set one to keep it when the object is recreated, and give no other environment the same.
+                            Set one to keep it when the object is recreated, and give no other environment the same. Edit: reversible.
                           maxLength: 512
                           minLength: 1
                           nullable: true
                           type: string
                         caBundle:
-                          description: The CAs of its server, as PEM. By default, the public CAs are trusted.
+                          description: 'The CAs of its server, as PEM. By default, the public CAs are trusted. Edit: reversible.'
                           maxLength: 16384
                           nullable: true
                           pattern: '-----BEGIN CERTIFICATE-----'
                           type: string
                         issuer:
-                          description: The `iss` claim of its tokens, an HTTPS URL.
+                          description: 'The `iss` claim of its tokens, an HTTPS URL. Edit: reversible.'
                           maxLength: 512
                           pattern: ^https://[^\s/]+\S*$
                           type: string
                         jwksUrl:
-                          description: The HTTPS URL of its public keys. By default, OpenID Connect discovery finds it.
+                          description: 'The HTTPS URL of its public keys. By default, OpenID Connect discovery finds it. Edit: reversible.'
                           maxLength: 512
                           nullable: true
                           pattern: ^https://[^\s/]+\S*$
                           type: string
                         name:
-                          description: The name by which grants refer to it.
+                          description: 'The name by which grants refer to it. Edit: reversible.'
                           maxLength: 63
                           minLength: 1
                           pattern: ^[a-z0-9-]+$
@@ -333,6 +333,14 @@ spec:
                     x-kubernetes-list-map-keys:
                     - name
                     x-kubernetes-list-type: map
+                  serviceAccountIssuer:
+                    description: |-
+                      The issuer of ServiceAccount tokens, if their keys are to be found there by OpenID Connect discovery. By default, the API
+                      server is asked for the keys. Edit: reversible.
+                    maxLength: 512
+                    nullable: true
+                    pattern: ^https://[^\s/]+\S*$
+                    type: string
                 type: object
               backup:
                 description: |-
@@ -345,7 +353,7 @@ spec:
                     nullable: true
                     properties:
                       secretName:
-                        description: Its name.
+                        description: 'Its name. Edit: reversible.'
                         maxLength: 253
                         pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                         type: string
@@ -356,11 +364,11 @@ spec:
                     description: |-
                       A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; or GOOGLE_SERVICE_ACCOUNT_KEY; or
                       AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY. By default, the workload identity of the template's
-                      ServiceAccount is used.
+                      ServiceAccount is used. On Azure, that needs a Secret with only AZURE_STORAGE_ACCOUNT_NAME.
                     nullable: true
                     properties:
                       secretName:
-                        description: Its name.
+                        description: 'Its name. Edit: reversible.'
                         maxLength: 253
                         pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                         type: string
@@ -368,7 +376,7 @@ spec:
                     - secretName
                     type: object
                   disableChecksums:
-                    description: 'S3: omits the checksum header of uploads, for a server that rejects it. A bucket with Object Lock needs the header.'
+                    description: 'S3: omits the checksum header of uploads, for a server that rejects it. A bucket with Object Lock needs the header. Edit: reversible.'
                     nullable: true
                     type: boolean
                   encryption:
@@ -378,7 +386,7 @@ spec:
                     nullable: true
                     properties:
                       secretName:
-                        description: Its name.
+                        description: 'Its name. Edit: reversible.'
                         maxLength: 253
                         pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                         type: string
@@ -386,7 +394,7 @@ spec:
                     - secretName
                     type: object
                   endpoint:
-                    description: The URL of an S3-compatible server, such as https://s3.example.com. By default, the provider's own.
+                    description: 'The URL of an S3-compatible server, such as https://s3.example.com. By default, the provider''s own. Edit: reversible.'
                     maxLength: 512
                     nullable: true
                     type: string
@@ -395,14 +403,14 @@ spec:
                       rule: self.matches('^https?://[^/@?# ]+(/[^@?# ]*)?$')
                   interval:
                     default: 5s
-                    description: 'Longest time that an acknowledged entry waits for its upload, 100ms to 1h: about as much is lost with all volumes.'
+                    description: 'Longest time that an acknowledged entry waits for its upload, 100ms to 1h: about as much is lost with all volumes. Edit: reversible.'
                     maxLength: 16
                     type: string
                     x-kubernetes-validations:
                     - message: backup.interval must be a duration from 100ms to 1h, such as 5s
                       rule: self.matches('^[0-9]{1,7}(ms|s|m|h)$') && duration(self) >= duration('100ms') && duration(self) <= duration('1h')
                   keep:
-                    description: How far back the log can be restored, such as 30d. By default, nothing expires.
+                    description: 'How far back the log can be restored, such as 30d. By default, nothing expires. Edit: delayed by the grace period.'
                     maxLength: 16
                     nullable: true
                     type: string
@@ -410,13 +418,13 @@ spec:
                     - message: backup.keep must be a number of hours or days, such as 30d; leave it out to keep everything
                       rule: self.matches('^[1-9][0-9]{0,4}(h|d)$')
                   kmsKeyId:
-                    description: 'S3: the id or ARN of the KMS key for server-side encryption (SSE-KMS). By default, the bucket''s setting applies.'
+                    description: 'S3: the id or ARN of the KMS key for server-side encryption (SSE-KMS). By default, the bucket''s setting applies. Edit: reversible.'
                     maxLength: 2048
                     minLength: 1
                     nullable: true
                     type: string
                   region:
-                    description: The region of the bucket.
+                    description: 'The region of the bucket. Edit: reversible.'
                     maxLength: 64
                     minLength: 1
                     nullable: true
@@ -424,21 +432,21 @@ spec:
                   url:
                     description: |-
                       s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH. The archive is in NAMESPACE/NAME/CLUSTER-ID below it, so
-                      many clusters can share a URL.
+                      many clusters can share a URL. Edit: reversible.
                     maxLength: 512
                     type: string
                     x-kubernetes-validations:
                     - message: backup.url must be s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH; put credentials in the Secret of backup.credentials, and the address of an S3-compatible server in backup.endpoint
                       rule: self.matches('^(s3|gs|az)://[^/@?# ]+(/[^@?# ]*)?$')
                   virtualHosted:
-                    description: 'S3: addresses the bucket as BUCKET.HOST instead of HOST/BUCKET.'
+                    description: 'S3: addresses the bucket as BUCKET.HOST instead of HOST/BUCKET. Edit: reversible.'
                     nullable: true
                     type: boolean
                   whenBehind:
                     default: Hold
                     description: |-
                       What happens while the archive is behind. `Hold`: the log is not trimmed, even if its disks fill up. `Skip`: it is
-                      trimmed when a disk is nearly full, which leaves a gap in the archive.
+                      trimmed when a disk is nearly full, which leaves a gap in the archive. Edit: reversible.
                     enum:
                     - Hold
                     - Skip
@@ -455,12 +463,12 @@ spec:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations. The keys `synod.dev/*` are reserved.
+                    description: 'Annotations. The keys `synod.dev/*` are reserved. Edit: reversible.'
                     type: object
                   labels:
                     additionalProperties:
                       type: string
-                    description: Labels. The keys `synod.dev/*` and `app.kubernetes.io/managed-by` are reserved.
+                    description: 'Labels. The keys `synod.dev/*` and `app.kubernetes.io/managed-by` are reserved. Edit: reversible.'
                     type: object
                 type: object
               disruption:
@@ -470,7 +478,7 @@ spec:
                 properties:
                   budget:
                     default: Quorum
-                    description: '`Quorum` keeps a quorum of voters running during drains. `None` creates no PodDisruptionBudget.'
+                    description: '`Quorum` keeps a quorum of voters running during drains. `None` creates no PodDisruptionBudget. Edit: reversible.'
                     enum:
                     - Quorum
                     - None
@@ -484,7 +492,7 @@ spec:
                 properties:
                   heartbeat:
                     default: 100ms
-                    description: Time between the leader's heartbeats, such as 100ms; at least 20ms.
+                    description: 'Time between the leader''s heartbeats, such as 100ms; at least 20ms. Edit: reversible.'
                     maxLength: 16
                     type: string
                     x-kubernetes-validations:
@@ -492,7 +500,7 @@ spec:
                       rule: self.matches('^[0-9]{1,5}(ms|s)$')
                   timeout:
                     default: 1s
-                    description: Time without a heartbeat before an election, such as 1s; at least ten heartbeats, at most 60s.
+                    description: 'Time without a heartbeat before an election, such as 1s; at least ten heartbeats, at most 60s. Edit: reversible.'
                     maxLength: 16
                     type: string
                     x-kubernetes-validations:
@@ -511,7 +519,7 @@ spec:
                   localBytes:
                     description: |-
                       With `tiered`: the most that a member keeps of the data that it may evict, such as 5Gi. In any case it evicts when
-                      its volume is about half full.
+                      its volume is about half full. Edit: reversible.
                     maxLength: 32
                     nullable: true
                     type: string
@@ -522,11 +530,11 @@ spec:
                     default: false
                     description: |-
                       Lets members evict older entries that the archive of `backup` has, so that the log can be larger than a volume. The
-                      bucket then has their only copy. If it is turned off, the members download them again.
+                      bucket then has their only copy. If it is turned off, the members download them again. Edit: reversible.
                     type: boolean
                 type: object
               image:
-                description: Image of the sidecar. Defaults to the one that the operator was installed with.
+                description: 'Image of the sidecar. Defaults to the one that the operator was installed with. Edit: reversible.'
                 maxLength: 512
                 minLength: 1
                 nullable: true
@@ -538,7 +546,7 @@ spec:
                   preferredZones:
                     description: |-
                       Values of the node label topology.kubernetes.io/zone, best first. The operator moves leadership to a voter in a better
-                      zone that has been healthy for 30 s, and waits longer each time if it does not stay there.
+                      zone that has been healthy for 30 s, and waits longer each time if it does not stay there. Edit: reversible.
                     items:
                       maxLength: 63
                       minLength: 1
@@ -548,7 +556,7 @@ spec:
                 type: object
               maxVoters:
                 default: 7
-                description: 'Maximum number of members that vote: odd, 1 to 15. Further members only receive the log.'
+                description: 'Maximum number of members that vote: odd, 1 to 15. Further members only receive the log. Edit: can only be raised.'
                 format: int32
                 type: integer
                 x-kubernetes-validations:
@@ -563,7 +571,7 @@ spec:
                   appEgress:
                     description: |-
                       NetworkPolicy egress rules for the application. Empty: the pods reach only their peers, DNS, and the collector of
-                      `tracing`. Unset: the policy does not restrict what they reach.
+                      `tracing`. Unset: the policy does not restrict what they reach. Edit: reversible.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -574,7 +582,7 @@ spec:
                     default: []
                     description: |-
                       NetworkPolicy ingress rules for the application. Without any, only members and the operator have
-                      access.
+                      access. Edit: reversible.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -584,7 +592,7 @@ spec:
                     description: |-
                       With `appEgress`, and `backup` or `restoreFrom`: the egress rules by which members reach the object store. Unset: TCP
                       to any address at the store's port, and without `credentials` also to the cloud's token services. The application can
-                      use these rules too.
+                      use these rules too. Edit: reversible.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -594,7 +602,7 @@ spec:
                   issuerEgress:
                     description: |-
                       With `access` and `appEgress`: the egress rules by which members reach the API server and the other issuers of
-                      tokens. Unset: TCP to any address at 443, 6443 and the issuers' ports, which the application can use too.
+                      tokens. Unset: TCP to any address at 443, 6443 and the issuers' ports, which the application can use too. Edit: reversible.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -604,20 +612,20 @@ spec:
                 type: object
               paused:
                 default: false
-                description: Stops all changes by the operator. The status is still updated.
+                description: 'Stops all changes by the operator. The status is still updated. Edit: reversible.'
                 type: boolean
               podSecurity:
                 default: Restricted
                 description: |-
                   Security context of the pods. `Restricted` meets the Pod Security Standard `restricted`; `Platform`
-                  leaves the user and group ids to the platform.
+                  leaves the user and group ids to the platform. Edit: reversible.
                 enum:
                 - Restricted
                 - Platform
                 type: string
               progressDeadlineSeconds:
                 default: 600
-                description: Seconds without progress after which the cluster is reported as stalled.
+                description: 'Seconds without progress after which the cluster is reported as stalled. Edit: reversible.'
                 format: int64
                 type: integer
                 x-kubernetes-validations:
@@ -629,78 +637,99 @@ spec:
                   description: A work queue. Without `types` and `tags`, every entry is a job.
                   properties:
                     backoff:
-                      description: The delay after the first failed attempt, doubled after each further one; 1s by default.
+                      description: 'The delay after the first failed attempt, doubled after each further one; 1s by default. Edit: reversible.'
                       maxLength: 16
                       nullable: true
                       pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
                       type: string
                     lease:
-                      description: How long a job stays with a worker that has stopped responding, 1s to 24h; 30s by default.
+                      description: 'How long a job stays with a worker that has stopped responding, 1s to 24h; 30s by default. Edit: reversible.'
                       maxLength: 16
                       nullable: true
                       pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
                       type: string
                     maxAttempts:
-                      description: A job becomes a dead letter when this many attempts have failed; 5 by default.
+                      description: 'A job becomes a dead letter when this many attempts have failed; 5 by default. Edit: reversible.'
                       format: int32
                       maximum: 1000000.0
                       minimum: 1.0
                       nullable: true
                       type: integer
                     maxBackoff:
-                      description: The longest such delay, up to 24h; 10m by default.
+                      description: 'The longest such delay, up to 24h; 10m by default. Edit: reversible.'
                       maxLength: 16
                       nullable: true
                       pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
                       type: string
                     maxDeadLetters:
-                      description: With this many dead letters the queue takes no new jobs; 1000 by default. It can only be raised.
+                      description: 'With this many dead letters the queue takes no new jobs; 1000 by default. It can only be raised. Edit: can only be raised.'
                       format: int32
                       maximum: 65536.0
                       minimum: 1.0
                       nullable: true
                       type: integer
                     maxInFlight:
-                      description: How many jobs the queue tracks at once; 1000 by default. It can only be raised.
+                      description: 'How many jobs the queue tracks at once; 1000 by default. It can only be raised. Edit: can only be raised.'
                       format: int32
                       maximum: 65536.0
                       minimum: 1.0
                       nullable: true
                       type: integer
                     maxLeased:
-                      description: How many jobs all workers together may run at once; no limit by default.
+                      description: 'How many jobs all workers together may run at once; no limit by default. Edit: reversible.'
                       format: int32
                       maximum: 65536.0
                       minimum: 1.0
                       nullable: true
                       type: integer
                     name:
-                      description: Its name. Remote clients of a grant can use the names that begin with `GRANT/`.
+                      description: 'Its name. Remote clients of a grant can use the names that begin with `GRANT/`. Edit: may need a confirmation.'
                       maxLength: 253
                       minLength: 1
                       type: string
                     onDeadLetter:
-                      description: What an ordered group does when a job becomes a dead letter.
+                      description: 'What an ordered group does when a job becomes a dead letter. Edit: reversible.'
                       enum:
                       - Continue
                       - Block
                       nullable: true
                       type: string
                     orderBy:
-                      description: Jobs with the same tag of this prefix, such as `customer:`, run one at a time, oldest first. It cannot be changed.
+                      description: 'Jobs with the same tag of this prefix, such as `customer:`, run one at a time, oldest first. It cannot be changed. Edit: immutable.'
                       maxLength: 255
                       minLength: 1
                       nullable: true
                       type: string
                     rate:
-                      description: How many jobs start per second; no limit by default.
+                      description: 'How many jobs start per second; no limit by default. Edit: reversible.'
                       format: double
                       maximum: 1000000.0
                       minimum: 0.001
                       nullable: true
                       type: number
+                    start:
+                      description: Where it starts. Required if the log has matching entries; ignored once the queue exists.
+                      nullable: true
+                      properties:
+                        at:
+                          description: 'An end of the log. Edit: may need a confirmation.'
+                          enum:
+                          - Beginning
+                          - Now
+                          nullable: true
+                          type: string
+                        queue:
+                          description: 'Those from the oldest unfinished job of this queue on. If that queue is not in the spec, it is paused: this renames it. Edit: may need a confirmation.'
+                          maxLength: 253
+                          minLength: 1
+                          nullable: true
+                          type: string
+                      type: object
+                      x-kubernetes-validations:
+                      - message: start needs either at or queue
+                        rule: has(self.at) != has(self.queue)
                     tags:
-                      description: A job has all of these tags; `order:*` stands for a category. A change applies to the entries that are appended later.
+                      description: 'A job has all of these tags; `order:*` stands for a category. A change applies to the entries that are appended later. Edit: may need a confirmation.'
                       items:
                         maxLength: 255
                         minLength: 1
@@ -708,13 +737,13 @@ spec:
                       maxItems: 64
                       type: array
                     timeout:
-                      description: The longest run of one attempt, 1s to 30d; 1h by default.
+                      description: 'The longest run of one attempt, 1s to 30d; 1h by default. Edit: reversible.'
                       maxLength: 16
                       nullable: true
                       pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
                       type: string
                     types:
-                      description: A job has one of these types. A change applies to the entries that are appended later.
+                      description: 'A job has one of these types. A change applies to the entries that are appended later. Edit: may need a confirmation.'
                       items:
                         maxLength: 255
                         minLength: 1
@@ -737,11 +766,11 @@ spec:
                 properties:
                   leases:
                     default: false
-                    description: Whether the leader may serve reads under a lease, without contacting its peers.
+                    description: 'Whether the leader may serve reads under a lease, without contacting its peers. Edit: reversible.'
                     type: boolean
                   maxClockDrift:
                     default: 5%
-                    description: Maximum difference in rate between the clocks of two members, 0% to 20%.
+                    description: 'Maximum difference in rate between the clocks of two members, 0% to 20%. Edit: reversible.'
                     maxLength: 4
                     type: string
                     x-kubernetes-validations:
@@ -750,7 +779,7 @@ spec:
                 type: object
               replicas:
                 default: 3
-                description: 'Number of members, 0 to 15. 0 hibernates the cluster: its pods are deleted and its volumes kept.'
+                description: 'Number of members, 0 to 15. 0 hibernates the cluster: its pods are deleted and its volumes kept. Edit: reversible.'
                 format: int32
                 type: integer
                 x-kubernetes-validations:
@@ -763,10 +792,12 @@ spec:
                   limits:
                     additionalProperties:
                       x-kubernetes-int-or-string: true
+                    description: 'Edit: reversible.'
                     type: object
                   requests:
                     additionalProperties:
                       x-kubernetes-int-or-string: true
+                    description: 'Edit: reversible.'
                     type: object
                 type: object
               restoreFrom:
@@ -776,7 +807,7 @@ spec:
                 nullable: true
                 properties:
                   branch:
-                    description: The branch to restore, if the archive has forked.
+                    description: 'The branch to restore, if the archive has forked. Edit: may need a confirmation.'
                     maxLength: 16
                     nullable: true
                     pattern: ^[0-9a-f]{16}$
@@ -786,7 +817,7 @@ spec:
                     nullable: true
                     properties:
                       secretName:
-                        description: Its name.
+                        description: 'Its name. Edit: reversible.'
                         maxLength: 253
                         pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                         type: string
@@ -794,7 +825,7 @@ spec:
                     - secretName
                     type: object
                   clusterId:
-                    description: The id of the log to restore. By default, the newest log of that name.
+                    description: 'The id of the log to restore. By default, the newest log of that name. Edit: may need a confirmation.'
                     maxLength: 36
                     nullable: true
                     type: string
@@ -805,11 +836,11 @@ spec:
                     description: |-
                       A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; or GOOGLE_SERVICE_ACCOUNT_KEY; or
                       AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY. By default, the workload identity of the template's
-                      ServiceAccount is used.
+                      ServiceAccount is used. On Azure, that needs a Secret with only AZURE_STORAGE_ACCOUNT_NAME.
                     nullable: true
                     properties:
                       secretName:
-                        description: Its name.
+                        description: 'Its name. Edit: reversible.'
                         maxLength: 253
                         pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                         type: string
@@ -817,7 +848,7 @@ spec:
                     - secretName
                     type: object
                   disableChecksums:
-                    description: 'S3: omits the checksum header of uploads, for a server that rejects it. A bucket with Object Lock needs the header.'
+                    description: 'S3: omits the checksum header of uploads, for a server that rejects it. A bucket with Object Lock needs the header. Edit: reversible.'
                     nullable: true
                     type: boolean
                   encryption:
@@ -827,7 +858,7 @@ spec:
                     nullable: true
                     properties:
                       secretName:
-                        description: Its name.
+                        description: 'Its name. Edit: reversible.'
                         maxLength: 253
                         pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                         type: string
@@ -835,7 +866,7 @@ spec:
                     - secretName
                     type: object
                   endpoint:
-                    description: The URL of an S3-compatible server, such as https://s3.example.com. By default, the provider's own.
+                    description: 'The URL of an S3-compatible server, such as https://s3.example.com. By default, the provider''s own. Edit: reversible.'
                     maxLength: 512
                     nullable: true
                     type: string
@@ -846,31 +877,31 @@ spec:
                     default: Fail
                     description: |-
                       What happens if there is no archive. `Fail`: the cluster waits for one. `Create`: it starts with an empty log, so
-                      one manifest serves for the first installation and after a disaster.
+                      one manifest serves for the first installation and after a disaster. Edit: reversible.
                     enum:
                     - Fail
                     - Create
                     type: string
                   kmsKeyId:
-                    description: 'S3: the id or ARN of the KMS key for server-side encryption (SSE-KMS). By default, the bucket''s setting applies.'
+                    description: 'S3: the id or ARN of the KMS key for server-side encryption (SSE-KMS). By default, the bucket''s setting applies. Edit: reversible.'
                     maxLength: 2048
                     minLength: 1
                     nullable: true
                     type: string
                   name:
-                    description: The PaxosCluster that wrote the archive. Defaults to this one's name.
+                    description: 'The PaxosCluster that wrote the archive. Defaults to this one''s name. Edit: reversible.'
                     maxLength: 63
                     nullable: true
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
                   namespace:
-                    description: Its namespace. Defaults to this one's.
+                    description: 'Its namespace. Defaults to this one''s. Edit: reversible.'
                     maxLength: 63
                     nullable: true
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
                   region:
-                    description: The region of the bucket.
+                    description: 'The region of the bucket. Edit: reversible.'
                     maxLength: 64
                     minLength: 1
                     nullable: true
@@ -879,7 +910,7 @@ spec:
                     default: false
                     description: |-
                       Keeps following the archive with one pod, until `kubectl synod switchover` or `kubectl synod promote --force`
-                      promotes it. Setting it to false does not.
+                      promotes it. Setting it to false does not. Edit: may need a confirmation.
                     type: boolean
                   until:
                     description: |-
@@ -888,13 +919,13 @@ spec:
                     nullable: true
                     properties:
                       index:
-                        description: The index of the last entry.
+                        description: 'The index of the last entry. Edit: may need a confirmation.'
                         format: int64
                         minimum: 0.0
                         nullable: true
                         type: integer
                       time:
-                        description: Entries after this time are left out. RFC 3339, such as 2026-12-24T14:00:00Z.
+                        description: 'Entries after this time are left out. RFC 3339, such as 2026-12-24T14:00:00Z. Edit: may need a confirmation.'
                         format: date-time
                         maxLength: 40
                         nullable: true
@@ -906,7 +937,7 @@ spec:
                   url:
                     description: |-
                       Its `backup.url`. Without it, the URL and every unset field of the store are those of `spec.backup`; with it,
-                      none is.
+                      none is. Edit: reversible.
                     maxLength: 512
                     nullable: true
                     type: string
@@ -914,7 +945,7 @@ spec:
                     - message: 'restoreFrom.url must be the source''s backup.url: s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH'
                       rule: self.matches('^(s3|gs|az)://[^/@?# ]+(/[^@?# ]*)?$')
                   virtualHosted:
-                    description: 'S3: addresses the bucket as BUCKET.HOST instead of HOST/BUCKET.'
+                    description: 'S3: addresses the bucket as BUCKET.HOST instead of HOST/BUCKET. Edit: reversible.'
                     nullable: true
                     type: boolean
                 type: object
@@ -926,7 +957,7 @@ spec:
                 nullable: true
                 properties:
                   deduplicationWindow:
-                    description: Entries with an idempotency key are kept for at least this long, so that retries are recognized; 10m by default.
+                    description: 'Entries with an idempotency key are kept for at least this long, so that retries are recognized; 10m by default. Edit: delayed by the grace period.'
                     maxLength: 16
                     nullable: true
                     type: string
@@ -934,13 +965,13 @@ spec:
                     - message: retention.deduplicationWindow must be a duration in ms, s, m, h or d, such as 10m
                       rule: self.matches('^[0-9]{1,9}(ms|s|m|h|d)$')
                   gracePeriod:
-                    description: For how long after a change the former rules still protect their entries, so that a mistake can be undone; 1h by default.
+                    description: 'How long a stricter retention and other delayed changes wait, so that a mistake can be reverted; 1h by default. Edit: delayed by the grace period.'
                     maxLength: 16
                     nullable: true
                     pattern: ^[0-9]{1,9}(ms|s|m|h|d)$
                     type: string
                   maxAge:
-                    description: Age up to which entries are kept, such as 7d.
+                    description: 'Age up to which entries are kept, such as 7d. Edit: delayed by the grace period.'
                     maxLength: 16
                     nullable: true
                     type: string
@@ -948,7 +979,7 @@ spec:
                     - message: retention.maxAge must be a duration in ms, s, m, h or d, such as 7d
                       rule: self.matches('^[0-9]{1,9}(ms|s|m|h|d)$')
                   maxBytes:
-                    description: Size of the entries to keep, such as 10Gi.
+                    description: 'Size of the entries to keep, such as 10Gi. Edit: delayed by the grace period.'
                     maxLength: 32
                     nullable: true
                     type: string
@@ -956,13 +987,13 @@ spec:
                     - message: retention.maxBytes must be a quantity, such as 5Gi
                       rule: isQuantity(self)
                   maxEntries:
-                    description: Number of entries to keep.
+                    description: 'Number of entries to keep. Edit: delayed by the grace period.'
                     format: int64
                     minimum: 1.0
                     nullable: true
                     type: integer
                   purgeWithin:
-                    description: The time within which the bytes of deleted streams leave every volume; 7d by default.
+                    description: 'The time within which the bytes of deleted streams leave every volume; 7d by default. Edit: reversible.'
                     maxLength: 16
                     nullable: true
                     pattern: ^[0-9]{1,9}(ms|s|m|h|d)$
@@ -973,37 +1004,37 @@ spec:
                       description: How long the entries of some types, or the streams of a category, are kept.
                       properties:
                         category:
-                          description: 'It governs the streams of this category: `order` for `order:17`.'
+                          description: 'It governs the streams of this category: `order` for `order:17`. Edit: delayed by the grace period.'
                           maxLength: 255
                           nullable: true
                           pattern: ^[^:*]+$
                           type: string
                         keep:
-                          description: The value of `keep`.
+                          description: 'The value of `keep`. Edit: delayed by the grace period.'
                           enum:
                           - forever
                           nullable: true
                           type: string
                         keepLast:
-                          description: Keeps this many of the newest entries of each stream.
+                          description: 'Keeps this many of the newest entries of each stream. Edit: delayed by the grace period.'
                           format: int64
                           minimum: 1.0
                           nullable: true
                           type: integer
                         maxAge:
-                          description: Keeps each entry for this long, such as 7d.
+                          description: 'Keeps each entry for this long, such as 7d. Edit: delayed by the grace period.'
                           maxLength: 16
                           nullable: true
                           pattern: ^[0-9]{1,9}(ms|s|m|h|d)$
                           type: string
                         maxIdle:
-                          description: Keeps a whole stream for this long after its last entry, such as 24h.
+                          description: 'Keeps a whole stream for this long after its last entry, such as 24h. Edit: delayed by the grace period.'
                           maxLength: 16
                           nullable: true
                           pattern: ^[0-9]{1,9}(ms|s|m|h|d)$
                           type: string
                         types:
-                          description: It governs the entries of these types, whatever their streams.
+                          description: 'It governs the entries of these types, whatever their streams. Edit: delayed by the grace period.'
                           items:
                             maxLength: 255
                             minLength: 1
@@ -1023,12 +1054,12 @@ spec:
                     type: array
                 type: object
               schedules:
-                description: Periodic entries. A schedule that is removed from this list is deleted. A change needs no restart.
+                description: Periodic entries. A schedule that is removed from this list is deleted after the grace period. A change needs no restart.
                 items:
                   description: Appends one entry for each tick of a cron expression.
                   properties:
                     cron:
-                      description: Minute, hour, day of month, month and day of week, such as `30 2 * * MON-FRI`. With six fields, the first is the second.
+                      description: 'Minute, hour, day of month, month and day of week, such as `30 2 * * MON-FRI`. With six fields, the first is the second. Edit: delayed by the grace period.'
                       maxLength: 255
                       minLength: 1
                       type: string
@@ -1038,15 +1069,15 @@ spec:
                         headers:
                           additionalProperties:
                             type: string
-                          description: Its headers.
+                          description: 'Its headers. Edit: delayed by the grace period.'
                           type: object
                         payload:
-                          description: Its payload, as text.
+                          description: 'Its payload, as text. Edit: delayed by the grace period.'
                           maxLength: 8192
                           nullable: true
                           type: string
                         tags:
-                          description: Its tags.
+                          description: 'Its tags. Edit: delayed by the grace period.'
                           items:
                             maxLength: 255
                             minLength: 1
@@ -1054,14 +1085,14 @@ spec:
                           maxItems: 64
                           type: array
                         type:
-                          description: Its type.
+                          description: 'Its type. Edit: delayed by the grace period.'
                           maxLength: 255
                           minLength: 1
                           nullable: true
                           type: string
                       type: object
                     missed:
-                      description: The policy for missed ticks.
+                      description: 'The policy for missed ticks. Edit: delayed by the grace period.'
                       enum:
                       - Skip
                       - Once
@@ -1069,12 +1100,12 @@ spec:
                       nullable: true
                       type: string
                     name:
-                      description: Its name. Remote clients of a grant can use the names that begin with `GRANT/`.
+                      description: 'Its name. Remote clients of a grant can use the names that begin with `GRANT/`. Edit: delayed by the grace period.'
                       maxLength: 253
                       minLength: 1
                       type: string
                     timeZone:
-                      description: A name from the IANA time zone database, such as Europe/Berlin; UTC by default.
+                      description: 'A name from the IANA time zone database, such as Europe/Berlin; UTC by default. Edit: delayed by the grace period.'
                       maxLength: 64
                       nullable: true
                       type: string
@@ -1097,23 +1128,28 @@ spec:
                     items:
                       properties:
                         appProtocol:
+                          description: 'Edit: reversible.'
                           maxLength: 253
                           type: string
                         name:
+                          description: 'Edit: reversible.'
                           maxLength: 63
                           type: string
                         port:
+                          description: 'Edit: reversible.'
                           format: int32
                           maximum: 65535.0
                           minimum: 1.0
                           type: integer
                         protocol:
+                          description: 'Edit: reversible.'
                           enum:
                           - TCP
                           - UDP
                           - SCTP
                           type: string
                         targetPort:
+                          description: 'Edit: reversible.'
                           nullable: true
                           x-kubernetes-int-or-string: true
                       required:
@@ -1130,7 +1166,7 @@ spec:
                 nullable: true
                 properties:
                   diskReserve:
-                    description: Free space below which a member rejects appends, such as 1Gi. By default a quarter of the volume, from 16Mi to 64Mi.
+                    description: 'Free space below which a member rejects appends, such as 1Gi. By default a quarter of the volume, from 16Mi to 64Mi. Edit: reversible.'
                     maxLength: 32
                     minLength: 1
                     nullable: true
@@ -1141,7 +1177,7 @@ spec:
                   logLevel:
                     description: |-
                       Log level: `off`, `error`, `warn`, `info`, `debug` or `trace`, optionally per module, as in `info,synod_paxos=debug`.
-                      By default `info`. The audit log stays on unless the list names it, as in `info,synod::audit=off`.
+                      By default `info`. The audit log stays on unless the list names it, as in `info,synod::audit=off`. Edit: reversible.
                     maxLength: 256
                     minLength: 1
                     nullable: true
@@ -1150,7 +1186,7 @@ spec:
                     - message: sidecar.logLevel must be off, error, warn, info, debug or trace, also for a part, as in info,synod_paxos=debug
                       rule: self.matches('^([A-Za-z0-9_:]+=)?(off|error|warn|info|debug|trace)(,([A-Za-z0-9_:]+=)?(off|error|warn|info|debug|trace))*$')
                   maxSubscriptions:
-                    description: Maximum number of subscriptions at each member's socket, and again at its client port. By default 1024.
+                    description: 'Maximum number of subscriptions at each member''s socket, and again at its client port. By default 1024. Edit: reversible.'
                     format: int32
                     maximum: 100000.0
                     minimum: 1.0
@@ -1161,7 +1197,7 @@ spec:
                     nullable: true
                     properties:
                       every:
-                        description: Time between two scans, such as 24h. By default 6h.
+                        description: 'Time between two scans, such as 24h. By default 6h. Edit: reversible.'
                         maxLength: 10
                         nullable: true
                         type: string
@@ -1169,7 +1205,7 @@ spec:
                         - message: sidecar.scrub.every must be a duration in s, m or h, such as 6h
                           rule: self.matches('^[1-9][0-9]{0,5}(s|m|h)$')
                       rate:
-                        description: Maximum bytes per second that a scan reads, such as 64Mi. By default 16Mi.
+                        description: 'Maximum bytes per second that a scan reads, such as 64Mi. By default 16Mi. Edit: reversible.'
                         maxLength: 32
                         minLength: 1
                         nullable: true
@@ -1184,7 +1220,7 @@ spec:
                 description: The socket in the application's containers.
                 properties:
                   allowedUids:
-                    description: User ids that may use the socket. Without any, everyone who can open it.
+                    description: 'User ids that may use the socket. Without any, everyone who can open it. Edit: reversible.'
                     items:
                       format: int64
                       maximum: 4294967295.0
@@ -1196,7 +1232,7 @@ spec:
                   mode:
                     description: |-
                       File mode of the socket, octal. By default 0660, or 0666 with `podSecurity: Platform`, where the containers may share
-                      no group. Only the pod's own containers can reach the socket.
+                      no group. Only the pod's own containers can reach the socket. Edit: reversible.
                     maxLength: 5
                     nullable: true
                     type: string
@@ -1220,14 +1256,14 @@ spec:
                     properties:
                       at:
                         default: 80%
-                        description: Usage of any one volume that triggers an expansion, from 50% to 95%.
+                        description: 'Usage of any one volume that triggers an expansion, from 50% to 95%. Edit: reversible.'
                         maxLength: 3
                         type: string
                         x-kubernetes-validations:
                         - message: storage.autoGrow.at must be a whole percentage from 50% to 95%, such as 80%
                           rule: self.matches('^(5[0-9]|[6-8][0-9]|9[0-5])%$')
                       max:
-                        description: Maximum size for automatic expansion, such as 100Gi.
+                        description: 'Maximum size for automatic expansion, such as 100Gi. Edit: reversible.'
                         maxLength: 32
                         minLength: 1
                         type: string
@@ -1244,12 +1280,12 @@ spec:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Annotations. The keys `synod.dev/*` are reserved.
+                        description: 'Annotations. The keys `synod.dev/*` are reserved. Edit: reversible.'
                         type: object
                       labels:
                         additionalProperties:
                           type: string
-                        description: Labels. The keys `synod.dev/*` and `app.kubernetes.io/managed-by` are reserved.
+                        description: 'Labels. The keys `synod.dev/*` and `app.kubernetes.io/managed-by` are reserved. Edit: reversible.'
                         type: object
                     type: object
                   replaceLost:
@@ -1261,13 +1297,13 @@ spec:
                     properties:
                       after:
                         default: 5m
-                        description: How long its node must have been gone, such as 5m.
+                        description: 'How long its node must have been gone, such as 5m. Edit: reversible.'
                         maxLength: 10
                         pattern: ^[0-9]{1,6}(s|m|h)$
                         type: string
                       policy:
                         default: NodeGone
-                        description: Who decides that it is lost.
+                        description: 'Who decides that it is lost. Edit: reversible.'
                         enum:
                         - NodeGone
                         - Manual
@@ -1278,7 +1314,7 @@ spec:
                     default: 10Gi
                     description: |-
                       Size of each volume. Volumes cannot shrink: it can be lowered only to `status.volumeSize`, to revert an expansion that
-                      the storage class has rejected.
+                      the storage class has rejected. Edit: can only be raised.
                     maxLength: 32
                     minLength: 1
                     type: string
@@ -1286,21 +1322,21 @@ spec:
                     - message: storage.size must be a quantity of at least 64Mi, such as 10Gi
                       rule: isQuantity(self) && quantity(self).compareTo(quantity('64Mi')) >= 0
                   storageClassName:
-                    description: Storage class of the volumes. Immutable. Defaults to the cluster's default class.
+                    description: 'Storage class of the volumes. Immutable. Defaults to the cluster''s default class. Edit: immutable.'
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   whenDeleted:
                     default: Retain
-                    description: What happens to the volumes when the PaxosCluster is deleted.
+                    description: 'What happens to the volumes when the PaxosCluster is deleted. Edit: reversible.'
                     enum:
                     - Retain
                     - Delete
                     type: string
                   whenScaled:
                     default: Delete
-                    description: What happens to the volume of a member that was removed by scaling down.
+                    description: 'What happens to the volume of a member that was removed by scaling down. Edit: reversible.'
                     enum:
                     - Delete
                     - Retain
@@ -1316,7 +1352,7 @@ spec:
                   Pod template with the application's containers. Without it, the sidecar is the only container.
 
                   Reserved are the container name `synod`, the volumes `synod-*` and `data`, variables `SYNOD_*`, labels
-                  `synod.dev/*`, and the path /run/synod.
+                  `synod.dev/*`, and the path /run/synod. Edit: reversible.
                 nullable: true
                 properties:
                   spec:
@@ -1413,14 +1449,14 @@ spec:
                     default: Managed
                     description: |-
                       `Managed`: the operator issues the certificates. `Provided`: they are in the Secret `secretName`. `Disabled`: no
-                      encryption or authentication; for testing only.
+                      encryption or authentication; for testing only. Edit: reversible.
                     enum:
                     - Managed
                     - Provided
                     - Disabled
                     type: string
                   secretName:
-                    description: The Secret with the certificates, for `Provided`.
+                    description: 'The Secret with the certificates, for `Provided`. Edit: reversible.'
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -1438,7 +1474,7 @@ spec:
                   endpoint:
                     description: |-
                       An OpenTelemetry collector that accepts OTLP over gRPC without TLS, such as
-                      `http://otel-collector.monitoring:4317`. If it changes, the members restart one by one.
+                      `http://otel-collector.monitoring:4317`. If it changes, the members restart one by one. Edit: reversible.
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -1630,6 +1666,53 @@ spec:
                     - leases
                     type: object
                 type: object
+              changes:
+                description: The changes of the spec that wait for a grace period or a confirmation.
+                nullable: true
+                properties:
+                  error:
+                    description: Why the newest spec could not be compared with the log, or applied. The operator retries.
+                    nullable: true
+                    type: string
+                  limits:
+                    additionalProperties:
+                      type: string
+                    description: 'The values in force of `backup.keep` and of each grant''s `retentionHold`: a duration, or `forever`.'
+                    type: object
+                  pending:
+                    description: The changes that are not applied yet. Reverting one in the spec cancels it.
+                    items:
+                      description: A change that could lose entries, or repeat or skip jobs.
+                      properties:
+                        appliesAt:
+                          description: The end of its grace period.
+                          format: date-time
+                          nullable: true
+                          type: string
+                        confirmation:
+                          description: The value of the annotation `synod.dev/confirm` that applies it now. It permits only this change, and only once.
+                          nullable: true
+                          type: string
+                        field:
+                          description: The part of the spec, such as `retention` or `queues[mail]`.
+                          type: string
+                        message:
+                          description: What is at stake.
+                          type: string
+                        waitsFor:
+                          description: What it waits for.
+                          enum:
+                          - GracePeriod
+                          - Confirmation
+                          - Correction
+                          type: string
+                      required:
+                      - field
+                      - message
+                      - waitsFor
+                      type: object
+                    type: array
+                type: object
               clusterId:
                 description: Id of the log, a UUID. Only a PaxosRecovery changes it.
                 nullable: true
@@ -1742,7 +1825,7 @@ spec:
                         description: |-
                           A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; or GOOGLE_SERVICE_ACCOUNT_KEY; or
                           AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY. By default, the workload identity of the template's
-                          ServiceAccount is used.
+                          ServiceAccount is used. On Azure, that needs a Secret with only AZURE_STORAGE_ACCOUNT_NAME.
                         nullable: true
                         properties:
                           secretName:
@@ -1861,7 +1944,7 @@ spec:
                       description: The state of a declared queue or schedule.
                       properties:
                         message:
-                          description: Why it is Rejected or Retained, and what to do.
+                          description: Why it is not as declared, and what to do.
                           nullable: true
                           type: string
                         name:
@@ -1871,6 +1954,8 @@ spec:
                           description: Whether the log has it as declared.
                           enum:
                           - Pending
+                          - Delayed
+                          - Blocked
                           - Applied
                           - Rejected
                           - Retained
@@ -1886,7 +1971,7 @@ spec:
                       description: The state of a declared queue or schedule.
                       properties:
                         message:
-                          description: Why it is Rejected or Retained, and what to do.
+                          description: Why it is not as declared, and what to do.
                           nullable: true
                           type: string
                         name:
@@ -1896,6 +1981,8 @@ spec:
                           description: Whether the log has it as declared.
                           enum:
                           - Pending
+                          - Delayed
+                          - Blocked
                           - Applied
                           - Rejected
                           - Retained

@@ -7,6 +7,8 @@ image:
 sidecarImage:
   repository: synod/synod-sidecar
   tag: 0.2.0
+# For the operator, and for members whose template names none. Each namespace with
+# a PaxosCluster needs its own copy of these Secrets.
 imagePullSecrets: []
 
 # Replicas of the operator; one holds the lease, the others stand by.
@@ -20,6 +22,10 @@ watchNamespaces: []
 # it the loss of a node must be declared manually (annotation synod.dev/replace),
 # and a rolling restart does not check whether a node is cordoned.
 readNodes: true
+
+# Whether the built-in roles view, edit and admin cover Synod's resources. The
+# ClusterRoles for that are installed only together with the definitions.
+aggregateRoles: true
 
 crd:
   # Whether the chart installs the CustomResourceDefinitions.
@@ -64,6 +70,10 @@ nodeSelector: {}
 tolerations: []
 affinity: {}
 podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
+# More environment variables for the operator, as in a container.
+extraEnv: []
 
 # docs/guides/monitor.md. The first two need the Prometheus operator.
 monitoring:

@@ -8,7 +8,7 @@ use kube::CustomResourceExt;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::crd::{PaxosCluster, PaxosRecovery};
+use crate::crd::{PaxosRecovery, classified_definition};
 
 /// Image of the sidecar if neither a spec nor the installation names one.
 pub const SIDECAR_IMAGE: &str = "synod/synod-sidecar:0.2.0";
@@ -18,6 +18,8 @@ pub const OPERATOR_IMAGE: &str = "synod/synod-operator:0.2.0";
 pub const NAMESPACE: &str = "synod-system";
 /// Name of the operator's objects.
 const NAME: &str = "synod-operator";
+/// What a user needs to manage objects of a kind.
+const WRITE_VERBS: [&str; 6] = ["get", "create", "update", "patch", "delete", "deletecollection"];
 /// Name of its cluster-wide objects.
 const CLUSTER_NAME: &str = "synod-operator-synod-system";
 
@@ -29,7 +31,7 @@ pub fn crd() -> String {
 }
 
 fn definitions() -> [String; 2] {
-    [to_yaml(&PaxosCluster::crd()), to_yaml(&PaxosRecovery::crd())]
+    [to_yaml(&classified_definition()), to_yaml(&PaxosRecovery::crd())]
 }
 
 /// All objects of an installation that watches all namespaces, as YAML.
@@ -121,8 +123,23 @@ fn objects() -> Vec<Value> {
             "subjects",
             subject,
         ),
+        user_role("view", &["get", "list", "watch"], &["paxosclusters", "paxosrecoveries"]),
+        user_role("edit", &WRITE_VERBS, &["paxosclusters", "paxosclusters/scale"]),
+        user_role("admin", &WRITE_VERBS, &["paxosrecoveries"]),
         deployment(),
     ]
+}
+
+/// A ClusterRole that Kubernetes adds to one of its own. `admin` includes `edit`, which includes `view`.
+fn user_role(built_in: &str, verbs: &[&str], resources: &[&str]) -> Value {
+    let mut metadata = cluster_scoped_metadata(&format!("{CLUSTER_NAME}-{built_in}"));
+    metadata["labels"][format!("rbac.authorization.k8s.io/aggregate-to-{built_in}")] = "true".into();
+    json!({
+        "apiVersion": "rbac.authorization.k8s.io/v1",
+        "kind": "ClusterRole",
+        "metadata": metadata,
+        "rules": [{ "apiGroups": ["synod.dev"], "resources": resources, "verbs": verbs }],
+    })
 }
 
 fn labels() -> Value {
@@ -263,7 +280,7 @@ mod tests {
     /// Pods that are still stopping use the old mode, while those that start use the new one.
     #[test]
     fn tls_mode_changes_only_when_no_pod_is_left() {
-        let rules = serde_json::to_value(PaxosCluster::crd()).unwrap();
+        let rules = serde_json::to_value(classified_definition()).unwrap();
         let rules = &rules["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["x-kubernetes-validations"];
         let rules = rules.as_array().unwrap().iter().filter_map(|r| r["rule"].as_str());
         let tls: Vec<&str> = rules.filter(|r| r.contains("oldSelf.spec.tls")).collect();
@@ -273,7 +290,7 @@ mod tests {
 
     #[test]
     fn misspelt_field_of_replace_lost_is_rejected() {
-        let definition = serde_json::to_value(PaxosCluster::crd()).unwrap();
+        let definition = serde_json::to_value(classified_definition()).unwrap();
         let spec = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
         let schema = &spec["properties"]["storage"]["properties"]["replaceLost"];
         let fields = schema["properties"].as_object().unwrap();

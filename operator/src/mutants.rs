@@ -116,6 +116,11 @@ pub enum Mutant {
     LeadershipReturnedAtOnce,
     LeadershipReturnedWithoutBackoff,
     PromotionIgnoresZones,
+    InheritedLogOverwritten,
+    RetentionWithoutGrace,
+    QueueStartNotRequired,
+    ChangeConfirmationReused,
+    FormerDeclarationsForgotten,
 }
 
 impl Mutant {

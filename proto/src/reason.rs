@@ -62,7 +62,7 @@ impl Reason {
             R::RequestTooLarge | R::Subscribers | R::Connections | R::SlowReader => Code::ResourceExhausted,
             R::Compacted | R::BeyondTail => Code::OutOfRange,
             R::UnknownConsumer | R::NoCheckpoint | R::UnknownMember | R::UnknownQueue => Code::NotFound,
-            R::LockLost => Code::FailedPrecondition,
+            R::LockLost | R::LogMoved => Code::FailedPrecondition,
             R::TooManyLocks | R::TooManySchedules => Code::ResourceExhausted,
             R::UnknownSchedule => Code::NotFound,
             R::Closed => Code::Cancelled,

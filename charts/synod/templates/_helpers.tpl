@@ -109,6 +109,13 @@ capabilities:
 - name: SYNOD_WATCH_NAMESPACES
   value: {{ join "," . | quote }}
 {{- end }}
+{{- with .Values.imagePullSecrets }}
+- name: SYNOD_PULL_SECRETS
+  value: "{{ range $position, $secret := . }}{{ if $position }},{{ end }}{{ $secret.name }}{{ end }}"
+{{- end }}
+{{- with .Values.extraEnv }}
+{{ toYaml . }}
+{{- end }}
 {{- end }}
 
 {{- define "synod.monitorLabels" -}}

@@ -20,6 +20,9 @@ spec:
   template:
     metadata:
       labels: {{- include "synod.labels" . | nindent 8 }}
+        {{- with omit .Values.podLabels "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -54,6 +57,9 @@ spec:
             timeoutSeconds: 3
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext: {{- include "synod.containerSecurity" . | nindent 12 }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ . | quote }}
+      {{- end }}
       {{- with .Values.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}

@@ -59,11 +59,6 @@ pub(super) async fn execute_step(
         Step::RemoveMember(change) => {
             step_ctx.send(change.via, MemberRequest::Remove(change.clone())).await?
         }
-        &Step::SetRetention { via, cluster, ref policy, default } => {
-            step_ctx
-                .send(via, MemberRequest::SetRetention { cluster, policy: policy.clone(), default })
-                .await?;
-        }
         &Step::ChangeSettings { via, cluster, version, settings } => {
             step_ctx.send(via, MemberRequest::ChangeSettings { cluster, version, settings }).await?;
         }

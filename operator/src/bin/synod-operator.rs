@@ -38,6 +38,10 @@ struct Arguments {
     #[arg(long, env = "SYNOD_SIDECAR_IMAGE", default_value = manifests::SIDECAR_IMAGE)]
     sidecar_image: String,
 
+    /// Pull secrets for members whose template names none; each namespace needs its own copy
+    #[arg(long, env = "SYNOD_PULL_SECRETS", value_delimiter = ',')]
+    pull_secrets: Vec<String>,
+
     /// DNS domain of the Kubernetes cluster
     #[arg(long, env = "SYNOD_CLUSTER_DOMAIN", default_value = "cluster.local")]
     cluster_domain: String,
@@ -75,6 +79,7 @@ impl Arguments {
     fn settings(&self) -> Settings {
         Settings {
             sidecar_image: self.sidecar_image.clone(),
+            pull_secrets: self.pull_secrets.clone(),
             cluster_domain: self.cluster_domain.clone(),
             namespaces: self.watch_namespaces.iter().filter(|name| !name.is_empty()).cloned().collect(),
             max_rollouts: usize::from(self.max_rollouts),

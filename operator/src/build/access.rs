@@ -29,12 +29,17 @@ pub(crate) fn access_file(name: &ClusterName, rules: &AccessRules) -> Value {
         "tokenFile": format!("{API_DIR}/token"),
         "caFile": format!("{API_DIR}/ca.crt"),
     });
+    // The member's own token must go only to the API server.
+    let public = rules
+        .service_account_issuer
+        .as_ref()
+        .map(|issuer| json!({ "name": KUBERNETES_ISSUER, "issuer": issuer }));
     let with_audience = |issuer: &Issuer| {
         let audience = issuer.audience.clone().or_else(|| Some(name.issuer_audience()));
         json!(Issuer { audience, ..issuer.clone() })
     };
     let issuers: Vec<Value> =
-        [api_server].into_iter().chain(rules.issuers.iter().map(with_audience)).collect();
+        [public.unwrap_or(api_server)].into_iter().chain(rules.issuers.iter().map(with_audience)).collect();
     let mut file =
         json!({ "audience": name.log_ref().audience(), "issuers": issuers, "grants": rules.grants });
     file["version"] =

@@ -73,7 +73,11 @@ pub(super) fn secret_volumes(desired: &Desired) -> Vec<(Value, Value)> {
 pub(super) fn egress_rules(desired: &Desired) -> Vec<Value> {
     let mut ports: BTreeSet<u16> = desired.archive_locations().map(store_port).collect();
     let mut rules = Vec::new();
-    if desired.archive_locations().any(|location| location.access.credentials.is_none()) {
+    // On Azure, the Secret may name only the account.
+    let may_use_identity = |location: &ArchiveLocation| {
+        location.access.credentials.is_none() || location.url.starts_with("az://")
+    };
+    if desired.archive_locations().any(may_use_identity) {
         // The token services of AWS and Azure.
         ports.insert(443);
         let link_local = json!([{ "ipBlock": { "cidr": "169.254.0.0/16" } }]);

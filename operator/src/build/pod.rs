@@ -88,6 +88,10 @@ pub(super) fn template(desired: &Desired, parts: &PodInputs<'_>) -> Value {
         context.entry("seccompProfile").or_insert(json!({ "type": "RuntimeDefault" }));
         spec.insert("securityContext".into(), context.into());
     }
+    if !desired.default_pull_secrets.is_empty() {
+        let secrets = desired.default_pull_secrets.iter().map(|name| json!({ "name": name }));
+        spec.entry("imagePullSecrets").or_insert(secrets.collect());
+    }
     for (list, key) in [("imagePullSecrets", "name"), ("hostAliases", "ip")] {
         if let Some(items) = spec.get_mut(list).and_then(Value::as_array_mut) {
             merge_duplicates(items, key);
@@ -249,7 +253,7 @@ fn sidecar_container(desired: &Desired, parts: &PodInputs<'_>) -> Value {
     }
     let resources = match parts.resources {
         Some(resources) => Value::Object(resources.clone()),
-        None => json!({ "requests": { "cpu": "50m", "memory": "64Mi" } }),
+        None => json!({ "requests": { "cpu": "50m", "memory": "128Mi" } }),
     };
     let mut container = json!({
         "name": CONTAINER,

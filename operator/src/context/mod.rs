@@ -53,6 +53,8 @@ const REJECTION_BACKOFF_SECONDS: i64 = 30;
 pub struct Settings {
     /// Image of the sidecar for specs that name none.
     pub sidecar_image: String,
+    /// Names of the pull secrets for members whose template names none.
+    pub pull_secrets: Vec<String>,
     /// DNS domain of the Kubernetes cluster.
     pub cluster_domain: String,
     /// Namespaces to watch; empty: all of them.
@@ -106,6 +108,8 @@ pub struct Context {
     pub leases: Leases,
     /// The clusters that are being rolled because of this operator's version.
     pub rollout_slots: RolloutSlots,
+    /// Held while the nodes are listed. It has the time at which the last complete listing began.
+    pub(crate) node_listing: tokio::sync::Mutex<Timestamp>,
     nodes: Mutex<Option<(Timestamp, Option<Nodes>)>>,
     cached_reads: Mutex<BTreeMap<(String, String), Arc<CachedReads>>>,
     polls: Mutex<BTreeMap<(String, String), LeaderPoll>>,
@@ -192,6 +196,7 @@ impl Context {
             recorder,
             watch_cache: WatchCache::default(),
             leases: Leases::default(),
+            node_listing: Default::default(),
             nodes: Mutex::default(),
             cached_reads: Mutex::default(),
             polls: Mutex::default(),

@@ -23,6 +23,12 @@ pub struct RemoteAccess {
     #[schemars(length(max = 15), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub issuers: Vec<Issuer>,
 
+    /// The issuer of ServiceAccount tokens, if their keys are to be found there by OpenID Connect discovery. By default, the API
+    /// server is asked for the keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512), regex(pattern = r"^https://[^\s/]+\S*$"))]
+    pub service_account_issuer: Option<String>,
+
     /// A Service named NAME-external for the client port. None by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external: Option<ExternalService>,

@@ -96,7 +96,7 @@ pub struct StoreAccess {
 
     /// A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; or GOOGLE_SERVICE_ACCOUNT_KEY; or
     /// AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY. By default, the workload identity of the template's
-    /// ServiceAccount is used.
+    /// ServiceAccount is used. On Azure, that needs a Secret with only AZURE_STORAGE_ACCOUNT_NAME.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<SecretRef>,
 

@@ -14,6 +14,10 @@ pub struct Queue {
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
 
+    /// Where it starts. Required if the log has matching entries; ignored once the queue exists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start: Option<QueueStart>,
+
     /// A job has one of these types. A change applies to the entries that are appended later.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 255)))]
@@ -77,6 +81,29 @@ pub struct Queue {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_536))]
     pub max_dead_letters: Option<i32>,
+}
+
+/// Which of the entries that the log already has are jobs of a new queue.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[x_kube(validation = Rule::new("has(self.at) != has(self.queue)").message("start needs either at or queue"))]
+pub struct QueueStart {
+    /// `Beginning`: all of them. `Now`: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<StartPosition>,
+
+    /// Those from the oldest unfinished job of this queue on. If that queue is not in the spec, it is paused: this renames it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub queue: Option<String>,
+}
+
+/// An end of the log.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StartPosition {
+    /// Before its first entry.
+    Beginning,
+    /// After its last entry.
+    Now,
 }
 
 /// What an ordered group does when a job becomes a dead letter.
@@ -174,7 +201,7 @@ pub struct Declaration {
     /// Whether the log has it as declared.
     pub state: DeclarationState,
 
-    /// Why it is Rejected or Retained, and what to do.
+    /// Why it is not as declared, and what to do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 }
@@ -184,6 +211,10 @@ pub struct Declaration {
 pub enum DeclarationState {
     /// It will be created, changed or deleted.
     Pending,
+    /// It stays as it is until the grace period ends.
+    Delayed,
+    /// It waits for a confirmation or a correction: see `status.changes`.
+    Blocked,
     /// It is as declared.
     Applied,
     /// The log has rejected the declaration, and keeps what it had.

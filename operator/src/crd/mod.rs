@@ -11,6 +11,8 @@
 
 mod access;
 mod backup;
+mod changes;
+mod classes;
 mod history;
 mod jobs;
 mod metadata;
@@ -35,9 +37,12 @@ pub use backup::{
     Backup, BackupStatus, Demotion, DemotionPhase, IfEmpty, RestorableRange, RestoreFrom, RestoreMode,
     RestorePhase, RestoreProgress, RestoreStatus, SecretRef, StoreAccess, Until, Verification, WhenBehind,
 };
+pub use changes::{ChangesStatus, PendingChange, Prerequisite};
+pub use classes::{FieldClass, classified_definition};
 pub use history::{History, HistoryStatus};
 pub use jobs::{
-    Declaration, DeclarationState, JobsStatus, MissedTicks, OnDeadLetter, Queue, Schedule, ScheduleEntry,
+    Declaration, DeclarationState, JobsStatus, MissedTicks, OnDeadLetter, Queue, QueueStart, Schedule,
+    ScheduleEntry, StartPosition,
 };
 pub use metadata::CustomMetadata;
 pub use raw::{PodTemplate, RawObject, Resources};
@@ -194,7 +199,7 @@ pub struct PaxosClusterSpec {
     #[schemars(length(max = 256), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub queues: Vec<Queue>,
 
-    /// Periodic entries. A schedule that is removed from this list is deleted. A change needs no restart.
+    /// Periodic entries. A schedule that is removed from this list is deleted after the grace period. A change needs no restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub schedules: Vec<Schedule>,

@@ -13,7 +13,7 @@ pub struct Retention {
     #[schemars(length(max = 256))]
     pub rules: Vec<RetentionRule>,
 
-    /// For how long after a change the former rules still protect their entries, so that a mistake can be undone; 1h by default.
+    /// How long a stricter retention and other delayed changes wait, so that a mistake can be reverted; 1h by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16), regex(pattern = r"^[0-9]{1,9}(ms|s|m|h|d)$"))]
     pub grace_period: Option<String>,

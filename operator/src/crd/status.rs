@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 
 use super::{
-    AccessStatus, BackupStatus, Demotion, HistoryStatus, JobsStatus, RestoreStatus, RetentionStatus,
+    AccessStatus, BackupStatus, ChangesStatus, Demotion, HistoryStatus, JobsStatus, RestoreStatus,
+    RetentionStatus,
 };
 
 /// The observed state of a cluster.
@@ -106,6 +107,10 @@ pub struct PaxosClusterStatus {
     /// The grace period of changed rules and the purge of deleted streams, as of the last 30 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<RetentionStatus>,
+
+    /// The changes of the spec that wait for a grace period or a confirmation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changes: Option<ChangesStatus>,
 
     /// The state of `spec.queues` and `spec.schedules`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -361,6 +366,8 @@ pub enum ConditionType {
     BackupReady,
     /// The log has the queues and schedules of the spec. The condition is absent without any.
     JobsReady,
+    /// A change of the spec waits, because it could do harm. The condition is absent otherwise.
+    ChangesPending,
     /// A quorum would remain after the loss of any one zone. The condition is absent without zones.
     ZoneRedundant,
     /// Another operator also watches the namespace. The condition is absent otherwise.
@@ -483,6 +490,10 @@ pub enum Reason {
     GrantsPending,
     /// Queues or schedules of the spec are not applied yet.
     JobsPending,
+    /// A change applies when its grace period ends.
+    GracePeriod,
+    /// A change waits for a confirmation or a correction.
+    ChangeBlocked,
     /// Remote clients lack the log's address or CA, or would reject its certificates.
     ClientsNotConfigured,
     /// The backup is starting, or no leader reports on it.

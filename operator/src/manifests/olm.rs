@@ -23,7 +23,10 @@ pub(super) fn files() -> [(&'static str, String); 5] {
     let definition = |crd: CustomResourceDefinition| format!("{GENERATED_HEADER}{}", super::to_yaml(&crd));
     [
         ("manifests/olm/manifests/synod.clusterserviceversion.yaml", yaml(&cluster_service_version())),
-        ("manifests/olm/manifests/paxosclusters.synod.dev.crd.yaml", definition(PaxosCluster::crd())),
+        (
+            "manifests/olm/manifests/paxosclusters.synod.dev.crd.yaml",
+            definition(crate::crd::classified_definition()),
+        ),
         ("manifests/olm/manifests/paxosrecoveries.synod.dev.crd.yaml", definition(PaxosRecovery::crd())),
         ("manifests/olm/metadata/annotations.yaml", yaml(&json!({ "annotations": annotations() }))),
         ("manifests/olm/Dockerfile", dockerfile()),

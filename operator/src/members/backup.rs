@@ -15,7 +15,7 @@ use crate::crd::{
 };
 use crate::model::backup::{
     ArchiveListing, ArchiveLocation, ArchiveSummary, BackupProblem, BackupReport, BackupState,
-    RestoreRequest, RestoreState, RestoreTarget, SecretPurpose, TrimHold,
+    ForcedTakeover, RestoreRequest, RestoreState, RestoreTarget, SecretPurpose, TrimHold,
 };
 use crate::model::names::ClusterId;
 
@@ -79,6 +79,17 @@ pub(super) async fn restore(channel: Channel, request: &RestoreRequest) -> Resul
 pub(super) async fn cancel_restore(channel: Channel) -> Result<(), MemberError> {
     let request = with_timeout(wire::CancelRestoreRequest {}, STATUS_TIMEOUT);
     BackupClient::new(channel).cancel_restore(request).await.map(drop).map_err(rpc_error("CancelRestore"))
+}
+
+pub(super) async fn demote(channel: Channel, takeover: ForcedTakeover) -> Result<(), MemberError> {
+    let request = wire::ChangeDemotionRequest {
+        cluster_id: cluster_id_bytes(takeover.source).into(),
+        action: wire::DemotionAction::Force.into(),
+        successor: cluster_id_bytes(takeover.successor).into(),
+        index: takeover.index,
+    };
+    let response = BackupClient::new(channel).change_demotion(with_timeout(request, STATUS_TIMEOUT)).await;
+    response.map(drop).map_err(rpc_error("ChangeDemotion"))
 }
 
 fn location(location: &ArchiveLocation) -> wire::ArchiveLocation {

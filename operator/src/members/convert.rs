@@ -10,7 +10,7 @@ use crate::model::names::{ClusterId, MemberId};
 use crate::model::observation::{
     Ballot, Config, ConfigMember, DiskSpace, MemberState, Peer, Removed, Report, Trust,
 };
-use crate::model::settings::{Retention, Settings, Tiering, VersionedSettings};
+use crate::model::settings::{Retention, RetentionSettings, Settings, Tiering, VersionedSettings};
 
 use super::rpc::MemberError;
 
@@ -23,7 +23,7 @@ pub(super) fn cluster_id_bytes(cluster: ClusterId) -> Vec<u8> {
 }
 
 /// The status that a member reports.
-pub(super) fn report(response: wire::StatusResponse) -> Result<Report, MemberError> {
+pub(crate) fn report(response: wire::StatusResponse) -> Result<Report, MemberError> {
     let cluster = match response.cluster_id.len() {
         0 => None,
         16 => {
@@ -157,16 +157,13 @@ pub(super) fn settings_request(cluster: ClusterId, version: u64, wanted: &Settin
     ChangeSettingsRequest { cluster_id, expected_version: version, settings: Some(settings(wanted)) }
 }
 
-pub(super) fn retention_request(
-    cluster: ClusterId,
-    policy: &Policy,
-    default: Retention,
-) -> SetRetentionRequest {
-    let Retention { entries, bytes, age_ms } = default;
+pub(super) fn retention_request(cluster: ClusterId, settings: &RetentionSettings) -> SetRetentionRequest {
+    let Retention { entries, bytes, age_ms } = settings.default;
+    let deduplication_window_ms = Some(settings.deduplication_window_ms);
     SetRetentionRequest {
         cluster_id: cluster_id_bytes(cluster).into(),
-        policy: Some(policy_to_proto(policy)),
-        retention: Some(wire::Retention { entries, bytes, age_ms, deduplication_window_ms: None }),
+        policy: Some(policy_to_proto(&settings.policy)),
+        retention: Some(wire::Retention { entries, bytes, age_ms, deduplication_window_ms }),
     }
 }
 

@@ -2,35 +2,54 @@
 
 use std::time::Duration;
 
-use synod_proto::admin::v1::JobDeclarations;
 use synod_proto::admin::v1::admin_client::AdminClient;
+use synod_proto::admin::v1::{JobDeclarations, PutSpecRecordRequest, SpecRecord};
 use synod_proto::v1;
 use tonic::transport::Channel;
 
 use super::rpc::{MemberError, rpc_error, with_timeout};
 use super::{MemberResponse, convert};
-use crate::crd::{JobsStatus, MissedTicks, OnDeadLetter, PaxosClusterSpec, Queue, Schedule};
+use crate::crd::{
+    Declaration, DeclarationState, MissedTicks, OnDeadLetter, PaxosClusterSpec, Queue, Schedule,
+};
 use crate::model::names::ClusterId;
+use crate::plan::changes::{JobReview, declared_start};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// Every reconcile makes this check, so a leader that has just lost its quorum must not delay it for long.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The declarations of the spec, followed by those that only the status still lists.
-pub(crate) fn job_declarations(
-    cluster: ClusterId,
-    spec: &PaxosClusterSpec,
-    status: &JobsStatus,
-) -> JobDeclarations {
-    let queues = status.queues.iter().filter(|old| spec.queues.iter().all(|queue| queue.name != old.name));
-    let queues =
-        queues.map(|old| v1::CreateQueueRequest { name: old.name.clone(), config: None, after: None });
-    let schedules =
-        status.schedules.iter().filter(|old| spec.schedules.iter().all(|schedule| schedule.name != old.name));
-    let schedules = schedules.map(|old| v1::PutScheduleRequest { name: old.name.clone(), config: None });
+/// The declarations of the spec.
+pub(crate) fn job_declarations(cluster: ClusterId, spec: &PaxosClusterSpec) -> JobDeclarations {
     JobDeclarations {
         cluster_id: convert::cluster_id_bytes(cluster).into(),
-        queues: spec.queues.iter().cloned().map(queue_request).chain(queues).collect(),
-        schedules: spec.schedules.iter().cloned().map(schedule_request).chain(schedules).collect(),
+        queues: spec.queues.iter().cloned().map(queue_request).collect(),
+        schedules: spec.schedules.iter().cloned().map(schedule_request).collect(),
+        starts: spec
+            .queues
+            .iter()
+            .filter_map(|queue| Some((queue.name.clone(), declared_start(spec, queue)?)))
+            .collect(),
     }
+}
+
+/// The declarations that the review permits, including the deletions of schedules.
+pub(crate) fn permitted_declarations(
+    cluster: ClusterId,
+    spec: &PaxosClusterSpec,
+    review: &JobReview,
+) -> JobDeclarations {
+    let is_due = |declared: &&Declaration| declared.state == DeclarationState::Pending;
+    let mut jobs = job_declarations(cluster, spec);
+    jobs.queues.retain(|queue| review.queues.iter().filter(is_due).any(|due| due.name == queue.name));
+    let schedules = review.schedules.iter().filter(is_due).map(|due| {
+        let declared = jobs.schedules.iter().find(|schedule| schedule.name == due.name);
+        v1::PutScheduleRequest {
+            name: due.name.clone(),
+            config: declared.and_then(|schedule| schedule.config.clone()),
+        }
+    });
+    JobDeclarations { schedules: schedules.collect(), starts: review.starts.clone(), ..jobs }
 }
 
 fn queue_request(queue: Queue) -> v1::CreateQueueRequest {
@@ -84,7 +103,9 @@ pub(super) async fn check(
     mut client: AdminClient<Channel>,
     jobs: JobDeclarations,
 ) -> Result<MemberResponse, MemberError> {
-    let response = client.check_jobs(with_timeout(jobs, TIMEOUT)).await.map_err(rpc_error("CheckJobs"))?;
+    // The jobs of a new queue are counted.
+    let timeout = if jobs.queues.is_empty() { CHECK_TIMEOUT } else { TIMEOUT };
+    let response = client.check_jobs(with_timeout(jobs, timeout)).await.map_err(rpc_error("CheckJobs"))?;
     Ok(MemberResponse::Jobs(response.into_inner()))
 }
 
@@ -94,4 +115,14 @@ pub(super) async fn apply(
 ) -> Result<MemberResponse, MemberError> {
     let response = client.apply_jobs(with_timeout(jobs, TIMEOUT)).await.map_err(rpc_error("ApplyJobs"))?;
     Ok(MemberResponse::Jobs(response.into_inner()))
+}
+
+pub(super) async fn put_record(
+    mut client: AdminClient<Channel>,
+    cluster: ClusterId,
+    record: SpecRecord,
+) -> Result<(), MemberError> {
+    let request =
+        PutSpecRecordRequest { cluster_id: convert::cluster_id_bytes(cluster).into(), record: Some(record) };
+    client.put_spec_record(with_timeout(request, TIMEOUT)).await.map(drop).map_err(rpc_error("PutSpecRecord"))
 }

@@ -14,21 +14,23 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use synod_proto::admin::v1::{
     ChangeRequest, GenesisMember, InitializeRequest, JobDeclarationResults, JobDeclarations, JoinRequest,
-    PlanRecoveryRequest, PlanRecoveryResponse, RecoverRequest, RenewRequest, TransferLeaderRequest,
+    PlanRecoveryRequest, PlanRecoveryResponse, RecoverRequest, RenewRequest, SpecRecord,
+    TransferLeaderRequest,
 };
 use synod_proto::v1::{Failure, Reason, StatusRequest};
-use synod_types::retention::Policy;
+
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
-use crate::model::backup::{ArchiveListing, ArchiveLocation, BackupReport, RestoreRequest};
+use crate::model::backup::{ArchiveListing, ArchiveLocation, BackupReport, ForcedTakeover, RestoreRequest};
 use crate::model::names::{ClusterId, MemberId, PORT_ADMIN};
 use crate::model::observation::Report;
-use crate::model::settings::{Retention, Settings, Tiering};
+use crate::model::settings::{RetentionSettings, Settings, Tiering};
 use crate::plan::Change;
 use crate::tls::CertifiedKey;
 
 pub use access::{Access, MemberAccess, target};
-pub(crate) use jobs::job_declarations;
+pub(crate) use convert::report;
+pub(crate) use jobs::{job_declarations, permitted_declarations};
 pub use rpc::MemberError;
 use rpc::{STATUS_TIMEOUT, rpc_error, with_timeout};
 
@@ -106,14 +108,11 @@ pub enum MemberRequest {
         settings: Settings,
     },
     /// Replaces the retention rules and the default retention.
-    SetRetention {
-        /// The cluster's id.
-        cluster: ClusterId,
-        /// The rules.
-        policy: Policy,
-        /// The default retention.
-        default: Retention,
-    },
+    SetRetention(ClusterId, RetentionSettings),
+    /// Replaces the operator's record in the log.
+    PutRecord(ClusterId, SpecRecord),
+    /// Demotes the log, unless a user has resumed it since this takeover.
+    Demote(ForcedTakeover),
     /// Changes the tiering settings.
     SetTiering(ClusterId, Tiering),
     /// Compares declared queues and schedules with those of the log.
@@ -337,8 +336,10 @@ async fn dispatch(
                 with_timeout(convert::settings_request(cluster, version, &settings), CHANGE_TIMEOUT);
             client.change_settings(request).await.map_err(rpc_error("ChangeSettings"))?;
         }
-        MemberRequest::SetRetention { cluster, policy, default } => {
-            let request = with_timeout(convert::retention_request(cluster, &policy, default), CHANGE_TIMEOUT);
+        MemberRequest::PutRecord(cluster, record) => jobs::put_record(client, cluster, record).await?,
+        MemberRequest::Demote(takeover) => backup::demote(channel, takeover).await?,
+        MemberRequest::SetRetention(cluster, retention) => {
+            let request = with_timeout(convert::retention_request(cluster, &retention), CHANGE_TIMEOUT);
             client.set_retention(request).await.map_err(rpc_error("SetRetention"))?;
         }
         MemberRequest::SetTiering(cluster, tiering) => {

@@ -120,6 +120,30 @@ fn short_hash(text: &str) -> String {
     hex::encode(&Sha256::digest(text)[..8])
 }
 
+/// The annotation `synod.dev/successor`. It names the source's log, so it means nothing to a later log of that PaxosCluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ForcedTakeover {
+    /// The log that was replaced.
+    pub source: ClusterId,
+    /// The log that has taken over.
+    pub successor: ClusterId,
+    /// The last index that the successor has of the source.
+    pub index: u64,
+}
+
+impl ForcedTakeover {
+    /// Parses `SOURCE/SUCCESSOR/INDEX`.
+    pub fn parse(text: &str) -> Option<ForcedTakeover> {
+        let (source, rest) = text.split_once('/')?;
+        let (successor, index) = rest.split_once('/')?;
+        Some(ForcedTakeover {
+            source: source.parse().ok()?,
+            successor: successor.parse().ok()?,
+            index: index.parse().ok()?,
+        })
+    }
+}
+
 /// Why a backup or a restore cannot proceed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupProblem {

@@ -70,6 +70,10 @@ pub const ANNOTATION_IGNORE_ARCHIVE: &str = "synod.dev/ignore-archive";
 /// Annotation of a PaxosCluster, whose value must be `status.restore.confirmation`: restore what the spec chooses, although
 /// the archives have something newer.
 pub const ANNOTATION_CONFIRM_RESTORE: &str = "synod.dev/confirm-restore";
+/// Annotation of a PaxosCluster: confirmations from `status.changes.pending`, separated by commas.
+pub const ANNOTATION_CONFIRM: &str = "synod.dev/confirm";
+/// Annotation of a PaxosCluster, as `LOG/SUCCESSOR/INDEX`: another log has taken over by force, so this one is to be demoted.
+pub const ANNOTATION_SUCCESSOR: &str = "synod.dev/successor";
 /// Annotation of a PaxosCluster, whose value must be `status.restore.newClusterId`, a slash and the id of the source's log:
 /// replace that log at once.
 pub const ANNOTATION_FORCE_TAKEOVER: &str = "synod.dev/force-takeover";

@@ -89,7 +89,7 @@ pub struct Observed {
     pub is_leader_return_due: bool,
     /// Why pods could not be created (FailedCreate events), newest first.
     pub failed_creates: Vec<String>,
-    /// The existing nodes, by name; `None` if the operator may not read them.
+    /// Those nodes of the pods that exist, by name; `None` if the operator may not read them.
     pub nodes: Option<BTreeMap<String, ObservedNode>>,
 }
 
@@ -118,11 +118,14 @@ impl Write {
     }
 }
 
+/// The key and the value of a label. Most are the same on thousands of nodes, which share them.
+pub type Label = std::sync::Arc<(String, String)>;
+
 /// A node.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ObservedNode {
     /// Its labels. Volumes are bound by these, never by the node's name.
-    pub labels: BTreeMap<String, String>,
+    pub labels: Vec<Label>,
     /// Whether a user declared the node shut down (taint `node.kubernetes.io/out-of-service`).
     pub out_of_service: bool,
     /// Whether its Ready condition is false or unknown.

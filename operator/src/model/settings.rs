@@ -56,6 +56,28 @@ pub struct Retention {
     pub age_ms: Option<u64>,
 }
 
+/// All of `spec.retention`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RetentionSettings {
+    /// The rules and the grace period.
+    pub policy: Policy,
+    /// The retention of entries without a rule.
+    pub default: Retention,
+    /// The deduplication window, in milliseconds.
+    pub deduplication_window_ms: u64,
+}
+
+impl RetentionSettings {
+    /// Combines the two parts in which a log stores it.
+    pub fn new(policy: &Policy, settings: &Settings) -> RetentionSettings {
+        RetentionSettings {
+            policy: policy.clone(),
+            default: settings.retention,
+            deduplication_window_ms: settings.deduplication_window_ms,
+        }
+    }
+}
+
 /// `spec.history`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tiering {

@@ -122,6 +122,7 @@ pub async fn observe(
         confirm_restore: annotation(ANNOTATION_CONFIRM_RESTORE).cloned(),
         force_takeover: annotation(ANNOTATION_FORCE_TAKEOVER).cloned(),
         status: status_of(cluster),
+        nodes: nodes.map(|all| placement::nodes_of(&pods, &all)),
         set,
         pods,
         pvcs,
@@ -141,7 +142,6 @@ pub async fn observe(
         is_leader_return_due: false,
         template_rejected: ctx.was_recently_rejected(&name.uid, &stateful_set_key(desired)),
         failed_creates,
-        nodes: nodes.map(|n| (*n).clone()),
     };
     placement::add_obstacles(ctx, desired, &mut observed).await;
     add_rejected_writes(ctx, name, &mut observed, &mut rejections);

@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
-    Node, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume, Taint, Toleration,
+    NodeCondition, NodeSelectorRequirement, NodeSelectorTerm, NodeSpec, PersistentVolume, Taint, Toleration,
 };
 
-use crate::model::observation::{ObservedNode, Obstacle, ObstacleKind};
+use crate::model::observation::{Label, ObservedNode, Obstacle, ObstacleKind};
 
 /// The taint with which a user declares a node to be shut down permanently.
 const OUT_OF_SERVICE_TAINT: &str = "node.kubernetes.io/out-of-service";
@@ -18,14 +18,25 @@ const OUT_OF_SERVICE_TAINT: &str = "node.kubernetes.io/out-of-service";
 /// The taint of a cordoned node.
 const CORDON_TAINT: &str = "node.kubernetes.io/unschedulable";
 
-/// What the planner needs to know about the nodes, by name.
-pub(super) fn convert_all(nodes: &[Node]) -> BTreeMap<String, ObservedNode> {
-    nodes.iter().filter_map(|node| Some((node.metadata.name.clone()?, convert_node(node)))).collect()
+/// A Node without most of its status, of which the list of images alone has several kilobytes.
+#[derive(Clone, Debug, Default, kube::Resource, serde::Deserialize)]
+#[resource(inherit = k8s_openapi::api::core::v1::Node)]
+#[serde(default)]
+pub(super) struct Node {
+    pub(super) metadata: kube::api::ObjectMeta,
+    spec: NodeSpec,
+    status: Option<NodeConditions>,
+}
+
+/// The part of a Node's status that is parsed.
+#[derive(Clone, Debug, serde::Deserialize)]
+struct NodeConditions {
+    conditions: Option<Vec<NodeCondition>>,
 }
 
 /// What the planner needs to know about one node.
 pub(super) fn convert_node(node: &Node) -> ObservedNode {
-    let spec = node.spec.clone().unwrap_or_default();
+    let spec = node.spec.clone();
     let mut taints = spec.taints.unwrap_or_default();
     let out_of_service = taints.iter().any(|t| t.key == OUT_OF_SERVICE_TAINT);
     // The taint follows a cordon with a delay, so the field decides.
@@ -35,7 +46,7 @@ pub(super) fn convert_node(node: &Node) -> ObservedNode {
     }
     let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
     ObservedNode {
-        labels: node.metadata.labels.clone().unwrap_or_default(),
+        labels: node.metadata.labels.clone().into_iter().flatten().map(Label::new).collect(),
         out_of_service,
         not_ready: conditions.any(|c| c.type_ == "Ready" && c.status != "True"),
         taints,
@@ -109,7 +120,11 @@ fn matches_term(term: &NodeSelectorTerm, name: &str, node: &ObservedNode) -> boo
 
 /// The value of a node's label.
 fn label_value<'a>(node: &'a ObservedNode, name: &'a str, key: &str) -> Option<&'a str> {
-    if mutant!(NodeNameComparedWithLabel) { Some(name) } else { node.labels.get(key).map(String::as_str) }
+    if mutant!(NodeNameComparedWithLabel) {
+        Some(name)
+    } else {
+        node.labels.iter().find(|label| label.0 == key).map(|label| label.1.as_str())
+    }
 }
 
 /// Whether a value meets one requirement. An unknown operator counts as met, so that no volume is given up because of it.
@@ -145,7 +160,7 @@ mod tests {
 
     fn nodes(nodes: &[(&str, &[(&str, &str)])]) -> BTreeMap<String, ObservedNode> {
         let labels = |pairs: &[(&str, &str)]| {
-            pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect::<BTreeMap<_, _>>()
+            pairs.iter().map(|(k, v)| Label::new(((*k).to_owned(), (*v).to_owned()))).collect::<Vec<_>>()
         };
         let fact = |pairs| ObservedNode { labels: labels(pairs), ..ObservedNode::default() };
         nodes.iter().map(|(name, pairs)| ((*name).to_owned(), fact(pairs))).collect()
@@ -250,6 +265,6 @@ mod tests {
             "spec": { "taints": [{ "key": OUT_OF_SERVICE_TAINT, "effect": "NoExecute", "value": "nodeshutdown" }] },
         }))
         .unwrap();
-        assert!(convert_all(&[node, Node::default()])["n"].out_of_service);
+        assert!(convert_node(&node).out_of_service);
     }
 }

@@ -1,6 +1,6 @@
 //! Finds a pod's zone, and whether it can be scheduled on a node that can use its volume. docs: operator-rules.md, rule 9.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Toleration};
@@ -14,6 +14,9 @@ use crate::model::names::LABEL_ZONE;
 use crate::model::observation::{FailureKind, Observed, ObservedNode, ObservedPod, Obstacle, ObstacleKind};
 use crate::plan::View;
 use crate::validate::Desired;
+
+/// The number of nodes in one response.
+const NODES_PER_PAGE: u32 = 250;
 
 /// Reads the zones of pods from their nodes, where Kubernetes has not copied the label: it does from 1.35 on.
 pub(super) async fn add_zones(ctx: &Context, pods: &mut BTreeMap<u32, ObservedPod>) -> Result<(), Error> {
@@ -71,7 +74,7 @@ async fn find_obstacle(
 
 /// Reads a node itself, since the cached list may be older than a cordon.
 async fn node_obstacle(ctx: &Context, name: &str, tolerations: &[Toleration]) -> Option<Obstacle> {
-    match Api::<Node>::all(ctx.client.clone()).get_opt(name).await {
+    match Api::<nodes::Node>::all(ctx.client.clone()).get_opt(name).await {
         Ok(node) => nodes::obstacle(name, &nodes::convert_node(&node?), tolerations),
         // An installation without permission to read nodes must still be able to restart pods.
         Err(error) if http_status(&error) == Some(403) => None,
@@ -110,11 +113,19 @@ pub(super) async fn list_nodes(
             return known;
         }
     }
-    let api: Api<Node> = Api::all(ctx.client.clone());
-    let read = match api.list(&ListParams::default()).await {
+    // When a zone fails, all clusters need the list at once. They share a listing that begins after they have asked.
+    let asked_at = ctx.now();
+    let mut last_start = ctx.node_listing.lock().await;
+    if *last_start > asked_at
+        && let Some(known) = ctx.cached_nodes()
+    {
+        return known;
+    }
+    let started_at = ctx.now();
+    let read = match read_all_nodes(ctx).await {
         // The operator itself runs on a node, so an empty list cannot be right.
-        Ok(list) if list.items.is_empty() => None,
-        Ok(list) => Some(Arc::new(nodes::convert_all(&list.items))),
+        Ok(list) if list.is_empty() => None,
+        Ok(list) => Some(Arc::new(list)),
         Err(e) => {
             if http_status(&e) != Some(403) {
                 tracing::debug!(error = %e, "nodes cannot be read");
@@ -123,5 +134,38 @@ pub(super) async fn list_nodes(
         }
     };
     ctx.cache_nodes(read.clone());
+    *last_start = started_at;
     read
+}
+
+/// Reads page by page, and keeps one copy of each label.
+async fn read_all_nodes(ctx: &Context) -> Result<BTreeMap<String, ObservedNode>, kube::Error> {
+    let (mut all, mut labels) = (BTreeMap::new(), BTreeSet::new());
+    let mut params = ListParams::default().limit(NODES_PER_PAGE);
+    loop {
+        let page = Api::<nodes::Node>::all(ctx.client.clone()).list(&params).await?;
+        for node in page.items {
+            let mut observed = nodes::convert_node(&node);
+            for label in &mut observed.labels {
+                match labels.get(&*label) {
+                    Some(known) => *label = Arc::clone(known),
+                    None => labels.extend([Arc::clone(label)]),
+                }
+            }
+            all.extend(node.metadata.name.map(|name| (name, observed)));
+        }
+        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+        if params.continue_token.is_none() {
+            return Ok(all);
+        }
+    }
+}
+
+/// The nodes on which these pods are. A reconcile keeps no others.
+pub(super) fn nodes_of(
+    pods: &BTreeMap<u32, ObservedPod>,
+    all: &BTreeMap<String, ObservedNode>,
+) -> BTreeMap<String, ObservedNode> {
+    let names = pods.values().filter_map(|pod| pod.node.as_ref());
+    names.filter_map(|name| Some((name.clone(), all.get(name)?.clone()))).collect()
 }

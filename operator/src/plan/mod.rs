@@ -29,6 +29,7 @@
 mod blocker;
 mod bootstrap;
 mod cause;
+pub mod changes;
 mod empty_disks;
 mod leadership;
 mod metadata;

@@ -76,7 +76,6 @@ impl View<'_> {
             | Step::SyncMetadata { .. }
             | Step::SetTiering { .. }
             | Step::ReturnLeadership { .. }
-            | Step::SetRetention { .. }
             | Step::ChangeSettings { .. }
             | Step::TransferLeader { .. }
             | Step::TakeLeadership { .. } => false,

@@ -1,6 +1,7 @@
 //! Updates the log's settings to match the spec, with an entry in the log. docs: operator-rules.md, rule 10.
 
 use crate::crd::OperationType;
+use crate::model::settings::Settings;
 use crate::validate::Part;
 
 use super::{Decision, Step, View};
@@ -14,18 +15,9 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     }
     // A sidecar that reports no settings cannot change any.
     let Some(now) = leader.settings else { return Decision::Idle };
-    let wanted = view.desired.settings;
-    // The rules come first: a lower default must not take entries that a new rule keeps.
-    let Some(policy) = &leader.policy else { return Decision::Idle };
-    if *policy != view.desired.policy {
-        let step = Step::SetRetention {
-            via,
-            cluster,
-            policy: view.desired.policy.clone(),
-            default: wanted.retention,
-        };
-        return Decision::step(step, OperationType::Configure, None);
-    }
+    // The retention has its own checks, in `changes`.
+    let Settings { retention, deduplication_window_ms, .. } = now.values;
+    let wanted = Settings { retention, deduplication_window_ms, ..view.desired.settings };
     if now.values == wanted || mutant!(SettingsNotUpdated) {
         return Decision::Idle;
     }

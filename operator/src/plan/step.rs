@@ -2,14 +2,13 @@
 
 use k8s_openapi::jiff::Timestamp;
 use strum::IntoStaticStr;
-use synod_types::retention::Policy;
 use uuid::Uuid;
 
 use super::blocker::Blocker;
 use crate::crd::{OperationType, RestoreMode};
 use crate::model::backup::{RestoreRequest, RestoreTarget};
 use crate::model::names::{ClusterId, MemberId};
-use crate::model::settings::{Retention, Settings, Tiering};
+use crate::model::settings::{Settings, Tiering};
 use crate::validate::Desired;
 
 /// The next action, and what to report about it.
@@ -157,17 +156,6 @@ pub enum Step {
     Promote(Change),
     /// Removes a member.
     RemoveMember(Change),
-    /// Replaces the retention rules and the default retention.
-    SetRetention {
-        /// Ordinal of the leader, which receives the request.
-        via: u32,
-        /// The cluster's id.
-        cluster: ClusterId,
-        /// The rules.
-        policy: Policy,
-        /// The default retention.
-        default: Retention,
-    },
     /// Changes the log's settings.
     ChangeSettings {
         /// Ordinal of the leader, which receives the request.
@@ -350,7 +338,7 @@ pub fn describe(desired: &Desired, step: &Step) -> String {
         Step::AddLearner(c) => format!("adds {} as a learner (member {})", pod(&c.ordinal), c.member),
         Step::Promote(c) => format!("promotes {} to a voter (member {})", pod(&c.ordinal), c.member),
         Step::RemoveMember(c) => format!("removes {} (member {})", pod(&c.ordinal), c.member),
-        Step::SetRetention { .. } => "sets the retention rules as in the spec".to_owned(),
+
         Step::ChangeSettings { version, settings, .. } => {
             let leases = if settings.leases { "on" } else { "off" };
             format!(

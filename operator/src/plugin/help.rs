@@ -8,7 +8,7 @@ use super::Arguments;
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Monitor and troubleshoot", &["status", "why", "members", "cluster-history", "ui", "report"]),
     ("Write and read", &["append", "tail", "consumers", "queue", "schedule", "lock", "table"]),
-    ("Administer", &["transfer-leader", "restart", "replace", "rotate-certificates", "grants"]),
+    ("Administer", &["plan", "transfer-leader", "restart", "replace", "rotate-certificates", "grants"]),
     ("Back up and recover", &["backup", "archives", "restore", "recover", "fork"]),
     ("Switch over and fail over", &["switchover", "promote", "resume"]),
     ("Generate manifests", &["convert", "inject"]),

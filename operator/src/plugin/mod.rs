@@ -9,6 +9,7 @@ mod convert;
 mod help;
 mod inject;
 mod kubectl;
+mod preview;
 mod recover;
 mod report;
 mod tables;
@@ -93,6 +94,11 @@ enum Command {
     ///
     /// It prints the address to open, and runs until Ctrl-C. Nothing is deployed.
     Ui(ui::Ui),
+    /// Say what applying a manifest would do, without changing anything
+    ///
+    /// It lists restarts, changes of the membership, entries that expire, and jobs that repeat or are skipped. The exit code is 0 if
+    /// nothing is at risk, 4 if a change could lose entries or repeat or skip jobs, and 1 if the manifest is rejected.
+    Plan(preview::Preview),
     /// Transfer leadership to another member
     TransferLeader(change::Transfer),
     /// Restart the pods one at a time, the leader last
@@ -351,6 +357,7 @@ pub fn run(arguments: &Arguments) -> Result<String, PluginError> {
         Command::Lock(command) => command.run("lock"),
         Command::Table(command) => command.run("table"),
         Command::Ui(ui) => ui.run(),
+        Command::Plan(preview) => preview.run(),
         Command::TransferLeader(transfer) => transfer.run(),
         Command::Restart(cluster) => change::restart(cluster),
         Command::Replace(replace) => replace.run(),

@@ -12,10 +12,11 @@ use crate::crd::Reason;
 const TROUBLESHOOTING_PAGE: &str = include_str!("../../../docs/guides/troubleshooting.md");
 
 /// The bad status of each condition and its effect, worst first.
-const PROBLEMS: [(&str, &str, &str); 8] = [
+const PROBLEMS: [(&str, &str, &str); 9] = [
     ("Available", "False", "It accepts no appends"),
     ("Stalled", "True", "The operator needs your help"),
     ("Ready", "False", "It is not as desired"),
+    ("ChangesPending", "True", "A change of its spec could do harm, and waits"),
     ("Degraded", "True", "Its fault tolerance is reduced"),
     ("BackupReady", "False", "Its backup does not protect it"),
     ("AccessReady", "False", "Remote access is not as specified"),

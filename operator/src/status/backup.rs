@@ -29,6 +29,13 @@ pub(super) fn leader_state<'a>(view: &View<'a>) -> Option<(u32, &'a BackupState)
     Some((ordinal, view.observed.backups.get(&ordinal)?.backup.as_ref()?))
 }
 
+/// The leader's report of a log that has taken over, while this one still accepts appends.
+pub(super) fn known_successor(view: &View<'_>) -> Option<String> {
+    let conflict = leader_state(view)?.1.conflict.as_ref()?;
+    let is_demoted = view.leader.is_some_and(|(_, leader)| leader.demoted);
+    (conflict.reason == Reason::SuccessorExists.as_str() && !is_demoted).then(|| conflict.message.clone())
+}
+
 /// Whether the leader has accepted the current backup file, and has archived this log there.
 pub(super) fn is_leader_archiving(view: &View<'_>) -> bool {
     leader_state(view).zip(view.desired.backup.as_ref()).is_some_and(|((_, state), policy)| {

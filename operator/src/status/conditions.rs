@@ -77,9 +77,7 @@ pub(super) fn set_all(
             condition_value(false, available.reason, available.message.clone())
         }
         (Some((reason, message)), _) => condition_value(false, *reason, message.clone()),
-        (None, _) => {
-            condition_value(true, Reason::AsDesired, "all members are as desired and have caught up")
-        }
+        (None, _) => super::changes::ready_condition(status.changes.as_ref()),
     };
     let mut all = [
         (ConditionType::Ready, ready),
@@ -97,6 +95,7 @@ pub(super) fn set_all(
         (ConditionType::AccessReady, super::access::access_condition(view, rejected.as_ref())),
         (ConditionType::BackupReady, super::backup::backup_condition(view, status)),
         (ConditionType::JobsReady, status.jobs.as_ref().map(|jobs| super::jobs::condition(jobs, generation))),
+        (ConditionType::ChangesPending, status.changes.as_ref().and_then(super::changes::condition)),
         (ConditionType::ZoneRedundant, super::zones::zone_condition(view)),
     ];
     status.conditions = all
@@ -353,6 +352,9 @@ fn stalled_condition(view: &View<'_>, plan: &Plan, rejected: Option<&Rejection>)
     }
     if let Some(blocker) = plan.blocker.as_ref().filter(|g| g.kind == BlockerKind::ForeignDisks) {
         return condition_value(true, Reason::ForeignDisks, blocker.message.clone());
+    }
+    if let Some(message) = super::backup::known_successor(view) {
+        return condition_value(true, Reason::SuccessorExists, message);
     }
     // A promotion needs no change of the spec, and neither does a later restore of the promoted log.
     let was_promoted =

@@ -5,6 +5,7 @@
 
 mod access;
 mod backup;
+mod changes;
 mod condition_value;
 mod conditions;
 mod history;
@@ -30,6 +31,7 @@ use crate::plan::Outcome;
 use crate::plan::{Operation, Plan, Step, View};
 use crate::validate::{Desired, Part};
 
+pub use changes::describe_change;
 pub use conditions::{contested_status, invalid_spec_status, restored_status, unreadable_status};
 
 /// Shortest time between two writes that change only positions, in seconds.

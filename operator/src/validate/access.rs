@@ -22,6 +22,8 @@ pub struct AccessRules {
     pub grants: Vec<ResolvedGrant>,
     /// The issuers other than the API server.
     pub issuers: Vec<Issuer>,
+    /// The public issuer of ServiceAccount tokens; `None` to ask the API server for their keys.
+    pub service_account_issuer: Option<String>,
     /// The namespaces of the granted ServiceAccounts.
     pub namespaces: BTreeSet<String>,
     /// The Service for clients outside Kubernetes.
@@ -149,6 +151,7 @@ pub(super) fn resolve(
         issuers,
         namespaces,
         external: access.external.clone(),
+        service_account_issuer: access.service_account_issuer.clone(),
         ca_rotation_delay_seconds: i64::try_from(delay_ms / 1_000).unwrap_or(i64::MAX),
     })
 }

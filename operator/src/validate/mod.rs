@@ -44,6 +44,8 @@ pub struct Desired {
     pub max_voters: u32,
     /// Image of the sidecar.
     pub image: String,
+    /// The installation's pull secrets, for pods whose template names none.
+    pub default_pull_secrets: Vec<String>,
     /// Size of each volume in bytes.
     pub storage_bytes: u64,
     /// Environment variables of the sidecars from `spec.sidecar`.
@@ -299,6 +301,7 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
         replace_after_ms,
         metadata,
         pvc_metadata,
+        default_pull_secrets: Vec::new(),
         has_orphaned_set: false,
         is_cached: false,
         errors,

@@ -49,7 +49,10 @@ impl Client {
     ) -> Result<(), E> {
         let ProjectOptions { position, consumer, retained_only, until } = options;
         let log_id = self.log_id().await?;
-        if position.as_ref().is_some_and(|position| position.log_id != log_id) {
+        if let Some(position) = &position
+            && position.log_id != log_id
+            && !self.continues(&position.log_id).await?
+        {
             let message = "the position belongs to another log: rebuild the projection";
             return Err(RequestError::local(Reason::OtherLog, message).into());
         }

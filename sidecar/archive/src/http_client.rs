@@ -102,6 +102,15 @@ impl HttpService for Connector {
             failure(if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request }, &error)
         })?;
         let (parts, mut body) = response.into_parts();
+        if parts.status.is_redirection()
+            && let Some(region) = parts.headers.get("x-amz-bucket-region")
+        {
+            // object_store reports a redirect without its headers.
+            let region: String = region.to_str().unwrap_or_default().chars().take(MAX_ERROR_CHARS).collect();
+            let advice =
+                io::Error::other(format!("the bucket is in the region {region}: set `region` to that"));
+            return Err(failure(HttpErrorKind::Decode, &advice));
+        }
         let mut bytes = Vec::new();
         while let Some(frame) = tokio::time::timeout(IDLE_TIMEOUT, body.frame()).await.map_err(timed_out)? {
             let frame = frame.map_err(|error| failure(HttpErrorKind::Interrupted, &error))?;

@@ -49,6 +49,7 @@ mod summary;
 mod tail;
 mod takeover;
 mod target;
+mod termination;
 mod upload;
 mod verify;
 
@@ -72,5 +73,6 @@ pub use summary::{Lineage, Summary, format_time};
 pub use tail::{Tail, read_tail};
 pub use takeover::{Mode, Order, Readiness, SOURCE_TIMEOUT, Takeover, TakeoverStatus};
 pub use target::Target;
+pub use termination::Termination;
 pub use upload::{Source, Uploader, check_remote_copy};
 pub use verify::{Report, SCRUB_ROUNDS, scrub, verify};

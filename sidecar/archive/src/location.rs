@@ -178,10 +178,12 @@ impl Location {
         // Callers retry, and report the error meanwhile.
         let retry =
             RetryConfig { max_retries: 2, retry_timeout: Duration::from_secs(10), ..RetryConfig::default() };
+        // Azure's workload identity supplies everything but the account, whose name alone is no credential.
+        let uses_environment =
+            secrets.credentials.keys().all(|name| scheme == "az" && name == "AZURE_STORAGE_ACCOUNT_NAME");
         macro_rules! builder {
             ($builder:ident) => {{
-                let base =
-                    if self.credentials_dir.is_some() { $builder::new() } else { $builder::from_env() };
+                let base = if uses_environment { $builder::from_env() } else { $builder::new() };
                 let credentials = secrets.credentials.iter();
                 let known =
                     credentials.filter_map(|(name, value)| Some((name.to_lowercase().parse().ok()?, value)));

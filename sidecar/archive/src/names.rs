@@ -30,6 +30,8 @@ pub enum Name {
     Stop(MemberId),
     /// The [`TakeoverMarker`](crate::TakeoverMarker) of the log with this id.
     Successor(ClusterId),
+    /// The [`Termination`](crate::Termination) of an archive that its log has left.
+    Termination,
     /// The last [`Verification`](crate::Verification).
     Verification,
 }
@@ -170,6 +172,7 @@ impl fmt::Display for Name {
             }
             Name::Successor(cluster) => write!(f, "successors/{cluster}"),
             Name::Stop(member) => write!(f, "stops/{member}"),
+            Name::Termination => f.write_str("termination"),
             Name::Verification => f.write_str("verification"),
         }
     }
@@ -230,6 +233,7 @@ impl Name {
             }),
             ["successors", ..] => Name::Successor(text.split_once('/')?.1.parse().ok()?),
             ["stops", member] => Name::Stop(member.parse().ok()?),
+            ["termination"] => Name::Termination,
             ["verification"] => Name::Verification,
             _ => return None,
         };

@@ -13,7 +13,7 @@ use crate::target::{Plan, Target};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use synod_log::history::{HistoryFile, LocalCopy, Manifest, Range};
-use synod_log::state_machine::{Checkpoints, Demotions, Effect};
+use synod_log::state_machine::{Checkpoints, DemotionPhase, Demotions, Effect, ProvenanceOperation};
 use synod_log::value::{
     Checkpoint, CheckpointOperation, DemotionOperation, HistoryOperation, Operation, Value,
 };
@@ -104,6 +104,8 @@ pub struct Restore<S> {
     pub(crate) is_resumable: bool,
     /// Whether the new log is a copy. It then has its source dismissed, and so never claims to succeed it.
     pub(crate) is_copy: bool,
+    /// The id of the new log, if it is known.
+    pub(crate) new_cluster: Option<synod_log::ClusterId>,
     /// Whether the last call of [`Restore::advance`] reached its target.
     has_reached: bool,
     /// The complete checkpoints in the sink.
@@ -134,6 +136,7 @@ impl<S: Sink> Restore<S> {
             is_resumed: replay.is_some(),
             is_resumable: replay.is_some(),
             is_copy: false,
+            new_cluster: None,
             has_reached: false,
             checkpoints: Vec::new(),
             destination: None,
@@ -544,6 +547,16 @@ impl<S: Sink> Restore<S> {
             let operations =
                 std::iter::once(DemotionOperation::Reset).chain(dismissal).map(Operation::Demotion);
             values.insert(0, Value::internal_batch(source.highest_ballot(), operations));
+        }
+        let switchover = source.demotions().current.filter(|demotion| {
+            demotion.phase == DemotionPhase::Committed && Some(demotion.successor) == self.new_cluster
+        });
+        if let Some(demotion) = switchover {
+            let operation = ProvenanceOperation::Continue {
+                source: self.archive.cluster(),
+                successor: demotion.successor,
+            };
+            values.push(Value::internal_batch(source.highest_ballot(), [Operation::Provenance(operation)]));
         }
         // Each recovery counts one, so a higher count takes several, which leave the members as they are.
         let members = source.configurations().latest().members.iter();

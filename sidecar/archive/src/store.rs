@@ -347,7 +347,7 @@ impl Archive {
             .into())
     }
 
-    async fn get_record<T>(
+    pub(crate) async fn get_record<T>(
         &self,
         name: Name,
         decode: fn(Bytes) -> std::result::Result<T, DecodeError>,

@@ -216,6 +216,7 @@ impl<S: Sink> Takeover<S> {
         report: &mut dyn FnMut(Progress),
     ) -> Result<Readiness> {
         (self.recoveries, self.restore.is_copy) = (None, order.mode == Mode::Copy);
+        self.restore.new_cluster = Some(order.new_cluster);
         self.restore.is_resumable |= order.mode == Mode::Standby;
         let keeps_tiering = self.restore.history.keeps_tiering;
         let open = &|| {
@@ -285,6 +286,7 @@ impl<S: Sink> Takeover<S> {
             report(progress);
         };
         self.restore.advance_tiered(resolved.target, open, &mut report).await?;
+        self.check_termination(&resolved).await?;
         let readiness = self.decide(&resolved)?;
         let end = self.restore.state().map(Prefix::of);
         if readiness == Readiness::Following && lists && self.persisted != end {
@@ -292,6 +294,19 @@ impl<S: Sink> Takeover<S> {
             self.persisted = end;
         }
         Ok(readiness)
+    }
+
+    /// An archive that its log has left is as silent as that of a lost log, but lacks all later entries.
+    async fn check_termination(&mut self, order: &Order) -> Result<()> {
+        let catalog = &self.restore.listing().catalog;
+        let Some(why) = self.restore.archive().explain_termination(catalog).await? else { return Ok(()) };
+        if order.mode == Mode::Copy || order.is_confirmed {
+            self.warnings.push(why);
+            return Ok(());
+        }
+        Err(Error::ConfirmationRequired(format!(
+            "{why}: correct the URL, or confirm that this restore leaves out the later entries"
+        )))
     }
 
     /// Counts the time since the previous listing as silence, if no log that may be in use has written since.

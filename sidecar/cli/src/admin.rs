@@ -38,6 +38,9 @@ pub(super) enum Command {
     Settings(ChangeSettings),
     /// Give a member that was removed, or that has never been active, a new identity.
     Renew(Renew),
+    /// For `kubectl synod plan`: compares the declarations on standard input with the log.
+    #[command(hide = true)]
+    CheckSpec(crate::admin_request::Options),
     /// Give up a history file that all members and the backup have lost. Its entries are gone permanently.
     ///
     /// Its tombstones are lost too: delete or erase again the streams that were not purged yet. Earlier entries stay, but
@@ -70,6 +73,17 @@ pub(super) struct Initialize {
     /// Let the leader serve reads under a lease, without a round trip to its peers.
     #[arg(long)]
     leases: bool,
+}
+
+/// Relays what the operator would ask, for the plugin, which has no certificate. Each message is a line of protobuf in hex.
+async fn check_spec(options: &crate::admin_request::Options) -> anyhow::Result<()> {
+    use prost::Message;
+    let input = hex::decode(std::io::read_to_string(std::io::stdin())?.trim())?;
+    let declarations = synod_proto::admin::v1::JobDeclarations::decode(&input[..])?;
+    let mut admin = options.member.admin()?;
+    let results = options.send(declarations, async |request| admin.check_jobs(request).await).await?;
+    let status = options.status().await?;
+    print_done([status.encode_to_vec(), results.encode_to_vec()].map(hex::encode).join("\n"))
 }
 
 fn parse_bootstrap_member(text: &str) -> Result<(u64, String), String> {
@@ -189,6 +203,7 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
         Command::Remove(options) => change_members(options, Kind::Remove).await,
         Command::TransferLeader(options) => transfer_leadership(options).await,
         Command::Settings(options) => show_or_change_settings(options).await,
+        Command::CheckSpec(options) => check_spec(&options).await,
         Command::Renew(options) => renew(options).await,
         Command::AbandonFile { name, data_dir } => abandon_file(name, &data_dir).await,
     }

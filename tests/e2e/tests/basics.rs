@@ -78,6 +78,9 @@ fn leases_are_enabled_on_a_running_log() {
     }
     let rules = json!([{"category": "order", "keep": "forever"}, {"types": ["mail"], "maxAge": "7d"}]);
     test.patch("paxos", "log", &json!({"spec": {"retention": {"rules": rules}}}));
+    let log = test.wait_condition("ChangesPending", "GracePeriod", "the rule for type mail");
+    let id = log["status"]["changes"]["pending"][0]["confirmation"].as_str().unwrap();
+    test.kubectl(&["annotate", "paxos", "log", &format!("synod.dev/confirm={id}")]);
     test.wait("the log to have the rules", 60, || {
         let shown = test.exec("log-0", "synod", &["synod", "retention", "show", "-o", "json"]);
         (serde_json::from_str::<serde_json::Value>(&shown).ok()?["rules"] == rules).then_some(())
@@ -218,7 +221,7 @@ fn declared_schedule_feeds_a_declared_queue() {
     let schedules =
         |zone| json!([{"name": "tick", "cron": "* * * * * *", "timeZone": zone, "entry": {"type": "tick"}}]);
     let spec = format!(
-        ", queues: [{{name: ticks, types: [tick], rate: 0.5}}], schedules: {}",
+        ", retention: {{gracePeriod: 1s}}, queues: [{{name: ticks, types: [tick], rate: 0.5}}], schedules: {}",
         schedules("Mars/Olympus")
     );
     test.apply_log("log", 1, &spec);

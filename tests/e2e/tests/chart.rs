@@ -36,6 +36,10 @@ fn non_default_values() -> BTreeMap<&'static str, Value> {
         ("tolerations", json!([{ "key": "system", "operator": "Exists" }])),
         ("affinity", json!({ "nodeAffinity": {} })),
         ("podAnnotations", json!({ "example.com/team": "storage" })),
+        ("podLabels", json!({ "team": "storage" })),
+        ("priorityClassName", json!("system-cluster-critical")),
+        ("extraEnv", json!([{ "name": "TZ", "value": "UTC" }])),
+        ("aggregateRoles", json!(false)),
         ("monitoring.scrape", json!(false)),
         ("monitoring.alerts", json!(false)),
         ("monitoring.dashboard", json!(false)),
@@ -97,6 +101,8 @@ fn each_value_of_the_schema_has_an_effect() {
     collect_leaf_paths(&serde_json::from_str(&schema).unwrap(), "", &mut known);
     // Helm gives these to every chart.
     known.remove("global");
+    // Only a parent chart reads it.
+    assert!(known.remove("enabled"));
     let others = non_default_values();
     assert_eq!(known, others.keys().map(ToString::to_string).collect(), "give each value another one here");
     let all = json!({ "monitoring": { "scrape": true, "alerts": true, "dashboard": true } });

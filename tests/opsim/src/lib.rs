@@ -13,6 +13,7 @@
 //! | [`operator`] | one operator process, and its watches |
 //! | [`invariants`] | what must always hold |
 //! | [`nemesis`] | injects faults and user actions |
+//! | [`manifests`] | a user who edits, reverts and applies old manifests, also across restores |
 //! | [`faults`] | the kinds of faults, and how often each took effect |
 //! | [`run`], [`sweep`] | one seed or scenario; many seeds |
 //!
@@ -22,6 +23,7 @@
 pub mod api;
 pub mod faults;
 pub mod invariants;
+pub mod manifests;
 pub mod members;
 pub mod nemesis;
 pub mod operator;

@@ -33,6 +33,15 @@ enum Command {
         /// The seed.
         seed: u64,
     },
+    /// Run seeds of edits, reverts and old manifests, until one does harm.
+    Manifests {
+        /// Run this many seeds.
+        #[arg(long, default_value_t = 100)]
+        seeds: u64,
+        /// The first seed.
+        #[arg(long, default_value_t = 1)]
+        first: u64,
+    },
     /// Activate each mutant in turn, and print a seed that kills it.
     Mutants {
         /// Try this many seeds with each.
@@ -67,6 +76,7 @@ fn main() -> anyhow::Result<()> {
     let mutant = arguments.mutant.as_deref().map(parse_mutant).transpose()?;
     match arguments.command {
         Command::Sweep(sweep) => sweep_seeds(&sweep, mutant),
+        Command::Manifests { seeds, first } => run_manifests(first, seeds, mutant),
         Command::Explain { seed } => explain_seed(seed, mutant),
         Command::Mutants { seeds, names } => print_mutant_kills(seeds, &names),
     }
@@ -147,4 +157,15 @@ fn explain_seed(seed: u64, mutant: Option<Mutant>) -> anyhow::Result<()> {
             Ok(())
         }
     }
+}
+
+fn run_manifests(first: u64, count: u64, mutant: Option<Mutant>) -> anyhow::Result<()> {
+    mutants::activate(mutant);
+    for seed in first..first.saturating_add(count) {
+        if let Err(violation) = synod_opsim::manifests::run(seed) {
+            bail!("seed {seed}: {violation}");
+        }
+    }
+    println!("{count} seeds, no violation");
+    Ok(())
 }

@@ -144,6 +144,8 @@ pub struct Log {
     pub settings: VersionedSettings,
     /// The retention rules.
     pub policy: Policy,
+    /// The queues and schedules.
+    pub jobs: Jobs,
     /// The leader.
     pub leader: Option<MemberId>,
     /// The leader's ballot.
@@ -164,6 +166,7 @@ impl Log {
             removed: Vec::new(),
             settings: genesis.settings(),
             policy: Policy::default(),
+            jobs: Jobs::default(),
             leader: None,
             ballot: 0,
             pending_until: 0,
@@ -200,8 +203,8 @@ pub struct Members {
     pub access_versions: BTreeMap<String, String>,
     /// The object store, and the restores in progress.
     pub backups: Backups,
-    /// The queues and schedules.
-    pub jobs: Jobs,
+    /// The source of each log that a restore or a recovery is creating.
+    sources: BTreeMap<ClusterId, ClusterId>,
     /// Pods that the operator cannot reach.
     pub unreachable: BTreeSet<String>,
     /// Time until a configuration is in force, in milliseconds.
@@ -341,6 +344,7 @@ impl Members {
     /// Advances the members by one second. `coin` decides who is elected.
     pub fn tick(&mut self, now: i64, coin: u64) {
         self.bootstrap(coin);
+        self.inherit_state();
         self.learn_chosen_entries();
         self.wake(now);
         let ids: Vec<ClusterId> = self.logs.keys().copied().collect();
@@ -350,6 +354,16 @@ impl Members {
             self.retire(now, id);
         }
         self.run_backups(now);
+    }
+
+    /// Gives restored and recovered logs the retention and the jobs of their sources.
+    fn inherit_state(&mut self) {
+        self.sources.retain(|new, source| {
+            let Some(source) = self.logs.get(source).cloned() else { return false };
+            let Some(log) = self.logs.get_mut(new) else { return true };
+            (log.settings, log.policy, log.jobs) = (source.settings, source.policy, source.jobs);
+            false
+        });
     }
 
     /// The disk of a member.

@@ -48,6 +48,16 @@ pub enum Call {
     },
 }
 
+impl Call {
+    /// Whether it reads the declarations or writes the operator's record. Such a request takes no simulated time.
+    pub(crate) fn is_of_review(&self) -> bool {
+        matches!(
+            self,
+            Call::Member { request: MemberRequest::CheckJobs(_) | MemberRequest::PutRecord(..), .. }
+        )
+    }
+}
+
 type PendingCalls = Arc<Mutex<VecDeque<Call>>>;
 
 /// The time and the ids, which the run determines.
@@ -165,6 +175,7 @@ impl Operator {
         let given = || Arc::new(SimulatedEnvironment { clock: Arc::clone(clock), queue: Arc::clone(&queue) });
         let settings = Settings {
             sidecar_image: "sidecar:1".into(),
+            pull_secrets: Vec::new(),
             cluster_domain: "cluster.local".into(),
             namespaces: Vec::new(),
             max_rollouts: 1,

@@ -267,7 +267,15 @@ impl Run {
                 .count_if(self.operators.iter().any(Operator::is_busy), Fault::ConcurrentReconciles);
             self.operators[i].begin(seen);
         }
-        match self.operators[i].resume().await {
+        let mut progress = self.operators[i].resume().await;
+        // These seeds declare no retention and no jobs, so no fault is spent on the review. `manifests` interrupts that.
+        while matches!(&progress, Progress::Calls(call) if call.is_of_review())
+            && let Progress::Calls(call) = progress
+        {
+            self.perform(i, call, false);
+            progress = self.operators[i].resume().await;
+        }
+        match progress {
             Progress::Calls(call) => self.call(i, call),
             Progress::Ends(pause, why) => {
                 if let Some(why) = why {

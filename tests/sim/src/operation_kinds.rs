@@ -20,6 +20,7 @@ pub const EXEMPT: &[(&str, &str)] = &[
     ("operation.demotion.reset", "only a restore writes it"),
     ("operation.history.reset_tiering", "only a restore writes it"),
     ("operation.checkpoint.replace", "only a restore writes it"),
+    ("operation.provenance", "only the operator and a restore write it"),
     ("operation.test_only", "no client can request it"),
     ("outcome.too_many_locks", "the smallest share has 163 rows"),
 ];
@@ -59,7 +60,8 @@ tables! {
         Operation::History(..) => "history",
         Operation::Granted(..) => "granted",
         Operation::ForceTrim(..) => "force_trim",
-        Operation::TestOnly => "test_only",
+        Operation::Provenance(..) => "provenance",
+Operation::TestOnly => "test_only",
         Operation::Session(SessionOperation::Open) => "session.open",
         Operation::Session(SessionOperation::OpenAs { .. }) => "session.open_as",
         Operation::Session(SessionOperation::Close { .. }) => "session.close",

@@ -65,6 +65,7 @@ fn access_changes() -> Vec<(&'static str, Change)> {
                 json!({ "grants": [{ "name": "a", "allow": ["read"], "serviceAccounts": [{ "name": "a" }] }] }),
             );
         }),
+        ("access.serviceAccountIssuer", |s| set_access(s, json!({ "serviceAccountIssuer": "https://a" }))),
         ("access.issuers", |s| set_access(s, json!({ "issuers": [{ "name": "a", "issuer": "https://a" }] }))),
         ("access.external.type", |s| {
             set_access(s, json!({ "external": { "type": "NodePort", "dnsNames": ["a"] } }))
@@ -195,7 +196,15 @@ fn pipeline_output(change: impl FnOnce(&mut PaxosClusterSpec)) -> String {
     let mut restoring = Fixture::restoring(RestorePhase::Pending);
     restoring.desired = f.desired.clone();
     let request = f.desired.restore.as_ref().and_then(|_| restoring.next_plan().step);
-    format!("{set} {around:?} {:?} {request:?}", f.plan())
+    let log = synod_proto::admin::v1::JobDeclarationResults {
+        record: Some(Default::default()),
+        ..Default::default()
+    };
+    let cluster = PaxosCluster::new("demo", PaxosClusterSpec::default());
+    let review =
+        crate::plan::changes::review(&cluster, &f.desired, &f.observed.reports[&0], &log, f.observed.now)
+            .unwrap();
+    format!("{set} {around:?} {:?} {request:?} {review:?}", f.plan())
 }
 
 #[test]

@@ -16,6 +16,7 @@ use crate::error::Error;
 use crate::model::rejection::Rejection;
 use crate::observe::installation;
 use crate::observe::read;
+use crate::plan::changes::with_limits_in_force;
 use crate::status;
 use crate::validate::{Desired, validate};
 
@@ -54,7 +55,11 @@ pub(crate) async fn load(
         return Ok(ControlFlow::Break(Some(MAX_BACKOFF)));
     }
     let stop = |reason, message| reject(ctx, &api, &cluster, Rejection { reason, message });
-    let desired = match validate(&cluster, &ctx.settings.sidecar_image, &ctx.settings.cluster_domain) {
+    let desired = match validate(
+        &with_limits_in_force(&cluster),
+        &ctx.settings.sidecar_image,
+        &ctx.settings.cluster_domain,
+    ) {
         Ok(desired) => desired,
         Err(invalid) => return stop(Reason::InvalidSpec, invalid.to_string()).await,
     };
@@ -68,7 +73,11 @@ pub(crate) async fn load(
             Err(error) => return Err(report_read_error(ctx, &api, &cluster, error).await),
         },
     };
-    let desired = Desired { is_cached: cached.is_some(), ..cluster_objects.resolve(desired) };
+    let desired = Desired {
+        is_cached: cached.is_some(),
+        default_pull_secrets: ctx.settings.pull_secrets.clone(),
+        ..cluster_objects.resolve(desired)
+    };
     Ok(ControlFlow::Continue(Input { api, cluster, desired, cluster_objects, change_count }))
 }
 

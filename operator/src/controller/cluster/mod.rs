@@ -18,7 +18,7 @@ use tracing::debug;
 
 use crate::apply::{self, finalizer};
 use crate::context::Context;
-use crate::crd::Reason;
+use crate::crd::{PaxosClusterStatus, Reason};
 use crate::error::Error;
 use crate::members::Access;
 use crate::model::observation::Observed;
@@ -29,7 +29,8 @@ use crate::validate::Desired;
 
 use input::Input;
 use publish::{
-    is_status_write_due, publish_condition_events, publish_restore_warnings, publish_step, write_status,
+    is_status_write_due, publish_changes, publish_condition_events, publish_step, publish_warnings,
+    write_status,
 };
 pub use requeue::requeue_after;
 pub(super) use watches::run;
@@ -67,6 +68,9 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
 
     // Observe.
     let mut observation = observe(ctx, &cluster, &desired, cluster_objects.clone()).await;
+    if apply::demotion::enforce(ctx, &cluster, &desired, &observation).await {
+        return reread();
+    }
     add_durations(ctx, &desired, &mut observation.observed);
     observation.add_backups(ctx, &desired).await;
 
@@ -86,9 +90,10 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
     if is_cached && matches!(result, Err(Error::Changed { .. })) {
         return reread();
     }
-    if apply::jobs::synchronize(ctx, &desired, &mut observation).await.is_err() {
+    let Ok(changes) = apply::changes::synchronize(ctx, &cluster, &desired, &mut observation).await else {
         return reread();
-    }
+    };
+    publish_changes(ctx, &cluster, &changes).await;
     let outcome = result.as_ref().cloned().unwrap_or(Outcome::Nothing);
     observation.observed.awaits_rollout_slot = ctx.awaits_rollout_slot(&desired.name.uid);
     observation.observed.publication = ctx.publication(&desired.name.uid);
@@ -100,13 +105,13 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
         return reread();
     }
     let is_ready = status.conditions.iter().any(|c| c.type_ == "Ready" && c.status == "True");
-    let pending = [Reason::GrantsPending, Reason::BackupPending, Reason::JobsPending].map(Reason::as_str);
-    let is_settled = is_ready && !status.conditions.iter().any(|c| pending.contains(&c.reason.as_str()));
+    // The next review marks the confirmations of these changes as used.
+    let is_settled = is_ready && changes.is_empty() && !is_loading(&status);
     // A failed reconcile still reports what the cluster waits for, but has not confirmed that it is Ready.
     let mut written = None;
     if result.is_ok() || !is_ready {
         publish_condition_events(ctx, &cluster, &status).await;
-        publish_restore_warnings(ctx, &cluster, &status).await;
+        publish_warnings(ctx, &cluster, &status).await;
         written = write_status(ctx, &api, &cluster, status).await?;
     }
     result?;
@@ -128,6 +133,12 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
     let delay =
         requeue::delay_after_success(ctx, &desired, &observation.observed, &plan, &outcome, is_settled);
     Ok(Some(poll::start(ctx, desired, &observation, change_count, delay)))
+}
+
+/// Whether the members are about to load a part of the spec.
+fn is_loading(status: &PaxosClusterStatus) -> bool {
+    let pending = [Reason::GrantsPending, Reason::BackupPending, Reason::JobsPending].map(Reason::as_str);
+    status.conditions.iter().any(|c| pending.contains(&c.reason.as_str()))
 }
 
 /// Whether a cluster releases its rollout slot: it is stable, or it waits for its user.

@@ -152,12 +152,24 @@ pub(crate) async fn publish_condition_events(
     }
 }
 
-/// Sends an Event for each new warning of the restore.
-pub(crate) async fn publish_restore_warnings(
-    ctx: &Context,
-    cluster: &PaxosCluster,
-    new: &PaxosClusterStatus,
-) {
+/// Reports each change of the retention, a queue or a schedule.
+pub(crate) async fn publish_changes(ctx: &Context, cluster: &PaxosCluster, changes: &[String]) {
+    for message in changes {
+        info!("{message}");
+        publish_event(ctx, cluster, EventType::Normal, "ChangeApplied", message, message).await;
+    }
+}
+
+/// Sends an Event for each change that begins to wait, and for each new warning of the restore.
+pub(crate) async fn publish_warnings(ctx: &Context, cluster: &PaxosCluster, new: &PaxosClusterStatus) {
+    let waiting = status_of(cluster).changes.unwrap_or_default().pending;
+    for change in
+        new.changes.iter().flat_map(|changes| &changes.pending).filter(|change| !waiting.contains(change))
+    {
+        let note = status::describe_change(change);
+        let action = change.confirmation.as_ref().unwrap_or(&note);
+        publish_event(ctx, cluster, EventType::Warning, "ChangePending", action, &note).await;
+    }
     let Some(restore) = &new.restore else { return };
     let known = status_of(cluster).restore.map(|old| old.warnings).unwrap_or_default();
     for warning in restore.warnings.iter().filter(|warning| !known.contains(warning)) {

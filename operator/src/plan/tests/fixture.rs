@@ -452,7 +452,7 @@ fn step_summary(step: &Step) -> String {
         Step::RemoveMember(c) => format!("remove {}", c.ordinal),
         Step::SetTiering { .. } => "tiering".into(),
         Step::ReturnLeadership { to, .. } => format!("return to {to}"),
-        Step::SetRetention { .. } => "retention".into(),
+
         Step::ChangeSettings { .. } => "settings".into(),
         Step::TransferLeader { from, to, .. } => format!("transfer {from}->{to}"),
         Step::TakeLeadership { ordinal, .. } => format!("lead {ordinal}"),

@@ -80,7 +80,7 @@ fn settings_change_in_one_request_to_the_leader() {
     let mut f = Fixture::formed(3);
     f.set_leader(1);
     let wanted = &mut f.desired.settings;
-    (wanted.leases, wanted.retention.entries, wanted.heartbeat_ms) = (true, Some(1_000), 50);
+    (wanted.leases, wanted.heartbeat_ms) = (true, 50);
     let plan = f.next_plan();
     let Some(Step::ChangeSettings { via, version, settings, .. }) = plan.step else { panic!("{plan:?}") };
     assert_eq!((via, version, settings), (1, 1, f.desired.settings));

@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::member::{Member, Phase};
 use super::watch::{describe_position, has_log};
 use super::{elements, reject, text};
-use crate::model::names::ANNOTATION_FORCE_TAKEOVER;
+use crate::model::names::{ANNOTATION_FORCE_TAKEOVER, ANNOTATION_SUCCESSOR};
 use crate::plugin::{Cluster, ClusterArgs, PluginError, RESOURCE};
 
 #[derive(Debug, Args)]
@@ -45,9 +45,17 @@ impl Promote {
                 "{name} is not a standby, and waits for no source: there is nothing to promote"
             ));
         }
-        let source = self.find_source(&object);
+        let found = self.find_source(&object);
+        let source = found
+            .as_ref()
+            .filter(|found| found.has_leader)
+            .and_then(|found| Member::find(&found.cluster).ok());
+        let source = source.filter(|member| object["status"]["restore"]["sourceClusterId"] == member.log);
         if !has_log(&object) {
-            eprint!("{}", describe_risks(&object, source.as_ref().map(|source| &source.cluster)));
+            eprint!(
+                "{}",
+                describe_risks(&object, source.as_ref().map(|source| &source.cluster), found.is_some())
+            );
             if object["status"]["restore"]["reason"] == "Superseded" {
                 eprintln!(
                     "warning: the source has handed over to another log. If that one exists, it is not stopped, and {name} lacks its entries"
@@ -64,12 +72,13 @@ impl Promote {
         }
         let promoted = cluster.watch(has_log)?;
         source.iter().for_each(|source| demote(source, &promoted["status"]["restore"]));
+        found.iter().for_each(|found| record_successor(&found.cluster, &promoted["status"]["restore"]));
         cluster.revert_restore_from(&promoted)?;
         cluster.watch_restore(self.args.output)
     }
 
-    /// A member of the very log that `object` restores, if that log has a leader and can be reached.
-    fn find_source(&self, object: &Value) -> Option<Member> {
+    /// The PaxosCluster of the very log that `object` restores, if it can be read.
+    fn find_source(&self, object: &Value) -> Option<Source> {
         let restore = &object["status"]["restore"];
         // The directory of the archives ends in NAMESPACE/NAME.
         let mut path = text(&restore["source"]).rsplit('/');
@@ -78,10 +87,28 @@ impl Promote {
         let found = kubectl
             .find(RESOURCE, &name)
             .inspect_err(|error| eprintln!("warning: cannot look for the source: {error}"));
-        found.ok()??["status"].get("leader")?;
-        Member::find(&Cluster { name, kubectl })
-            .ok()
-            .filter(|member| restore["sourceClusterId"] == member.log)
+        let status = found.ok()??["status"].take();
+        let source = Source { cluster: Cluster { name, kubectl }, has_leader: status["leader"].is_string() };
+        (status["clusterId"] == restore["sourceClusterId"]).then_some(source)
+    }
+}
+
+/// The PaxosCluster whose log is replaced.
+struct Source {
+    cluster: Cluster,
+    has_leader: bool,
+}
+
+/// Has the source's operator demote it as soon as it has a leader.
+fn record_successor(source: &Cluster, restore: &Value) {
+    let index = restore["progress"]["index"].as_u64().unwrap_or(0);
+    let takeover =
+        format!("{}/{}/{index}", text(&restore["sourceClusterId"]), text(&restore["newClusterId"]));
+    if let Err(error) = source.annotate(ANNOTATION_SUCCESSOR, &takeover) {
+        eprintln!(
+            "warning: cannot annotate {} with {ANNOTATION_SUCCESSOR}={takeover}: {error}",
+            source.label()
+        );
     }
 }
 
@@ -129,7 +156,7 @@ fn demote(source: &Member, restore: &Value) {
 }
 
 /// What a promotion may lose, whether it stops the source, and what the new log will lack.
-fn describe_risks(object: &Value, reachable_source: Option<&Cluster>) -> String {
+fn describe_risks(object: &Value, reachable_source: Option<&Cluster>, has_source_object: bool) -> String {
     let (name, spec, restore) =
         (text(&object["metadata"]["name"]), &object["spec"], &object["status"]["restore"]);
     let mut lines = vec![format!(
@@ -149,6 +176,7 @@ fn describe_risks(object: &Value, reachable_source: Option<&Cluster>) -> String 
         from["encryption"].is_object() || from["url"].is_null() && spec["backup"]["encryption"].is_object();
     lines.push(match reachable_source {
         Some(source) => format!("The source {} runs, and will be demoted. `kubectl synod switchover` would be sure to lose nothing.", source.name),
+        None if has_source_object => "The source is not reachable. Its operator will demote it when it returns.".into(),
         None if is_encrypted => "The source is not reachable. If it runs, it accepts appends until it finds the marker in its archive.".into(),
         None => "warning: the source is not reachable, and will NOT be stopped, because its archive is not encrypted. If it runs, \
                  both logs accept appends."
@@ -173,7 +201,7 @@ mod tests {
 
     #[test]
     fn risks_say_whether_the_source_stops_and_what_the_result_lacks() {
-        let risks = |spec: &Value| describe_risks(&json!({ "spec": spec }), None);
+        let risks = |spec: &Value| describe_risks(&json!({ "spec": spec }), None, false);
         let bare = risks(&json!({ "restoreFrom": { "url": "s3://b" } }));
         assert!(
             ["NOT be stopped", "no backup", "no grants"].iter().all(|part| bare.contains(part)),

@@ -141,7 +141,12 @@ impl Restore {
         if !self.with_application {
             remove_application(&mut spec);
             // It would trim a copy that was restored to be looked at.
-            spec.retain(|field, _| field != "retention" || self.standby);
+            if let Some(retention) =
+                spec.get_mut("retention").and_then(Value::as_object_mut).filter(|_| !self.standby)
+            {
+                retention.retain(|field, _| ["gracePeriod", "deduplicationWindow"].contains(&field.as_str()));
+            }
+            spec.retain(|field, value| field != "retention" || *value != json!({}));
         }
         // The original's DNS names and load balancer are only for a successor.
         if let Some(access) = spec.get_mut("access").and_then(Value::as_object_mut).filter(|_| !self.standby)

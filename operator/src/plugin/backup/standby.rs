@@ -95,6 +95,15 @@ impl Standby {
             );
             spec["access"] = replacement(&object["spec"]["access"], &access);
         }
+        // These are not copied: a GitOps controller would put the old values back, which would then count as a deliberate edit.
+        for field in ["retention", "queues", "schedules"] {
+            if object["spec"][field] != source["spec"][field] {
+                eprintln!(
+                    "warning: spec.{field} of {name} differs from the source's. What could lose entries or jobs will wait for a \
+                     confirmation: update the manifest of {name}"
+                );
+            }
+        }
         self.cluster.patch(&json!({ "spec": spec }))?;
         self.cluster.watch(|object| is_following(object) && self.is_pod_current().unwrap_or(false)).map(drop)
     }

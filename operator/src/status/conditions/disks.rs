@@ -10,7 +10,7 @@ use crate::status::backup::hold_advice;
 type Finding = Option<(Reason, String)>;
 
 /// Advice for a disk without free space.
-const EXPAND_ADVICE: &str = "raise spec.storage.size, or let the log be trimmed (spec.retention)";
+const EXPAND_ADVICE: &str = "raise spec.storage.size, or let the log be trimmed (spec.retention), and confirm that to skip its grace period";
 /// Advice for a disk that something other than the log has filled.
 const FREE_SPACE_ADVICE: &str = "raise spec.storage.size, or delete the other files on the volumes";
 

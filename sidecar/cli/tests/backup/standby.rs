@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::common::append_numbers;
+use synod_client::{Position, ProjectOptions, Query, Reason, RequestError};
 use synod_proto::admin::v1::restore_request::Until;
 use synod_proto::admin::v1::{
     ArchiveLocation, CancelRestoreRequest, InspectArchiveRequest, Lineage, RestoreMode, RestorePhase,
@@ -41,6 +42,67 @@ async fn demote(source: &Member, action: &str, standby: &RestoreRequest) {
     let successor = uuid::Uuid::from_slice(&standby.new_cluster_id).unwrap().to_string();
     run_json(&["demotion", action, "--successor", &successor, "--data-dir", text(&source.data_dir)]);
     flush(source).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn clients_learn_of_a_switchover_and_keep_their_positions() {
+    let bucket = tempfile::tempdir().unwrap();
+    let url = text(bucket.path());
+    let source = start(1, &settings(url)).await;
+    let target = Cluster::start_with(1, |member| prepare(member, &settings(url))).await;
+    let (client, standby) = (source.members[0].client(), &target.members[0]);
+    append_numbers(&client, 2).await;
+    let queue = crate::streams::create_queue(&client, Default::default()).await;
+    let mut subscription = client.subscribe_with(3_u64, Default::default()).await.unwrap();
+    let following = request(url, RestoreMode::Standby);
+    for action in ["prepare", "commit"] {
+        demote(&source.members[0], action, &following).await;
+    }
+    reach(standby, &following, RestorePhase::Done, 0).await;
+    standby.ready().await;
+    assert_eq!(queue.claim(1, TIMEOUT).await.unwrap_err().reason, Reason::LogMoved);
+    assert_eq!(subscription.recv().await.unwrap_err().reason, Reason::LogMoved);
+
+    let former = source.cluster_id.to_string();
+    let append =
+        |member: &Member| command(&["append", "--socket", text(&member.socket), "--log-id", &former, "next"]);
+    assert!(append(standby).status.success());
+    let position = Some(Position { log_id: former.clone(), index: 1 });
+    let options = ProjectOptions { position, until: synod_client::Until::Tail, ..Default::default() };
+    let mut indexes = Vec::new();
+    let apply = |entries: Vec<synod_client::Entry>, _| {
+        indexes.extend(entries.iter().map(|entry| entry.index));
+        std::future::ready(Ok::<_, RequestError>(()))
+    };
+    standby.client().project(Query::all(), options, apply).await.unwrap();
+    assert_eq!(indexes, [2, 3]);
+
+    // A restore may lack entries.
+    flush(standby).await;
+    assert!(stderr(&append(&restore(url, &[]).await.members[0])).contains("OTHER_LOG"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_takeover_from_an_archive_that_the_log_has_left_asks_first() {
+    let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let source = start(1, &settings(text(old.path()))).await;
+    let (member, target) = (&source.members[0], Cluster::start_uninitialized(1).await);
+    append_numbers(&member.client(), 1).await;
+    flush(member).await;
+    configure(member, &settings(text(new.path())));
+    let takeover = request(text(old.path()), RestoreMode::Takeover);
+    let problem = reach(&target.members[0], &takeover, RestorePhase::Blocked, 0).await.problem.unwrap();
+    assert!(
+        problem.reason == "ConfirmationRequired" && problem.message.contains(text(new.path())),
+        "{problem:?}"
+    );
+
+    // The move is reverted.
+    append_numbers(&member.client(), 1).await;
+    configure(member, &settings(text(old.path())));
+    reach(&target.members[0], &takeover, RestorePhase::WaitingForSource, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -214,6 +214,12 @@ fn zones() {
 
 #[test]
 #[ignore = "suite: interop"]
+fn gitops() {
+    works("docs/guides/gitops.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
 fn sharding() {
     works("docs/guides/sharding.md");
 }

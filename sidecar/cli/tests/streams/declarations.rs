@@ -2,8 +2,8 @@
 
 use super::*;
 use synod_client::wire::channel;
-use synod_proto::admin::v1::JobDeclarations;
 use synod_proto::admin::v1::admin_client::AdminClient;
+use synod_proto::admin::v1::{JobDeclarations, PutSpecRecordRequest, QueueStart, SpecRecord};
 use synod_proto::v1;
 
 fn schedule(name: &str, cron: &str) -> v1::PutScheduleRequest {
@@ -32,6 +32,7 @@ async fn declarations_converge_and_keep_jobs() {
             .map(|name| v1::CreateQueueRequest { name: name.into(), config: config.clone(), after: None })
             .into(),
         schedules: vec![schedule("invalid", "61 * * * *"), schedule("yearly", "@yearly")],
+        ..Default::default()
     };
     let before = admin.check_jobs(jobs.clone()).await.unwrap().into_inner();
     assert!(before.queues.iter().chain(&before.schedules).all(|result| !result.is_current));
@@ -51,4 +52,52 @@ async fn declarations_converge_and_keep_jobs() {
     assert!(client.schedules(Consistency::Linearizable).await.unwrap().is_empty());
     let status = queue.get(Consistency::Linearizable).await.unwrap();
     assert_eq!((status.backlog, status.max_leased, status.max_in_flight), (1, 0, 2_000));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_replaces_another_only_if_it_gets_exactly_the_unfinished_jobs() {
+    let cluster = Cluster::start_formed(1).await;
+    let client = connect(&cluster.members[0]);
+    let mut admin = AdminClient::new(channel(&cluster.members[0].data_dir.join("admin.sock")).unwrap());
+    let old = create_queue(&client, QueueOptions::default()).await;
+    add_jobs(&client, &["first", "second", "third"]).await;
+    let (first, second) = (claim_one(&old).await, claim_one(&old).await);
+    old.ack(&[&second]).await.unwrap();
+    old.release(&[&first]).await.unwrap();
+
+    let items = vec![v1::QueryItem { types: vec!["job".into()], tags: Vec::new() }];
+    let config = Some(v1::QueueConfig { query: Some(v1::Query { items }), ..Default::default() });
+    let start = QueueStart { source: "jobs".into(), replaces_source: true, confirmed: false };
+    let jobs = JobDeclarations {
+        cluster_id: cluster.cluster_id.as_bytes().to_vec().into(),
+        queues: vec![v1::CreateQueueRequest { name: "new".into(), config, after: None }],
+        starts: [("new".into(), start)].into(),
+        ..Default::default()
+    };
+    let preview = admin.check_jobs(jobs.clone()).await.unwrap().into_inner().previews["new"];
+    assert_eq!(
+        (preview.matching, preview.jobs, preview.is_exact),
+        (3, 3, false),
+        "the second job would repeat"
+    );
+    assert!(!admin.apply_jobs(jobs.clone()).await.unwrap().into_inner().queues[0].is_current);
+
+    old.ack(&[&claim_one(&old).await]).await.unwrap();
+    assert!(admin.apply_jobs(jobs).await.unwrap().into_inner().queues[0].is_current);
+    assert_eq!(claim_one(&client.queue("new")).await.entry.index, 3);
+    assert!(old.claim(1, Duration::ZERO).await.unwrap().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_spec_record_is_replaced_only_by_its_next_version() {
+    let cluster = Cluster::start_formed(1).await;
+    let mut admin = AdminClient::new(channel(&cluster.members[0].data_dir.join("admin.sock")).unwrap());
+    for (version, data, is_accepted) in
+        [(1, "a", true), (1, "a", true), (1, "b", false), (3, "b", false), (2, "b", true)]
+    {
+        let record = Some(SpecRecord { version, data: data.into() });
+        let request =
+            PutSpecRecordRequest { cluster_id: cluster.cluster_id.as_bytes().to_vec().into(), record };
+        assert_eq!(admin.put_spec_record(request).await.is_ok(), is_accepted, "{version} {data}");
+    }
 }

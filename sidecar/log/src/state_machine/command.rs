@@ -13,6 +13,7 @@ use super::grants::{GrantOperation, Share};
 use super::history::HistoryOperation;
 use super::locks::{LockAction, LockOperation};
 use super::outcome::{ApplyError, CommandError, Origin, Reply};
+use super::provenance::ProvenanceOperation;
 use super::queues::{LogEnd, QueueAction, QueueOperation};
 use super::schedules::{ScheduleAction, ScheduleOperation};
 use super::sessions::SessionOperation;
@@ -87,6 +88,8 @@ pub enum Operation {
     Clock(ClockOperation),
     /// Changes the retention rules or the history files.
     History(Box<HistoryOperation>),
+    /// Records a switchover, or what the spec owns.
+    Provenance(ProvenanceOperation),
     /// Does nothing, and needs [`Settings::TEST_FORMAT_LEVEL`]. No client can request it, and a release cannot decode it.
     TestOnly,
 }
@@ -185,6 +188,7 @@ impl Operation {
             Operation::Schedule(operation) => operation.size(),
             Operation::Consumer(operation) => operation.name().len(),
             Operation::Grants(operation) => operation.size(),
+            Operation::Provenance(operation) => operation.size(),
             Operation::History(operation) => operation.size(),
             _ => 0,
         }
@@ -198,6 +202,7 @@ impl Operation {
             Operation::Granted(_, operation) => operation.level(),
             Operation::Append(_)
             | Operation::Grants(_)
+            | Operation::Provenance(_)
             | Operation::FencedAppend { .. }
             | Operation::ChangeSettings { .. }
             | Operation::Checkpoint(_)
@@ -223,6 +228,7 @@ impl Operation {
             | Operation::Checkpoint(_)
             | Operation::Granted(..)
             | Operation::Grants(_)
+            | Operation::Provenance(_)
             | Operation::Lock(_)
             | Operation::Schedule(_)
             | Operation::Queue(_) => true,
@@ -292,6 +298,7 @@ impl Operation {
             }
             Operation::Grants(operation) => Ok(state.change_grants(operation)),
             Operation::TestOnly => Ok(Reply::Done),
+            Operation::Provenance(operation) => Ok(state.provenance.apply(operation)),
             Operation::Clock(operation) => {
                 state.change_clock(operation);
                 Ok(Reply::Done)
@@ -341,6 +348,7 @@ impl Operation {
             | Operation::TestOnly
             | Operation::Demotion(_)
             | Operation::Grants(_)
+            | Operation::Provenance(_)
             | Operation::Clock(_)
             | Operation::Archive(_) => Ok(()),
         }
@@ -376,6 +384,7 @@ impl Operation {
                 operation.write(w);
             }
             Operation::Grants(operation) => operation.write(w),
+            Operation::Provenance(operation) => operation.write(w),
             Operation::History(operation) => operation.write(w),
             Operation::Clock(operation) => operation.write(w),
             Operation::TestOnly => w.u8(TEST_ONLY),
@@ -398,7 +407,7 @@ impl Operation {
         }
     }
 
-    /// Each machine takes the tags of its new operations from its range. Tags from 184 on are free for new machines.
+    /// Each machine takes the tags of its new operations from its range. Tags from 198 on are free for new machines.
     fn read_tagged(tag: u8, r: &mut Reader) -> Result<Operation, DecodeError> {
         Ok(match tag {
             APPEND => Operation::Append(Append::read(r)?),
@@ -418,6 +427,7 @@ impl Operation {
             tag @ 96..112 => HistoryOperation::read(tag, r)?.into(),
             tag @ 160..176 => Operation::Lock(Box::new(LockOperation::read(tag, r)?)),
             tag @ 176..184 => Operation::Schedule(Box::new(ScheduleOperation::read(tag, r)?)),
+            tag @ 194..198 => Operation::Provenance(ProvenanceOperation::read(tag, r)?),
             tag @ 128..136 => Operation::Clock(ClockOperation::read(tag, r)?),
             tag => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
         })

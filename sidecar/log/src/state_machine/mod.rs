@@ -20,6 +20,7 @@
 //! | `archive` | the trim hold | [`ArchiveOperation`](value::ArchiveOperation) |
 //! | `demotion` | whether the log accepts writes | [`DemotionOperation`](value::DemotionOperation) |
 //! | [`grants`], `holds` | how long each grant may hold back retention | [`GrantOperation`](value::GrantOperation) |
+//! | `provenance` | the logs that this one continues, and the operator's record | [`ProvenanceOperation`] |
 //! | `leaders` | leaderships and fencing epochs | [`Value::LeaderStart`] |
 //! | `overhead` | what retention does not count | every slot |
 //! | `chain` | the hash chain | every slot |
@@ -52,6 +53,7 @@ mod outcome;
 mod overhead;
 mod parts;
 mod preconditions;
+mod provenance;
 pub mod queues;
 pub mod schedules;
 pub mod sessions;
@@ -73,6 +75,7 @@ pub use leaders::Leaders;
 pub use outcome::{ApplyError, CommandOutcome, Reply};
 pub use overhead::Overhead;
 pub use parts::MutableParts;
+pub use provenance::{Provenance, ProvenanceOperation, SpecRecord, Succession};
 pub use trimming::Trimming;
 
 use crate::arithmetic::log_time_after;
@@ -136,6 +139,7 @@ pub struct SystemState {
     archive: Option<ArchiveHold>,
     demotions: Demotions,
     hold_limits: HoldLimits,
+    provenance: Provenance,
     chain: Chain,
 }
 
@@ -245,6 +249,7 @@ impl SystemState {
             archive: None,
             demotions: Demotions::default(),
             hold_limits: HoldLimits::default(),
+            provenance: Provenance::default(),
             chain: Chain::default(),
         }
     }
@@ -485,6 +490,7 @@ impl SystemState {
         let mut w =
             Writer::with_capacity(512 + self.leaders.as_slice().len() * 24 + self.sessions.rows() * 96);
         let fits_v0_2 = self.hasher == TermHasher::Unkeyed
+            && self.provenance.is_empty()
             && self.overhead.is_none()
             && self.deletion_shares.pending().next().is_none();
         w.u8(if fits_v0_2 { v0_2::STATE_VERSION } else { VERSION });
@@ -517,6 +523,7 @@ impl SystemState {
         self.timeline.write(&mut w);
         self.history.write(&mut w);
         if !fits_v0_2 {
+            self.provenance.write(&mut w);
             self.hasher.write(&mut w);
             self.overhead.write(&mut w);
             self.deletion_shares.write(&mut w);
@@ -565,6 +572,7 @@ impl SystemState {
             schedules: Schedules::read(&mut r)?,
             timeline: Timeline::read(&mut r)?,
             history: History::read(&mut r)?,
+            provenance: if is_v0_2 { Provenance::default() } else { Provenance::read(&mut r)? },
             hasher: if is_v0_2 { TermHasher::Unkeyed } else { Stored::read(&mut r)? },
             overhead: if is_v0_2 { None } else { Stored::read(&mut r)? },
             deletion_shares: if is_v0_2 { DeletionShares::default() } else { Stored::read(&mut r)? },

@@ -3,6 +3,7 @@
 use super::grants::HoldLimits;
 use super::history::{DeletionShares, History};
 use super::locks::Locks;
+use super::provenance::Provenance;
 use super::queues::Queues;
 use super::schedules::Schedules;
 use super::sessions::Sessions;
@@ -162,6 +163,11 @@ impl SystemState {
     /// Whether the log accepts writes, and which log takes over if not.
     pub fn demotions(&self) -> &Demotions {
         &self.demotions
+    }
+
+    /// The logs that this one continues, and the operator's record.
+    pub fn provenance(&self) -> &Provenance {
+        &self.provenance
     }
 
     /// How long grants may hold back retention.

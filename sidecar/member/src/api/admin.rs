@@ -31,9 +31,10 @@ use synod_proto::admin::v1::{
     ChangeSettingsResponse, InitializeRequest, InitializeResponse, JobDeclarationResults, JobDeclarations,
     JoinRequest, JoinResponse, ListGrantsRequest, ListGrantsResponse, PlanRecoveryRequest,
     PlanRecoveryResponse, PlanRetentionRequest, PlanRetentionResponse, PrepareStopRequest,
-    PrepareStopResponse, PurgeRequest, PurgeResponse, RecoverRequest, RecoverResponse, ReleaseGrantRequest,
-    ReleaseGrantResponse, RenewRequest, RenewResponse, SetRetentionRequest, SetRetentionResponse,
-    SetTieringRequest, SetTieringResponse, TransferLeaderRequest, TransferLeaderResponse,
+    PrepareStopResponse, PurgeRequest, PurgeResponse, PutSpecRecordRequest, PutSpecRecordResponse,
+    RecoverRequest, RecoverResponse, ReleaseGrantRequest, ReleaseGrantResponse, RenewRequest, RenewResponse,
+    SetRetentionRequest, SetRetentionResponse, SetTieringRequest, SetTieringResponse, TransferLeaderRequest,
+    TransferLeaderResponse,
 };
 use synod_proto::v1::{HistoryRequest, HistoryResponse, Reason, StatusRequest, StatusResponse};
 use tokio::sync::{mpsc, oneshot};
@@ -261,6 +262,16 @@ impl Admin for AdminService {
         request: Request<JobDeclarations>,
     ) -> Result<Response<JobDeclarationResults>, Status> {
         self.declare_jobs(request, Mode::Apply).await
+    }
+
+    async fn put_spec_record(
+        &self,
+        request: Request<PutSpecRecordRequest>,
+    ) -> Result<Response<PutSpecRecordResponse>, Status> {
+        let (context, request) = split_request(request);
+        retention::ensure_cluster(&self.shared, parse_cluster_id(&request.cluster_id)?).await?;
+        self.clients.put_spec_record(&context, request.record.unwrap_or_default()).await?;
+        Ok(Response::new(PutSpecRecordResponse {}))
     }
 
     async fn set_tiering(

@@ -82,6 +82,7 @@ audit!(Admin {
             |r| format!("enabled {}, local bytes {:?}", r.enabled, r.local_bytes);
         apply_jobs(JobDeclarations) -> JobDeclarationResults = "ApplyJobs",
             |r| format!("{} queues, {} schedules", r.queues.len(), r.schedules.len());
+        put_spec_record(PutSpecRecordRequest) -> PutSpecRecordResponse = "PutSpecRecord", |r| log_id(&r.cluster_id);
         purge(PurgeRequest) -> PurgeResponse = "Purge", |_| String::new();
         abandon_file(AbandonFileRequest) -> AbandonFileResponse = "AbandonFile", |r| r.name.clone();
         release_grant(ReleaseGrantRequest) -> ReleaseGrantResponse = "ReleaseGrant", |r| r.name.clone();

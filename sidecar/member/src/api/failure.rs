@@ -65,6 +65,18 @@ pub(super) fn ensure_writable(shared: &Shared) -> Result<()> {
     demotion.map_or(Ok(()), |demotion| Err(state_error(&ApplyError::Demoted(demotion)).into()))
 }
 
+/// Fails if another log has taken over. For subscribers and workers, which retry after `DEMOTED` without a limit.
+pub(super) fn ensure_not_moved(shared: &Shared) -> Result<()> {
+    use synod_log::state_machine::DemotionPhase;
+    let Some(demotion) = shared.handle().summary().demotion else { return Ok(()) };
+    let advice = match demotion.phase {
+        DemotionPhase::Prepared => return Ok(()),
+        DemotionPhase::Committed => "It has every entry, so keep your positions",
+        DemotionPhase::Forced => "It may lack the newest entries, so your positions are not valid there",
+    };
+    Err(rejected(Reason::LogMoved, format!("{demotion}: connect to that log. {advice}")).into())
+}
+
 /// The status for what a listener rejects before the service sees it, in the same form as the service's errors.
 pub fn rejection_status(why: SocketRejection) -> Status {
     let busy = rejected(Reason::Backpressure, why).retry_after(BACKPRESSURE_RETRY_HINT);

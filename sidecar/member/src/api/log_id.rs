@@ -7,6 +7,7 @@ use super::failure::{self, Result};
 use crate::replica::shared::Shared;
 use std::sync::Arc;
 use synod_paxos::ClusterId;
+use synod_paxos::types::MemberState;
 use synod_proto::v1::{Failure, Reason};
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 
@@ -32,8 +33,13 @@ pub(super) fn check(shared: &Shared, wanted: &str) -> Result<()> {
     let invalid = |_| {
         failure::rejected(Reason::Invalid, format!("{wanted:?} is not a log id; this member's is {actual}"))
     };
-    if wanted.parse::<ClusterId>().map_err(invalid)? == actual {
+    let wanted = wanted.parse::<ClusterId>().map_err(invalid)?;
+    if wanted == actual || continues(shared, wanted) {
         return Ok(());
+    }
+    // A new member learns of the switchovers only as it catches up.
+    if shared.handle().summary().state == MemberState::Joining {
+        return Err(no_log_failure(shared));
     }
     let message = format!(
         "the request is for log {wanted}, but this member has log {actual}: the log was restored or created again, so \
@@ -42,28 +48,46 @@ pub(super) fn check(shared: &Shared, wanted: &str) -> Result<()> {
     Err(Box::new(failure::rejected(Reason::OtherLog, message)))
 }
 
+/// Whether this member's log has taken over from `former` by switchovers, and so has each of its entries at the same index.
+fn continues(shared: &Shared, former: ClusterId) -> bool {
+    let Some(actual) = shared.cluster().filter(|actual| *actual != former) else { return false };
+    shared.handle().summary().succession.continues(former, actual)
+}
+
 /// Adds the log id to every response of a service, and rejects requests for another log.
 #[derive(Clone, Debug)]
-pub(super) struct LogHeader(Option<Arc<Shared>>);
+pub(super) struct LogHeader {
+    shared: Option<Arc<Shared>>,
+    /// The id in the request, if it is that of a predecessor.
+    predecessor: Option<ClusterId>,
+}
 
 impl LogHeader {
     pub(super) fn new(shared: Arc<Shared>) -> LogHeader {
-        LogHeader(Some(shared))
+        LogHeader { shared: Some(shared), predecessor: None }
+    }
+
+    /// A client that names a predecessor gets that id back. It would take any other for a sign that its request had failed.
+    pub(super) fn for_request(&self, request: &HeaderMap) -> LogHeader {
+        let wanted = request.get(HEADER).and_then(|id| id.to_str().ok()?.parse().ok());
+        let predecessor =
+            wanted.filter(|id| self.shared.as_ref().is_some_and(|shared| continues(shared, *id)));
+        LogHeader { shared: self.shared.clone(), predecessor }
     }
 
     #[cfg(test)]
     pub(super) fn none() -> LogHeader {
-        LogHeader(None)
+        LogHeader { shared: None, predecessor: None }
     }
 
     /// The error for a request that demands another log.
     pub(super) fn rejection(&self, request: &HeaderMap) -> Option<Failure> {
         let wanted = String::from_utf8_lossy(request.get(HEADER)?.as_bytes());
-        check(self.0.as_ref()?, &wanted).err().map(|failure| *failure)
+        check(self.shared.as_ref()?, &wanted).err().map(|failure| *failure)
     }
 
     pub(super) fn add_to_response(&self, response: &mut HeaderMap) {
-        let id = self.0.as_deref().and_then(log_id);
+        let id = self.predecessor.map(|id| id.to_string()).or_else(|| log_id(self.shared.as_ref()?));
         if let Some(value) = id.and_then(|id| HeaderValue::try_from(id).ok()) {
             response.insert(HEADER, value);
         }

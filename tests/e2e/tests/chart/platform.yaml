@@ -8,7 +8,6 @@ metadata:
   labels:
     app.kubernetes.io/name: synod-operator
     app.kubernetes.io/instance: synod
-
 ---
 # Source: synod/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -68,7 +67,6 @@ rules:
     resources: [leases]
     resourceNames: [synod-operator]
     verbs: [get]
-
 ---
 # Source: synod/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -82,7 +80,6 @@ rules:
   - apiGroups: [""]
     resources: [nodes, persistentvolumes]
     verbs: [get, list, watch]
-
 ---
 # Source: synod/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -100,7 +97,6 @@ subjects:
   - kind: ServiceAccount
     name: synod-operator
     namespace: synod-system
-
 ---
 # Source: synod/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -118,7 +114,6 @@ subjects:
   - kind: ServiceAccount
     name: synod-operator
     namespace: synod-system
-
 ---
 # Source: synod/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -137,7 +132,6 @@ rules:
     resources: [leases]
     resourceNames: [synod-operator]
     verbs: [get, update]
-
 ---
 # Source: synod/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -209,6 +203,8 @@ spec:
               value: "1"
             - name: SYNOD_LOG
               value: "info"
+            - name: SYNOD_PULL_SECRETS
+              value: "registry"
           ports:
             - name: http
               containerPort: 8080
@@ -285,6 +281,8 @@ spec:
           value: "1"
         - name: SYNOD_LOG
           value: "info"
+        - name: SYNOD_PULL_SECRETS
+          value: "registry"
       resources:
         limits:
           memory: 256Mi

@@ -9,7 +9,7 @@ use synod_operator::crd::{
 use synod_operator::members::MemberError;
 use synod_operator::model::backup::{
     ArchiveListing, ArchiveLocation, ArchiveSummary, BackupProblem, BackupReport, BackupState,
-    RestoreRequest, RestoreState, RestoreTarget, TrimHold,
+    ForcedTakeover, RestoreRequest, RestoreState, RestoreTarget, TrimHold,
 };
 use synod_operator::model::names::ClusterId;
 use synod_operator::model::observation::MemberState;
@@ -49,6 +49,15 @@ pub struct Backups {
 }
 
 impl Backups {
+    pub(super) fn demote(&mut self, takeover: &ForcedTakeover) {
+        let (successor, index) = (takeover.successor.to_string(), takeover.index.cast_signed());
+        self.demotions.entry(takeover.source).or_insert(Demotion {
+            phase: DemotionPhase::Forced,
+            successor,
+            index,
+        });
+    }
+
     fn own_directory(&self) -> Option<String> {
         let location = &self.file["backup"]["location"];
         Some(format!("{}/{}", location["url"].as_str()?, location["name"].as_str()?))
@@ -217,6 +226,7 @@ impl Members {
             }
             if state.phase == RestorePhase::Done {
                 self.become_only_member(now, &uid, request.cluster, source_settings());
+                self.sources.extend(state.source.map(|source| (request.cluster, source)));
                 let superseded = state.source.filter(|_| request.mode != RestoreMode::Copy);
                 self.backups.markers.extend(superseded.map(|source| (source, request.clone())));
             }

@@ -5,9 +5,9 @@ use synod_operator::model::names::{ClusterId, MemberId};
 use synod_operator::model::observation::{
     Ballot, Config, ConfigMember, DiskSpace, MemberState, Peer, Removed, Report, Trust,
 };
-use synod_operator::model::settings::VersionedSettings;
+use synod_operator::model::settings::{RetentionSettings, VersionedSettings};
 use synod_operator::plan::Change;
-use synod_proto::admin::v1::PlanRecoveryResponse;
+use synod_proto::admin::v1::{PlanRecoveryResponse, SpecRecord};
 use tonic::Code;
 
 use super::{Chosen, Disk, Genesis, Log, Members, RemovedMember, known_config};
@@ -40,13 +40,7 @@ impl Members {
                 self.change(now, &uid, "AddLearner", change, |log| add(log, change.member, name))?;
             }
             MemberRequest::Promote(change) => {
-                let (_, volume) = self.follower(change.member)?;
-                let end = self.logs.get(&change.cluster).map_or(0, |l| l.end);
-                let behind = self.disks.get(&volume).is_none_or(|d| end - d.position.min(end) > 3);
-                let cut = !self.is_serving(change.member);
-                if behind || cut {
-                    return Err(rejected("Promote", Code::FailedPrecondition, "it has not caught up"));
-                }
+                self.require_caught_up(change)?;
                 self.change(now, &uid, "Promote", change, |log| promote(log, change.member))?;
             }
             MemberRequest::Remove(change) => {
@@ -60,18 +54,19 @@ impl Members {
                 }
                 log.settings = VersionedSettings { version: version + 1, values: *settings };
             }
-            MemberRequest::SetRetention { cluster, policy, default } => {
-                self.require_leader(&uid, *cluster, "SetRetention")?;
-                let Some(log) = self.logs.get_mut(cluster) else { return Ok(MemberResponse::Done) };
-                (log.policy, log.settings.values.retention) = (policy.clone(), *default);
-                log.settings.version += 1;
-            }
+            MemberRequest::SetRetention(_, retention) => set_retention(self.led_log(&uid)?, retention),
+            MemberRequest::PutRecord(_, record) => put_record(self.led_log(&uid)?, record)?,
+            MemberRequest::Demote(takeover) => self.backups.demote(takeover),
             MemberRequest::SetTiering(cluster, tiering) => {
                 self.require_leader(&uid, *cluster, "SetTiering")?;
                 self.backups.tiers.entry(*cluster).or_default().settings = *tiering;
             }
-            MemberRequest::CheckJobs(jobs) => return Ok(MemberResponse::Jobs(self.jobs.check(jobs))),
-            MemberRequest::ApplyJobs(jobs) => return Ok(MemberResponse::Jobs(self.jobs.apply(jobs))),
+            MemberRequest::CheckJobs(jobs) => {
+                return Ok(MemberResponse::Jobs(self.led_log(&uid)?.jobs.check(jobs)));
+            }
+            MemberRequest::ApplyJobs(jobs) => {
+                return Ok(MemberResponse::Jobs(self.led_log(&uid)?.jobs.apply(jobs)));
+            }
             MemberRequest::Transfer { cluster, to } => self.transfer(&uid, *cluster, *to)?,
             MemberRequest::Renew(member, left) => self.renew(now, &uid, *member, *left)?,
             MemberRequest::PlanRecovery { cluster, survivors } => {
@@ -88,6 +83,25 @@ impl Members {
         Ok(MemberResponse::Done)
     }
 
+    fn require_caught_up(&self, change: &Change) -> Result<(), MemberError> {
+        let (_, volume) = self.follower(change.member)?;
+        let end = self.logs.get(&change.cluster).map_or(0, |l| l.end);
+        let behind = self.disks.get(&volume).is_none_or(|d| end - d.position.min(end) > 3);
+        if behind || !self.is_serving(change.member) {
+            return Err(rejected("Promote", Code::FailedPrecondition, "it has not caught up"));
+        }
+        Ok(())
+    }
+
+    /// The log of a member, if it has a leader to which the member can forward a request.
+    fn led_log(&mut self, uid: &str) -> Result<&mut Log, MemberError> {
+        let own = self.disks.get(&self.processes[uid].volume).and_then(Disk::log);
+        let led = own
+            .filter(|id| self.leader_process(*id).is_some_and(|(leader, _)| self.can_connect(uid, leader)));
+        led.and_then(|id| self.logs.get_mut(&id))
+            .ok_or_else(|| rejected("Admin", Code::Unavailable, "nobody leads"))
+    }
+
     fn plan_recovery(&self, cluster: ClusterId, survivors: &[MemberId]) -> MemberResponse {
         let voters = self.logs.get(&cluster).map(Log::voters).unwrap_or_default();
         MemberResponse::Recovery(Box::new(PlanRecoveryResponse {
@@ -102,6 +116,7 @@ impl Members {
         let old =
             self.processes.get(uid).and_then(|process| self.disks.get(&process.volume)?.genesis.clone());
         if let Some(old) = old {
+            self.sources.insert(cluster, old.cluster);
             self.become_only_member(now, uid, cluster, old.settings);
         }
     }
@@ -303,6 +318,21 @@ impl Members {
 
 fn rejected(call: &'static str, code: Code, message: impl Into<String>) -> MemberError {
     MemberError::Rejected { rpc: call, code, message: message.into() }
+}
+
+fn set_retention(log: &mut Log, retention: &RetentionSettings) {
+    log.policy = retention.policy.clone();
+    log.settings.values.retention = retention.default;
+    log.settings.values.deduplication_window_ms = retention.deduplication_window_ms;
+    log.settings.version += 1;
+}
+
+fn put_record(log: &mut Log, record: &SpecRecord) -> Result<(), MemberError> {
+    if record.version != log.jobs.record.version + 1 {
+        return Err(rejected("PutSpecRecord", Code::InvalidArgument, "the version moved"));
+    }
+    log.jobs.record = record.clone();
+    Ok(())
 }
 
 fn push_config(log: &mut Log, change: impl FnOnce(&mut Config)) {

@@ -173,6 +173,7 @@ impl Scenario {
                     })),
                 );
             }
+            call if call.is_of_review() => self.run.perform(0, call, false),
             call => self.run.call(0, call),
         }
         let scale = size(self).filter(|size| Some(*size) != size_before).map(|size| format!("scale {size}"));
@@ -318,6 +319,12 @@ impl Scenario {
         self.members.processes[&self.pod_uid(ordinal)].member
     }
 
+    /// The queues and schedules of the log.
+    pub fn jobs(&mut self) -> &mut crate::members::Jobs {
+        let log = self.log().and_then(|id| self.members.logs.get_mut(&id));
+        &mut log.unwrap_or_else(|| panic!("the cluster has no log")).jobs
+    }
+
     /// The voters of the log.
     pub fn voters(&self) -> Vec<MemberId> {
         self.log().into_iter().flat_map(|id| self.members.logs[&id].voters()).collect()
@@ -354,6 +361,7 @@ fn member_step(world: &World, pod: &str, request: &MemberRequest) -> Option<Stri
         MemberRequest::Status
         | MemberRequest::PlanRecovery { .. }
         | MemberRequest::CheckJobs(_)
+        | MemberRequest::PutRecord(..)
         | MemberRequest::BackupStatus
         | MemberRequest::ListArchives(_) => return None,
         MemberRequest::Restore(_) => format!("restore {at}"),
@@ -363,7 +371,8 @@ fn member_step(world: &World, pod: &str, request: &MemberRequest) -> Option<Stri
         MemberRequest::AddLearner(change, _) => format!("add {}", change.ordinal),
         MemberRequest::Promote(change) => format!("promote {}", change.ordinal),
         MemberRequest::Remove(change) => format!("remove {}", change.ordinal),
-        MemberRequest::SetRetention { .. } => "retention".into(),
+        MemberRequest::Demote(_) => "demote".into(),
+        MemberRequest::SetRetention(..) => "retention".into(),
         MemberRequest::ApplyJobs(_) => "jobs".into(),
         MemberRequest::SetTiering(..) => "tiering".into(),
         MemberRequest::ChangeSettings { .. } => "settings".into(),

@@ -77,7 +77,9 @@ fn status_follows_the_archive_without_writing_for_each_upload() {
     assert_eq!(s.condition("BackupReady").0, "Unknown");
     assert!(s.status()["backup"]["lastIndex"].as_u64().unwrap() > end, "the positions stay");
     s.apply(json!({ "replicas": 3, "backup": null }));
-    assert!(!s.status().to_string().to_lowercase().contains("backup"), "{}", s.status());
+    // The limit stays, because the archive does.
+let status = s.status().to_string().replace("backup.keep", "");
+assert!(!status.to_lowercase().contains("backup"), "{status}");
 }
 
 #[test]
@@ -237,7 +239,7 @@ fn conflict_is_a_condition_and_a_warning() {
         s.run_for(12);
         assert_eq!(s.condition("BackupReady"), ("False", reason));
         assert!(s.warnings.last().unwrap().contains(&format!("{reason}: two logs")), "{:?}", s.warnings);
-        s.assert_ready();
+        assert_eq!(s.condition("Ready").0 == "True", reason == "ArchiveForked");
     }
 }
 

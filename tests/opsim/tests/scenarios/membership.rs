@@ -45,18 +45,21 @@ fn removed_queue_is_kept_and_removed_schedule_is_deleted() {
     s.apply(
         json!({ "paused": true, "queues": [{ "name": "mail", "maxLeased": 3 }], "schedules": schedules }),
     );
-    assert_eq!((s.condition("JobsReady"), s.members.jobs.queues.len()), (("False", "JobsPending"), 0));
+    assert_eq!((s.jobs().queues.len(), s.condition("JobsReady")), (0, ("False", "JobsPending")));
     s.apply(json!({ "paused": false }));
     assert_eq!(s.condition("JobsReady"), ("True", "AsDesired"));
-    assert_eq!(s.members.jobs.queues["mail"].max_leased, Some(3));
-    s.members.jobs.schedules.clear();
+    assert_eq!(s.jobs().queues["mail"].config.max_leased, Some(3));
+    s.jobs().schedules.clear();
     s.settle();
-    assert_eq!(s.members.jobs.schedules["nightly"].cron, "@daily", "a client's change is reverted");
+    assert_eq!(s.jobs().schedules["nightly"].cron, "@daily", "a client's change is reverted");
 
     s.apply(json!({ "queues": null, "schedules": null }));
-    assert_eq!((s.members.jobs.queues.len(), s.members.jobs.schedules.len()), (1, 0));
+    assert_eq!((s.jobs().schedules.len(), s.condition("JobsReady")), (1, ("True", "GracePeriod")));
+    s.skip(3_600);
+    s.settle();
+    assert_eq!((s.jobs().queues.len(), s.jobs().schedules.len()), (1, 0));
     s.assert_message("JobsReady", "queue mail: it is no longer in the spec");
-    s.members.jobs.queues.clear();
+    s.jobs().queues.clear();
     s.settle();
     assert!(s.status()["jobs"].is_null());
     assert_eq!(s.steps, ["jobs"], "no pod restarts");

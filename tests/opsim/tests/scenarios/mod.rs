@@ -5,6 +5,7 @@ mod adoption;
 mod backup;
 mod budget;
 mod certificates;
+mod changes;
 mod deletion;
 mod membership;
 mod nodes;

@@ -98,7 +98,10 @@ async fn declared_schedule_outlives_the_grant_that_put_it_first() {
     let cluster_id = lab.secured.cluster.cluster_id.as_bytes().to_vec().into();
     let mut admin =
         AdminClient::new(synod_client::wire::channel(&member.data_dir.join("admin.sock")).unwrap());
-    admin.apply_jobs(JobDeclarations { cluster_id, queues: Vec::new(), schedules: vec![put] }).await.unwrap();
+    admin
+        .apply_jobs(JobDeclarations { cluster_id, schedules: vec![put], ..Default::default() })
+        .await
+        .unwrap();
     lab.secured.set_grants(&[grant("b", &ALLOW)]).await;
     await_tick(&connect(member), "a/x").await;
 }

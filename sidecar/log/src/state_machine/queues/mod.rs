@@ -66,6 +66,11 @@ impl Queues {
         &self.by_name
     }
 
+    /// The queue that a local client would create now, for counting its jobs.
+    pub fn preview(&self, config: QueueConfig, after: Index) -> Queue {
+        Queue::new(self.last_token + 1, None, config, after)
+    }
+
     /// The log time at which the next lease, delay or wait for a rate limit ends.
     pub fn next_due(&self) -> Option<Duration> {
         let ends = |queue: &Queue| [queue.jobs.next_deadline().map(|(due, _)| due), queue.throttle.until];

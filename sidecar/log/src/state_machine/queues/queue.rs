@@ -158,7 +158,7 @@ impl Queue {
     }
 
     /// The index up to which workers have nothing left to do.
-    pub(crate) fn finished_through(&self) -> Index {
+    pub fn finished_through(&self) -> Index {
         let scanned = self.min_cursor().index;
         match self.jobs.rows().keys().next() {
             Some(oldest) => scanned.min(oldest.previous()),

@@ -149,9 +149,10 @@ where
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
         let is_append = request.uri().path().ends_with("Log/Append");
         let deadline = deadline::hard_deadline(request.headers());
-        let rejected = self.log.rejection(request.headers());
+        let log = self.log.for_request(request.headers());
+        let rejected = log.rejection(request.headers());
         let inner = rejected.is_none().then(|| self.service.call(request));
-        ResponseFuture::new(inner, rejected, self.log.clone(), deadline, is_append)
+        ResponseFuture::new(inner, rejected, log, deadline, is_append)
     }
 }
 

@@ -84,7 +84,7 @@ fn is_streaming(request: &Parts) -> bool {
 }
 
 async fn serve(State(service): State<Arc<Service>>, request: Request) -> Response<Body> {
-    let log = LogHeader::new(service.shared.clone());
+    let log = LogHeader::new(service.shared.clone()).for_request(request.headers());
     let mut response = dispatch(&service, &log, request).await.unwrap_or_else(Problem::into_response);
     log.add_to_response(response.headers_mut());
     response

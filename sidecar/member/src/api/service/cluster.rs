@@ -158,7 +158,10 @@ impl Service {
             consumers: limits::CONSUMERS as u64,
             checkpoints: limits::CHECKPOINTS as u64,
         };
+        let succession =
+            self.shared.cluster().map(|log| summary.succession.valid_in(log)).unwrap_or_default();
         Ok(ServerInfoResponse {
+            succession: succession.iter().map(ToString::to_string).collect(),
             version: convert::VERSION.to_owned(),
             features: FEATURES.map(str::to_owned).into(),
             limits: Some(limits),

@@ -6,7 +6,11 @@ use super::{RequestContext, Service, schedules};
 use crate::api::convert;
 use crate::api::failure::{self, Result};
 use synod_log::state_machine::queues::QueueConfig;
-use synod_proto::admin::v1::{DeclarationResult, JobDeclarationResults, JobDeclarations};
+use synod_log::state_machine::{ProvenanceOperation, SpecRecord, SystemState};
+use synod_log::value::Operation;
+use synod_proto::admin::v1::{
+    self as wire, DeclarationResult, ExistingQueue, JobDeclarationResults, JobDeclarations, QueueStart,
+};
 use synod_proto::v1::{CreateQueueRequest, DeleteScheduleRequest, PutScheduleRequest, UpdateQueueRequest};
 
 /// What happens to a declaration that differs from the log.
@@ -34,7 +38,41 @@ fn result(name: String, comparison: Result<Comparison>) -> Option<DeclarationRes
     }
 }
 
+/// What the log has, whether or not it is declared.
+fn inventory(state: &SystemState) -> JobDeclarationResults {
+    let SpecRecord { version, data } = state.provenance().record.clone();
+    let queues = state.queues().all().iter().map(|(name, queue)| {
+        (
+            name.clone(),
+            ExistingQueue { query: config::to_proto(queue.config.clone()).query, paused: queue.is_paused },
+        )
+    });
+    JobDeclarationResults {
+        record: Some(wire::SpecRecord { version, data }),
+        existing_queues: queues.collect(),
+        existing_schedules: state.schedules().all().keys().cloned().collect(),
+        ..JobDeclarationResults::default()
+    }
+}
+
 impl Service {
+    pub(in crate::api) async fn put_spec_record(
+        &self,
+        context: &RequestContext,
+        wire::SpecRecord { version, data }: wire::SpecRecord,
+    ) -> Result<()> {
+        if data.len() > SpecRecord::MAX_BYTES {
+            return Err(failure::invalid("the record has more than 512 KiB"));
+        }
+        let (handle, record) = (self.shared.handle(), SpecRecord { version, data });
+        let operation = Operation::Provenance(ProvenanceOperation::PutRecord(record.clone()));
+        handle.propose_and_wait(operation, Some(context.deadline)).await?;
+        if handle.inspect(move |state| state.provenance().record == record).await? != Some(true) {
+            return Err(failure::invalid("another request has replaced the record: read it again"));
+        }
+        Ok(())
+    }
+
     pub(in crate::api) async fn declare_jobs(
         &self,
         context: &RequestContext,
@@ -42,10 +80,20 @@ impl Service {
         mode: Mode,
     ) -> Result<JobDeclarationResults> {
         consistency::read_point(&self.shared, None, context.deadline).await?;
-        let mut results = JobDeclarationResults::default();
+        let mut results = self.shared.handle().inspect(inventory).await?.ok_or_else(failure::stopping)?;
         // Queues first, so that retention cannot take a tick before its queue exists.
         for queue in jobs.queues {
-            results.queues.extend(result(queue.name.clone(), self.declare_queue(context, queue, mode).await));
+            let start = jobs.starts.get(&queue.name);
+            let mut comparison = self.declare_queue(context, queue.clone(), start, mode).await;
+            if matches!(comparison, Ok(Comparison::Different))
+                && !results.existing_queues.contains_key(&queue.name)
+            {
+                match self.preview_queue(context, &queue, start).await {
+                    Ok(preview) => results.previews.extend([(queue.name.clone(), preview)]),
+                    Err(failure) => comparison = Err(failure),
+                }
+            }
+            results.queues.extend(result(queue.name, comparison));
         }
         for schedule in jobs.schedules {
             results
@@ -59,6 +107,7 @@ impl Service {
         &self,
         context: &RequestContext,
         request: CreateQueueRequest,
+        start: Option<&QueueStart>,
         mode: Mode,
     ) -> Result<Comparison> {
         let (handle, name) = (self.shared.handle(), request.name.clone());
@@ -74,9 +123,11 @@ impl Service {
         let live = live.map(config::to_proto);
         if let Some(live) = &live {
             if live.order_by != wanted.order_by {
-                return Err(failure::invalid(
-                    "`orderBy` cannot be changed: declare a queue with another name",
-                ));
+                return Err(failure::invalid(format!(
+                    "`orderBy` cannot be changed: revert it, or give the queue another name and `start: {{queue: {}}}`, \
+                     so that finished jobs do not run again",
+                    request.name
+                )));
             }
             wanted.max_in_flight = wanted.max_in_flight.max(live.max_in_flight);
             wanted.max_dead_letters = wanted.max_dead_letters.max(live.max_dead_letters);
@@ -92,7 +143,7 @@ impl Service {
                 .await?;
             }
             None => {
-                self.create_queue(context, request).await?;
+                self.start_queue(context, request, start).await?;
             }
         }
         Ok(Comparison::Current)

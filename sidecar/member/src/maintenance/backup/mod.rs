@@ -5,6 +5,7 @@
 //!  upload         slots, checkpoints, snapshots and the heartbeat          | each on a thread of its own,
 //!  maintenance    merging, expiry and verification                         | and only while it has work
 //!  remote_copies  reads history files back, and repairs them               |
+//!  termination    tells an archive that the log has left it                |
 //!  tier           ranged reads of history files                            |
 //!  restore        of an uninitialized member, also as a standby            |
 //! ```
@@ -19,6 +20,7 @@ mod restore;
 mod sink;
 mod source;
 mod state;
+mod termination;
 mod tier;
 mod upload;
 
@@ -59,6 +61,7 @@ impl Backup {
     pub(crate) fn start(checkpoints: Checkpoints, source: ConfigSource) -> Backup {
         let state = Arc::new(State::new(checkpoints));
         spawn(control::run(state.clone(), source).in_current_span());
+        spawn(termination::run(state.clone()).in_current_span());
         spawn(maintenance::run(state.clone()).in_current_span());
         spawn(remote_copies::run(state.clone()).in_current_span());
         let uploads = spawn(upload::run(state.clone()).in_current_span());

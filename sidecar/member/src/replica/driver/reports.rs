@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::Settings;
 use synod_log::configuration::Configuration;
-use synod_log::state_machine::{ArchiveHold, Checkpoints, Demotion};
+use synod_log::state_machine::{ArchiveHold, Checkpoints, Demotion, Succession};
 use synod_paxos::space::DiskFull;
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::{Ballot, Index, MemberId, Node, Slot, Status};
@@ -58,6 +58,8 @@ pub struct StatusSummary {
     pub archive: Option<ArchiveHold>,
     /// Why the log accepts no writes; `None` if it does.
     pub demotion: Option<Demotion>,
+    /// The switchovers that have led to this log.
+    pub succession: Succession,
 }
 
 impl StatusSummary {
@@ -79,6 +81,7 @@ impl StatusSummary {
             is_behind: node.is_behind(),
             archive: system.and_then(|system| system.archive()),
             demotion: system.and_then(|system| system.demotions().current),
+            succession: system.map(|system| system.provenance().succession.clone()).unwrap_or_default(),
         }
     }
 

@@ -237,6 +237,7 @@ impl Claim<'_> {
         // The grant may have changed meanwhile, and the client port watches only the permission `consume`.
         self.context.check_queue_and_read(self.name)?;
         ensure_active(self.shared)?;
+        failure::ensure_not_moved(self.shared)?;
         ensure_writable(self.shared)
     }
 
@@ -339,6 +340,7 @@ impl Service {
             return Err(failure::invalid("`worker` has at most 64 bytes, without control characters"));
         }
         ensure_active(&self.shared)?;
+        failure::ensure_not_moved(&self.shared)?;
         ensure_writable(&self.shared)?;
         if self.shared.handle().summary().is_behind {
             return Err(failure::impaired().into());

@@ -11,7 +11,7 @@ use synod_log::resolver::{Postings, QueueProgress, TimerSearch, all_timers};
 use tokio::sync::Semaphore;
 
 /// Jobs are counted up to about this number.
-const MAX_COUNT: u64 = 1_000_000;
+pub(super) const MAX_COUNT: u64 = 1_000_000;
 /// Matches that a count keeps in memory. So many are also checked for cancellation and deletion.
 const PAGE: usize = 4_096;
 /// The most pages of a count beyond the first of each range. If candidates rarely match, it is a lower bound.

@@ -7,6 +7,7 @@ mod count;
 mod jobs;
 mod listing;
 mod monitor;
+mod start;
 mod status;
 mod strays;
 

@@ -170,7 +170,10 @@ impl Subscription {
                     }
                 }
                 Step::Progress => {}
-                Step::Heartbeat => return Ok(Some(self.heartbeat())),
+                Step::Heartbeat => {
+                    failure::ensure_not_moved(&self.shared)?;
+                    return Ok(Some(self.heartbeat()));
+                }
                 Step::NotActive => {
                     ensure_active(&self.shared)?;
                     return Err(failure::stopping().into());

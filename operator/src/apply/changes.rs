@@ -1,0 +1,186 @@
+//! Applies the retention, the queues and the schedules, as far as the review permits.
+//! docs: operator-rules.md, "Changes that wait".
+//!
+//! This is no step of the plan, and fails no reconcile: a change that waits or is rejected must not delay the repair of the log.
+
+use synod_proto::admin::v1::{DeclarationResult, JobDeclarationResults};
+
+use crate::context::Context;
+use crate::crd::{ChangesStatus, Declaration, DeclarationState, JobsStatus, PaxosCluster};
+use crate::members::{MemberError, MemberRequest, MemberResponse, job_declarations, permitted_declarations};
+use crate::model::names::ClusterId;
+use crate::observe::Observation;
+use crate::plan::View;
+use crate::plan::changes::{JobReview, Review, declaration, review};
+use crate::validate::Desired;
+
+/// Key of the last rejected attempt in the operator's memory.
+const ATTEMPT_KEY: &str = "Jobs";
+/// Seconds before a rejected declaration is tried again.
+const RETRY_SECONDS: i64 = 60;
+
+/// A change is due, and the spec is from cached reads.
+pub(crate) struct NeedsFreshReads;
+
+/// The result of one attempt.
+enum Synchronization {
+    NeedsFreshReads,
+    Failed(String),
+    Applied(Vec<String>),
+}
+
+/// Applies what differs and is permitted, and updates `status.jobs` and `status.changes` in the observation. Returns a
+/// description of each change.
+pub(crate) async fn synchronize(
+    ctx: &Context,
+    object: &PaxosCluster,
+    desired: &Desired,
+    observation: &mut Observation,
+) -> Result<Vec<String>, NeedsFreshReads> {
+    match attempt(ctx, object, desired, observation).await {
+        Synchronization::NeedsFreshReads => Err(NeedsFreshReads),
+        Synchronization::Applied(applied) => Ok(applied),
+        Synchronization::Failed(error) => {
+            tracing::warn!(error, "cannot apply the retention, the queues and the schedules; retrying");
+            // A spec must not become Ready unchecked. One that was Ready stays so, since any election can fail a request.
+            let observed = &mut observation.observed;
+            let was_ready = observed.status.conditions.iter().any(|c| {
+                c.type_ == "Ready" && c.status == "True" && c.observed_generation == Some(observed.generation)
+            });
+            if !was_ready {
+                observed.status.changes.get_or_insert_default().error = Some(error);
+            }
+            Ok(Vec::new())
+        }
+    }
+}
+
+async fn attempt(
+    ctx: &Context,
+    object: &PaxosCluster,
+    desired: &Desired,
+    observation: &mut Observation,
+) -> Synchronization {
+    let observed = &observation.observed;
+    let view = View::new(desired, observed);
+    let Some(((via, report), cluster)) =
+        view.leader.zip(view.cluster).filter(|_| view.quorum_blocker().is_none())
+    else {
+        return Synchronization::Applied(Vec::new());
+    };
+    let leader = Leader { ctx, desired, observation, via, cluster };
+    let checked = leader.send_jobs(MemberRequest::CheckJobs(job_declarations(cluster, &desired.spec))).await;
+    let mut review = match checked.map(|log| review(object, desired, report, &log, observed.now)) {
+        Ok(Ok(review)) => review,
+        Ok(Err(error)) => return Synchronization::Failed(error.to_string()),
+        Err(error) => return Synchronization::Failed(error.to_string()),
+    };
+    let is_due =
+        review.record.is_some() || !review.retention.is_empty() || review.jobs.has(DeclarationState::Pending);
+    let mut applied = Vec::new();
+    if desired.spec.paused || observed.deleting || report.demoted {
+        // The record is not written, so no grace period begins and no limit changes.
+        let known = observed.status.changes.clone().unwrap_or_default();
+        review.status.pending.retain(|change| !report.demoted && known.pending.contains(change));
+        review.status.limits = known.limits;
+    } else if is_due && desired.is_cached {
+        return Synchronization::NeedsFreshReads;
+    } else if is_due {
+        applied = match leader.apply(&mut review).await {
+            Ok(applied) => applied,
+            Err(error) => return Synchronization::Failed(error.to_string()),
+        };
+    }
+    let (JobReview { queues, schedules, .. }, observed_generation) = (review.jobs, observed.generation);
+    let status = &mut observation.observed.status;
+    status.jobs = (!queues.is_empty() || !schedules.is_empty()).then_some(JobsStatus {
+        queues,
+        schedules,
+        observed_generation,
+    });
+    status.changes = Some(review.status).filter(|changes| *changes != ChangesStatus::default());
+    Synchronization::Applied(applied)
+}
+
+/// The member that gets the requests.
+struct Leader<'a> {
+    ctx: &'a Context,
+    desired: &'a Desired,
+    observation: &'a Observation,
+    via: u32,
+    cluster: ClusterId,
+}
+
+impl Leader<'_> {
+    async fn send(&self, request: MemberRequest) -> Result<MemberResponse, MemberError> {
+        self.observation.send(self.ctx, self.desired, self.via, request).await
+    }
+
+    async fn send_jobs(&self, request: MemberRequest) -> Result<JobDeclarationResults, MemberError> {
+        match self.send(request).await? {
+            MemberResponse::Jobs(results) => Ok(results),
+            _ => Err(MemberError::Malformed("its response is not about jobs".into())),
+        }
+    }
+
+    /// Returns a description of each change.
+    async fn apply(&self, review: &mut Review) -> Result<Vec<String>, MemberError> {
+        // The record comes first, so that no crash leaves a queue or a schedule that it does not list.
+        if let Some(record) = review.record.take() {
+            self.send(MemberRequest::PutRecord(self.cluster, record)).await?;
+        }
+        // Queues come before the retention, which might take their jobs.
+        let mut applied = self.apply_jobs(&mut review.jobs).await?;
+        for retention in review.retention.drain(..) {
+            self.send(MemberRequest::SetRetention(self.cluster, retention)).await?;
+        }
+        if !review.retention_differences.is_empty() {
+            applied.push(format!("changes the retention: {}", review.retention_differences.join(", ")));
+        }
+        Ok(applied)
+    }
+
+    async fn apply_jobs(&self, jobs: &mut JobReview) -> Result<Vec<String>, MemberError> {
+        if !jobs.has(DeclarationState::Pending) {
+            return Ok(Vec::new());
+        }
+        let (uid, observed) = (&self.desired.name.uid, &self.observation.observed);
+        let request = permitted_declarations(self.cluster, &self.desired.spec, jobs);
+        let attempt = format!("{} {} {}", observed.generation, request.queues.len(), request.schedules.len());
+        if self.ctx.was_applied_within(uid, ATTEMPT_KEY, &attempt, RETRY_SECONDS)
+            && let Some(known) = observed.status.jobs.clone()
+        {
+            (jobs.queues, jobs.schedules) = (known.queues, known.schedules);
+            return Ok(Vec::new());
+        }
+        let results = self.send_jobs(MemberRequest::ApplyJobs(request)).await?;
+        if results.queues.iter().chain(&results.schedules).any(|result| !result.error.is_empty()) {
+            self.ctx.record_applied(uid, ATTEMPT_KEY, &attempt, None);
+        }
+        let mut applied = record_results("queue", &mut jobs.queues, &results.queues);
+        applied.extend(record_results("schedule", &mut jobs.schedules, &results.schedules));
+        Ok(applied)
+    }
+}
+
+/// Replaces the pending declarations by their results, and describes those that were applied. A deletion has no result.
+fn record_results(
+    kind: &str,
+    declarations: &mut Vec<Declaration>,
+    results: &[DeclarationResult],
+) -> Vec<String> {
+    let mut applied = Vec::new();
+    declarations.retain_mut(|declared| {
+        if declared.state != DeclarationState::Pending {
+            return true;
+        }
+        let Some(result) = results.iter().find(|result| result.name == declared.name) else {
+            applied.push(format!("deletes the {kind} {}", declared.name));
+            return false;
+        };
+        *declared = declaration(result);
+        applied.extend(result.is_current.then(|| format!("sets the {kind} {} as declared", declared.name)));
+        true
+    });
+    applied
+}

@@ -1,0 +1,169 @@
+//! Splits a change of the retention into the part that keeps more, which applies at once, and the part that keeps less.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use synod_types::retention::{Lifetime, Policy, Rule, Selector};
+
+use super::gate::{Change, Gate};
+use crate::model::settings::{Retention, RetentionSettings};
+
+/// What one rule governs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject<'a> {
+    Type(&'a str),
+    Category(&'a str),
+}
+
+type Lifetimes<'a> = BTreeMap<Subject<'a>, Lifetime>;
+
+/// Returns the settings to send, in order.
+pub(super) fn review(
+    gate: &mut Gate<'_>,
+    live: &RetentionSettings,
+    wanted: &RetentionSettings,
+    is_empty: bool,
+) -> Vec<RetentionSettings> {
+    let safe = if is_empty || mutant!(RetentionWithoutGrace) { wanted.clone() } else { union(live, wanted) };
+    if safe != *wanted {
+        let values = differences(&safe, wanted).join(", ");
+        let message = format!("{values}: the log keeps less, and what it removes is lost permanently");
+        if gate.delay(Change { field: "retention".into(), values, message }) {
+            // The log has a grace period of its own for rules, which would be a second one.
+            let mut at_once = wanted.clone();
+            at_once.policy.grace_period = Duration::ZERO;
+            let has_rules = !live.policy.rules.is_empty() || !wanted.policy.rules.is_empty();
+            return if has_rules { vec![at_once, wanted.clone()] } else { vec![wanted.clone()] };
+        }
+    }
+    if safe == *live { Vec::new() } else { vec![safe] }
+}
+
+/// As much of `wanted` as removes nothing that `live` keeps.
+fn union(live: &RetentionSettings, wanted: &RetentionSettings) -> RetentionSettings {
+    let higher = |a: Option<u64>, b: Option<u64>| Some(a?.max(b?));
+    let default = Retention {
+        entries: higher(live.default.entries, wanted.default.entries),
+        bytes: higher(live.default.bytes, wanted.default.bytes),
+        age_ms: higher(live.default.age_ms, wanted.default.age_ms),
+    };
+    let mut policy = Policy {
+        rules: union_of_rules(&live.policy.rules, &wanted.policy.rules, default),
+        grace_period: live.policy.grace_period.max(wanted.policy.grace_period),
+        purge_within: wanted.policy.purge_within,
+    };
+    // Both sets of rules together may be more than a log accepts.
+    if policy.validate().is_err() {
+        policy.rules.clone_from(&live.policy.rules);
+    }
+    let deduplication_window_ms = live.deduplication_window_ms.max(wanted.deduplication_window_ms);
+    RetentionSettings { policy, default, deduplication_window_ms }
+}
+
+fn union_of_rules(live_rules: &[Rule], wanted_rules: &[Rule], default: Retention) -> Vec<Rule> {
+    if wanted_rules.is_empty() && default == Retention::default() {
+        return Vec::new();
+    }
+    let (live, wanted) = (lifetimes(live_rules), lifetimes(wanted_rules));
+    let subjects: BTreeSet<Subject<'_>> = live.keys().chain(wanted.keys()).copied().collect();
+    let has_categories = subjects.iter().any(|subject| matches!(subject, Subject::Category(_)));
+    let mut safe = Lifetimes::new();
+    for subject in subjects {
+        // Without a rule for its type, an entry may have that of any category.
+        let falls_to_default = matches!(subject, Subject::Category(_)) || !has_categories;
+        let default_age = default
+            .age_ms
+            .map(|age| Lifetime::MaxAge(Duration::from_millis(age)))
+            .filter(|_| falls_to_default);
+        let (old, new) = (live.get(&subject).copied(), wanted.get(&subject).copied());
+        let is_safe = match new {
+            Some(new) => keeps_all_of(new, old.or(default_age).unwrap_or(Lifetime::Forever)),
+            None => falls_to_default && default == Retention::default(),
+        };
+        let lifetime = if is_safe { new } else { old };
+        safe.extend(lifetime.map(|lifetime| (subject, lifetime)));
+    }
+    if safe == wanted {
+        return wanted_rules.to_vec();
+    }
+    if safe == live {
+        return live_rules.to_vec();
+    }
+    let selector = |subject| match subject {
+        Subject::Type(name) => Selector::Types(vec![name.to_owned()]),
+        Subject::Category(name) => Selector::Category(name.to_owned()),
+    };
+    safe.into_iter().map(|(subject, lifetime)| Rule { selector: selector(subject), lifetime }).collect()
+}
+
+fn keeps_all_of(new: Lifetime, old: Lifetime) -> bool {
+    match (new, old) {
+        (Lifetime::Forever, _) => true,
+        (Lifetime::MaxAge(new), Lifetime::MaxAge(old)) | (Lifetime::MaxIdle(new), Lifetime::MaxIdle(old)) => {
+            new >= old
+        }
+        (Lifetime::KeepLast(new), Lifetime::KeepLast(old)) => new >= old,
+        _ => false,
+    }
+}
+
+fn lifetimes(rules: &[Rule]) -> Lifetimes<'_> {
+    let mut all = Lifetimes::new();
+    for Rule { selector, lifetime } in rules {
+        match selector {
+            Selector::Types(types) => all.extend(types.iter().map(|name| (Subject::Type(name), *lifetime))),
+            Selector::Category(name) => all.extend([(Subject::Category(name), *lifetime)]),
+        }
+    }
+    all
+}
+
+/// Each difference, such as `maxAge from 7d to 5s`.
+pub(super) fn differences(old: &RetentionSettings, new: &RetentionSettings) -> Vec<String> {
+    let (old, new) = (fields(old), fields(new));
+    let names: BTreeSet<&String> =
+        old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)).collect();
+    let describe = |name: &String| {
+        let [from, to] = [&old, &new].map(|fields| fields.get(name).map_or("none", String::as_str));
+        format!("{name} from {from} to {to}")
+    };
+    names.into_iter().map(describe).collect()
+}
+
+fn fields(
+    RetentionSettings { policy, default, deduplication_window_ms }: &RetentionSettings,
+) -> BTreeMap<String, String> {
+    let limits = [
+        ("maxEntries", default.entries.map(|count| count.to_string())),
+        ("maxBytes", default.bytes.map(|bytes| bytes.to_string())),
+        ("maxAge", default.age_ms.map(Duration::from_millis).map(format_duration)),
+        ("gracePeriod", Some(format_duration(policy.grace_period))),
+        ("purgeWithin", Some(format_duration(policy.purge_within))),
+        ("deduplicationWindow", Some(format_duration(Duration::from_millis(*deduplication_window_ms)))),
+    ];
+    let mut all: BTreeMap<_, _> =
+        limits.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect();
+    for (subject, lifetime) in lifetimes(&policy.rules) {
+        let name = match subject {
+            Subject::Type(name) => format!("the rule for type {name}"),
+            Subject::Category(name) => format!("the rule for category {name}"),
+        };
+        let value = match lifetime {
+            Lifetime::Forever => "forever".to_owned(),
+            Lifetime::MaxAge(age) => format!("maxAge {}", format_duration(age)),
+            Lifetime::MaxIdle(idle) => format!("maxIdle {}", format_duration(idle)),
+            Lifetime::KeepLast(count) => format!("keepLast {count}"),
+        };
+        all.insert(name, value);
+    }
+    all
+}
+
+/// A duration in the largest unit that divides it.
+fn format_duration(duration: Duration) -> String {
+    let millis = duration.as_millis();
+    let mut units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)].into_iter();
+    let (name, size) =
+        units.find(|(_, size)| millis >= *size && millis.is_multiple_of(*size)).unwrap_or(("ms", 1));
+    format!("{}{name}", millis / size)
+}
