@@ -2,6 +2,7 @@ package synod
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 
 	"google.golang.org/grpc"
@@ -29,6 +30,15 @@ func (c *Client) LogID(ctx context.Context) (string, error) {
 		}
 		return "", noLog()
 	}, &synodpb.ServerInfoRequest{})
+}
+
+// checkSuccession fails unless the log has taken over from former by switchovers, which keep its indexes valid.
+func (c *Client) checkSuccession(ctx context.Context, former string) error {
+	info, err := retry(ctx, c, c.cluster.ServerInfo, &synodpb.ServerInfoRequest{})
+	if err != nil || slices.Contains(info.GetSuccession(), former) {
+		return err
+	}
+	return local(ErrOtherLog, "the position belongs to another log: rebuild the projection")
 }
 
 func noLog() *Error {

@@ -48,7 +48,9 @@ func (c *Client) Project(ctx context.Context, projection Projection, options ...
 		return err
 	}
 	if projection.Position != (Position{}) && projection.Position.LogID != logID {
-		return local(ErrOtherLog, "the position belongs to another log: rebuild the projection")
+		if err := c.checkSuccession(ctx, projection.Position.LogID); err != nil {
+			return err
+		}
 	}
 	index, consumer := projection.Position.Index, c.Consumer(projection.Consumer)
 	subscription, err := c.Subscribe(ctx, FromIndex(index+1), append(slices.Clip(options), projection.Query)...)

@@ -72,6 +72,8 @@ const (
 	ErrTooManySchedules   Reason = "TOO_MANY_SCHEDULES"
 	// ErrDemoted: another log takes over from this one. Writes are retried until their deadline.
 	ErrDemoted Reason = "DEMOTED"
+	// ErrLogMoved: another log has taken over. It ends subscriptions and workers.
+	ErrLogMoved Reason = "LOG_MOVED"
 	// ErrUnauthenticated and ErrPermissionDenied are not retried; a later request may succeed.
 	ErrUnauthenticated  Reason = "UNAUTHENTICATED"
 	ErrPermissionDenied Reason = "PERMISSION_DENIED"

@@ -2465,7 +2465,10 @@ type ServerInfoResponse struct {
 	// The value of the header `synod-log`; empty if the member belongs to no cluster.
 	Log string `protobuf:"bytes,5,opt,name=log,proto3" json:"log,omitempty"`
 	// The member's state.
-	State         MemberState `protobuf:"varint,6,opt,name=state,proto3,enum=synod.v1.MemberState" json:"state,omitempty"`
+	State MemberState `protobuf:"varint,6,opt,name=state,proto3,enum=synod.v1.MemberState" json:"state,omitempty"`
+	// The ids of the logs from which this one has taken over by switchovers, and its own. Their indexes are valid here. Empty if
+	// no switchover has created this log.
+	Succession    []string `protobuf:"bytes,16,rep,name=succession,proto3" json:"succession,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2540,6 +2543,13 @@ func (x *ServerInfoResponse) GetState() MemberState {
 		return x.State
 	}
 	return MemberState_MEMBER_STATE_UNSPECIFIED
+}
+
+func (x *ServerInfoResponse) GetSuccession() []string {
+	if x != nil {
+		return x.Succession
+	}
+	return nil
 }
 
 // Limits of this version.
@@ -2880,14 +2890,17 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\tconnected\x18\x06 \x01(\bR\tconnected\"=\n" +
 	"\x0fMembersResponse\x12*\n" +
 	"\amembers\x18\x01 \x03(\v2\x10.synod.v1.MemberR\amembers\"\x13\n" +
-	"\x11ServerInfoRequest\"\xe7\x01\n" +
+	"\x11ServerInfoRequest\"\x87\x02\n" +
 	"\x12ServerInfoResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1a\n" +
 	"\bfeatures\x18\x02 \x03(\tR\bfeatures\x12.\n" +
 	"\x06limits\x18\x03 \x01(\v2\x16.synod.v1.ServerLimitsR\x06limits\x12,\n" +
 	"\x12reads_format_level\x18\x04 \x01(\rR\x10readsFormatLevel\x12\x10\n" +
 	"\x03log\x18\x05 \x01(\tR\x03log\x12+\n" +
-	"\x05state\x18\x06 \x01(\x0e2\x15.synod.v1.MemberStateR\x05state\"\x96\x03\n" +
+	"\x05state\x18\x06 \x01(\x0e2\x15.synod.v1.MemberStateR\x05state\x12\x1e\n" +
+	"\n" +
+	"succession\x18\x10 \x03(\tR\n" +
+	"succession\"\x96\x03\n" +
 	"\fServerLimits\x12\x1f\n" +
 	"\ventry_bytes\x18\x01 \x01(\x04R\n" +
 	"entryBytes\x12#\n" +

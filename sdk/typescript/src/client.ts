@@ -235,7 +235,15 @@ export class Client implements AsyncDisposable {
    * which also moves the consumer back.
    */
   project(query: Query, apply: ApplyBatch, options?: ProjectOptions): Promise<void> {
-    return project(this, query, apply, options);
+    return project(this, query, apply, options, (signal) => this.#succession(signal));
+  }
+
+  /** The logs from which this one has taken over by switchovers, so that their indexes are valid. */
+  async #succession(signal: AbortSignal | undefined): Promise<readonly string[]> {
+    const { response } = await this.#requests.withRetries({ signal }, (timeout) =>
+      this.#requests.unary("Cluster/ServerInfo", {}, timeout, signal),
+    );
+    return response.succession ?? [];
   }
 
   /** The range of the log. */

@@ -55,12 +55,18 @@ const PROJECT_OPTIONS = {
   signal: validate.abortSignal,
 };
 
-export async function project(log: Log, given: Query, apply: ApplyBatch, options: unknown): Promise<void> {
+export async function project(
+  log: Log,
+  given: Query,
+  apply: ApplyBatch,
+  options: unknown,
+  succession: (signal: AbortSignal | undefined) => Promise<readonly string[]>,
+): Promise<void> {
   const query = validateQuery(given, "query");
   if (typeof apply !== "function") throw validate.wrongType("apply", "a function", apply);
   const { position, consumer, retainedOnly, until, signal } = validate.options(options, PROJECT_OPTIONS);
   const logId = await log.logId({ signal });
-  if (position && position.logId !== logId) {
+  if (position && position.logId !== logId && !(await succession(signal)).includes(position.logId)) {
     throw localError("OTHER_LOG", "the position belongs to another log: rebuild the projection");
   }
   let index = position?.index ?? 0;

@@ -301,7 +301,7 @@ class Client:
             raise _validate.wrong_type("position", "a log id and an index", position)
         index = 0 if position is None else _validate.integer("the index of position", position[1])
         log_id = self.log_id()
-        if position is not None and position[0] != log_id:
+        if position is not None and position[0] != log_id and not self._connection.continues(position[0]):
             raise SynodError(Reason.OTHER_LOG, "the position belongs to another log: rebuild the projection")
         subscription = self.subscribe(index + 1, query=query, retained_only=retained_only, until=until)
         return Projection(subscription, Position(log_id, index), self.consumers, consumer)

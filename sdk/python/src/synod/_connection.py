@@ -277,6 +277,10 @@ class Connection:
         """One attempt to get the member's status and log id."""
         return self.attempt(scope, self.cluster.Status, cluster_pb2.StatusRequest(), timeout)
 
+    def continues(self, former: str) -> bool:
+        """Whether the log has taken over from `former` by switchovers, so that the indexes of that log are valid."""
+        return former in self.request(self.cluster.ServerInfo, cluster_pb2.ServerInfoRequest(), None).succession
+
     def bound_log_id(self, scope: Scope, timeout: float) -> str:
         """The bound id; makes one attempt to get it if there is none."""
         scope.check()

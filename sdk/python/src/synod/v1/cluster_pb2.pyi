@@ -431,20 +431,22 @@ class ServerInfoRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class ServerInfoResponse(_message.Message):
-    __slots__ = ("version", "features", "limits", "reads_format_level", "log", "state")
+    __slots__ = ("version", "features", "limits", "reads_format_level", "log", "state", "succession")
     VERSION_FIELD_NUMBER: _ClassVar[int]
     FEATURES_FIELD_NUMBER: _ClassVar[int]
     LIMITS_FIELD_NUMBER: _ClassVar[int]
     READS_FORMAT_LEVEL_FIELD_NUMBER: _ClassVar[int]
     LOG_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
+    SUCCESSION_FIELD_NUMBER: _ClassVar[int]
     version: str
     features: _containers.RepeatedScalarFieldContainer[str]
     limits: ServerLimits
     reads_format_level: int
     log: str
     state: MemberState
-    def __init__(self, version: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[ServerLimits, _Mapping]] = ..., reads_format_level: _Optional[int] = ..., log: _Optional[str] = ..., state: _Optional[_Union[MemberState, str]] = ...) -> None: ...
+    succession: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, version: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[ServerLimits, _Mapping]] = ..., reads_format_level: _Optional[int] = ..., log: _Optional[str] = ..., state: _Optional[_Union[MemberState, str]] = ..., succession: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ServerLimits(_message.Message):
     __slots__ = ("entry_bytes", "request_bytes", "request_entries", "key_bytes", "name_bytes", "consumers", "checkpoints", "headers", "request_headers", "header_name_bytes", "header_value_bytes")

@@ -95,6 +95,7 @@ class Reason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     REASON_TOO_MANY_LOCKS: _ClassVar[Reason]
     REASON_UNKNOWN_SCHEDULE: _ClassVar[Reason]
     REASON_TOO_MANY_SCHEDULES: _ClassVar[Reason]
+    REASON_LOG_MOVED: _ClassVar[Reason]
     REASON_TRANSPORT: _ClassVar[Reason]
     REASON_OUT_OF_ORDER: _ClassVar[Reason]
     REASON_CLOSED: _ClassVar[Reason]
@@ -187,6 +188,7 @@ REASON_LOCK_LOST: Reason
 REASON_TOO_MANY_LOCKS: Reason
 REASON_UNKNOWN_SCHEDULE: Reason
 REASON_TOO_MANY_SCHEDULES: Reason
+REASON_LOG_MOVED: Reason
 REASON_TRANSPORT: Reason
 REASON_OUT_OF_ORDER: Reason
 REASON_CLOSED: Reason
