@@ -139,6 +139,7 @@ test-e2e: sdks $(NEXTEST) ## All end-to-end tests, on Kubernetes 1.36 or KUBERNE
 	@for program in krew olm; do "tests/e2e/tools/$$program" > /dev/null; done
 	@release/programs && release/crane > /dev/null
 	@tests/tools/s3 gofakes3 > /dev/null
+	@tests/tools/lua > /dev/null
 	@$(call run,report) --clear
 	@$(call test_cluster,--release); failed=0; \
 	  $(call suite,kubernetes e2e) || failed=1; \

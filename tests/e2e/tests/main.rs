@@ -11,6 +11,7 @@ mod day_two;
 mod diagnosis;
 mod examples;
 mod failure_modes;
+mod gitops;
 mod guides;
 mod install;
 mod ipv6;

@@ -1,0 +1,183 @@
+//! Mistakes in a manifest, and old manifests (docs: guides/gitops.md).
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+use synod_cluster::run::{output, output_with_input};
+use synod_e2e::s3::{S3Server, secrets};
+use synod_e2e::synod::{condition, log_manifest};
+use synod_e2e::{Test, root};
+
+use super::backup::{append_and_flush, apply_small_log, assert_fails, destroy, run, small_log};
+
+/// A Lua expression for a JSON value.
+fn to_lua(value: &Value) -> String {
+    let table = |fields: Vec<String>| format!("{{{}}}", fields.join(","));
+    match value {
+        Value::Null => "nil".to_owned(),
+        Value::Array(items) => table(items.iter().map(to_lua).collect()),
+        Value::Object(fields) => {
+            table(fields.iter().map(|(key, field)| format!("[{key:?}]={}", to_lua(field))).collect())
+        }
+        scalar => scalar.to_string(),
+    }
+}
+
+/// Runs the health check as Argo CD does: in Lua 5.1, without the standard libraries.
+fn health(object: &Value) -> String {
+    let lua = output(&mut Command::new(root().join("tests/tools/lua"))).unwrap();
+    let check = "assert(loadfile('manifests/argocd/health.lua'))";
+    let program =
+        format!("io.write(setfenv({check}, {{ipairs = ipairs, obj = {}}})().status)", to_lua(object));
+    output_with_input(Command::new(lua.trim()).current_dir(root()).arg("-"), program.as_bytes()).unwrap()
+}
+
+/// Waits for the health `Healthy`.
+fn wait_healthy(test: &Test, name: &str) {
+    test.wait(&format!("{name} to be healthy"), 240, || {
+        (health(&test.get("paxos", name)) == "Healthy").then_some(())
+    });
+}
+
+/// Returns the plan for a manifest, which must end with this exit code.
+fn plan(test: &Test, manifest: &str, flags: &str, code: u8) -> Value {
+    let command =
+        format!("printf '%s\\n' --- '{manifest}' | kubectl synod plan -f - -n {} {flags}", test.namespace);
+    let (has_code, text) = test.shell(&format!("{command} && code=0 || code=$?; [ $code = {code} ]"));
+    println!("$ kubectl synod plan -f - {flags}\n{text}");
+    assert!(has_code);
+    serde_json::from_str::<Value>(&test.shell(&format!("{command} -o json")).1).unwrap()[0].take()
+}
+
+/// The JSON output of a command in a member.
+fn query(test: &Test, pod: &str, command: &str) -> Value {
+    let words: Vec<&str> = ["synod"].into_iter().chain(command.split(' ')).chain(["-o", "json"]).collect();
+    serde_json::from_str(&test.exec(pod, "synod", &words)).unwrap()
+}
+
+#[test]
+#[ignore = "suite: e2e"]
+fn typo_in_the_retention_waits_and_can_be_reverted() {
+    let test = Test::new("typo");
+    test.install_operator();
+    let manifest =
+        |age: &str| log_manifest("log", 1, &format!(", retention: {{maxAge: {age}, gracePeriod: 24h}}"));
+    test.apply(&manifest("7d"));
+    assert_eq!(health(&test.get("paxos", "log")), "Progressing");
+    wait_healthy(&test, "log");
+    test.append("log-0", &["one", "two"]);
+    let larger = plan(&test, &manifest("7d").replace("replicas: 1", "replicas: 3, image: other"), "", 0);
+    assert_eq!((&larger["restarts"], &larger["voters"]), (&json!(1), &json!([1, 3])));
+    let typo = plan(&test, &manifest("5ms"), "", 4);
+    assert_eq!(typo["expiringEntries"], 2);
+
+    test.apply(&manifest("5ms"));
+    assert_eq!(health(&test.wait_condition("ChangesPending", "GracePeriod", "from 7d to 5ms")), "Degraded");
+    assert_eq!(query(&test, "log-0", "retention show")["maxAge"], "7d");
+    test.apply(&manifest("7d"));
+    wait_healthy(&test, "log");
+
+    // The confirmation from the plan can be in the same commit as the change.
+    let annotations = json!({ "synod.dev/confirm": typo["pending"][0]["confirmation"] });
+    test.patch("paxos", "log", &json!({ "metadata": { "annotations": annotations } }));
+    test.apply(&manifest("5ms"));
+    wait_healthy(&test, "log");
+    assert_eq!(query(&test, "log-0", "retention show")["maxAge"], "5ms");
+}
+
+#[test]
+#[ignore = "suite: e2e"]
+fn renamed_queue_continues_where_the_former_one_is() {
+    let test = Test::new("rename");
+    test.install_operator();
+    let manifest =
+        |fields: &str| log_manifest("log", 1, &format!(", queues: [{{types: [charge], {fields}}}]"));
+    test.apply(&manifest("name: charge"));
+    wait_healthy(&test, "log");
+    test.append("log-0", &["--type=charge", "one", "two"]);
+    // The worker ends with its pod.
+    let worker = "synod queue work charge -- synod --version";
+    test.shell(&format!("kubectl -n {} exec log-0 -- {worker} > /dev/null 2>&1 &", test.namespace));
+    test.wait("two finished jobs", 120, || {
+        (query(&test, "log-0", "queue get charge")["acknowledged"] == 2).then_some(())
+    });
+
+    assert_eq!(plan(&test, &manifest("name: v2"), "", 4)["newQueues"]["v2"]["runs"], 2);
+    test.apply(&manifest("name: v2"));
+    assert_eq!(
+        health(&test.wait_condition("JobsReady", "ChangeBlocked", "start: {queue: charge}")),
+        "Degraded"
+    );
+    let renamed = manifest(r#"name: v2, orderBy: "customer:", start: {queue: charge}"#);
+    assert_eq!(plan(&test, &renamed, "", 0)["newQueues"]["v2"], json!({ "runs": 0, "skips": 2 }));
+    test.apply(&renamed);
+    wait_healthy(&test, "log");
+    test.append("log-0", &["--type=charge", "three"]);
+    assert_eq!(query(&test, "log-0", "queue get v2")["backlog"], 1);
+
+    test.apply(&manifest("name: charge"));
+    test.wait_condition("JobsReady", "ChangeBlocked", "renamed to v2");
+    assert_eq!(query(&test, "log-0", "queue get charge")["acknowledged"], 2);
+}
+
+#[test]
+#[ignore = "suite: e2e"]
+fn switchover_keeps_the_retention_of_the_source_and_the_positions_of_clients() {
+    let (test, _s3) = &small_log("stale");
+    let mut standby: Value =
+        serde_json::from_str(&test.plugin(&["restore", "log", "--to=next", "--standby", "-o=json"])).unwrap();
+    standby["spec"]["retention"] = json!({ "maxEntries": 1 });
+    standby["spec"]["schedules"] = json!([{ "name": "retired", "cron": "@daily", "entry": {} }]);
+    test.apply(&standby.to_string());
+    test.append("log-0", &["two", "three"]);
+    wait_healthy(test, "next");
+    assert_eq!(plan(test, &standby.to_string(), "--inherit-from log", 4)["expiringEntries"], 2);
+
+    assert!(run(test, "switchover log --to next").contains("spec.retention of"));
+    test.wait_log("next", 1);
+    let next = test.get("paxos", "next");
+    assert_eq!(condition(&next, "ChangesPending").unwrap()["reason"], "ChangeBlocked");
+    assert_eq!(query(test, "next-0", "retention show")["maxEntries"], Value::Null);
+    assert!(!query(test, "next-0", "schedule list").to_string().contains("retired"));
+    let source = test.wait_condition("Ready", "Demoted", "switched over");
+    assert_eq!([health(&source), health(&next)], ["Suspended", "Degraded"]);
+
+    let former_log = source["status"]["clusterId"].as_str().unwrap();
+    assert_eq!(test.append("next-0", &["--log-id", former_log, "four"]), [4]);
+}
+
+#[test]
+#[ignore = "suite: e2e"]
+fn source_with_an_unencrypted_archive_is_demoted_when_it_returns() {
+    let (test, s3) = (&Test::new("plain"), S3Server::start("plain"));
+    test.install_operator();
+    test.apply(&secrets());
+    let mut backup = s3.backup();
+    backup.as_object_mut().unwrap().remove("encryption");
+    let manifest = log_manifest("log", 1, &format!(", backup: {backup}"));
+    test.apply(&manifest);
+    wait_healthy(test, "log");
+    run(test, "restore log --to next --standby --apply");
+    test.hibernate();
+    wait_healthy(test, "log");
+    run(test, "promote next --force");
+    test.apply(&manifest);
+    assert_eq!(health(&test.wait_condition("Stalled", "Demoted", "by force")), "Degraded");
+}
+
+#[test]
+#[ignore = "suite: e2e"]
+fn restore_from_a_former_url_asks_first() {
+    let (test, s3) = &small_log("moved");
+    test.patch("paxos", "log", &json!({ "spec": { "backup": { "url": "s3://backups/new" } } }));
+    test.wait_condition("BackupReady", "AsDesired", "backups/new");
+    append_and_flush(test, "two");
+    destroy(test, "log");
+    apply_small_log(test, s3, "{ifEmpty: Create}");
+    let blocked = test.wait_condition("Stalled", "RestoreBlocked", "moved to s3://backups/new");
+    assert_fails(test, "promote log --force", "moved to");
+
+    let annotations = json!({ "synod.dev/confirm-restore": blocked["status"]["restore"]["confirmation"] });
+    test.patch("paxos", "log", &json!({ "metadata": { "annotations": annotations } }));
+    test.wait_condition("Ready", "SourceRunning", "");
+}
