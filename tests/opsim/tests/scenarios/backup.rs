@@ -78,8 +78,8 @@ fn status_follows_the_archive_without_writing_for_each_upload() {
     assert!(s.status()["backup"]["lastIndex"].as_u64().unwrap() > end, "the positions stay");
     s.apply(json!({ "replicas": 3, "backup": null }));
     // The limit stays, because the archive does.
-let status = s.status().to_string().replace("backup.keep", "");
-assert!(!status.to_lowercase().contains("backup"), "{status}");
+    let status = s.status().to_string().replace("backup.keep", "");
+    assert!(!status.to_lowercase().contains("backup"), "{status}");
 }
 
 #[test]
