@@ -139,6 +139,7 @@ test-e2e: sdks $(NEXTEST) ## All end-to-end tests, on Kubernetes 1.36 or KUBERNE
 	@for program in krew olm; do "tests/e2e/tools/$$program" > /dev/null; done
 	@release/programs && release/crane > /dev/null
 	@tests/tools/s3 gofakes3 > /dev/null
+	@tests/tools/lua > /dev/null
 	@$(call run,report) --clear
 	@$(call test_cluster,--release); failed=0; \
 	  $(call suite,kubernetes e2e) || failed=1; \
@@ -231,9 +232,9 @@ opsim: rust ## Simulate the operator with fresh seeds: make opsim FOR=10m, or SE
 opsim-explain: rust ## Explain how a seed violates a rule of the operator: make opsim-explain SEED=7
 	@$(OPSIM) explain $(SEED) $(OPSIM_ARGS)
 
-archive-sim: rust $(NEXTEST) ## Simulate restores, takeovers and tiering with fresh seeds
+archive-sim: rust $(NEXTEST) ## Simulate restores, takeovers, erasures and tiering with fresh seeds
 	@echo 'Seeds from FIRST=$(FIRST)'
-	@export SYNOD_ARCHIVE_SEED=$(FIRST); for simulation in simulation lifecycle tiering; do \
+	@export SYNOD_ARCHIVE_SEED=$(FIRST); for simulation in simulation lifecycle erasures tiering; do \
 		$(SUITE) run backup --only "archive::$$simulation::" || exit; done
 
 mutants: rust ## Search again for a sweep or test that kills each mutant of the core

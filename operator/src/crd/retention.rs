@@ -13,7 +13,7 @@ pub struct Retention {
     #[schemars(length(max = 256))]
     pub rules: Vec<RetentionRule>,
 
-    /// For how long after a change the former rules still protect their entries, so that a mistake can be undone; 1h by default.
+    /// How long a stricter retention and other delayed changes wait, so that a mistake can be reverted; 1h by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16), regex(pattern = r"^[0-9]{1,9}(ms|s|m|h|d)$"))]
     pub grace_period: Option<String>,
@@ -123,6 +123,10 @@ pub struct RetentionStatus {
     /// The same for the log's archive, if there is a backup. It rises only with `backup.keep`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive_purged_through: Option<i64>,
+
+    /// The copies outside the members' volumes that may have deleted entries, each with what it waits for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unclean_copies: Vec<String>,
 
     /// What the purge waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -15,7 +15,7 @@ use crate::crd::{
 };
 use crate::model::backup::{
     ArchiveListing, ArchiveLocation, ArchiveSummary, BackupProblem, BackupReport, BackupState,
-    RestoreRequest, RestoreState, RestoreTarget, SecretPurpose, TrimHold,
+    ErasureOverride, ForcedTakeover, RestoreRequest, RestoreState, RestoreTarget, SecretPurpose, TrimHold,
 };
 use crate::model::names::ClusterId;
 
@@ -59,7 +59,13 @@ pub(super) async fn restore(channel: Channel, request: &RestoreRequest) -> Resul
         RestoreMode::Takeover => wire::RestoreMode::Takeover,
         RestoreMode::Force => wire::RestoreMode::Force,
     };
+    let erasures = match request.erasures {
+        None => wire::ErasurePolicy::Unspecified,
+        Some(ErasureOverride::SkipUnreadable) => wire::ErasurePolicy::SkipUnreadable,
+        Some(ErasureOverride::Undo) => wire::ErasurePolicy::Undo,
+    };
     let request = wire::RestoreRequest {
+        erasures: erasures.into(),
         location: Some(location(&request.location)),
         source_cluster_id: request.source.map(cluster_id_bytes).unwrap_or_default().into(),
         until: request.until.map(|until| match until {
@@ -79,6 +85,17 @@ pub(super) async fn restore(channel: Channel, request: &RestoreRequest) -> Resul
 pub(super) async fn cancel_restore(channel: Channel) -> Result<(), MemberError> {
     let request = with_timeout(wire::CancelRestoreRequest {}, STATUS_TIMEOUT);
     BackupClient::new(channel).cancel_restore(request).await.map(drop).map_err(rpc_error("CancelRestore"))
+}
+
+pub(super) async fn demote(channel: Channel, takeover: ForcedTakeover) -> Result<(), MemberError> {
+    let request = wire::ChangeDemotionRequest {
+        cluster_id: cluster_id_bytes(takeover.source).into(),
+        action: wire::DemotionAction::Force.into(),
+        successor: cluster_id_bytes(takeover.successor).into(),
+        index: takeover.index,
+    };
+    let response = BackupClient::new(channel).change_demotion(with_timeout(request, STATUS_TIMEOUT)).await;
+    response.map(drop).map_err(rpc_error("ChangeDemotion"))
 }
 
 fn location(location: &ArchiveLocation) -> wire::ArchiveLocation {
@@ -171,7 +188,7 @@ fn summary(archive: wire::ArchiveSummary) -> Result<ArchiveSummary, MemberError>
         last_slot: archive.last_slot,
         objects: signed(archive.objects),
         bytes: signed(archive.bytes),
-        is_superseded: archive.lineage() == wire::Lineage::Superseded,
+        is_superseded: matches!(archive.lineage(), wire::Lineage::Superseded | wire::Lineage::Copy),
     })
 }
 

@@ -10,7 +10,7 @@ use crate::model::names::{ClusterId, MemberId};
 use crate::model::observation::{
     Ballot, Config, ConfigMember, DiskSpace, MemberState, Peer, Removed, Report, Trust,
 };
-use crate::model::settings::{Retention, Settings, Tiering, VersionedSettings};
+use crate::model::settings::{Retention, RetentionSettings, Settings, Tiering, VersionedSettings};
 
 use super::rpc::MemberError;
 
@@ -23,7 +23,7 @@ pub(super) fn cluster_id_bytes(cluster: ClusterId) -> Vec<u8> {
 }
 
 /// The status that a member reports.
-pub(super) fn report(response: wire::StatusResponse) -> Result<Report, MemberError> {
+pub(crate) fn report(response: wire::StatusResponse) -> Result<Report, MemberError> {
     let cluster = match response.cluster_id.len() {
         0 => None,
         16 => {
@@ -157,16 +157,13 @@ pub(super) fn settings_request(cluster: ClusterId, version: u64, wanted: &Settin
     ChangeSettingsRequest { cluster_id, expected_version: version, settings: Some(settings(wanted)) }
 }
 
-pub(super) fn retention_request(
-    cluster: ClusterId,
-    policy: &Policy,
-    default: Retention,
-) -> SetRetentionRequest {
-    let Retention { entries, bytes, age_ms } = default;
+pub(super) fn retention_request(cluster: ClusterId, settings: &RetentionSettings) -> SetRetentionRequest {
+    let Retention { entries, bytes, age_ms } = settings.default;
+    let deduplication_window_ms = Some(settings.deduplication_window_ms);
     SetRetentionRequest {
         cluster_id: cluster_id_bytes(cluster).into(),
-        policy: Some(policy_to_proto(policy)),
-        retention: Some(wire::Retention { entries, bytes, age_ms, deduplication_window_ms: None }),
+        policy: Some(policy_to_proto(&settings.policy)),
+        retention: Some(wire::Retention { entries, bytes, age_ms, deduplication_window_ms }),
     }
 }
 
@@ -192,7 +189,14 @@ fn history_status(tiering: &wire::TieringStatus) -> HistoryStatus {
 fn retention_status(history: &wire::HistoryStatus) -> RetentionStatus {
     let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
     let purge = history.purge.clone().unwrap_or_default();
+    let unclean = purge
+        .copies
+        .iter()
+        .filter(|copy| copy.kind != "member" && copy.clean_through < purge.deleted_through);
+    let describe =
+        |copy: &wire::CopyStatus| format!("{} {} waits for {}", copy.kind, copy.name, copy.waits_for);
     RetentionStatus {
+        unclean_copies: unclean.map(describe).collect(),
         grace_minutes_left: history.grace_left_ms.map(|left| number(left.div_ceil(60_000))),
         deleted_through: number(purge.deleted_through),
         purged_through: number(purge.purged_through),

@@ -137,13 +137,8 @@ func (r *Replica[R]) resume(ctx context.Context) (*synod.Subscription, error) {
 	if r.set.position.Index == 0 {
 		return r.restoreAndSubscribe(ctx)
 	}
-	logID, err := r.client.LogID(ctx)
-	if err != nil {
+	if err := r.client.CheckPosition(ctx, r.set.position); err != nil {
 		return nil, err
-	}
-	if logID != r.set.position.LogID {
-		message := "the position belongs to another log: start with an empty state, and no position"
-		return nil, &synod.Error{Reason: synod.ErrOtherLog, Message: message}
 	}
 	r.applied = r.set.position.Index
 	if _, err := r.ensureCheckpoint(ctx); err != nil {

@@ -2,6 +2,7 @@ package synod
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 
 	"google.golang.org/grpc"
@@ -29,6 +30,19 @@ func (c *Client) LogID(ctx context.Context) (string, error) {
 		}
 		return "", noLog()
 	}, &synodpb.ServerInfoRequest{})
+}
+
+// CheckPosition returns [ErrOtherLog] unless the position belongs to this log, or to one from which it has taken over by
+// switchovers, which keep indexes valid.
+func (c *Client) CheckPosition(ctx context.Context, position Position) error {
+	if logID, err := c.LogID(ctx); err != nil || logID == position.LogID {
+		return err
+	}
+	info, err := retry(ctx, c, c.cluster.ServerInfo, &synodpb.ServerInfoRequest{})
+	if err != nil || slices.Contains(info.GetSuccession(), position.LogID) {
+		return err
+	}
+	return local(ErrOtherLog, "the position belongs to another log: rebuild your copy, without a position")
 }
 
 func noLog() *Error {

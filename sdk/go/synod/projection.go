@@ -54,8 +54,10 @@ func (c *Client) Project(ctx context.Context, projection Projection, options ...
 	if err != nil {
 		return err
 	}
-	if projection.Position != (Position{}) && projection.Position.LogID != logID {
-		return local(ErrOtherLog, "the position belongs to another log: rebuild the projection")
+	if projection.Position != (Position{}) {
+		if err := c.CheckPosition(ctx, projection.Position); err != nil {
+			return err
+		}
 	}
 	position, options := Position{logID, projection.Position.Index}, append(slices.Clip(options), projection.Query, Notices())
 	subscription, err := c.Subscribe(ctx, FromIndex(position.Index+1), options...)

@@ -1308,8 +1308,10 @@ type PurgeStatus struct {
 	Overdue bool `protobuf:"varint,4,opt,name=overdue,proto3" json:"overdue,omitempty"`
 	// As `purged_through`, for the log's archive; unset without a backup. It rises only if the backup has a `keep`.
 	ArchivePurgedThrough *uint64 `protobuf:"varint,5,opt,name=archive_purged_through,json=archivePurgedThrough,proto3,oneof" json:"archive_purged_through,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// Every copy of the log that Synod knows. A deletion is complete when the `clean_through` of each has reached its index.
+	Copies        []*CopyStatus `protobuf:"bytes,20,rep,name=copies,proto3" json:"copies,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PurgeStatus) Reset() {
@@ -1377,6 +1379,104 @@ func (x *PurgeStatus) GetArchivePurgedThrough() uint64 {
 	return 0
 }
 
+func (x *PurgeStatus) GetCopies() []*CopyStatus {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+// How far deleted entries have left one copy of the log.
+type CopyStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "member", "volume" (of a former member), "standby", "archive", or "unlisted" for those that the next listing may find.
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The id of a member or a standby, or the URL of an archive.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// It has nothing of what the tombstones up to this index have deleted.
+	CleanThrough uint64 `protobuf:"varint,3,opt,name=clean_through,json=cleanThrough,proto3" json:"clean_through,omitempty"`
+	// Whether Synod cannot see this copy, which may or may not have later deletions' entries.
+	Unknown bool `protobuf:"varint,4,opt,name=unknown,proto3" json:"unknown,omitempty"`
+	// What delays it, for people; empty if it is clean.
+	WaitsFor string `protobuf:"bytes,5,opt,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
+	// An estimate of the log time until its next purge is complete. Unset if it is clean, or has no deadline.
+	DueInMs       *uint64 `protobuf:"varint,6,opt,name=due_in_ms,json=dueInMs,proto3,oneof" json:"due_in_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyStatus) Reset() {
+	*x = CopyStatus{}
+	mi := &file_synod_v1_cluster_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyStatus) ProtoMessage() {}
+
+func (x *CopyStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_cluster_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyStatus.ProtoReflect.Descriptor instead.
+func (*CopyStatus) Descriptor() ([]byte, []int) {
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *CopyStatus) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *CopyStatus) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CopyStatus) GetCleanThrough() uint64 {
+	if x != nil {
+		return x.CleanThrough
+	}
+	return 0
+}
+
+func (x *CopyStatus) GetUnknown() bool {
+	if x != nil {
+		return x.Unknown
+	}
+	return false
+}
+
+func (x *CopyStatus) GetWaitsFor() string {
+	if x != nil {
+		return x.WaitsFor
+	}
+	return ""
+}
+
+func (x *CopyStatus) GetDueInMs() uint64 {
+	if x != nil && x.DueInMs != nil {
+		return *x.DueInMs
+	}
+	return 0
+}
+
 // Retention rules. Entries without a rule have the retention of the settings.
 type RetentionPolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1392,7 +1492,7 @@ type RetentionPolicy struct {
 
 func (x *RetentionPolicy) Reset() {
 	*x = RetentionPolicy{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[11]
+	mi := &file_synod_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1404,7 +1504,7 @@ func (x *RetentionPolicy) String() string {
 func (*RetentionPolicy) ProtoMessage() {}
 
 func (x *RetentionPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[11]
+	mi := &file_synod_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1417,7 +1517,7 @@ func (x *RetentionPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionPolicy.ProtoReflect.Descriptor instead.
 func (*RetentionPolicy) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RetentionPolicy) GetRules() []*RetentionRule {
@@ -1462,7 +1562,7 @@ type RetentionRule struct {
 
 func (x *RetentionRule) Reset() {
 	*x = RetentionRule{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[12]
+	mi := &file_synod_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1474,7 +1574,7 @@ func (x *RetentionRule) String() string {
 func (*RetentionRule) ProtoMessage() {}
 
 func (x *RetentionRule) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[12]
+	mi := &file_synod_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1487,7 +1587,7 @@ func (x *RetentionRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionRule.ProtoReflect.Descriptor instead.
 func (*RetentionRule) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RetentionRule) GetTypes() []string {
@@ -1551,7 +1651,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[13]
+	mi := &file_synod_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1563,7 +1663,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[13]
+	mi := &file_synod_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1576,7 +1676,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Disk) GetFreeBytes() uint64 {
@@ -1623,7 +1723,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[14]
+	mi := &file_synod_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1635,7 +1735,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[14]
+	mi := &file_synod_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1648,7 +1748,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 // A leadership that has started.
@@ -1664,7 +1764,7 @@ type LeadershipRecord struct {
 
 func (x *LeadershipRecord) Reset() {
 	*x = LeadershipRecord{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[15]
+	mi := &file_synod_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1676,7 +1776,7 @@ func (x *LeadershipRecord) String() string {
 func (*LeadershipRecord) ProtoMessage() {}
 
 func (x *LeadershipRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[15]
+	mi := &file_synod_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1689,7 +1789,7 @@ func (x *LeadershipRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeadershipRecord.ProtoReflect.Descriptor instead.
 func (*LeadershipRecord) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LeadershipRecord) GetFencingEpoch() uint64 {
@@ -1719,7 +1819,7 @@ type HistoryResponse struct {
 
 func (x *HistoryResponse) Reset() {
 	*x = HistoryResponse{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[16]
+	mi := &file_synod_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1731,7 +1831,7 @@ func (x *HistoryResponse) String() string {
 func (*HistoryResponse) ProtoMessage() {}
 
 func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[16]
+	mi := &file_synod_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1744,7 +1844,7 @@ func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
 func (*HistoryResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *HistoryResponse) GetConfigurations() []*Configuration {
@@ -1785,7 +1885,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[17]
+	mi := &file_synod_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1797,7 +1897,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[17]
+	mi := &file_synod_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1810,7 +1910,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Settings) GetVersion() uint64 {
@@ -1875,7 +1975,7 @@ type Election struct {
 
 func (x *Election) Reset() {
 	*x = Election{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[18]
+	mi := &file_synod_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1887,7 +1987,7 @@ func (x *Election) String() string {
 func (*Election) ProtoMessage() {}
 
 func (x *Election) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[18]
+	mi := &file_synod_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1900,7 +2000,7 @@ func (x *Election) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Election.ProtoReflect.Descriptor instead.
 func (*Election) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Election) GetHeartbeatMs() uint32 {
@@ -1931,7 +2031,7 @@ type Reads struct {
 
 func (x *Reads) Reset() {
 	*x = Reads{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[19]
+	mi := &file_synod_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1943,7 +2043,7 @@ func (x *Reads) String() string {
 func (*Reads) ProtoMessage() {}
 
 func (x *Reads) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[19]
+	mi := &file_synod_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1956,7 +2056,7 @@ func (x *Reads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reads.ProtoReflect.Descriptor instead.
 func (*Reads) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Reads) GetLeases() bool {
@@ -1990,7 +2090,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[20]
+	mi := &file_synod_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2002,7 +2102,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[20]
+	mi := &file_synod_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2015,7 +2115,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Limits) GetEntryBytes() uint32 {
@@ -2064,7 +2164,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[21]
+	mi := &file_synod_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2076,7 +2176,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[21]
+	mi := &file_synod_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2089,7 +2189,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Retention) GetEntries() uint64 {
@@ -2129,7 +2229,7 @@ type WatchRoleRequest struct {
 
 func (x *WatchRoleRequest) Reset() {
 	*x = WatchRoleRequest{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[22]
+	mi := &file_synod_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2141,7 +2241,7 @@ func (x *WatchRoleRequest) String() string {
 func (*WatchRoleRequest) ProtoMessage() {}
 
 func (x *WatchRoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[22]
+	mi := &file_synod_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2154,7 +2254,7 @@ func (x *WatchRoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRoleRequest.ProtoReflect.Descriptor instead.
 func (*WatchRoleRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 // The member's role. The first message is sent when the member has applied a leadership, usually at once. After 10 s
@@ -2177,7 +2277,7 @@ type WatchRoleResponse struct {
 
 func (x *WatchRoleResponse) Reset() {
 	*x = WatchRoleResponse{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[23]
+	mi := &file_synod_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2189,7 +2289,7 @@ func (x *WatchRoleResponse) String() string {
 func (*WatchRoleResponse) ProtoMessage() {}
 
 func (x *WatchRoleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[23]
+	mi := &file_synod_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2202,7 +2302,7 @@ func (x *WatchRoleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRoleResponse.ProtoReflect.Descriptor instead.
 func (*WatchRoleResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *WatchRoleResponse) GetRole() Role {
@@ -2249,7 +2349,7 @@ type MembersRequest struct {
 
 func (x *MembersRequest) Reset() {
 	*x = MembersRequest{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[24]
+	mi := &file_synod_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2261,7 +2361,7 @@ func (x *MembersRequest) String() string {
 func (*MembersRequest) ProtoMessage() {}
 
 func (x *MembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[24]
+	mi := &file_synod_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2274,7 +2374,7 @@ func (x *MembersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersRequest.ProtoReflect.Descriptor instead.
 func (*MembersRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 // A member of the newest known configuration.
@@ -2298,7 +2398,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[25]
+	mi := &file_synod_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2310,7 +2410,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[25]
+	mi := &file_synod_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2323,7 +2423,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Member) GetMember() uint64 {
@@ -2379,7 +2479,7 @@ type MembersResponse struct {
 
 func (x *MembersResponse) Reset() {
 	*x = MembersResponse{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[26]
+	mi := &file_synod_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2391,7 +2491,7 @@ func (x *MembersResponse) String() string {
 func (*MembersResponse) ProtoMessage() {}
 
 func (x *MembersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[26]
+	mi := &file_synod_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2404,7 +2504,7 @@ func (x *MembersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersResponse.ProtoReflect.Descriptor instead.
 func (*MembersResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MembersResponse) GetMembers() []*Member {
@@ -2423,7 +2523,7 @@ type ServerInfoRequest struct {
 
 func (x *ServerInfoRequest) Reset() {
 	*x = ServerInfoRequest{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[27]
+	mi := &file_synod_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2435,7 +2535,7 @@ func (x *ServerInfoRequest) String() string {
 func (*ServerInfoRequest) ProtoMessage() {}
 
 func (x *ServerInfoRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[27]
+	mi := &file_synod_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2448,7 +2548,7 @@ func (x *ServerInfoRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerInfoRequest.ProtoReflect.Descriptor instead.
 func (*ServerInfoRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 // The member's versions, features and limits.
@@ -2465,14 +2565,17 @@ type ServerInfoResponse struct {
 	// The value of the header `synod-log`; empty if the member belongs to no cluster.
 	Log string `protobuf:"bytes,5,opt,name=log,proto3" json:"log,omitempty"`
 	// The member's state.
-	State         MemberState `protobuf:"varint,6,opt,name=state,proto3,enum=synod.v1.MemberState" json:"state,omitempty"`
+	State MemberState `protobuf:"varint,6,opt,name=state,proto3,enum=synod.v1.MemberState" json:"state,omitempty"`
+	// The ids of the logs from which this one has taken over by switchovers, and its own. Their indexes are valid here. Empty if
+	// no switchover has created this log.
+	Succession    []string `protobuf:"bytes,16,rep,name=succession,proto3" json:"succession,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ServerInfoResponse) Reset() {
 	*x = ServerInfoResponse{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[28]
+	mi := &file_synod_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2484,7 +2587,7 @@ func (x *ServerInfoResponse) String() string {
 func (*ServerInfoResponse) ProtoMessage() {}
 
 func (x *ServerInfoResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[28]
+	mi := &file_synod_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2497,7 +2600,7 @@ func (x *ServerInfoResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerInfoResponse.ProtoReflect.Descriptor instead.
 func (*ServerInfoResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ServerInfoResponse) GetVersion() string {
@@ -2542,6 +2645,13 @@ func (x *ServerInfoResponse) GetState() MemberState {
 	return MemberState_MEMBER_STATE_UNSPECIFIED
 }
 
+func (x *ServerInfoResponse) GetSuccession() []string {
+	if x != nil {
+		return x.Succession
+	}
+	return nil
+}
+
 // Limits of this version.
 type ServerLimits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2573,7 +2683,7 @@ type ServerLimits struct {
 
 func (x *ServerLimits) Reset() {
 	*x = ServerLimits{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[29]
+	mi := &file_synod_v1_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2585,7 +2695,7 @@ func (x *ServerLimits) String() string {
 func (*ServerLimits) ProtoMessage() {}
 
 func (x *ServerLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[29]
+	mi := &file_synod_v1_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2598,7 +2708,7 @@ func (x *ServerLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerLimits.ProtoReflect.Descriptor instead.
 func (*ServerLimits) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ServerLimits) GetEntryBytes() uint64 {
@@ -2784,14 +2894,25 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
 	"firstIndex\x12\x1d\n" +
 	"\n" +
-	"last_index\x18\x03 \x01(\x04R\tlastIndex\"\xea\x01\n" +
+	"last_index\x18\x03 \x01(\x04R\tlastIndex\"\x98\x02\n" +
 	"\vPurgeStatus\x12'\n" +
 	"\x0fdeleted_through\x18\x01 \x01(\x04R\x0edeletedThrough\x12%\n" +
 	"\x0epurged_through\x18\x02 \x01(\x04R\rpurgedThrough\x12\x1b\n" +
 	"\twaits_for\x18\x03 \x03(\tR\bwaitsFor\x12\x18\n" +
 	"\aoverdue\x18\x04 \x01(\bR\aoverdue\x129\n" +
-	"\x16archive_purged_through\x18\x05 \x01(\x04H\x00R\x14archivePurgedThrough\x88\x01\x01B\x19\n" +
-	"\x17_archive_purged_through\"\xc2\x01\n" +
+	"\x16archive_purged_through\x18\x05 \x01(\x04H\x00R\x14archivePurgedThrough\x88\x01\x01\x12,\n" +
+	"\x06copies\x18\x14 \x03(\v2\x14.synod.v1.CopyStatusR\x06copiesB\x19\n" +
+	"\x17_archive_purged_through\"\xbf\x01\n" +
+	"\n" +
+	"CopyStatus\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12#\n" +
+	"\rclean_through\x18\x03 \x01(\x04R\fcleanThrough\x12\x18\n" +
+	"\aunknown\x18\x04 \x01(\bR\aunknown\x12\x1b\n" +
+	"\twaits_for\x18\x05 \x01(\tR\bwaitsFor\x12\x1f\n" +
+	"\tdue_in_ms\x18\x06 \x01(\x04H\x00R\adueInMs\x88\x01\x01B\f\n" +
+	"\n" +
+	"_due_in_ms\"\xc2\x01\n" +
 	"\x0fRetentionPolicy\x12-\n" +
 	"\x05rules\x18\x01 \x03(\v2\x17.synod.v1.RetentionRuleR\x05rules\x12+\n" +
 	"\x0fgrace_period_ms\x18\x02 \x01(\x04H\x00R\rgracePeriodMs\x88\x01\x01\x12+\n" +
@@ -2880,14 +3001,17 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\tconnected\x18\x06 \x01(\bR\tconnected\"=\n" +
 	"\x0fMembersResponse\x12*\n" +
 	"\amembers\x18\x01 \x03(\v2\x10.synod.v1.MemberR\amembers\"\x13\n" +
-	"\x11ServerInfoRequest\"\xe7\x01\n" +
+	"\x11ServerInfoRequest\"\x87\x02\n" +
 	"\x12ServerInfoResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1a\n" +
 	"\bfeatures\x18\x02 \x03(\tR\bfeatures\x12.\n" +
 	"\x06limits\x18\x03 \x01(\v2\x16.synod.v1.ServerLimitsR\x06limits\x12,\n" +
 	"\x12reads_format_level\x18\x04 \x01(\rR\x10readsFormatLevel\x12\x10\n" +
 	"\x03log\x18\x05 \x01(\tR\x03log\x12+\n" +
-	"\x05state\x18\x06 \x01(\x0e2\x15.synod.v1.MemberStateR\x05state\"\x96\x03\n" +
+	"\x05state\x18\x06 \x01(\x0e2\x15.synod.v1.MemberStateR\x05state\x12\x1e\n" +
+	"\n" +
+	"succession\x18\x10 \x03(\tR\n" +
+	"succession\"\x96\x03\n" +
 	"\fServerLimits\x12\x1f\n" +
 	"\ventry_bytes\x18\x01 \x01(\x04R\n" +
 	"entryBytes\x12#\n" +
@@ -2947,7 +3071,7 @@ func file_synod_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_synod_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_synod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_synod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_synod_v1_cluster_proto_goTypes = []any{
 	(MemberState)(0),           // 0: synod.v1.MemberState
 	(Role)(0),                  // 1: synod.v1.Role
@@ -2963,25 +3087,26 @@ var file_synod_v1_cluster_proto_goTypes = []any{
 	(*TieringStatus)(nil),      // 11: synod.v1.TieringStatus
 	(*MissingFile)(nil),        // 12: synod.v1.MissingFile
 	(*PurgeStatus)(nil),        // 13: synod.v1.PurgeStatus
-	(*RetentionPolicy)(nil),    // 14: synod.v1.RetentionPolicy
-	(*RetentionRule)(nil),      // 15: synod.v1.RetentionRule
-	(*Disk)(nil),               // 16: synod.v1.Disk
-	(*HistoryRequest)(nil),     // 17: synod.v1.HistoryRequest
-	(*LeadershipRecord)(nil),   // 18: synod.v1.LeadershipRecord
-	(*HistoryResponse)(nil),    // 19: synod.v1.HistoryResponse
-	(*Settings)(nil),           // 20: synod.v1.Settings
-	(*Election)(nil),           // 21: synod.v1.Election
-	(*Reads)(nil),              // 22: synod.v1.Reads
-	(*Limits)(nil),             // 23: synod.v1.Limits
-	(*Retention)(nil),          // 24: synod.v1.Retention
-	(*WatchRoleRequest)(nil),   // 25: synod.v1.WatchRoleRequest
-	(*WatchRoleResponse)(nil),  // 26: synod.v1.WatchRoleResponse
-	(*MembersRequest)(nil),     // 27: synod.v1.MembersRequest
-	(*Member)(nil),             // 28: synod.v1.Member
-	(*MembersResponse)(nil),    // 29: synod.v1.MembersResponse
-	(*ServerInfoRequest)(nil),  // 30: synod.v1.ServerInfoRequest
-	(*ServerInfoResponse)(nil), // 31: synod.v1.ServerInfoResponse
-	(*ServerLimits)(nil),       // 32: synod.v1.ServerLimits
+	(*CopyStatus)(nil),         // 14: synod.v1.CopyStatus
+	(*RetentionPolicy)(nil),    // 15: synod.v1.RetentionPolicy
+	(*RetentionRule)(nil),      // 16: synod.v1.RetentionRule
+	(*Disk)(nil),               // 17: synod.v1.Disk
+	(*HistoryRequest)(nil),     // 18: synod.v1.HistoryRequest
+	(*LeadershipRecord)(nil),   // 19: synod.v1.LeadershipRecord
+	(*HistoryResponse)(nil),    // 20: synod.v1.HistoryResponse
+	(*Settings)(nil),           // 21: synod.v1.Settings
+	(*Election)(nil),           // 22: synod.v1.Election
+	(*Reads)(nil),              // 23: synod.v1.Reads
+	(*Limits)(nil),             // 24: synod.v1.Limits
+	(*Retention)(nil),          // 25: synod.v1.Retention
+	(*WatchRoleRequest)(nil),   // 26: synod.v1.WatchRoleRequest
+	(*WatchRoleResponse)(nil),  // 27: synod.v1.WatchRoleResponse
+	(*MembersRequest)(nil),     // 28: synod.v1.MembersRequest
+	(*Member)(nil),             // 29: synod.v1.Member
+	(*MembersResponse)(nil),    // 30: synod.v1.MembersResponse
+	(*ServerInfoRequest)(nil),  // 31: synod.v1.ServerInfoRequest
+	(*ServerInfoResponse)(nil), // 32: synod.v1.ServerInfoResponse
+	(*ServerLimits)(nil),       // 33: synod.v1.ServerLimits
 }
 var file_synod_v1_cluster_proto_depIdxs = []int32{
 	4,  // 0: synod.v1.Configuration.members:type_name -> synod.v1.ConfiguredMember
@@ -2992,42 +3117,43 @@ var file_synod_v1_cluster_proto_depIdxs = []int32{
 	5,  // 5: synod.v1.StatusResponse.configuration:type_name -> synod.v1.Configuration
 	6,  // 6: synod.v1.StatusResponse.peers:type_name -> synod.v1.PeerStatus
 	7,  // 7: synod.v1.StatusResponse.removed:type_name -> synod.v1.RemovedMember
-	20, // 8: synod.v1.StatusResponse.settings:type_name -> synod.v1.Settings
-	16, // 9: synod.v1.StatusResponse.disk:type_name -> synod.v1.Disk
+	21, // 8: synod.v1.StatusResponse.settings:type_name -> synod.v1.Settings
+	17, // 9: synod.v1.StatusResponse.disk:type_name -> synod.v1.Disk
 	10, // 10: synod.v1.StatusResponse.history:type_name -> synod.v1.HistoryStatus
-	14, // 11: synod.v1.HistoryStatus.policy:type_name -> synod.v1.RetentionPolicy
+	15, // 11: synod.v1.HistoryStatus.policy:type_name -> synod.v1.RetentionPolicy
 	13, // 12: synod.v1.HistoryStatus.purge:type_name -> synod.v1.PurgeStatus
 	12, // 13: synod.v1.HistoryStatus.missing_files:type_name -> synod.v1.MissingFile
 	11, // 14: synod.v1.HistoryStatus.tiering:type_name -> synod.v1.TieringStatus
 	12, // 15: synod.v1.TieringStatus.damaged_files:type_name -> synod.v1.MissingFile
-	15, // 16: synod.v1.RetentionPolicy.rules:type_name -> synod.v1.RetentionRule
-	2,  // 17: synod.v1.Disk.space_level:type_name -> synod.v1.SpaceLevel
-	3,  // 18: synod.v1.LeadershipRecord.ballot:type_name -> synod.v1.Ballot
-	5,  // 19: synod.v1.HistoryResponse.configurations:type_name -> synod.v1.Configuration
-	18, // 20: synod.v1.HistoryResponse.leaders:type_name -> synod.v1.LeadershipRecord
-	21, // 21: synod.v1.Settings.election:type_name -> synod.v1.Election
-	22, // 22: synod.v1.Settings.reads:type_name -> synod.v1.Reads
-	23, // 23: synod.v1.Settings.limits:type_name -> synod.v1.Limits
-	24, // 24: synod.v1.Settings.retention:type_name -> synod.v1.Retention
-	1,  // 25: synod.v1.WatchRoleResponse.role:type_name -> synod.v1.Role
-	28, // 26: synod.v1.MembersResponse.members:type_name -> synod.v1.Member
-	32, // 27: synod.v1.ServerInfoResponse.limits:type_name -> synod.v1.ServerLimits
-	0,  // 28: synod.v1.ServerInfoResponse.state:type_name -> synod.v1.MemberState
-	8,  // 29: synod.v1.Cluster.Status:input_type -> synod.v1.StatusRequest
-	17, // 30: synod.v1.Cluster.History:input_type -> synod.v1.HistoryRequest
-	27, // 31: synod.v1.Cluster.Members:input_type -> synod.v1.MembersRequest
-	25, // 32: synod.v1.Cluster.WatchRole:input_type -> synod.v1.WatchRoleRequest
-	30, // 33: synod.v1.Cluster.ServerInfo:input_type -> synod.v1.ServerInfoRequest
-	9,  // 34: synod.v1.Cluster.Status:output_type -> synod.v1.StatusResponse
-	19, // 35: synod.v1.Cluster.History:output_type -> synod.v1.HistoryResponse
-	29, // 36: synod.v1.Cluster.Members:output_type -> synod.v1.MembersResponse
-	26, // 37: synod.v1.Cluster.WatchRole:output_type -> synod.v1.WatchRoleResponse
-	31, // 38: synod.v1.Cluster.ServerInfo:output_type -> synod.v1.ServerInfoResponse
-	34, // [34:39] is the sub-list for method output_type
-	29, // [29:34] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	14, // 16: synod.v1.PurgeStatus.copies:type_name -> synod.v1.CopyStatus
+	16, // 17: synod.v1.RetentionPolicy.rules:type_name -> synod.v1.RetentionRule
+	2,  // 18: synod.v1.Disk.space_level:type_name -> synod.v1.SpaceLevel
+	3,  // 19: synod.v1.LeadershipRecord.ballot:type_name -> synod.v1.Ballot
+	5,  // 20: synod.v1.HistoryResponse.configurations:type_name -> synod.v1.Configuration
+	19, // 21: synod.v1.HistoryResponse.leaders:type_name -> synod.v1.LeadershipRecord
+	22, // 22: synod.v1.Settings.election:type_name -> synod.v1.Election
+	23, // 23: synod.v1.Settings.reads:type_name -> synod.v1.Reads
+	24, // 24: synod.v1.Settings.limits:type_name -> synod.v1.Limits
+	25, // 25: synod.v1.Settings.retention:type_name -> synod.v1.Retention
+	1,  // 26: synod.v1.WatchRoleResponse.role:type_name -> synod.v1.Role
+	29, // 27: synod.v1.MembersResponse.members:type_name -> synod.v1.Member
+	33, // 28: synod.v1.ServerInfoResponse.limits:type_name -> synod.v1.ServerLimits
+	0,  // 29: synod.v1.ServerInfoResponse.state:type_name -> synod.v1.MemberState
+	8,  // 30: synod.v1.Cluster.Status:input_type -> synod.v1.StatusRequest
+	18, // 31: synod.v1.Cluster.History:input_type -> synod.v1.HistoryRequest
+	28, // 32: synod.v1.Cluster.Members:input_type -> synod.v1.MembersRequest
+	26, // 33: synod.v1.Cluster.WatchRole:input_type -> synod.v1.WatchRoleRequest
+	31, // 34: synod.v1.Cluster.ServerInfo:input_type -> synod.v1.ServerInfoRequest
+	9,  // 35: synod.v1.Cluster.Status:output_type -> synod.v1.StatusResponse
+	20, // 36: synod.v1.Cluster.History:output_type -> synod.v1.HistoryResponse
+	30, // 37: synod.v1.Cluster.Members:output_type -> synod.v1.MembersResponse
+	27, // 38: synod.v1.Cluster.WatchRole:output_type -> synod.v1.WatchRoleResponse
+	32, // 39: synod.v1.Cluster.ServerInfo:output_type -> synod.v1.ServerInfoResponse
+	35, // [35:40] is the sub-list for method output_type
+	30, // [30:35] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_cluster_proto_init() }
@@ -3041,17 +3167,18 @@ func file_synod_v1_cluster_proto_init() {
 	file_synod_v1_cluster_proto_msgTypes[10].OneofWrappers = []any{}
 	file_synod_v1_cluster_proto_msgTypes[11].OneofWrappers = []any{}
 	file_synod_v1_cluster_proto_msgTypes[12].OneofWrappers = []any{}
-	file_synod_v1_cluster_proto_msgTypes[17].OneofWrappers = []any{}
-	file_synod_v1_cluster_proto_msgTypes[19].OneofWrappers = []any{}
-	file_synod_v1_cluster_proto_msgTypes[21].OneofWrappers = []any{}
-	file_synod_v1_cluster_proto_msgTypes[23].OneofWrappers = []any{}
+	file_synod_v1_cluster_proto_msgTypes[13].OneofWrappers = []any{}
+	file_synod_v1_cluster_proto_msgTypes[18].OneofWrappers = []any{}
+	file_synod_v1_cluster_proto_msgTypes[20].OneofWrappers = []any{}
+	file_synod_v1_cluster_proto_msgTypes[22].OneofWrappers = []any{}
+	file_synod_v1_cluster_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_synod_v1_cluster_proto_rawDesc), len(file_synod_v1_cluster_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   30,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

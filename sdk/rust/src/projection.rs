@@ -117,7 +117,10 @@ impl Client {
         options: &ProjectOptions,
     ) -> Result<(Subscription, Position), RequestError> {
         let log_id = self.log_id().await?;
-        if options.position.as_ref().is_some_and(|position| position.log_id != log_id) {
+        if let Some(position) = &options.position
+            && position.log_id != log_id
+            && !self.continues(&position.log_id).await?
+        {
             let message = "the position belongs to another log: rebuild the projection";
             return Err(RequestError::local(Reason::OtherLog, message));
         }

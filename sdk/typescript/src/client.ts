@@ -9,12 +9,12 @@ import { Consumers } from "./consumers.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions, Context, REQUEST_OPTIONS, type RequestOptions } from "./context.js";
 import { type Endpoint, endpointTarget, socketTarget, type Target, targetFromEnvironment } from "./endpoint.js";
 import { type Entry, type NewEntry, validateEntry } from "./entry.js";
-import { messageOf, noClusterError, warn } from "./errors.js";
+import { localError, messageOf, noClusterError, warn } from "./errors.js";
 import { EventStream } from "./event-stream.js";
 import { type ListOptions, listStreams, listTypes, type StreamInfo } from "./listing.js";
 import { type LoadOptions, type Matches, StateReader } from "./load.js";
 import { Lock, type LockInfo, listLocks } from "./lock.js";
-import { type ApplyBatch, type ProjectOptions, project } from "./projection.js";
+import { type ApplyBatch, type Position, type ProjectOptions, project } from "./projection.js";
 import type { Query } from "./query.js";
 import { listQueues, Queue, type QueueInfo } from "./queues/queue.js";
 import { type ReadOptions, read } from "./read.js";
@@ -238,6 +238,20 @@ export class Client implements AsyncDisposable {
    */
   project(query: Query, apply: ApplyBatch, options?: ProjectOptions): Promise<void> {
     return project(this, query, apply, options);
+  }
+
+  /**
+   * Rejects with `OTHER_LOG` unless the position belongs to this log, or to one from which it has taken over by switchovers,
+   * which keep indexes valid.
+   */
+  async checkPosition(position: Position, options?: RequestOptions): Promise<void> {
+    if (position.logId === (await this.logId(options))) return;
+    const { response } = await this.#requests.withRetries(options ?? {}, (timeout) =>
+      this.#requests.unary("Cluster/ServerInfo", {}, timeout, options?.signal),
+    );
+    if (!response.succession?.includes(position.logId)) {
+      throw localError("OTHER_LOG", "the position belongs to another log: rebuild your copy, without a position");
+    }
   }
 
   /** The range of the log. */

@@ -352,9 +352,7 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
   async #resume(position: Position | undefined, timeout: number | undefined): Promise<Subscription> {
     if (!position?.index) return this.#restoreAndSubscribe(timeout);
     const options = { timeout, signal: this.#stop.signal };
-    if (position.logId !== (await this.#log.logId(options))) {
-      throw localError("OTHER_LOG", "the position belongs to another log: start with an empty state, and no position");
-    }
+    await this.#log.checkPosition(position, options);
     this.#applied = position.index;
     await this.#ensureCheckpoint(options);
     try {

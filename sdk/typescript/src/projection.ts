@@ -2,7 +2,7 @@
 import type { Consumers } from "./consumers.js";
 import type { RequestOptions } from "./context.js";
 import type { Entry } from "./entry.js";
-import { CompactedError, hasReason, isReconnectable, localError, messageOf, outOfDateError, warn } from "./errors.js";
+import { CompactedError, hasReason, isReconnectable, messageOf, outOfDateError, warn } from "./errors.js";
 import { type Query, validateQuery } from "./query.js";
 import { retry } from "./retry.js";
 import { type SubscribeOptions, type Subscription, validateUntil } from "./subscription.js";
@@ -49,6 +49,7 @@ export interface ProjectOptions extends Pick<SubscribeOptions, "retainedOnly" | 
 interface Log {
   readonly consumers: Consumers;
   logId(options: RequestOptions): Promise<string>;
+  checkPosition(position: Position, options: RequestOptions): Promise<void>;
   subscribe(start: number, options: SubscribeOptions): Promise<Subscription>;
 }
 
@@ -78,9 +79,7 @@ export async function project(log: Log, given: Query, apply: ApplyBatch, options
   const checked = validate.options(options, PROJECT_OPTIONS);
   const { position, signal } = checked;
   const logId = await log.logId({ signal });
-  if (position && position.logId !== logId) {
-    throw localError("OTHER_LOG", "the position belongs to another log: rebuild the projection");
-  }
+  if (position) await log.checkPosition(position, { signal });
   // The application's functions run outside the generator, so that their errors never cause a rebuild.
   for await (const step of steps(log, query, checked)) {
     await (step === "reset" ? checked.reset?.() : apply(step.entries, { logId, index: step.index }));

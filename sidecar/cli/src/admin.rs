@@ -38,14 +38,20 @@ pub(super) enum Command {
     Settings(ChangeSettings),
     /// Give a member that was removed, or that has never been active, a new identity.
     Renew(Renew),
+    /// For `kubectl synod plan`: compares the declarations on standard input with the log.
+    #[command(hide = true)]
+    CheckSpec(crate::admin_request::Options),
     /// Give up a history file that all members and the backup have lost. Its entries are gone permanently.
     ///
-    /// Its tombstones are lost too: delete or erase again the streams that were not purged yet. Earlier entries stay, but
+    /// Its tombstones are lost too: erasures are repeated, but delete again the streams that were not purged yet. Earlier entries stay, but
     /// any stream may now be incomplete: reads and conditions that begin before the end of the gap, and claims of queues that may
     /// have had jobs there, fail with COMPACTED until `admin accept-loss --lost-files`. --retained-only reads what remains.
     AbandonFile {
         /// The file's name; `status -o json` shows it in history.missing_files or history.tiering.damaged_files.
         name: String,
+        /// Give it up even if its erasures cannot be repeated, so that erased entries may come back.
+        #[arg(long)]
+        undo_erasures: bool,
         #[command(flatten)]
         data_dir: DataDir,
     },
@@ -88,6 +94,17 @@ pub(super) struct Initialize {
     /// Let the leader serve reads under a lease, without a round trip to its peers.
     #[arg(long)]
     leases: bool,
+}
+
+/// Relays what the operator would ask, for the plugin, which has no certificate. Each message is a line of protobuf in hex.
+async fn check_spec(options: &crate::admin_request::Options) -> anyhow::Result<()> {
+    use prost::Message;
+    let input = hex::decode(std::io::read_to_string(std::io::stdin())?.trim())?;
+    let declarations = synod_proto::admin::v1::JobDeclarations::decode(&input[..])?;
+    let mut admin = options.member.admin()?;
+    let results = options.send(declarations, async |request| admin.check_jobs(request).await).await?;
+    let status = options.status().await?;
+    print_done([status.encode_to_vec(), results.encode_to_vec()].map(hex::encode).join("\n"))
 }
 
 fn parse_bootstrap_member(text: &str) -> Result<(u64, String), String> {
@@ -207,8 +224,11 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
         Command::Remove(options) => change_members(options, Kind::Remove).await,
         Command::TransferLeader(options) => transfer_leadership(options).await,
         Command::Settings(options) => show_or_change_settings(options).await,
+        Command::CheckSpec(options) => check_spec(&options).await,
         Command::Renew(options) => renew(options).await,
-        Command::AbandonFile { name, data_dir } => abandon_file(name, &data_dir).await,
+        Command::AbandonFile { name, undo_erasures, data_dir } => {
+            abandon_file(name, undo_erasures, &data_dir).await
+        }
         Command::AcceptLoss(options) => accept_loss(options).await,
     }
 }
@@ -399,12 +419,10 @@ async fn renew(options: Renew) -> anyhow::Result<()> {
     print_done(format_args!("this disk is member {} now", views::member(response.into_inner().member)))
 }
 
-async fn abandon_file(name: String, data_dir: &DataDir) -> anyhow::Result<()> {
-    let response = data_dir.admin()?.abandon_file(AbandonFileRequest { name }).await;
+async fn abandon_file(name: String, undo_erasures: bool, data_dir: &DataDir) -> anyhow::Result<()> {
+    let response = data_dir.admin()?.abandon_file(AbandonFileRequest { name, undo_erasures }).await;
     let entries = response.map_err(|status| data_dir.explain(status))?.into_inner().entries;
-    eprintln!(
-        "warning: its tombstones are lost too: repeat the deletions and erasures that were not purged yet"
-    );
+    eprintln!("warning: its tombstones are lost too: repeat the deletions that were not purged yet");
     eprintln!(
         "warning: reads, conditions and queues that may need its entries fail with COMPACTED until you run \
          `synod admin accept-loss --lost-files`"

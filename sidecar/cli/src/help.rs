@@ -13,7 +13,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Monitor", &["status", "members", "cluster-history", "role", "ui"]),
     (
         "Administer",
-        &["admin", "retention", "tiering", "purge", "grants", "wait", "probe", "prestop", "completion"],
+        &["admin", "retention", "tiering", "purge", "erasure", "grants", "wait", "probe", "prestop", "completion"],
     ),
     ("Back up and recover", &["backup", "restore", "demotion", "recover"]),
     ("Read a stopped member's disk", &["inspect", "fsck"]),

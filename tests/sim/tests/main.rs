@@ -2,10 +2,10 @@
 #![allow(clippy::unwrap_used)]
 
 mod archive;
-mod scenarios;
 #[path = "../../../sidecar/paxos/tests/common/mutants.rs"]
 mod mutant_switch;
 mod mutants;
+mod scenarios;
 mod seeds;
 mod topologies;
 mod wal;

@@ -50,6 +50,7 @@ pub(crate) fn empty_observation() -> Observed {
         ignores_archive: false,
         confirm_restore: None,
         force_takeover: None,
+        erasure_override: None,
         backups: BTreeMap::new(),
         archives: Default::default(),
         status: PaxosClusterStatus::default(),
@@ -452,7 +453,7 @@ fn step_summary(step: &Step) -> String {
         Step::RemoveMember(c) => format!("remove {}", c.ordinal),
         Step::SetTiering { .. } => "tiering".into(),
         Step::ReturnLeadership { to, .. } => format!("return to {to}"),
-        Step::SetRetention { .. } => "retention".into(),
+
         Step::ChangeSettings { .. } => "settings".into(),
         Step::TransferLeader { from, to, .. } => format!("transfer {from}->{to}"),
         Step::TakeLeadership { ordinal, .. } => format!("lead {ordinal}"),

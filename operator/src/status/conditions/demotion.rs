@@ -1,4 +1,4 @@
-//! The conditions of a demoted log. It is reconciled like any other, since it serves reads and may be resumed.
+//! The conditions of a demoted log. It is reconciled like any other, since it may be resumed.
 
 use super::{ConditionValue, condition_value};
 use crate::crd::{ConditionType, Demotion, DemotionPhase, Reason};
@@ -37,10 +37,10 @@ fn describe(name: &str, Demotion { phase, successor, index }: &Demotion) -> Stri
              `kubectl synod switchover {name} --to STANDBY` again, or add --abort to accept writes here"
         ),
         DemotionPhase::Committed => format!(
-            "switched over to the log {successor} at index {index}: this one serves only reads. {resume}"
+            "switched over to the log {successor} at index {index}: this one serves no entries. {resume}"
         ),
         DemotionPhase::Forced => format!(
-            "the log {successor} has taken over by force: this one serves only reads, and any entries after index {index} \
+            "the log {successor} has taken over by force: this one serves no entries, and any entries after index {index} \
              exist only here. {resume}"
         ),
     }

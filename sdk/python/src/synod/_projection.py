@@ -32,13 +32,15 @@ class Position(NamedTuple):
     index: int  # type: ignore[assignment]
 
 
-def validate_position(position: tuple[str, int] | None, get_log_id: Callable[[], str]) -> Position:
+def validate_position(
+    position: tuple[str, int] | None, get_log_id: Callable[[], str], continues: Callable[[str], bool]
+) -> Position:
     """A stored position, or the start of the log."""
     if position is not None and not (isinstance(position, Sequence) and len(position) == 2):
         raise _validate.wrong_type("position", "a log id and an index", position)
     index = 0 if position is None else _validate.integer("the index of position", position[1])
     log_id = get_log_id()
-    if position is not None and position[0] != log_id:
+    if position is not None and position[0] != log_id and not continues(position[0]):
         raise SynodError(Reason.OTHER_LOG, "the position belongs to another log: rebuild your copy, without a position")
     return Position(log_id, index)
 

@@ -164,7 +164,7 @@ class Replica(Generic[M]):
         self._tasks = 0
         self._applied = self._checkpoint = 0
         if position is not None:
-            self._applied = validate_position(position, partial(log.log_id, timeout=timeout)).index
+            self._applied = validate_position(position, partial(log.log_id, timeout=timeout), log._connection.continues).index
         self._results: dict[int, tuple[Any, InvalidEntryError | None]] = {}
         #: The number of proposals in flight, by the index that was applied when they began, in ascending order.
         self._proposals: Counter[int] = Counter()

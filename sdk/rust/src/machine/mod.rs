@@ -240,6 +240,7 @@ impl<M: Machine> Replica<M> {
         crate::query::filter(options.query.clone())?;
         if let Some(position) = &options.position
             && position.log_id != log.log_id().await?
+            && !log.continues(&position.log_id).await?
         {
             let message = "the position belongs to another log: start with an empty state, and no position";
             return Err(RequestError::local(Reason::OtherLog, message).into());

@@ -1,7 +1,7 @@
 //! The simulator's model of streams, against a real member through the SDK: with tiering, kills, a full disk and a restore.
 
 use super::*;
-use crate::common::mounts::Mounts;
+use crate::common::mounts::{Filler, Mounts};
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::sync::{Arc, Mutex};
@@ -51,25 +51,34 @@ impl Run {
 
     /// `keepLast` stays the same, because what a raised one shows depends on the files.
     async fn change_rules(&mut self) {
-        let mut rules = vec![Rule { selector: Selector::Category("row".into()), lifetime: Lifetime::KeepLast(2) }];
+        let mut rules =
+            vec![Rule { selector: Selector::Category("row".into()), lifetime: Lifetime::KeepLast(2) }];
         for name in &TYPES[..2] {
             let lifetime = Lifetime::MaxAge(self.random.one_of(&AGES));
             rules.push(Rule { selector: Selector::Types(vec![(*name).into()]), lifetime });
         }
         let age = self.random.one_of(&AGES[..2]);
-        let mut lifetimes = [Some(Lifetime::MaxAge(age)), Some(Lifetime::MaxIdle(age)), Some(Lifetime::Forever), None];
+        let mut lifetimes =
+            [Some(Lifetime::MaxAge(age)), Some(Lifetime::MaxIdle(age)), Some(Lifetime::Forever), None];
         lifetimes.rotate_left(self.random.below(4) as usize);
         for (name, lifetime) in CATEGORIES[..3].iter().zip(lifetimes) {
-            rules.extend(lifetime.map(|lifetime| Rule { selector: Selector::Category((*name).into()), lifetime }));
+            rules.extend(
+                lifetime.map(|lifetime| Rule { selector: Selector::Category((*name).into()), lifetime }),
+            );
         }
-        set_retention(&self.cluster, json!({"rules": Vec::from_iter(rules.iter().map(rule_json)), "gracePeriod": "0s"})).await;
+        set_retention(
+            &self.cluster,
+            json!({"rules": Vec::from_iter(rules.iter().map(rule_json)), "gracePeriod": "0s"}),
+        )
+        .await;
         self.model.set_rules(&rules, Duration::ZERO);
         self.advance(Duration::ZERO);
     }
 
     /// Advances log time. The member responds when all that is due has expired.
     fn advance(&mut self, by: Duration) {
-        let socket = synod_member::api::dev_clock::socket_path(self.cluster.dir.path(), &self.cluster.members[0].name);
+        let socket =
+            synod_member::api::dev_clock::socket_path(self.cluster.dir.path(), &self.cluster.members[0].name);
         let mut clock = std::os::unix::net::UnixStream::connect(socket).unwrap();
         write!(clock, "POST /log-time/{} HTTP/1.0\r\n\r\n", by.as_millis()).unwrap();
         let mut response = String::new();
@@ -85,7 +94,11 @@ impl Run {
         let (tag, other, event_type) = (self.stream(), self.stream(), self.random.one_of(&TYPES));
         let (stream, version) = (self.client.stream(&tag), self.model.version(&tag).0);
         if self.random.chance(80) {
-            let deleted = if self.random.chance(500) { stream.erase(version).await } else { stream.delete(version).await };
+            let deleted = if self.random.chance(500) {
+                stream.erase(version).await
+            } else {
+                stream.delete(version).await
+            };
             deleted.unwrap();
             return self.model.end(&tag);
         }
@@ -95,7 +108,8 @@ impl Run {
         }
         let mut tags = vec![tag.clone(), if self.random.chance(400) { other } else { tag }];
         tags.dedup();
-        let entry = tags.iter().fold(NewEntry::new(random_bytes(2_000)).event_type(event_type), NewEntry::tag);
+        let entry =
+            tags.iter().fold(NewEntry::new(random_bytes(2_000)).event_type(event_type), NewEntry::tag);
         let appended = stream.append_with(vec![entry], version, AppendOptions::default()).await.unwrap();
         self.model.append(Index(appended.last_index), event_type, &tags);
     }
@@ -106,33 +120,46 @@ impl Run {
     }
 
     async fn check(&self, client: &Client) {
-        let indexes = |(entries, _): (Vec<synod_client::Entry>, u64)| Vec::from_iter(entries.iter().map(|entry| Index(entry.index)));
+        let indexes = |(entries, _): (Vec<synod_client::Entry>, u64)| {
+            Vec::from_iter(entries.iter().map(|entry| Index(entry.index)))
+        };
         for tag in self.model.names() {
-            assert_eq!(indexes(client.stream(&tag).load().await.unwrap()), self.model.state(&tag), "{tag} at {:?}", self.now);
+            assert_eq!(
+                indexes(client.stream(&tag).load().await.unwrap()),
+                self.model.state(&tag),
+                "{tag} at {:?}",
+                self.now
+            );
             let both = [tag, "a:0".to_owned()];
-            assert_eq!(indexes(client.load(Query::tags(both.clone())).await.unwrap()), self.model.matches(&both, &[]), "{both:?}");
+            assert_eq!(
+                indexes(client.load(Query::tags(both.clone())).await.unwrap()),
+                self.model.matches(&both, &[]),
+                "{both:?}"
+            );
         }
         for table in CATEGORIES {
             let rows = client.table(table).list("").await.unwrap();
-            assert_eq!(Versions::from_iter(rows.into_iter().map(|row| (row.key, row.version))), self.versions(table), "{table}");
+            assert_eq!(
+                Versions::from_iter(rows.into_iter().map(|row| (row.key, row.version))),
+                self.versions(table),
+                "{table}"
+            );
         }
     }
 
     /// Lets time pass while another file leaves the member only its reserve.
     async fn advance_on_a_full_disk(&mut self) {
-        let member = &self.cluster.members[0];
-        let ballast = member.data_dir.join("ballast");
-        std::fs::write(&ballast, vec![1; (member.metric("synod_disk_free_bytes") - (14 << 20)) as usize]).unwrap();
-        until("the disk is full", || async {
+let filler = Filler::new(&self.cluster.members[0].data_dir, 14 << 20);
+let is_full = until("the disk is full", || async {
             match self.client.append("probe").await {
                 Err(AppendError::NotAppended(error)) if error.reason == Reason::DiskFull => Ok(()),
                 other => Err(other),
             }
-        })
-        .await;
+        });
+        filler.grow_until(is_full).await;
         self.advance(ROUND);
         self.check(&self.client).await;
-        std::fs::remove_file(ballast).unwrap();
+        drop(filler);
         until("the disk has space", || self.client.append("probe")).await;
     }
 }
@@ -146,7 +173,9 @@ fn watch(client: &Client, table: &str) -> Arc<Mutex<Versions>> {
         while let Ok(Some(event)) = events.try_next().await {
             let mut copy = shared.lock().unwrap();
             match event {
-                TableEvent::Snapshot(rows) => *copy = rows.into_iter().map(|row| (row.key, row.version)).collect(),
+                TableEvent::Snapshot(rows) => {
+                    *copy = rows.into_iter().map(|row| (row.key, row.version)).collect()
+                }
                 TableEvent::Put(row) => drop(copy.insert(row.key, row.version)),
                 TableEvent::Delete { key, .. } => drop(copy.remove(&key)),
             }
@@ -163,6 +192,7 @@ async fn loads_versions_tables_and_watches_equal_the_model() {
         add_backup(member);
         member.extra.push("--disk-reserve=16777216".into());
         member.extra.push(format!("--dev-clock={}", member.socket.parent().unwrap().display()));
+        member.extra.push(format!("--end-with={}", std::process::id()));
         member.data_dir = mounts.mount_tmpfs(&member.data_dir, 96);
     })
     .await;
@@ -170,7 +200,13 @@ async fn loads_versions_tables_and_watches_equal_the_model() {
     let seed = std::env::var("SYNOD_MODEL_SEED").map_or(1, |seed| seed.parse().unwrap());
     let client = connect(&cluster.members[0]);
     let watches = CATEGORIES.map(|table| (table, watch(&client, table)));
-    let mut run = Run { cluster, client, random: Random::new(seed), model: StreamModel::default(), now: Duration::ZERO };
+    let mut run = Run {
+        cluster,
+        client,
+        random: Random::new(seed),
+        model: StreamModel::default(),
+        now: Duration::ZERO,
+    };
     for round in 0..12 {
         if round % 3 == 0 {
             run.change_rules().await;
@@ -184,7 +220,11 @@ async fn loads_versions_tables_and_watches_equal_the_model() {
             _ => {}
         }
         run.check(&run.client).await;
-        if round == 7 { run.advance_on_a_full_disk().await } else { run.advance(ROUND) }
+        if round == 7 {
+            run.advance_on_a_full_disk().await
+        } else {
+            run.advance(ROUND)
+        }
         if round % 4 == 2 {
             // Seals and rewrites are in progress now.
             let member = &mut run.cluster.members[0];
@@ -194,7 +234,8 @@ async fn loads_versions_tables_and_watches_equal_the_model() {
         }
         run.check(&run.client).await;
         for (table, copy) in &watches {
-            let difference = || Some(copy.lock().unwrap().clone()).filter(|copy| *copy != run.versions(table));
+            let difference =
+                || Some(copy.lock().unwrap().clone()).filter(|copy| *copy != run.versions(table));
             until(table, || async { difference().map_or(Ok(()), Err) }).await;
         }
     }

@@ -11,7 +11,7 @@ use crate::query::{TermHash, TermQuery};
 use crate::state_machine::SystemState;
 use crate::state_machine::history::{DeletionCursor, FollowUp};
 use crate::state_machine::queues::{JobAction, Match, Withdrawal};
-use crate::terms::name_digest;
+use crate::terms::erased_digests;
 use crate::types::Index;
 use crate::value::Operation;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -117,7 +117,7 @@ impl DeletionScan {
         let mut range = Range { after: page.to.entry, through: index.previous() };
         let mut terms = Vec::from([stream.term()]);
         if tombstone.system_kind() == Some(SystemEntryKind::Erase) {
-            terms.push(source.hasher().former_tag(&name_digest(stream.tag.as_bytes())));
+            terms.extend(erased_digests(stream.tag).map(|digest| source.hasher().former_tag(&digest)));
             inject!(MarkersMissPurgedTags, terms.truncate(1));
         } else {
             range.after = range.after.max(self.finished_through);

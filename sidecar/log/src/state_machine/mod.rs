@@ -20,6 +20,7 @@
 //! | `archive` | the trim hold | [`ArchiveOperation`](value::ArchiveOperation) |
 //! | `demotion` | whether the log accepts writes | [`DemotionOperation`](value::DemotionOperation) |
 //! | [`grants`], `holds` | how long each grant may hold back retention | [`GrantOperation`](value::GrantOperation) |
+//! | `provenance` | the logs that this one continues, and the operator's record | [`ProvenanceOperation`] |
 //! | `leaders` | leaderships and fencing epochs | [`Value::LeaderStart`] |
 //! | `overhead` | what retention does not count | every slot |
 //! | `chain` | the hash chain | every slot |
@@ -52,6 +53,7 @@ mod outcome;
 mod overhead;
 mod parts;
 mod preconditions;
+mod provenance;
 pub mod queues;
 pub mod schedules;
 pub mod sessions;
@@ -74,6 +76,7 @@ pub use leaders::Leaders;
 pub use outcome::{ApplyError, CommandOutcome, Reply};
 pub use overhead::Overhead;
 pub use parts::MutableParts;
+pub use provenance::{Provenance, ProvenanceOperation, SpecRecord, Succession};
 pub use trimming::Trimming;
 
 use crate::arithmetic::log_time_after;
@@ -92,7 +95,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 use grants::{HoldLimits, Owner, Share};
-use history::{DeletionShares, History};
+use history::{Copies, DeletionShares, History};
 use locks::Locks;
 use queues::Queues;
 use schedules::Schedules;
@@ -137,7 +140,9 @@ pub struct SystemState {
     overhead: Option<Overhead>,
     archive: Option<ArchiveHold>,
     demotions: Demotions,
+    copies: Copies,
     hold_limits: HoldLimits,
+    provenance: Provenance,
     chain: Chain,
 }
 
@@ -249,7 +254,9 @@ impl SystemState {
             overhead: None,
             archive: None,
             demotions: Demotions::default(),
+            copies: Copies::default(),
             hold_limits: HoldLimits::default(),
+            provenance: Provenance::default(),
             chain: Chain::default(),
         }
     }
@@ -302,7 +309,7 @@ impl SystemState {
             Value::Recovered { members } => {
                 self.recoveries += 1;
                 self.history.recover();
-                self.locks.recover(leaders::epoch(self.recoveries.into(), Slot(0)).0, self.log_time);
+                self.locks.recover(self.token_floor(), self.log_time);
                 // The log has a new id, which invalidates every receipt.
                 self.queues.release_leases();
                 Effect::Configuration {
@@ -502,6 +509,7 @@ impl SystemState {
         let mut w =
             Writer::with_capacity(512 + self.leaders.as_slice().len() * 24 + self.sessions.rows() * 96);
         let fits_v0_2 = self.hasher == TermHasher::Unkeyed
+            && self.provenance.is_empty()
             && self.overhead.is_none()
             && self.deletion_shares.pending().next().is_none();
         w.u8(if fits_v0_2 { V0_2_VERSION } else { VERSION });
@@ -534,10 +542,15 @@ impl SystemState {
         self.timeline.write(&mut w);
         self.history.write(&mut w);
         if !fits_v0_2 {
+            self.provenance.write(&mut w);
             self.hasher.write(&mut w);
             self.ages.write(&mut w);
             self.overhead.write(&mut w);
             self.deletion_shares.write(&mut w);
+        }
+        // Most logs know of no copy, so this part is optional. It must stay the last one.
+        if self.copies != Copies::default() {
+            self.copies.write(&mut w);
         }
         w.finish()
     }
@@ -583,10 +596,12 @@ impl SystemState {
             schedules: Schedules::read(&mut r)?,
             timeline: Timeline::read(&mut r)?,
             history: History::read(&mut r)?,
+            provenance: if is_v0_2 { Provenance::default() } else { Provenance::read(&mut r)? },
             hasher: if is_v0_2 { TermHasher::Unkeyed } else { Stored::read(&mut r)? },
             ages: if is_v0_2 { Ages::default() } else { Stored::read(&mut r)? },
             overhead: if is_v0_2 { None } else { Stored::read(&mut r)? },
             deletion_shares: if is_v0_2 { DeletionShares::default() } else { Stored::read(&mut r)? },
+            copies: if r.is_at_end() { Copies::default() } else { Stored::read(&mut r)? },
         };
         r.end()?;
         // Each state has only one valid encoding: a repeated session would make its tables

@@ -31,10 +31,10 @@ use synod_proto::admin::v1::{
     ChangeResponse, ChangeSettingsRequest, ChangeSettingsResponse, InitializeRequest, InitializeResponse,
     JobDeclarationResults, JobDeclarations, JoinRequest, JoinResponse, ListGrantsRequest, ListGrantsResponse,
     PlanRecoveryRequest, PlanRecoveryResponse, PlanRetentionRequest, PlanRetentionResponse,
-    PrepareStopRequest, PrepareStopResponse, PurgeRequest, PurgeResponse, RecoverRequest, RecoverResponse,
-    ReleaseGrantRequest, ReleaseGrantResponse, RenewRequest, RenewResponse, SetRetentionRequest,
-    SetRetentionResponse, SetTieringRequest, SetTieringResponse, TransferLeaderRequest,
-    TransferLeaderResponse,
+    PrepareStopRequest, PrepareStopResponse, PurgeRequest, PurgeResponse, PutSpecRecordRequest,
+    PutSpecRecordResponse, RecoverRequest, RecoverResponse, ReleaseGrantRequest, ReleaseGrantResponse,
+    RenewRequest, RenewResponse, SetRetentionRequest, SetRetentionResponse, SetTieringRequest,
+    SetTieringResponse, TransferLeaderRequest, TransferLeaderResponse,
 };
 use synod_proto::v1::{HistoryRequest, HistoryResponse, Reason, StatusRequest, StatusResponse};
 use tokio::sync::{mpsc, oneshot};
@@ -264,6 +264,16 @@ impl Admin for AdminService {
         self.declare_jobs(request, Mode::Apply).await
     }
 
+    async fn put_spec_record(
+        &self,
+        request: Request<PutSpecRecordRequest>,
+    ) -> Result<Response<PutSpecRecordResponse>, Status> {
+        let (context, request) = split_request(request);
+        retention::ensure_cluster(&self.shared, parse_cluster_id(&request.cluster_id)?).await?;
+        self.clients.put_spec_record(&context, request.record.unwrap_or_default()).await?;
+        Ok(Response::new(PutSpecRecordResponse {}))
+    }
+
     async fn set_tiering(
         &self,
         request: Request<SetTieringRequest>,
@@ -283,7 +293,12 @@ impl Admin for AdminService {
     }
 
     async fn purge(&self, request: Request<PurgeRequest>) -> Result<Response<PurgeResponse>, Status> {
-        let through = retention::purge(&self.shared, split_request(request).0.deadline).await?;
+        let (context, PurgeRequest { destroyed_copy }) = split_request(request);
+        if !destroyed_copy.is_empty() {
+            retention::forget_copy(&self.shared, destroyed_copy, context.deadline).await?;
+            return Ok(Response::new(PurgeResponse::default()));
+        }
+        let through = retention::purge(&self.shared, context.deadline).await?;
         Ok(Response::new(PurgeResponse { through: through.0 }))
     }
 
@@ -292,7 +307,9 @@ impl Admin for AdminService {
         request: Request<AbandonFileRequest>,
     ) -> Result<Response<AbandonFileResponse>, Status> {
         let (context, request) = split_request(request);
-        let entries = retention::abandon_file(&self.peers, &request.name, context.deadline).await?;
+        let entries =
+            retention::abandon_file(&self.peers, &request.name, request.undo_erasures, context.deadline)
+                .await?;
         Ok(Response::new(AbandonFileResponse { entries }))
     }
 

@@ -82,7 +82,8 @@ audit!(Admin {
             |r| format!("enabled {}, local bytes {:?}", r.enabled, r.local_bytes);
         apply_jobs(JobDeclarations) -> JobDeclarationResults = "ApplyJobs",
             |r| format!("{} queues, {} schedules", r.queues.len(), r.schedules.len());
-        purge(PurgeRequest) -> PurgeResponse = "Purge", |_| String::new();
+        put_spec_record(PutSpecRecordRequest) -> PutSpecRecordResponse = "PutSpecRecord", |r| log_id(&r.cluster_id);
+        purge(PurgeRequest) -> PurgeResponse = "Purge", |r| r.destroyed_copy.clone();
         abandon_file(AbandonFileRequest) -> AbandonFileResponse = "AbandonFile", |r| r.name.clone();
         accept_loss(AcceptLossRequest) -> AcceptLossResponse = "AcceptLoss",
             |r| format!("{} categories, {} types, lost files: {}", r.categories.len(), r.types.len(), r.lost_files);

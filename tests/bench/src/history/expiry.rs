@@ -44,14 +44,23 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let rules = subject.leader().dir.with_extension("retention.yaml");
     std::fs::write(&rules, format!("rules: [{{category: session, maxAge: {row_ttl}s}}]"))?;
     subject.command(&["retention", "set", &rules.to_string_lossy(), "--yes"]).await?;
-    let ((), mut lateness) = tokio::try_join!(put_rows(&subject, options), measure_lateness(&subject, options))?;
+    let ((), mut lateness) =
+        tokio::try_join!(put_rows(&subject, options), measure_lateness(&subject, options))?;
     lateness.sort_by(f64::total_cmp);
 
     let mut rows = Rows::new(format!("{count} rows in {row_seconds} s, with a TTL of {row_ttl} s"));
-    rows.add("rows that expired early", Some(Bound::AtMost(0.0)), lateness.partition_point(|late| *late < 0.0) as f64);
+    rows.add(
+        "rows that expired early",
+        Some(Bound::AtMost(0.0)),
+        lateness.partition_point(|late| *late < 0.0) as f64,
+    );
     rows.add("lateness, median, s", None, lateness[lateness.len() / 2]);
     let allowed = (row_ttl as f64 * 0.05).max(5.0);
-    rows.add("lateness, 99th percentile, s", Some(Bound::AtMost(allowed)), lateness[lateness.len() * 99 / 100]);
+    rows.add(
+        "lateness, 99th percentile, s",
+        Some(Bound::AtMost(allowed)),
+        lateness[lateness.len() * 99 / 100],
+    );
     rows.add("peak memory, MiB", None, subject.peak_memory() / MIB);
     Ok(rows.figures)
 }

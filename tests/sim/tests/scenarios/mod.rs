@@ -229,7 +229,8 @@ fn a_commit_respects_what_began_to_hold_its_entries_during_the_task() {
 /// The append that expects the stream `a:1` to be empty.
 fn first_of_stream(log: &Log, retained_only: bool) -> Append {
     let query = Query::new(vec![QueryItem { types: Vec::new(), tags: vec!["a:1".into()] }]).unwrap();
-    let condition = Condition { retained_only, exact: true, ..Condition::new(&query, Index(0), log.state.hasher()) };
+    let condition =
+        Condition { retained_only, exact: true, ..Condition::new(&query, Index(0), log.state.hasher()) };
     Append::plain(vec!["first".into()]).with_condition(Some(condition))
 }
 

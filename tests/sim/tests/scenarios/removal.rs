@@ -16,7 +16,12 @@ fn jobs_expire() -> Rule {
 }
 
 fn query(types: &[&str], tag: &str) -> Query {
-    Query { items: vec![QueryItem { types: types.iter().map(|name| (*name).into()).collect(), tags: vec![tag.into()] }] }
+    Query {
+        items: vec![QueryItem {
+            types: types.iter().map(|name| (*name).into()).collect(),
+            tags: vec![tag.into()],
+        }],
+    }
 }
 
 fn shared_job() -> Entry {
@@ -60,13 +65,19 @@ impl Log {
 
     fn conditional(&self, query: Query, after: u64) -> Append {
         let condition = Condition::new(&query, Index(after), self.state.hasher());
-        Append::plain(vec!["next".into()]).with_condition(Some(condition)).with_names(query, self.state.hasher())
+        Append::plain(vec!["next".into()])
+            .with_condition(Some(condition))
+            .with_names(query, self.state.hasher())
     }
 }
 
 #[test]
 fn a_more_lenient_rule_brings_nothing_back() {
-    let mut log = Log::with_rules(&[jobs_expire(), category("a", Lifetime::Forever), category("b", Lifetime::MaxAge(HOUR))]);
+    let mut log = Log::with_rules(&[
+        jobs_expire(),
+        category("a", Lifetime::Forever),
+        category("b", Lifetime::MaxAge(HOUR)),
+    ]);
     for (event_type, tag) in [("x", "a:1"), ("job", "a:1"), ("x", "a:1"), ("x", "b:1")] {
         log.append(event(event_type, tag));
     }
@@ -140,7 +151,8 @@ fn a_feed_that_catches_up_learns_of_an_end_that_is_dropped_ahead_of_it() {
 
 #[test]
 fn a_timer_delays_max_idle_but_not_max_age() {
-    let mut log = Log::with_rules(&[category("a", Lifetime::MaxIdle(HOUR)), category("b", Lifetime::MaxAge(HOUR))]);
+    let mut log =
+        Log::with_rules(&[category("a", Lifetime::MaxIdle(HOUR)), category("b", Lifetime::MaxAge(HOUR))]);
     for tag in ["a:1", "b:1"] {
         log.append(event("job", tag).with_due(Due::After(10 * HOUR)));
     }
@@ -204,7 +216,10 @@ fn a_lost_file_is_an_error_whatever_the_rules() {
     let first = Operation::Append(log.conditional(query(&[], "a:1"), 0));
     assert_eq!(log.apply(first.clone()), Err(ApplyError::Compacted { first: Index(2) }));
     assert!(log.state.may_have_lost_jobs(queue(&log)));
-    log.apply(HistoryOperation::AcceptLoss(AcceptedLoss { lost_files: true, ..AcceptedLoss::default() }).into()).unwrap();
+    log.apply(
+        HistoryOperation::AcceptLoss(AcceptedLoss { lost_files: true, ..AcceptedLoss::default() }).into(),
+    )
+    .unwrap();
     assert!(log.apply(first).is_ok() && !log.state.may_have_lost_jobs(queue(&log)));
 }
 
@@ -216,7 +231,8 @@ fn names_beyond_the_table_of_gaps_do_not_concern_a_category_with_a_rule() {
         log.append(event(&format!("type-{number}"), "b:1"));
     }
     log.seal();
-    let changed = |query: Query| log.state.history().changed_match(&Footprint::of(&query, log.state.hasher())).0;
+    let changed =
+        |query: Query| log.state.history().changed_match(&Footprint::of(&query, log.state.hasher())).0;
     assert_eq!(changed(query(&[], "a:*")), 0);
     assert!((0..count).all(|number| changed(query(&[&format!("type-{number}")], "b:*")) > number as u64));
 }
@@ -224,7 +240,9 @@ fn names_beyond_the_table_of_gaps_do_not_concern_a_category_with_a_rule() {
 #[test]
 fn a_large_file_is_rewritten_only_for_a_share_of_it_or_at_its_deadline() {
     let mut log = Log::with_rules(&[category("a", Lifetime::KeepLast(1))]);
-    let row = |key: u64, bytes| Entry::from(bytes::Bytes::from(vec![0; bytes])).with_tags("x", &[format!("a:{key}")]).unwrap();
+    let row = |key: u64, bytes| {
+        Entry::from(bytes::Bytes::from(vec![0; bytes])).with_tags("x", &[format!("a:{key}")]).unwrap()
+    };
     for (key, bytes) in (1..).zip([1, 1, 100_000, 100_000]) {
         log.append(row(key, bytes));
     }

@@ -251,18 +251,36 @@ class MissingFile(_message.Message):
     def __init__(self, name: _Optional[str] = ..., first_index: _Optional[int] = ..., last_index: _Optional[int] = ...) -> None: ...
 
 class PurgeStatus(_message.Message):
-    __slots__ = ("deleted_through", "purged_through", "waits_for", "overdue", "archive_purged_through")
+    __slots__ = ("deleted_through", "purged_through", "waits_for", "overdue", "archive_purged_through", "copies")
     DELETED_THROUGH_FIELD_NUMBER: _ClassVar[int]
     PURGED_THROUGH_FIELD_NUMBER: _ClassVar[int]
     WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
     OVERDUE_FIELD_NUMBER: _ClassVar[int]
     ARCHIVE_PURGED_THROUGH_FIELD_NUMBER: _ClassVar[int]
+    COPIES_FIELD_NUMBER: _ClassVar[int]
     deleted_through: int
     purged_through: int
     waits_for: _containers.RepeatedScalarFieldContainer[str]
     overdue: bool
     archive_purged_through: int
-    def __init__(self, deleted_through: _Optional[int] = ..., purged_through: _Optional[int] = ..., waits_for: _Optional[_Iterable[str]] = ..., overdue: bool = ..., archive_purged_through: _Optional[int] = ...) -> None: ...
+    copies: _containers.RepeatedCompositeFieldContainer[CopyStatus]
+    def __init__(self, deleted_through: _Optional[int] = ..., purged_through: _Optional[int] = ..., waits_for: _Optional[_Iterable[str]] = ..., overdue: bool = ..., archive_purged_through: _Optional[int] = ..., copies: _Optional[_Iterable[_Union[CopyStatus, _Mapping]]] = ...) -> None: ...
+
+class CopyStatus(_message.Message):
+    __slots__ = ("kind", "name", "clean_through", "unknown", "waits_for", "due_in_ms")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    CLEAN_THROUGH_FIELD_NUMBER: _ClassVar[int]
+    UNKNOWN_FIELD_NUMBER: _ClassVar[int]
+    WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
+    DUE_IN_MS_FIELD_NUMBER: _ClassVar[int]
+    kind: str
+    name: str
+    clean_through: int
+    unknown: bool
+    waits_for: str
+    due_in_ms: int
+    def __init__(self, kind: _Optional[str] = ..., name: _Optional[str] = ..., clean_through: _Optional[int] = ..., unknown: bool = ..., waits_for: _Optional[str] = ..., due_in_ms: _Optional[int] = ...) -> None: ...
 
 class RetentionPolicy(_message.Message):
     __slots__ = ("rules", "grace_period_ms", "purge_within_ms")
@@ -431,20 +449,22 @@ class ServerInfoRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class ServerInfoResponse(_message.Message):
-    __slots__ = ("version", "features", "limits", "reads_format_level", "log", "state")
+    __slots__ = ("version", "features", "limits", "reads_format_level", "log", "state", "succession")
     VERSION_FIELD_NUMBER: _ClassVar[int]
     FEATURES_FIELD_NUMBER: _ClassVar[int]
     LIMITS_FIELD_NUMBER: _ClassVar[int]
     READS_FORMAT_LEVEL_FIELD_NUMBER: _ClassVar[int]
     LOG_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
+    SUCCESSION_FIELD_NUMBER: _ClassVar[int]
     version: str
     features: _containers.RepeatedScalarFieldContainer[str]
     limits: ServerLimits
     reads_format_level: int
     log: str
     state: MemberState
-    def __init__(self, version: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[ServerLimits, _Mapping]] = ..., reads_format_level: _Optional[int] = ..., log: _Optional[str] = ..., state: _Optional[_Union[MemberState, str]] = ...) -> None: ...
+    succession: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, version: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[ServerLimits, _Mapping]] = ..., reads_format_level: _Optional[int] = ..., log: _Optional[str] = ..., state: _Optional[_Union[MemberState, str]] = ..., succession: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ServerLimits(_message.Message):
     __slots__ = ("entry_bytes", "request_bytes", "request_entries", "key_bytes", "name_bytes", "consumers", "checkpoints", "headers", "request_headers", "header_name_bytes", "header_value_bytes")

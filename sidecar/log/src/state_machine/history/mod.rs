@@ -8,6 +8,7 @@
 
 mod changes;
 mod commit;
+mod copies;
 mod deletions;
 mod expiry;
 mod follow_up;
@@ -21,6 +22,7 @@ mod state;
 mod tiering;
 mod worker;
 
+pub use copies::{Copies, Inventory, KnownCopy, RestoreRecord};
 pub use deletions::{PurgeDelay, PurgeStatus};
 pub use expiry::ExpiryScan;
 pub use follow_up::{DeletionCursor, FollowUp, Lane};

@@ -8,7 +8,7 @@ pub(crate) mod standard_services;
 mod unbuffered;
 
 use super::log_id;
-use super::service::log::Page;
+use super::service::read::pages::Page;
 use super::service::{RequestContext, Service};
 use crate::net::connections::{PagePermitExtension, RequestMetrics};
 pub(super) use middleware::WithErrorDetails;

@@ -4,7 +4,7 @@ use super::read::batch::Batch;
 use super::read::consistency;
 use super::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
 use super::read::page_read::PageRead;
-use super::read::pages::{PagePermit, memory_size};
+use super::read::pages::{Page, memory_size};
 use super::read::selection::{Mode, Selection};
 use super::read::subscription::{self, Format, Subscription};
 use super::{RequestContext, ResponseStream, Service, checkpoints, tables, trace_headers};
@@ -40,15 +40,6 @@ pub(in crate::api) enum PreparedAppend {
     New(Operation),
     /// It is a duplicate of one in the log, which had this response.
     Duplicate(AppendResponse),
-}
-
-/// A page, with the permits that bound the memory of pages.
-pub(in crate::api) struct Page<T = ReadResponse> {
-    pub(in crate::api) response: T,
-    /// To be held until the client has read the page.
-    pub(in crate::api) memory: ResponseMemory,
-    /// To be held until the page counts against the response budget.
-    pub(in crate::api) permit: Option<PagePermit>,
 }
 
 impl Service {
@@ -191,7 +182,8 @@ impl Service {
         }
         // An error, and not an unserved page: the client would repeat that as a query, where the name is a wildcard.
         ranges.iter().try_for_each(|range| convert::check_stream(&range.stream))?;
-        let (handle, last) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
+        let (handle, last) =
+            consistency::data_read_point(&self.shared, consistency, context.deadline).await?;
         let view = ReadView::new(&handle);
         let state_index = view.history.min_state_index();
         if state_index > last {
@@ -212,7 +204,8 @@ impl Service {
         if starts_at_zero {
             return Err(index_zero());
         }
-        let (handle, last) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
+        let (handle, last) =
+            consistency::data_read_point(&self.shared, consistency, context.deadline).await?;
         let (response, permit) = Box::pin(read.run(&handle, last)).await.map_err(|error| {
             checkpoints::add_hint(error.into(), &handle, &context.default_checkpoint_name())
         })?;

@@ -179,6 +179,7 @@ impl Service {
         let _permit = self.read_permit(context)?;
         let (handle, _) =
             consistency::read_point_for_jobs(&self.shared, consistency, context.deadline).await?;
+        failure::ensure_not_moved(&self.shared)?;
         let queue =
             QueueState::read(&self.shared, &handle, &name).await?.ok_or_else(|| unknown_queue(&name))?;
         context.check_job_filter(&queue.progress.filter)?;

@@ -86,6 +86,7 @@ mod tests {
             grant: _,
             tombstone: _,
             redacted: _,
+            redaction_marker: _,
             system: _,
             due_time: _,
         } = v1::Entry::default();
@@ -103,7 +104,7 @@ mod tests {
                 assert!(entry.due_time().is_some());
             }
             if has(5) {
-                entry = Entry::tombstone("a:1", SystemEntryKind::Delete).unwrap();
+                entry = if has(0) { Entry::redaction_marker("a:1") } else { Entry::tombstone("a:1", SystemEntryKind::Delete).unwrap() };
             }
             entry.grant = has(6).then(|| Arc::new("shop".to_owned()));
             (Index(1 + bits), LogEntry { time: has(7).then_some(Time(bits / 4 * 500_000)), entry })

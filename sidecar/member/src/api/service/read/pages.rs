@@ -1,14 +1,24 @@
 //! The memory of pages, and the pages that subscribers share.
 
 use super::encoding::encode_page;
+use crate::net::connections::ResponseMemory;
 use crate::replica::driver::PageSize;
 use crate::replica::log_view::{ReadError, ReadView};
 use synod_index::Direction;
 use synod_log::Index;
 use synod_log::history::Range;
 use synod_proto::codec;
-use synod_proto::v1::Entry;
+use synod_proto::v1::{Entry, ReadResponse};
 use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// A page, with the permits that bound the memory of pages.
+pub(in crate::api) struct Page<T = ReadResponse> {
+    pub(in crate::api) response: T,
+    /// To be held until the client has read the page.
+    pub(in crate::api) memory: ResponseMemory,
+    /// To be held until the page counts against the response budget.
+    pub(in crate::api) permit: Option<PagePermit>,
+}
 
 /// Approximate limits of one page.
 pub(crate) const PAGE: PageSize = PageSize { entries: 1_024, bytes: 256 << 10 };

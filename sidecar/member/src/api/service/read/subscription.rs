@@ -91,6 +91,7 @@ impl Subscription {
         deadline: Instant,
     ) -> Result<Subscription> {
         ensure_active(&shared)?;
+        failure::ensure_not_moved(&shared)?;
         let handle = shared.handle();
         // These refer to the log's present state, which a lagging member does not know.
         let needs_linearizable_read = matches!(request.start, Some(Start::Now(_) | Start::Consumer(_)))
@@ -158,6 +159,7 @@ impl Subscription {
             match self.next_step().await {
                 // Boxed, so that an idle subscription does not carry the state of a read.
                 Step::Read(through) => {
+                    failure::ensure_not_moved(&self.shared)?;
                     match Box::pin(self.read(self.until.map_or(through, |until| until.min(through)))).await {
                         Ok(None) => {}
                         Ok(message) => return Ok(message),
@@ -169,7 +171,10 @@ impl Subscription {
                     }
                 }
                 Step::Progress => {}
-                Step::Heartbeat => return Ok(Some(self.heartbeat())),
+                Step::Heartbeat => {
+                    failure::ensure_not_moved(&self.shared)?;
+                    return Ok(Some(self.heartbeat()));
+                }
                 Step::NotActive => {
                     ensure_active(&self.shared)?;
                     return Err(failure::stopping().into());
