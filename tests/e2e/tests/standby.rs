@@ -24,7 +24,8 @@ fn assert_demoted(test: &Test) {
 /// Restarts the member of a log of one.
 fn restart(test: &Test) {
     test.kubectl(&["delete", "pod", "log-0"]);
-    test.wait("the member", 120, || test.try_kubectl(&["exec", "log-0", "--", "synod", "tail"]).ok());
+    let wait = ["exec", "log-0", "--", "synod", "wait", "--for", "leader"];
+    test.wait("the member", 120, || test.try_kubectl(&wait).ok());
 }
 
 /// Waits until the standby `next` has replayed this index, and returns its `status.restore`.
@@ -146,8 +147,9 @@ fn standby_follows_a_restored_source_and_takes_over_only_by_force() {
     restart(test);
     let set_endpoint =
         |url: &str| test.patch("paxos", "log", &json!({ "spec": { "backup": { "endpoint": url } } }));
-    set_endpoint("http://127.0.0.1:1");
+    // In this order, the source cannot record in the archive that its backup has moved.
     test.local().isolate_pod(&s3.test.namespace, "s3").unwrap();
+    set_endpoint("http://127.0.0.1:1");
     std::thread::sleep(LONG_OUTAGE);
     test.append("log-0", &["three"]);
     test.local().reconnect_pod(&s3.test.namespace, "s3").unwrap();

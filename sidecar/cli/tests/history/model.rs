@@ -149,8 +149,8 @@ impl Run {
 
     /// Lets time pass while another file leaves the member only its reserve.
     async fn advance_on_a_full_disk(&mut self) {
-let filler = Filler::new(&self.cluster.members[0].data_dir, 14 << 20);
-let is_full = until("the disk is full", || async {
+        let filler = Filler::new(&self.cluster.members[0].data_dir, 14 << 20);
+        let is_full = until("the disk is full", || async {
             match self.client.append("probe").await {
                 Err(AppendError::NotAppended(error)) if error.reason == Reason::DiskFull => Ok(()),
                 other => Err(other),

@@ -228,7 +228,17 @@ async fn lost_object_is_reported_after_the_entries_before_it() {
     evict(&cluster).await;
     let (member, client) = (&cluster.members[0], connect(&cluster.members[0]));
     let mut remove = std::process::Command::new("find");
-    remove.arg(archive_dir(member)).args(["-path", "*/history/00000000000000000002-*", "-delete"]);
+    // The slots go too, because the member would rebuild the file from them.
+    remove.arg(archive_dir(member)).args([
+        "(",
+        "-path",
+        "*/history/00000000000000000002-*",
+        "-o",
+        "-path",
+        "*/slots/*",
+        ")",
+        "-delete",
+    ]);
     remove.status().unwrap();
     let mut entries = std::pin::pin!(client.read(1, ReadOptions::default()));
     assert_eq!(entries.try_next().await.unwrap().unwrap().index, 1);

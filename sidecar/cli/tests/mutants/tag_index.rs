@@ -25,11 +25,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "through-from-a-later-view",
-        file: "api/service/log.rs",
-        original: "(page.through.next().0, page.through.min(last))",
+        file: "api/service/read/page_read.rs",
+        original: "(page.through.next(), page.through.min(last))",
         patched: "if ACTIVE && page.through == last {
-            let later = handle.position().index;
-            (later.next().0, later)
+            let later = view.handle.position().index;
+            (later.next(), later)
         } else { ORIGINAL }",
         killed_by: "reads::through_is_from_the_view_of_the_entries",
     },

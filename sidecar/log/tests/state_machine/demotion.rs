@@ -130,7 +130,7 @@ fn a_used_key_is_searched_for_and_maintenance_continues() {
     let entry = apply(&mut state, Duration::ZERO, keyed()).1.remove(0);
     change(&mut state, Prepare(A)).unwrap();
     assert!(resolver.submit(RequestId(1), keyed(), Some(&state)).is_none());
-    let found = [(RequestId(1), SearchResult::KeyFound { index: Index(1), entry })];
+    let found = [(RequestId(1), SearchResult::KeyFound { index: Index(1), entry, is_gone: false })];
     let steps = resolver.finish_searches(found.into(), Some(&state));
     assert!(matches!(&steps[..], [Step::Reply { outcome, .. }] if *outcome == appended_at(1, true)));
 

@@ -84,7 +84,7 @@ fn key_is_compared_with_the_entry_that_has_its_hash() {
     let keyed = |key, tag| Append { identity: key_identity(key, None), ..tagged(&[tag]) };
     let found = |mut append: Append| {
         append.index_key();
-        SearchResult::KeyFound { index: Index(3), entry: append.entries.remove(0) }
+        SearchResult::KeyFound { index: Index(3), entry: append.entries.remove(0), is_gone: false }
     };
     for (tag, expected) in [("a", appended_at(3, true)), ("b", rejected(IdentityRejected::Reused))] {
         assert!(submit(&mut resolver, &state, 1, keyed("key", tag)).is_none());

@@ -46,7 +46,13 @@ pub(crate) fn check_request(bytes: &[u8]) {
 }
 
 /// Checks that every member decodes an accepted call as it was encoded.
-fn check_call(operation: Operation) {
+fn check_call(mut operation: Operation) {
+    // The names of a condition serve only the member's own search.
+    if let Operation::Append(append) | Operation::FencedAppend { append, .. } = &mut operation
+        && let Some(preconditions) = &mut append.preconditions
+    {
+        preconditions.names = None;
+    }
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
     let call = Command { origin, operation };
     if call.validate().is_ok() {

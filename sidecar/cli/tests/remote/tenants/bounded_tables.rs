@@ -45,9 +45,9 @@ const NOT_SHARED: [&str; 5] = [
     // They bound one object, which belongs to one grant.
     "QUEUE_QUERIES LOCK_WAITERS SESSION_WINDOW CHECKPOINTS",
     // Only administrators add rows.
-    "GRANTS DISMISSED_SUCCESSORS MEMBERS ALPHA HISTORY FORMER_RULES",
+    "GRANTS DISMISSED_SUCCESSORS MEMBERS ALPHA HISTORY FORMER_RULES FLOORS",
     // The log evicts, merges or thins out the rows, and rejects no request.
-    "CONFLICT_WINDOW SNAPSHOT_POINTS HISTORY_FILES TIMELINE_POINTS",
+    "CONFLICT_WINDOW SNAPSHOT_POINTS HISTORY_FILES TIMELINE_POINTS GAP_NAMES",
 ];
 
 /// The same for the fields of the state.
@@ -55,9 +55,9 @@ const STATE_FIELDS: [&str; 4] = [
     // They have the tables of `SHARED`.
     "sessions consumers queues locks schedules checkpoints history deletion_shares",
     // Only administrators and members add rows.
-    "released_timers configurations leaders demotions copies hold_limits",
+    "released_timers configurations leaders demotions copies provenance hold_limits",
     // The log evicts or thins out the rows.
-    "conflicts keys trimming timeline overhead chain",
+    "conflicts keys trimming timeline ages overhead chain",
     // They have a fixed size.
     "applied last_index stored_bytes log_time entry_time due_clock timers settings recoveries hasher archive",
 ];

@@ -26,7 +26,7 @@ const TWINS: [(&str, &str); 3] = [
 ];
 
 /// Uses a stream as a row, which takes every kind of condition, while entries and tombstones of its twin come in between.
-async fn assert_unaffected(victim: &Client, hostile: &Client) {
+async fn assert_unaffected(victim: &Client, hostile: &Client, has_rules: bool) {
     for (stream, twin) in TWINS {
         assert_eq!(TermHasher::Unkeyed.tag(stream), TermHasher::Unkeyed.tag(twin));
         let ((table, key), (twin_table, twin_key)) =
@@ -43,7 +43,9 @@ async fn assert_unaffected(victim: &Client, hostile: &Client) {
             assert!(format!("{error:?}").contains("ConditionFailed"), "{error:?}");
         }
         assert_eq!(table.get(key).await.unwrap().unwrap().version, second);
-        assert_eq!(victim.stream(stream).load().await.unwrap().0.len(), 2);
+        // The log of version 0.2 has `keepLast: 1` for this category.
+        let kept = if has_rules && stream.starts_with("config:") { 1 } else { 2 };
+        assert_eq!(victim.stream(stream).load().await.unwrap().0.len(), kept);
         table.delete(key, second).await.unwrap();
         twins.put(twin_key, "twin", 0).await.unwrap();
         table.put(key, "again", 0).await.unwrap();
@@ -55,7 +57,7 @@ async fn colliding_tags_do_not_reach_another_tenant() {
     let mut hostile = grant("t", &["read", "append", "delete"]);
     hostile["categories"] = json!({"read": ["t"], "append": ["t"]});
     let secured = SecuredCluster::start(1, &[grant("bank", &["read", "append", "delete"]), hostile]).await;
-    assert_unaffected(&client_of(&secured, "bank"), &client_of(&secured, "t")).await;
+    assert_unaffected(&client_of(&secured, "bank"), &client_of(&secured, "t"), false).await;
     assert!(!secured.cluster.members[0].status().await.unkeyed_hashes);
 }
 
@@ -69,6 +71,6 @@ async fn log_of_version_0_2_confirms_conflicts_by_name_and_says_so() {
     std::fs::write(&member.peers_file, "").unwrap();
     member.start();
     member.ready().await;
-    assert_unaffected(&member.client(), &member.client()).await;
+    assert_unaffected(&member.client(), &member.client(), true).await;
     assert!(member.status().await.unkeyed_hashes);
 }

@@ -134,6 +134,8 @@ impl Builder<'_> {
             ("payload" | "headers" | "type", _) => !self.deletes(),
             ("condition" | "expiry", _) => self.variant % 4 == 2,
             ("ack", None) => self.variant >= VARIANTS / 2,
+            ("table", _) if message.name() == "AppendRequest" => self.variant == 7,
+            ("resume_token", _) => self.variant == 4,
             ("cancel", _) => self.variant == 5,
             ("lock", _) => self.variant == 6,
             ("delay", Some(_)) => self.variant == 1,
@@ -181,6 +183,7 @@ impl Builder<'_> {
             }
             ("key", _) => format!("header-{item}"),
             ("order_by" | "category" | "prefix" | "time_zone", _) => String::new(),
+            ("resume_token", _) => format!("{:x}.0.0", self.has.last_index),
             ("table", _) => "t".to_owned(),
             ("keys", _) => format!("{item:-<253}"),
             ("holder" | "worker", _) => format!("{:-<64}", self.number),
@@ -211,6 +214,9 @@ impl Builder<'_> {
             }
             ("index" | "indexes" | "after" | "from" | "until", _) => self.has.last_index + item,
             ("tombstone", _) if self.deletes() => 1 + self.number / VARIANTS % 2,
+            ("state" | "notices", _) if self.path.contains(".Log/") => {
+                u64::from(matches!(self.variant, 3 | 4))
+            }
             ("raw", _) => u64::from(self.variant == 5),
             ("retained_only", _) => u64::from(self.variant == 6),
             ("session", _) => self.has.session,

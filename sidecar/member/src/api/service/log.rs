@@ -26,8 +26,8 @@ use synod_paxos::{Consistency, Index, SessionId};
 use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::{
     self, AppendRequest, AppendResponse, CloseSessionRequest, CloseSessionResponse, OpenSessionRequest,
-    OpenSessionResponse, ReadBatchRequest, ReadBatchResponse, ReadRequest, ReadResponse, Reason,
-    SubscribeRequest, SubscribeResponse, TailRequest, TailResponse,
+    OpenSessionResponse, ReadBatchRequest, ReadBatchResponse, ReadRequest, Reason, SubscribeRequest,
+    SubscribeResponse, TailRequest, TailResponse,
 };
 use tokio::time::Instant;
 

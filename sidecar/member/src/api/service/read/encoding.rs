@@ -104,7 +104,11 @@ mod tests {
                 assert!(entry.due_time().is_some());
             }
             if has(5) {
-                entry = if has(0) { Entry::redaction_marker("a:1") } else { Entry::tombstone("a:1", SystemEntryKind::Delete).unwrap() };
+                entry = if has(0) {
+                    Entry::redaction_marker("a:1")
+                } else {
+                    Entry::tombstone("a:1", SystemEntryKind::Delete).unwrap()
+                };
             }
             entry.grant = has(6).then(|| Arc::new("shop".to_owned()));
             (Index(1 + bits), LogEntry { time: has(7).then_some(Time(bits / 4 * 500_000)), entry })

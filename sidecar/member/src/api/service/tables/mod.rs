@@ -3,9 +3,9 @@
 mod rows;
 mod watch;
 
-use super::read::pages::Page;
 use super::permits::Permit;
 use super::read::consistency;
+use super::read::pages::Page;
 use super::read::selection::Mode;
 use super::{RequestContext, Service};
 use crate::api::failure::{self, Result};
