@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use synod_history::{Cache, Direction, FileReader};
 use synod_log::history::{HistoryFile, LocalCopy, Range};
 use synod_log::query::{NameDigest, digest_tag, name_digest};
+use synod_log::state_machine::DemotionPhase;
 use synod_log::value::{Append, Entry, Fields, HistoryOperation, Operation, SystemEntryKind, Value};
 use synod_log::{ClusterId, Index, Slot, SystemState, limits};
 
@@ -106,6 +107,11 @@ impl ErasureSearch<'_> {
     pub(crate) async fn run(&self, sink: &mut impl Sink, finder: &HistoryFinder) -> Result<ErasurePlan> {
         let mut evidence = Evidence::default();
         let listing = self.read_source(&mut evidence).await?;
+        if self.is_lossless_switchover() {
+            // The source has stopped serving, and the restored entries reflect all of its erasures.
+            let describe = |problem: String| format!("the new log inherits an incomplete ledger: {problem}");
+            evidence.warnings.extend(evidence.problems.drain(..).take(1).map(describe));
+        }
         if self.policy == ErasurePolicy::Undo {
             evidence.unapplied.clear();
         } else if !mutant!(SuccessorsLedgerIgnored) {
@@ -121,6 +127,14 @@ impl ErasureSearch<'_> {
             tags = matcher.finish(&mut evidence.problems);
         }
         self.plan(evidence, tags)
+    }
+
+    /// Whether the source has handed over to the new log, which has all of its entries.
+    fn is_lossless_switchover(&self) -> bool {
+        let Some(demotion) = self.restored.demotions().current else { return false };
+        demotion.phase == DemotionPhase::Committed
+            && demotion.successor == self.new_cluster
+            && self.lost_history.is_empty()
     }
 
     fn plan(&self, evidence: Evidence, tags: Vec<String>) -> Result<ErasurePlan> {
@@ -203,6 +217,13 @@ impl ErasureSearch<'_> {
                 loaded => loaded?,
             };
             if listing.catalog.objects.is_empty() {
+                if location.is_none() {
+                    // Its marker cannot tell whether it never ran, or was given another backup later.
+                    evidence.warnings.push(format!(
+                        "the successor {cluster} has no ledger here, so streams that it has erased may be back: if it \
+                         archives elsewhere, copy {cluster}/erasures/ from there, and restore again"
+                    ));
+                }
                 elsewhere.extend(location.map(|location| (cluster, location)));
                 continue;
             }

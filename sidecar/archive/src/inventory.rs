@@ -16,7 +16,12 @@ const MAX_COPIES: usize = 64;
 
 /// The URL of a directory, as the replicated state has it.
 pub(crate) fn location_of(repository: &Repository) -> String {
-    let url = repository.label.trim_end_matches('/');
+    let label = repository.label.trim_end_matches('/');
+    let url = match (&repository.endpoint, label.split_once("://")) {
+        // Two servers may have buckets of the same name, and a listing of one says nothing about the other.
+        (Some(endpoint), Some((_, path))) => format!("{}/{path}", endpoint.trim_end_matches('/')),
+        _ => label.to_owned(),
+    };
     url[..url.floor_char_boundary(MAX_LOCATION_BYTES)].to_owned()
 }
 

@@ -554,6 +554,8 @@ impl<S: Sink> Takeover<S> {
                 true => !is_local,
                 // A marker would let the archive of a running copy expire.
                 false if own.is_copy(*cluster) => false,
+                // The successor of a drill does not replace production, whose restores would then repeat its erasures.
+                false if own.is_copy(source.cluster()) => false,
                 false => is_local && order.mode != Mode::Standby || !own.is_head(*cluster),
             };
             if let Some(backup) = backup.filter(|_| is_replaced) {

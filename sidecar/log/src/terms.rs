@@ -23,7 +23,7 @@ pub fn name_digest(name: &[u8]) -> NameDigest {
 }
 
 /// The start of a tag that stands for a stream of which only the digest is left. It has no colon, so it is in no category, and
-/// only a client that may erase every stream can name it.
+/// no client may erase it.
 const DIGEST_TAG_PREFIX: &str = "synod.digest.";
 
 /// The tag of a tombstone for a stream whose name is no longer known, because it was deleted and purged.

@@ -196,6 +196,26 @@ async fn ledger_of_a_million_records_is_applied_and_inherited() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
+async fn damaged_ledger_does_not_block_a_switchover() {
+    let bucket = tempfile::tempdir().unwrap();
+    let url = text(bucket.path());
+    let first = start(1, &settings(url)).await;
+    let second = Cluster::start_with(1, |member| prepare(member, &settings(url))).await;
+    let (source, order) = (&first.members[0], request(url, RestoreMode::Standby));
+    source.client().stream("user:17").append(SECRET, 0).await.unwrap();
+    source.client().stream("user:17").erase(None).await.unwrap();
+    for action in ["prepare", "commit"] {
+        demote(source, action, &order).await;
+    }
+    let ledger = bucket.path().join(first.cluster_id.to_string()).join("erasures");
+    for part in std::fs::read_dir(ledger).unwrap() {
+        std::fs::write(part.unwrap().path(), "damaged").unwrap();
+    }
+    reach(&second.members[0], &order, RestorePhase::Done, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn replaced_log_serves_no_entries_until_it_is_resumed() {
     let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];

@@ -287,10 +287,11 @@ impl Operation {
                 Ok(Reply::Done)
             }
             Operation::Archive(operation) => {
-                let destination = state.archive.map(|hold| hold.destination);
+                let former = state.archive;
                 let reply = operation.apply(&mut state.archive);
-                if state.archive.map(|hold| hold.destination) != destination {
+                if state.archive.map(|hold| hold.destination) != former.map(|hold| hold.destination) {
                     state.history.forget_archive();
+                    state.note_archive_change(former);
                 }
                 Ok(reply)
             }

@@ -346,6 +346,10 @@ fn new_tombstone(kind: i32, tags: &[String], has_only_tags: bool) -> Result<Entr
         _ => return Err(failure::invalid("`tombstone` must be DELETE or ERASE")),
     };
     match tags {
+        // An erasure by digest would miss whatever is found by the stream's name, such as its schedules.
+        [tag] if marker == SystemEntryKind::Erase && synod_log::query::erased_digests(tag).count() > 1 => {
+            Err(failure::invalid("only a restore may erase `synod.digest.HEX`: erase the stream by its name"))
+        }
         [tag] if has_only_tags => Entry::tombstone(tag, marker).map_err(failure::invalid),
         _ => Err(failure::invalid(
             "a tombstone has exactly one tag, and no payload, headers or type, and no due time",

@@ -249,6 +249,15 @@ fn a_copy_beside_its_source_does_not_become_the_newest_log() {
 }
 
 #[test]
+fn a_takeover_from_a_copy_does_not_replace_its_source() {
+    let (source, bucket) = archived(Keys::default());
+    let mut copy = Attempt::new(&bucket, order(Mode::Copy, 2)).finish(&source).unwrap();
+    append(&bucket, &mut copy);
+    let successor = Attempt::new(&bucket, forced(&copy, 3)).finish(&copy).unwrap();
+    assert!(!bucket.names().contains(&Name::Successor(successor.genesis.cluster)));
+}
+
+#[test]
 fn the_recovery_of_a_replaced_log_reports_its_successor() {
     let (source, bucket) = archived(test_keys());
     let mut successor = Attempt::new(&bucket, forced(&source, 2)).finish(&source).unwrap();

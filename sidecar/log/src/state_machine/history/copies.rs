@@ -5,7 +5,7 @@
 
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::history::stored::{Stored, stored};
-use crate::state_machine::SystemState;
+use crate::state_machine::{ArchiveHold, SystemState};
 use crate::types::{ClusterId, Index, MemberId, Time};
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -84,10 +84,12 @@ pub struct Copies {
     pub purged_through: Index,
     /// The former members whose volumes no longer count.
     destroyed_volumes: Vec<MemberId>,
+    /// Whether this log has begun its archive since the last inventory.
+    is_archive_unlisted: bool,
     /// By recovery count, what a restore or a recovery has added to the slots in fencing epochs.
     epoch_offsets: BTreeMap<u32, u64>,
 }
-stored!(Copies: copy_of, inventory, unreachable, destroyed_standbys, purged_at, purged_through, destroyed_volumes, epoch_offsets);
+stored!(Copies: copy_of, inventory, unreachable, destroyed_standbys, purged_at, purged_through, destroyed_volumes, is_archive_unlisted, epoch_offsets);
 
 impl Stored for ClusterId {
     fn write(&self, w: &mut Writer) {
@@ -125,6 +127,7 @@ impl Copies {
         self.unreachable
             .retain(|name, copy| copy.location != inventory.location && !inventory.copies.contains_key(name));
         self.destroyed_standbys.clear();
+        self.is_archive_unlisted = false;
         self.inventory = Some(inventory);
     }
 }
@@ -148,12 +151,26 @@ impl SystemState {
         members.map(|(id, member)| (*id, member.name.clone())).collect()
     }
 
+    /// Remembers an archive that the log has left before an inventory recorded its URL.
+    pub(in crate::state_machine) fn note_archive_change(&mut self, former: Option<ArchiveHold>) {
+        let name = |hold: ArchiveHold| alloc::format!("former-backup-{:016x}", hold.destination);
+        if let Some(hold) = former.filter(|_| self.copies.is_archive_unlisted) {
+            self.copies.unreachable.insert(name(hold), KnownCopy::archive("unknown"));
+        }
+        if let Some(hold) = self.archive {
+            self.copies.unreachable.remove(&name(hold));
+        }
+        self.copies.is_archive_unlisted = self.archive.is_some() && !self.is_v0_2();
+    }
+
     /// Makes the epochs and tokens after the next recovery continue from `time`.
     pub(super) fn set_epoch_time(&mut self, time: Time) {
         // Two restores of one backup have the same recovery count, so only the time can order their epochs.
         let offset = epoch_ticks(time).saturating_sub(self.applied.0);
         inject!(RestoresShareEpochs, offset = 0);
         self.copies.epoch_offsets.insert(self.recoveries.saturating_add(1), offset);
+        // The next log inherits the trim hold, and finds the former archive in its own inventory.
+        self.copies.is_archive_unlisted = false;
     }
 
     pub(super) fn record_restore(&mut self, record: &RestoreRecord) {
