@@ -79,6 +79,9 @@ class Database(Machine):
         return self.db.execute("SELECT log_id, last FROM synod_position").fetchone()
 
     def apply(self, entry):
+        if entry.tombstone:
+            # Transactions belong to no stream, so no deletion concerns them.
+            return None
         statements, self.time = parse_statements(entry.payload), entry.time.isoformat()
         try:
             # One transaction has the changes and the position, so each entry counts once, wherever the process is killed.

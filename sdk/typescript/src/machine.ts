@@ -341,7 +341,7 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
 
   #subscribe(options: RequestOptions): Promise<Subscription> {
     // Every replica must apply the same entries, whenever it reads them.
-    return this.#log.subscribe(this.#applied + 1, { ...options, query: this.#query, raw: true });
+    return this.#log.subscribe(this.#applied + 1, { ...options, query: this.#query, raw: true, notices: !!this.#query });
   }
 
   #ensureCheckpoint(options: RequestOptions): Promise<boolean> {

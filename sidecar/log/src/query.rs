@@ -1,7 +1,7 @@
 //! Queries over the types and tags of entries, as in the Dynamic Consistency Boundary specification (dcb.events).
 
 use crate::codec::{DecodeError, Reader, Writer};
-use crate::entry::Entry;
+use crate::entry::{Entry, SystemEntryKind};
 use crate::limits;
 use crate::terms::check_name;
 pub use crate::terms::{NameDigest, digest_tag, erased_digests, name_digest};
@@ -133,6 +133,15 @@ impl Query {
         has_any_stream || self.items.iter().flat_map(|item| &item.tags).any(is_named)
     }
 
+    /// Whether the entry is a deletion that may remove or redact a match. An erasure reaches the entries of any stream.
+    pub fn may_be_changed_by(&self, entry: &Entry) -> bool {
+        match entry.system_kind() {
+            Some(SystemEntryKind::Erase) => true,
+            Some(SystemEntryKind::Delete) => self.matches(entry) || self.matches_notice(entry),
+            _ => false,
+        }
+    }
+
     /// The same query over hashes.
     pub fn terms(&self, hasher: TermHasher) -> TermQuery {
         let tag = |tag: &String| match wildcard_category(tag) {
@@ -188,6 +197,15 @@ impl TermQuery {
             query.items.extend(self.redaction_markers().items);
         }
         query
+    }
+
+    /// The query that also finds the tombstones of all streams.
+    #[must_use]
+    pub fn with_all_tombstones(mut self) -> TermQuery {
+        if !self.matches_all() {
+            self.items.extend(TermQuery::of(TermHash::TOMBSTONE).items);
+        }
+        self
     }
 
     /// The query for the markers of redactions that may concern a match of this one, which has at least one item.

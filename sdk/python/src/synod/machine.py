@@ -164,7 +164,9 @@ class Replica(Generic[M]):
         self._tasks = 0
         self._applied = self._checkpoint = 0
         if position is not None:
-            self._applied = validate_position(position, partial(log.log_id, timeout=timeout), log._connection.continues).index
+            self._applied = validate_position(
+                position, partial(log.log_id, timeout=timeout), log._connection.continues
+            ).index
         self._results: dict[int, tuple[Any, InvalidEntryError | None]] = {}
         #: The number of proposals in flight, by the index that was applied when they began, in ascending order.
         self._proposals: Counter[int] = Counter()
@@ -406,7 +408,8 @@ class Replica(Generic[M]):
 
     def _subscribe(self, timeout: float | None) -> Subscription:
         # Every replica must apply the same entries, whenever it reads them.
-        return self._log.subscribe(self._applied + 1, query=self._query, raw=True, timeout=timeout)
+        notices = self._query is not None
+        return self._log.subscribe(self._applied + 1, query=self._query, raw=True, notices=notices, timeout=timeout)
 
     def _resume_from_position(self, timeout: float) -> Subscription | None:
         """None if the machine has no position, or the log no longer has the entries after it."""

@@ -79,3 +79,14 @@ async fn replica_resumes_from_its_position_unless_later_commands_are_gone() {
     await_removal(&log, second).await;
     assert_eq!(resume().await, 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn replica_with_a_query_applies_the_erasure_of_a_command() {
+    let log = Log::start("rules: [{types: [add], keep: forever}]").await;
+    let replica = Replica::start_with(log.client.clone(), Counter(0), options()).await.unwrap();
+    let version = log.append("add", &["user:1"]).await;
+    log.client.stream("user:1").erase(version).await.unwrap();
+    // The counter counts every entry that it gets: two commands and the tombstone.
+    assert_eq!(replica.propose(NewEntry::new("").event_type("add")).await.unwrap(), 3);
+}

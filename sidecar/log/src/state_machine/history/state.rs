@@ -164,6 +164,14 @@ impl History {
         gaps.changed_match(names).max(gaps.lost_through).max(self.missing_match(names))
     }
 
+    /// As [`History::changed_match`], for a replica that also needs the tombstones of other streams. One of those can have
+    /// concerned it only if a match has changed.
+    pub fn changed_match_or_deletion(&self, names: &Footprint) -> Index {
+        let changed = self.changed_match(names);
+        let dropped = self.removals.gaps.dropped_markers(&Footprint::default(), false, None);
+        if changed > Index(0) { changed.max(dropped.tombstone) } else { changed }
+    }
+
     /// A state read must see the log at least up to this index: it has the markers of the floors, and the entries for which files
     /// have dropped earlier ones.
     pub fn min_state_index(&self) -> Index {

@@ -47,7 +47,7 @@ pub(in crate::api) struct Selection {
     terms: OnceLock<TermQuery>,
     footprint: OnceLock<Footprint>,
     mode: Mode,
-    /// Whether it also gets the entries of [`Query::matches_notice`].
+    /// Whether it also gets the entries of [`Query::matches_notice`], or if it is raw, those of [`Query::may_be_changed_by`].
     has_notices: bool,
     /// What a feed has seen, if it must learn of later removals.
     pub(super) feed: Option<ResumeToken>,
@@ -72,7 +72,7 @@ impl Selection {
     }
 
     pub(in crate::api) fn with_notices(self, has_notices: bool) -> Selection {
-        Selection { has_notices: has_notices && self.mode != Mode::Raw, ..self }
+        Selection { has_notices: has_notices && (self.mode != Mode::Raw || self.is_filtered()), ..self }
     }
 
     /// Validates and authorizes a request.
@@ -96,6 +96,9 @@ impl Selection {
     pub(super) fn terms(&self, handle: &Handle) -> &TermQuery {
         static ALL: TermQuery = Query { items: Vec::new() };
         match handle.final_hasher() {
+            Some(hasher) if self.has_notices && self.mode == Mode::Raw => {
+                self.terms.get_or_init(|| self.query.terms(hasher).with_all_tombstones())
+            }
             Some(hasher) if self.has_notices => {
                 self.terms.get_or_init(|| self.query.terms(hasher).with_notices())
             }
@@ -142,6 +145,9 @@ impl Selection {
     pub(in crate::api) fn first_in(&self, view: &ReadView) -> Index {
         let history = &view.history;
         let missing = match self.mode {
+            Mode::Raw if history.manifest.last_changed > Index(0) && self.has_notices => {
+                history.changed_match_or_deletion(self.footprint(view))
+            }
             Mode::Raw if history.manifest.last_changed > Index(0) => {
                 history.changed_match(self.footprint(view))
             }
@@ -250,6 +256,10 @@ impl Selection {
         let mut entries = if self.mode == Mode::Raw { stored } else { view.hide_deleted(stored)? };
         if let Some(filter) = state {
             entries.retain(|(index, logged)| filter.matches(&self.query.items, *index, &logged.entry));
+        } else if self.has_notices && self.mode == Mode::Raw {
+            entries.retain(|(_, LogEntry { entry, .. })| {
+                self.query.matches(entry) || self.query.may_be_changed_by(entry)
+            });
         } else if self.has_notices {
             // A reader that began after a redaction has never had the payload.
             let seen = self.feed.unwrap_or_default().seen;
