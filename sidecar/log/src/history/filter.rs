@@ -267,7 +267,8 @@ impl<'a> Filter<'a> {
         for tag in entry.tags() {
             let in_stream =
                 liveness.decide_in_stream(floors, index, entry, tag, self.streams.tail(floors, tag, index));
-            self.note_stream_gap(tag, gap(in_stream == Decision::ExpiredWithStream));
+            let hole = if in_stream == Decision::ExpiredByType { index } else { Index(0) };
+            self.note_stream_gap(tag, Gap { hole, ..gap(in_stream == Decision::ExpiredWithStream) });
         }
     }
 

@@ -3,7 +3,7 @@
 //!
 //! The log cannot remember each removed entry. It remembers the highest removed index for each name, which can only overstate a gap.
 
-use super::floors::Floors;
+use super::floors::{Floor, Floors};
 use super::stored::stored;
 use crate::limits;
 use crate::query::{Query, TermQuery};
@@ -19,6 +19,10 @@ pub(crate) struct Gap {
     pub(crate) changed: Index,
     /// Expired, other than by `keepLast`. For a category, the entries that expired only by their type do not count.
     pub(crate) expired: Index,
+    /// For a category: expired only by its type.
+    pub(crate) hole: Index,
+    /// Removed by a rule that has since been loosened, so that the floors no longer show it.
+    pub(crate) by_former_rule: Index,
     /// Dropped system entries, by kind.
     pub(crate) expiry_marker: Index,
     pub(crate) tombstone: Index,
@@ -26,7 +30,7 @@ pub(crate) struct Gap {
     /// The manifest's `change_count` after the last removal of an expired entry or an expiry marker.
     pub(super) stamp: u64,
 }
-stored!(Gap: changed, expired, expiry_marker, tombstone, redaction_marker, stamp);
+stored!(Gap: changed, expired, hole, by_former_rule, expiry_marker, tombstone, redaction_marker, stamp);
 
 impl Gap {
     pub(crate) fn changed(index: Index) -> Gap {
@@ -36,6 +40,8 @@ impl Gap {
     fn join(&mut self, other: Gap) {
         self.changed = self.changed.max(other.changed);
         self.expired = self.expired.max(other.expired);
+        self.hole = self.hole.max(other.hole);
+        self.by_former_rule = self.by_former_rule.max(other.by_former_rule);
         self.expiry_marker = self.expiry_marker.max(other.expiry_marker);
         self.tombstone = self.tombstone.max(other.tombstone);
         self.redaction_marker = self.redaction_marker.max(other.redaction_marker);
@@ -127,6 +133,18 @@ impl Footprint {
         self.items.is_empty()
     }
 
+    /// Leaves out the items of one tag, for which the stream's head or tombstone stands in for all earlier entries.
+    pub(crate) fn without_whole_streams(mut self) -> Footprint {
+        self.items.retain(|item| !item.types.is_empty() || item.categories.len() > 1);
+        self
+    }
+
+    /// Keeps the items of only types.
+    pub(crate) fn without_tags(mut self) -> Footprint {
+        self.items.retain(|item| item.categories.is_empty());
+        self
+    }
+
     fn highest(&self, of_item: impl Fn(&ItemNames) -> Index) -> Index {
         self.items.iter().map(of_item).max().unwrap_or_default()
     }
@@ -176,6 +194,38 @@ impl Gaps {
         }
         self.table.others.join(unnamed);
         self.table.any_stream.join(removed.any_stream.stamped(stamp));
+    }
+
+    /// Remembers what the floors no longer show: a floor was discarded, or `keepLast` was raised or removed.
+    pub(crate) fn note_loosened_rules(&mut self, before: &Floors, after: &Floors, hasher: TermHasher) {
+        let mut note = |name: TermHash, before: &Floor, after: Option<&Floor>| {
+            let mut by_former_rule = if after.is_none() { before.index } else { Index(0) };
+            let count = after.and_then(Floor::keep_last).unwrap_or(u64::MAX);
+            if before.keep_last().is_some_and(|former| former < count) {
+                by_former_rule = by_former_rule.max(self.table.get(name).changed);
+            }
+            if by_former_rule > Index(0) {
+                self.table.add(name, false, Gap { by_former_rule, ..Gap::default() });
+            }
+        };
+        for (name, floor) in &before.types {
+            note(hasher.event_type(name), floor, after.types.get(name));
+        }
+        for (name, floor) in &before.categories {
+            note(hasher.category(name), floor, after.categories.get(name));
+        }
+    }
+
+    /// The highest index at which a rule that has since been loosened may have removed a match.
+    pub(crate) fn former_rule_match(&self, names: &Footprint) -> Index {
+        let all = names.items.iter().flat_map(|item| item.types.iter().chain(&item.categories));
+        all.map(|name| self.table.get(*name).by_former_rule).max().unwrap_or_default()
+    }
+
+    /// The highest index at which a file may have dropped a match by the rule of a type that the query does not name.
+    pub(crate) fn hole_match(&self, names: &Footprint) -> Index {
+        let of_any_type = names.items.iter().filter(|item| item.types.is_empty());
+        of_any_type.map(|item| item.bound(|name| self.table.get(name).hole)).max().unwrap_or_default()
     }
 
     /// Follows a change of the rules, in a log from which the default retention has removed entries up to `truncated`.

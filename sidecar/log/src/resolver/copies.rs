@@ -12,10 +12,13 @@ use crate::state_machine::history::History;
 use crate::types::Index;
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The number of tombstones that one check examines. With more, the reader is reset.
 const MAX_TOMBSTONES: usize = 4_096;
+/// The part of a state read's stamp that covers the floors of all types.
+const TYPE_FLOOR_BITS: u64 = 0xffff_ffff;
 
 /// What a reader carries from one page or connection to the next. A forged one harms only its own reader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -91,10 +94,66 @@ pub enum Reset {
 }
 
 impl StateFilter {
-    /// A hash that changes if expiry hides a match after `cursor`.
+    /// A hash whose upper half changes if the start of a stream or of a named type moves after `cursor`. Its lower half changes if
+    /// the floor of any type does.
     fn stamp(&self, items: &[QueryItem], cursor: Index) -> u64 {
-        let unread = self.starts(items).into_iter().filter(|start| *start > cursor);
-        unread.fold(0, |hash, start| xxh3_64_with_seed(&start.0.to_le_bytes(), hash))
+        let hash = |indexes: Vec<Index>| {
+            let unread = indexes.into_iter().filter(|index| *index > cursor);
+            unread.fold(0, |hash, index| xxh3_64_with_seed(&index.0.to_le_bytes(), hash))
+        };
+        let type_floors = self.floors.types.values().map(|floor| floor.index).collect();
+        (hash(self.starts(items)) & !TYPE_FLOOR_BITS) | (hash(type_floors) & TYPE_FLOOR_BITS)
+    }
+
+    /// Whether a named stream may have lost an entry after this index by the rule of a type that the query does not name.
+    fn has_holes<S: Source>(&self, source: &S, query: &Query, after: Index) -> Result<bool, S::Error> {
+        let hasher = source.hasher();
+        for item in query.items.iter().filter(|item| item.types.is_empty() && item.streams().next().is_some())
+        {
+            let own = Query { items: Vec::from([item.clone()]) };
+            if source.history().removals.gaps.hole_match(&Footprint::of(&own, hasher)) > after {
+                return Ok(true);
+            }
+            let terms = own.terms(hasher);
+            for name in self.floors.types.keys() {
+                let expired = Range { after, through: self.type_floor(item, name) };
+                if expired.through > after
+                    && !first_matches(source, &terms.and(hasher.event_type(name)), expired, 1)?.is_empty()
+                {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether a match that the copy lacks may have expired since it was current.
+    fn misses_entries<S: Source>(
+        &self,
+        source: &S,
+        query: &Query,
+        cursor: Index,
+        copy: ReaderCopy,
+    ) -> Result<bool, S::Error> {
+        match copy {
+            ReaderCopy::Snapshot(seen) => {
+                let (gaps, names) = (&source.history().removals.gaps, Footprint::of(query, source.hasher()));
+                let mut removed = self.starts(&query.items);
+                removed.push(gaps.former_rule_match(&names));
+                // The floors do not show which entries of a type have left the log with their streams.
+                let types = names.without_tags();
+                if !types.matches_all() {
+                    removed.push(gaps.expired_match(&types, None));
+                }
+                Ok(removed.into_iter().any(|index| index > seen.max(cursor)))
+            }
+            ReaderCopy::Pages(token) => match token.stamp ^ self.stamp(&query.items, cursor) {
+                0 => Ok(false),
+                // Pages from before and after a type's expiry would add up to a state that has never existed.
+                1..=TYPE_FLOOR_BITS => self.has_holes(source, query, cursor),
+                _ => Ok(true),
+            },
+        }
     }
 
     /// The token for the page after `cursor`, of a read that has seen the log up to `seen`.
@@ -103,7 +162,10 @@ impl StateFilter {
     }
 
     /// The reset for a copy that a redaction or a deletion may have changed.
-    pub fn reset_after_change(&self, query: &Query) -> Reset {
+    ///
+    /// # Errors
+    /// The first error of the source.
+    pub fn reset_after_change<S: Source>(&self, source: &S, query: &Query) -> Result<Reset, S::Error> {
         let has_lost_entries = |item: &QueryItem| {
             let is_shortened = |tag: &String| {
                 self.floors
@@ -113,7 +175,11 @@ impl StateFilter {
             item.tags.iter().any(is_shortened)
                 || item.types.iter().any(|name| self.type_floor(item, name) > Index(0))
         };
-        if query.items.iter().any(has_lost_entries) { Reset::Expired } else { Reset::Changed }
+        let has_expired = query.items.iter().any(has_lost_entries)
+            || source.history().removals.gaps.former_rule_match(&Footprint::of(query, source.hasher()))
+                > Index(0)
+            || self.has_holes(source, query, Index(0))?;
+        Ok(if has_expired { Reset::Expired } else { Reset::Changed })
     }
 
     /// Checks a copy of the matches up to `cursor`. The erasures that the reader must learn of have their markers.
@@ -127,12 +193,7 @@ impl StateFilter {
         cursor: Index,
         copy: ReaderCopy,
     ) -> Result<Option<Reset>, S::Error> {
-        let (seen, misses_entries) = match copy {
-            ReaderCopy::Snapshot(seen) => {
-                (seen, self.starts(&query.items).iter().any(|start| *start > seen.max(cursor)))
-            }
-            ReaderCopy::Pages(token) => (token.seen, token.stamp != self.stamp(&query.items, cursor)),
-        };
+        let (ReaderCopy::Snapshot(seen) | ReaderCopy::Pages(ResumeToken { seen, .. })) = copy;
         let since = Range { after: seen, through: source.through() };
         // An item of only types is a feed. Any deletion could concern it, so a long read of it would never finish.
         let is_paging = matches!(copy, ReaderCopy::Pages(_));
@@ -143,6 +204,7 @@ impl StateFilter {
         {
             return Ok(Some(reset));
         }
+        let misses_entries = self.misses_entries(source, query, cursor, copy)?;
         inject!(LoadMissesExpiredEntries, misses_entries = false);
         Ok(misses_entries.then_some(Reset::Expired))
     }
@@ -162,7 +224,7 @@ impl StateFilter {
             Some(SystemEntryKind::Idle) => return Ok(Some(Reset::Expired)),
             // All that the copy had is deleted, whether it had expired or not.
             Some(_) if only_stream.is_some() => return Ok(Some(Reset::Changed)),
-            Some(_) => return Ok(Some(self.reset_after_change(query))),
+            Some(_) => return Ok(Some(self.reset_after_change(source, query)?)),
             None => {}
         }
         let dropped =
@@ -175,7 +237,7 @@ impl StateFilter {
                 return Ok(Some(if may_have_expired {
                     Reset::Expired
                 } else {
-                    self.reset_after_change(query)
+                    self.reset_after_change(source, query)?
                 }));
             }
         }
@@ -183,7 +245,7 @@ impl StateFilter {
         let markers = Range { through: since.through.min(history.removals.last_redaction_marker), ..since };
         let may_be_redacted = dropped.redaction_marker > since.after
             || !first_matches(source, &terms.redaction_markers(), markers, 1)?.is_empty();
-        Ok(may_be_redacted.then(|| self.reset_after_change(query)))
+        may_be_redacted.then(|| self.reset_after_change(source, query)).transpose()
     }
 }
 

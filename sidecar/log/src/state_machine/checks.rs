@@ -146,7 +146,12 @@ impl SystemState {
         let has_position = condition.after > Index(0) && !condition.is_on_version();
         inject!(RemovedConflictPasses, has_position = false);
         if has_position && !condition.retained_only && condition.after < manifest.last_changed {
-            let removed = self.history.removed_match(&condition.footprint(self.hasher), false);
+            let names = condition.footprint(self.hasher);
+            let mut removed = self.history.removed_match(&names, false);
+            let narrow = names.without_whole_streams();
+            if !narrow.matches_all() && !self.is_v0_2() {
+                removed = removed.max(self.history.removals.gaps.changed_match(&narrow));
+            }
             if removed > condition.after {
                 return Ok(Some(Outcome::Compacted { first: removed.next() }));
             }

@@ -3,7 +3,7 @@
 use super::*;
 use synod_log::history::Footprint;
 use synod_log::query::{TermHash, TermQuery};
-use synod_log::resolver::{ResumeToken, StateFilter};
+use synod_log::resolver::{ReaderCopy, Reset, ResumeToken, StateFilter};
 
 const HOUR: Duration = Duration::from_hours(1);
 
@@ -61,6 +61,16 @@ impl Log {
         let Ok(filter) = StateFilter::load(&view, &items);
         let is_visible = |index| view.stored(index).is_some_and(|entry| filter.matches(&items, index, entry));
         (1..=self.state.last_index().0).filter(|index| is_visible(Index(*index))).collect()
+    }
+
+    fn check_copy(&self, query: &Query, cursor: u64, copy: ReaderCopy) -> Option<Reset> {
+        let Ok(filter) = StateFilter::load(&self.view(), &query.items);
+        let Ok(reset) = filter.check_copy(&self.view(), query, Index(cursor), copy);
+        reset
+    }
+
+    fn check_snapshot(&self, query: &Query, index: u64) -> Option<Reset> {
+        self.check_copy(query, index, ReaderCopy::Snapshot(Index(index)))
     }
 
     fn conditional(&self, query: Query, after: u64) -> Append {
@@ -256,4 +266,81 @@ fn a_large_file_is_rewritten_only_for_a_share_of_it_or_at_its_deadline() {
     log.age(90 * 24 * HOUR);
     log.seal();
     assert_eq!(log.stored_through(4), [4]);
+}
+
+fn only_jobs() -> Query {
+    Query { items: vec![QueryItem { types: vec!["job".into()], tags: Vec::new() }] }
+}
+
+#[test]
+fn the_expiry_of_a_type_resets_only_the_loads_that_it_would_tear() {
+    let mut log =
+        Log::with_rules(&[jobs_expire(), category("a", Lifetime::Forever), category("b", Lifetime::Forever)]);
+    for (event_type, tag) in [("x", "b:1"), ("job", "a:1"), ("job", "a:1"), ("x", "a:1"), ("x", "b:1")] {
+        log.append(event(event_type, tag));
+    }
+    let loads = [("a:1", Some(Reset::Expired)), ("b:1", None)].map(|(tag, expected)| {
+        let query = query(&[], tag);
+        let Ok(filter) = StateFilter::load(&log.view(), &query.items);
+        (filter.resume_token(&query, Index(2), Index(5)), query, expected)
+    });
+    log.age(HOUR);
+    for _ in 0..2 {
+        for (token, query, expected) in &loads {
+            assert_eq!(log.check_copy(query, 2, ReaderCopy::Pages(*token)), *expected);
+        }
+        log.seal();
+    }
+}
+
+#[test]
+fn a_snapshot_with_an_expired_type_is_not_rebuilt_in_silence() {
+    let mut log = Log::with_rules(&[jobs_expire(), category("a", Lifetime::Forever)]);
+    log.append(event("job", "a:1"));
+    log.append(event("x", "a:1"));
+    log.age(HOUR);
+    log.append(tombstone("a:2", SystemEntryKind::Delete));
+    log.purge();
+    assert_eq!(log.check_snapshot(&query(&[], "a:1"), 1), Some(Reset::Expired));
+}
+
+#[test]
+fn a_loosened_rule_does_not_hide_what_a_snapshot_has_missed() {
+    for lifetime in [Lifetime::KeepLast(1), Lifetime::MaxAge(HOUR)] {
+        let mut log = Log::with_rules(&[category("a", lifetime)]);
+        log.append(event("job", "a:1"));
+        log.append(event("job", "a:1"));
+        log.age(HOUR / 2);
+        log.append(event("x", "a:1"));
+        log.age(HOUR / 2);
+        log.seal();
+        log.set_rules(&[]);
+        assert_eq!(log.stored_through(3), [3]);
+        assert_eq!(log.check_snapshot(&query(&[], "a:1"), 1), Some(Reset::Expired));
+        assert_eq!(log.check_snapshot(&query(&[], "a:1"), 3), None);
+        assert_eq!(log.check_snapshot(&only_jobs(), 1).is_some(), lifetime == Lifetime::MaxAge(HOUR));
+    }
+}
+
+#[test]
+fn a_superseded_conflict_of_a_type_does_not_pass() {
+    let mut log = Log::with_rules(&[category("a", Lifetime::KeepLast(1))]);
+    for event_type in ["x", "job", "x"] {
+        log.append(event(event_type, "a:1"));
+    }
+    log.seal();
+    assert_eq!(log.stored_through(3), [3]);
+    let result = log.apply(Operation::Append(log.conditional(only_jobs(), 1)));
+    assert!(matches!(result, Err(ApplyError::Compacted { .. })), "{result:?}");
+}
+
+#[test]
+fn an_archive_that_was_never_listed_stays_a_known_copy() {
+    use synod_log::value::ArchiveOperation::{Hold, Release};
+    let mut log = Log::new();
+    for (operation, unreachable) in [(Hold { destination: 7 }, 0), (Release, 1), (Hold { destination: 7 }, 0)]
+    {
+        log.apply(Operation::Archive(operation)).unwrap();
+        assert_eq!(log.state.copies().unreachable.len(), unreachable);
+    }
 }

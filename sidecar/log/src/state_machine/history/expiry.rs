@@ -112,10 +112,13 @@ impl SystemState {
         }
         let history = &mut self.history;
         let truncated = history.truncated_through();
+        let before = history.removals.floors.clone();
         let floors = Arc::make_mut(&mut history.removals.floors);
         floors.follow(&history.rules, history.manifest.empty_through());
         floors.note_change(self.last_index);
-        Arc::make_mut(&mut history.removals.gaps).follow(floors, truncated, self.hasher);
+        let gaps = Arc::make_mut(&mut history.removals.gaps);
+        gaps.note_loosened_rules(&before, floors, self.hasher);
+        gaps.follow(floors, truncated, self.hasher);
         history.removals.rules_changed_at = history.change_count();
     }
 }

@@ -5,9 +5,11 @@ use super::{RequestContext, Service};
 use crate::api::failure::{self, Result};
 use crate::net::access::is_category;
 use crate::replica::driver::RequestError;
-use crate::replica::log_view::{Listing, NameCache, NameKind, ReadView, with_view};
-use synod_log::limits;
+use crate::replica::log_view::{Listing, NameCache, NameKind, ReadError, ReadView, with_view};
+use synod_log::history::Footprint;
+use synod_log::query::{Query, QueryItem};
 use synod_log::value::Entry;
+use synod_log::{Index, limits};
 use synod_proto::v1::{
     ListStreamsRequest, ListStreamsResponse, ListTypesRequest, ListTypesResponse, Reason, StreamInfo,
 };
@@ -33,12 +35,23 @@ impl Service {
         };
         let page = ListTypesRequest { after, limit, consistency };
         let (listing, next) = self.list_names(context, NameKind::Stream, &prefix, page).await?;
-        let streams =
-            listing.names.into_iter().filter(|(_, last)| !last.is_tombstone).map(|(name, last)| StreamInfo {
-                name,
-                version: last.index.0,
-                time: last.time.map(|time| synod_proto::timestamp(time.0)),
-            });
+        let handle = self.shared.handle();
+        let history = ReadView::new(&handle).history;
+        if let through @ Index(1..) = history.removals.gaps.unaccepted_loss {
+            return Err(ReadError::Lost { through }.into());
+        }
+        // Another tag may have kept an entry whose successors the default retention has removed. It is not the stream's version.
+        let is_head = |name: &String, index: Index| {
+            let stream = Query { items: vec![QueryItem { types: Vec::new(), tags: vec![name.clone()] }] };
+            index > history.missing_match(&Footprint::of(&stream, handle.hasher()))
+        };
+        let living =
+            listing.names.into_iter().filter(|(name, last)| !last.is_tombstone && is_head(name, last.index));
+        let streams = living.map(|(name, last)| StreamInfo {
+            name,
+            version: last.index.0,
+            time: last.time.map(|time| synod_proto::timestamp(time.0)),
+        });
         Ok(ListStreamsResponse { streams: streams.collect(), next })
     }
 

@@ -149,7 +149,9 @@ impl PageRead {
             (filter.clone(), self.selection.query.clone(), self.cursor(self.from.previous()));
         if view.history.removals.followed.through < self.erasure {
             // The markers are late. A copy that can be rebuilt is reset, and another one waits for them.
-            let can_be_rebuilt = filter.reset_after_change(&query) == Reset::Changed;
+            let reset =
+                view.search(last, self.deadline, move |source| filter.reset_after_change(source, &query));
+            let can_be_rebuilt = reset.await? == Reset::Changed;
             return if can_be_rebuilt { Ok(Some(Reset::Changed)) } else { Err(ReadError::Pending) };
         }
         view.search(last, self.deadline, move |source| filter.check_copy(source, &query, cursor, copy)).await
