@@ -708,7 +708,7 @@ spec:
                       nullable: true
                       type: number
                     runRedacted:
-                      description: 'Whether a job runs, without its payload, after an erasure has redacted its entry. By default it is cancelled. Edit: reversible.'
+                      description: 'Whether a job runs, without its payload, after an erasure has redacted its entry. By default it is cancelled. Edit: may need a confirmation.'
                       nullable: true
                       type: boolean
                     start:

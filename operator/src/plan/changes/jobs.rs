@@ -139,6 +139,8 @@ impl Reviewer<'_, '_> {
                 queue.types,
                 queue.tags
             )
+        } else if live.run_redacted && queue.run_redacted != Some(true) {
+            "without runRedacted, the jobs that an erasure has redacted are cancelled".to_owned()
         } else if self.gate.relation == Relation::Inherited {
             "the queue in the log has another query or other options".to_owned()
         } else {

@@ -10,6 +10,8 @@ use crate::crd::{PaxosCluster, PaxosClusterSpec, PaxosClusterStatus};
 
 const BACKUP_KEEP: &str = "backup.keep";
 const FOREVER: &str = "forever";
+/// The number of limits above which those of removed grants are forgotten.
+const MAX_REMEMBERED_LIMITS: usize = 256;
 
 /// Whether this PaxosCluster has bootstrapped its log, and has not restored or adopted it.
 pub(super) fn has_created_log(status: &PaxosClusterStatus) -> bool {
@@ -36,8 +38,10 @@ pub fn with_limits_in_force(cluster: &PaxosCluster) -> PaxosCluster {
 
 /// Updates the limits in the record.
 pub(super) fn review(gate: &mut Gate<'_>, spec: &PaxosClusterSpec) {
-    // The archive outlives `spec.backup`, and may be used again.
-    gate.record.limits.retain(|field, _| field == BACKUP_KEEP);
+    // The archive outlives `spec.backup`, and a grant's consumers and queues outlive the grant. Either may return with a lower limit.
+    if gate.record.limits.len() > MAX_REMEMBERED_LIMITS {
+        gate.record.limits.retain(|field, _| field == BACKUP_KEEP);
+    }
     let stored = gate.stored;
     for_each_limit(&mut spec.clone(), |field, wanted| {
         let mut next = wanted.as_deref().unwrap_or(FOREVER);

@@ -62,11 +62,14 @@ fn union(live: &RetentionSettings, wanted: &RetentionSettings) -> RetentionSetti
 
 fn union_of_rules(live_rules: &[Rule], wanted_rules: &[Rule], default: Retention) -> Vec<Rule> {
     if wanted_rules.is_empty() && default == Retention::default() {
-        return Vec::new();
+        // Only the end of a `keepLast` can lose entries then: see `may_shorten_streams`.
+        let keeps_last = live_rules.iter().filter(|rule| matches!(rule.lifetime, Lifetime::KeepLast(_)));
+        return keeps_last.cloned().collect();
     }
     let (live, wanted) = (lifetimes(live_rules), lifetimes(wanted_rules));
     let subjects: BTreeSet<Subject<'_>> = live.keys().chain(wanted.keys()).copied().collect();
     let has_categories = subjects.iter().any(|subject| matches!(subject, Subject::Category(_)));
+    let has_types = subjects.iter().any(|subject| matches!(subject, Subject::Type(_)));
     let mut safe = Lifetimes::new();
     for subject in subjects {
         // Without a rule for its type, an entry may have that of any category.
@@ -80,7 +83,8 @@ fn union_of_rules(live_rules: &[Rule], wanted_rules: &[Rule], default: Retention
             Some(new) => keeps_all_of(new, old.or(default_age).unwrap_or(Lifetime::Forever)),
             None => falls_to_default && default == Retention::default(),
         };
-        let lifetime = if is_safe { new } else { old };
+        let shortens = matches!(subject, Subject::Category(_)) && may_shorten_streams(old, new, has_types);
+        let lifetime = if is_safe && !shortens { new } else { old };
         safe.extend(lifetime.map(|lifetime| (subject, lifetime)));
     }
     if safe == wanted {
@@ -94,6 +98,18 @@ fn union_of_rules(live_rules: &[Rule], wanted_rules: &[Rule], default: Retention
         Subject::Category(name) => Selector::Category(name.to_owned()),
     };
     safe.into_iter().map(|(subject, lifetime)| Rule { selector: selector(subject), lifetime }).collect()
+}
+
+/// Whether a category's streams may lose entries because of the rules for types, even if its own rule keeps more
+/// (docs: history.md, "Expiry").
+fn may_shorten_streams(old: Option<Lifetime>, new: Option<Lifetime>, has_types: bool) -> bool {
+    match (old, new) {
+        // `keepLast` exempts a stream from the floors of types, which outlive their rules.
+        (Some(Lifetime::KeepLast(_)), _) => !matches!(new, Some(Lifetime::KeepLast(_))),
+        // A stream without a rule ends when its types have expired. A category's floor also hides what a type's rule keeps.
+        (Some(_), None) | (None, Some(Lifetime::MaxAge(_))) => has_types,
+        _ => false,
+    }
 }
 
 fn keeps_all_of(new: Lifetime, old: Lifetime) -> bool {
@@ -166,4 +182,26 @@ fn format_duration(duration: Duration) -> String {
     let (name, size) =
         units.find(|(_, size)| millis >= *size && millis.is_multiple_of(*size)).unwrap_or(("ms", 1));
     format!("{}{name}", millis / size)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_category_keeps_its_rule_if_the_rules_for_types_could_shorten_its_streams() {
+        let hour = Lifetime::MaxAge(Duration::from_hours(1));
+        let jobs = Rule { selector: Selector::Types(vec!["job".into()]), lifetime: hour };
+        let rules = |lifetime: Option<Lifetime>| {
+            let rows = lifetime.map(|lifetime| Rule { selector: Selector::Category("row".into()), lifetime });
+            Vec::from_iter(rows.into_iter().chain([jobs.clone()]))
+        };
+        let (last, forever) = (Some(Lifetime::KeepLast(1)), Some(Lifetime::Forever));
+        for (old, new, expected) in
+            [(last, forever, last), (forever, None, forever), (Some(hour), forever, forever)]
+        {
+            let safe = union_of_rules(&rules(old), &rules(new), Retention::default());
+            assert!(lifetimes(&safe) == lifetimes(&rules(expected)), "{old:?} to {new:?}: {safe:?}");
+        }
+    }
 }

@@ -80,7 +80,11 @@ impl Jobs {
         for (name, queue) in &self.queues {
             results.existing_queues.insert(
                 name.clone(),
-                ExistingQueue { query: queue.config.query.clone(), paused: queue.is_paused },
+                ExistingQueue {
+                    query: queue.config.query.clone(),
+                    paused: queue.is_paused,
+                    run_redacted: queue.config.run_redacted(),
+                },
             );
         }
         for queue in &jobs.queues {

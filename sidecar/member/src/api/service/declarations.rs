@@ -44,7 +44,11 @@ fn inventory(state: &SystemState) -> JobDeclarationResults {
     let queues = state.queues().all().iter().map(|(name, queue)| {
         (
             name.clone(),
-            ExistingQueue { query: config::to_proto(queue.config.clone()).query, paused: queue.is_paused },
+            ExistingQueue {
+                query: config::to_proto(queue.config.clone()).query,
+                paused: queue.is_paused,
+                run_redacted: queue.config.runs_redacted,
+            },
         )
     });
     JobDeclarationResults {
