@@ -319,11 +319,13 @@ impl SystemState {
         {
             preconditions.jobs = None;
         }
+        let is_truncated =
+            || append.condition().is_some_and(|condition| condition.after < self.missing_match(condition));
         let conflict = match (self.check_key_unused(append), self.decide_condition(append)) {
             (Err(Undecided), _) | (_, Err(Undecided)) => return false,
             (_, Ok(Some(Outcome::ConditionFailed { conflict }))) => Some(conflict),
             // A rule may be added before the append is applied, and then its range must be searched.
-            (_, Ok(Some(Outcome::Compacted { .. }))) => {
+            (_, Ok(Some(Outcome::Compacted { .. }))) if is_truncated() => {
                 let conflict = Some(Condition::UNSEARCHED);
                 inject!(NewRuleSkipsSearch, conflict = None);
                 conflict

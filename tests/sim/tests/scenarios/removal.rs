@@ -133,7 +133,8 @@ fn a_writer_and_a_feed_that_have_missed_a_purged_deletion_fail() {
     log.append(event("x", "a:1"));
     log.append(tombstone("a:1", SystemEntryKind::Delete));
     log.purge();
-    let stale = log.conditional(query(&["x"], "a:1"), 1);
+    let mut stale = log.conditional(query(&["x"], "a:1"), 1);
+    assert!(log.state.refresh_check(&mut stale));
     assert_eq!(log.apply(Operation::Append(stale)), Err(ApplyError::Compacted { first: Index(3) }));
     let history = log.state.history();
     let gap = |tag| {
@@ -330,7 +331,12 @@ fn a_superseded_conflict_of_a_type_does_not_pass() {
     }
     log.seal();
     assert_eq!(log.stored_through(3), [3]);
-    let result = log.apply(Operation::Append(log.conditional(only_jobs(), 1)));
+    // A member's search of the files finds nothing.
+    let mut append = log.conditional(only_jobs(), 1);
+    let check = &mut append.preconditions.as_mut().unwrap().check;
+    (check.change_count, check.through) = (log.state.history().change_count(), Index(3));
+    assert!(log.state.refresh_check(&mut append));
+    let result = log.apply(Operation::Append(append));
     assert!(matches!(result, Err(ApplyError::Compacted { .. })), "{result:?}");
 }
 
