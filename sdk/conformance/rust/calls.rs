@@ -199,7 +199,6 @@ impl Adapter {
         let Arguments { retained_only, raw, .. } = *arguments;
         let options = SubscribeOptions {
             until: arguments.until(),
-            give_up_after: None,
             query: query.clone(),
             retained_only,
             raw,

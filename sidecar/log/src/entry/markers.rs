@@ -69,7 +69,7 @@ impl Entry {
     }
 
     /// Returns the redaction marker of a stream.
-    pub(crate) fn redaction_marker(tag: &str) -> Entry {
+    pub fn redaction_marker(tag: &str) -> Entry {
         let marker = Entry::default().with_system_kind(SystemEntryKind::Redaction);
         Entry { fields: marker.fields.with(REDACTED_STREAM, Some(tag.as_bytes())), ..marker }
     }

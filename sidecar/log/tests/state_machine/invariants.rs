@@ -110,7 +110,7 @@ fn each_part_detects_a_flipped_bit_and_none_panics() {
             parts.insert(violation.part);
         }
     }
-    let expected = "checkpoints, configurations, conflict window, consumers, deletions, demotion, grants' deletions, \
+    let expected = "ages, checkpoints, configurations, conflict window, consumers, deletions, demotion, floors, grants' deletions, \
                     hash chain, history, hold limits, idempotency keys, leaderships, locks, manifest, overhead, queues, \
                     retention rules, schedules, sessions, snapshot points, task, timeline, timers";
     assert_eq!(Vec::from_iter(parts).join(", "), expected);
