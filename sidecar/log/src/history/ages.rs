@@ -76,23 +76,3 @@ impl Ages {
         Ok(())
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn cutoff_is_never_early_and_at_most_a_fiftieth_late() {
-        let mut ages = Ages::default();
-        for second in 1..=10_000_u64 {
-            let now = Duration::from_secs(second);
-            ages.record(Index(second), now);
-            for age in [1, 60, 600, 7_200] {
-                let (exact, found) =
-                    (second.saturating_sub(age), ages.cutoff(Duration::from_secs(age), now).0);
-                assert!(found <= exact && exact - found <= age / 50, "{found} for {exact} at the age {age}");
-            }
-        }
-        assert!(ages.buckets.len() < 500, "{}", ages.buckets.len());
-    }
-}

@@ -149,21 +149,3 @@ impl Provenance {
         Ok(Provenance { record, succession: Succession(logs) })
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn indexes_stay_valid_through_switchovers_but_not_through_a_restore() {
-        let [first, second, third, restored, last] = [1, 2, 3, 4, 5].map(|byte| ClusterId([byte; 16]));
-        let mut succession = Succession::default();
-        succession.extend(first, second);
-        succession.extend(second, third);
-        assert!(succession.continues(first, third));
-        assert!(!succession.continues(third, restored));
-        succession.extend(restored, last);
-        assert!(succession.continues(restored, last));
-        assert!(!succession.continues(first, last));
-    }
-}

@@ -465,3 +465,21 @@ fn the_first_timer_of_a_log_expires_after_its_due_time() {
     (0..30).for_each(|_| log.step_worker());
     assert!(log.stored_through(1).is_empty());
 }
+
+#[test]
+fn indexes_stay_valid_through_switchovers_but_not_through_a_restore() {
+    let [first, second, third, restored, last] = [1, 2, 3, 4, 5].map(|byte| synod_log::ClusterId([byte; 16]));
+    let mut log = Log::new();
+    let mut switch_over = |source, successor| {
+        let operation = synod_log::state_machine::ProvenanceOperation::Continue { source, successor };
+        log.apply(Operation::Provenance(operation)).unwrap();
+        log.state.provenance().succession.clone()
+    };
+    switch_over(first, second);
+    let succession = switch_over(second, third);
+    assert!(succession.continues(first, third));
+    assert!(!succession.continues(third, restored));
+    let succession = switch_over(restored, last);
+    assert!(succession.continues(restored, last));
+    assert!(!succession.continues(first, last));
+}

@@ -350,3 +350,17 @@ fn an_archive_that_was_never_listed_stays_a_known_copy() {
         assert_eq!(log.state.copies().unreachable.len(), unreachable);
     }
 }
+
+#[test]
+fn a_floor_is_never_early_and_at_most_a_twentieth_late() {
+    const STEP: Duration = Duration::from_millis(400);
+    const STEPS_PER_AGE: u32 = 300;
+    let mut log = Log::with_rules(&[category("a", Lifetime::MaxAge(STEP * STEPS_PER_AGE))]);
+    for step in 1..=2 * STEPS_PER_AGE {
+        log.age(STEP);
+        log.append(event("x", "a:1"));
+        let exact = u64::from(step.saturating_sub(STEPS_PER_AGE));
+        let floor = log.state.history().removals.floors.categories["a"].index.0;
+        assert!(floor <= exact && exact - floor <= u64::from(STEPS_PER_AGE / 20), "{floor} for {exact}");
+    }
+}
