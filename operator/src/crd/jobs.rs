@@ -28,12 +28,22 @@ pub struct Queue {
     #[schemars(length(max = 64), inner(length(min = 1, max = 255)))]
     pub tags: Vec<String>,
 
-    /// Jobs with the same tag of this prefix, such as `customer:`, run one at a time, oldest first. It cannot be changed.
+    /// Jobs with the same tag of this prefix, such as `customer:`, are a group, and groups take turns. It cannot be changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub order_by: Option<String>,
 
-    /// What such a group does when a job becomes a dead letter; Continue by default.
+    /// How many jobs of such a group run at once. With 1, the default, they run in order.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65_536))]
+    pub max_per_group: Option<i32>,
+
+    /// When a job becomes a dead letter, an entry of this type is appended to its streams.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 255))]
+    pub dead_letter_type: Option<String>,
+
+    /// What a group does when a job becomes a dead letter; Continue by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_dead_letter: Option<OnDeadLetter>,
 
@@ -76,12 +86,12 @@ pub struct Queue {
     #[schemars(range(min = 0.001, max = 1_000_000))]
     pub rate: Option<f64>,
 
-    /// How many jobs the queue tracks at once; 1000 by default. It can only be raised.
+    /// How many jobs are leased or prefetched at once; 1000 by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_536))]
     pub max_in_flight: Option<i32>,
 
-    /// With this many dead letters the queue takes no new jobs; 1000 by default. It can only be raised.
+    /// With this many dead letters the queue takes no new jobs; 65536 by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_536))]
     pub max_dead_letters: Option<i32>,
@@ -139,6 +149,11 @@ pub struct Schedule {
     /// What happens to ticks that are more than a minute late, as after an outage; Once by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missed: Option<MissedTicks>,
+
+    /// Ticks are skipped while the previous tick is an unfinished job of this queue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub skip_if_unfinished_in: Option<String>,
 
     /// What each tick appends.
     pub entry: ScheduleEntry,

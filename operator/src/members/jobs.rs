@@ -76,13 +76,17 @@ fn queue_request(queue: Queue) -> v1::CreateQueueRequest {
         timeout: queue.timeout.map(duration),
         max_leased: Some(count(queue.max_leased)),
         rate: queue.rate,
+        max_per_group: count(queue.max_per_group),
+        dead_letter_type: queue.dead_letter_type,
         on_dead_letter: on_dead_letter.into(),
         run_redacted: Some(queue.run_redacted.unwrap_or(false)),
     };
     v1::CreateQueueRequest { name: queue.name, config: Some(config), after: None }
 }
 
-fn schedule_request(Schedule { name, cron, time_zone, missed, entry }: Schedule) -> v1::PutScheduleRequest {
+fn schedule_request(
+    Schedule { name, cron, time_zone, missed, skip_if_unfinished_in, entry }: Schedule,
+) -> v1::PutScheduleRequest {
     let missed = match missed {
         Some(MissedTicks::Skip) => v1::MissedTicks::Skip,
         Some(MissedTicks::Once) | None => v1::MissedTicks::Once,
@@ -95,8 +99,13 @@ fn schedule_request(Schedule { name, cron, time_zone, missed, entry }: Schedule)
         tags: entry.tags,
         ..v1::NewEntry::default()
     });
-    let config =
-        v1::ScheduleConfig { cron, time_zone: time_zone.unwrap_or_default(), entry, missed: missed.into() };
+    let config = v1::ScheduleConfig {
+        cron,
+        time_zone: time_zone.unwrap_or_default(),
+        entry,
+        missed: missed.into(),
+        skip_if_unfinished_in: skip_if_unfinished_in.unwrap_or_default(),
+    };
     v1::PutScheduleRequest { name, config: Some(config) }
 }
 

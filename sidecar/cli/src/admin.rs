@@ -12,7 +12,7 @@ use synod_member::api::views;
 use synod_paxos::ClusterId;
 use synod_proto::admin::v1::{
     AbandonFileRequest, AcceptLossRequest, ChangeRequest, ChangeResponse, ChangeSettingsRequest,
-    GenesisMember, InitializeRequest, JoinRequest, RenewRequest, TransferLeaderRequest,
+    GenesisMember, InitializeRequest, JoinRequest, RenewRequest, ResetClockRequest, TransferLeaderRequest,
 };
 use synod_proto::v1::{Election, Reads, Settings, StatusRequest, StatusResponse};
 use tokio::time::{Instant, sleep};
@@ -57,6 +57,12 @@ pub(super) enum Command {
     },
     /// Let readers continue without entries that are gone. Streams that had such entries then load without them.
     AcceptLoss(AcceptLoss),
+    /// After clocks that ran ahead were corrected: let the schedules continue from now. Ticks that were appended too early are
+    /// appended again when their time comes.
+    ResetClock {
+        #[command(flatten)]
+        data_dir: DataDir,
+    },
 }
 
 #[derive(Clone, Debug, Args)]
@@ -229,6 +235,7 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
         Command::AbandonFile { name, undo_erasures, data_dir } => {
             abandon_file(name, undo_erasures, &data_dir).await
         }
+        Command::ResetClock { data_dir } => reset_clock(data_dir).await,
         Command::AcceptLoss(options) => accept_loss(options).await,
     }
 }
@@ -428,6 +435,14 @@ async fn abandon_file(name: String, undo_erasures: bool, data_dir: &DataDir) -> 
          `synod admin accept-loss --lost-files`"
     );
     print_done(format_args!("the file is abandoned, and {entries} entries are lost"))
+}
+
+async fn reset_clock(data_dir: DataDir) -> anyhow::Result<()> {
+    let response = data_dir.admin()?.reset_clock(ResetClockRequest {}).await;
+    match &response.map_err(|status| data_dir.explain(status))?.into_inner().schedules[..] {
+        [] => print_done("no schedule is ahead of the clocks"),
+        names => print_done(format_args!("these schedules continue from now: {}", names.join(", "))),
+    }
 }
 
 async fn accept_loss(options: AcceptLoss) -> anyhow::Result<()> {

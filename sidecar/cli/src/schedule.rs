@@ -42,6 +42,9 @@ pub(super) struct Put {
     /// Which ticks are appended that are over a minute late.
     #[arg(long, value_enum, default_value_t = Missed::Once)]
     missed: Missed,
+    /// Skip ticks while the previous tick is an unfinished job of this queue.
+    #[arg(long, value_name = "QUEUE", value_parser = NonEmptyStringValueParser::new())]
+    skip_if_unfinished_in: Option<String>,
     /// The type of the entry.
     #[arg(long = "type", value_name = "TYPE", value_parser = NonEmptyStringValueParser::new())]
     event_type: Option<String>,
@@ -79,6 +82,7 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
             cron,
             time_zone,
             missed,
+            skip_if_unfinished_in,
             event_type,
             tags,
             target: Target { name, .. },
@@ -91,7 +95,7 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
                 Missed::All => MissedTicks::All,
             };
             let created = client
-                .put_schedule(&name, ScheduleConfig { cron, time_zone, entry, missed })
+                .put_schedule(&name, ScheduleConfig { cron, time_zone, entry, missed, skip_if_unfinished_in })
                 .await
                 .map_err(explain)?;
             done(
@@ -123,6 +127,7 @@ fn to_json(Schedule { name, config, next_time, last_time, last_index, .. }: &Sch
         "cron": config.cron,
         "time_zone": config.time_zone,
         "missed": format!("{:?}", config.missed).to_lowercase(),
+        "skip_if_unfinished_in": config.skip_if_unfinished_in,
         "type": config.entry.event_type.as_deref().unwrap_or_default(),
         "tags": config.entry.tags,
         "headers": config.entry.headers,

@@ -57,10 +57,16 @@ pub fn delay_start(mut reports: Vec<Time>, voters: usize) -> Option<Time> {
     reports.into_iter().nth(voters / 2)
 }
 
+/// Whether the due clock must be rewound, if a majority of the voters has not passed `now`. A smaller lead than two seconds
+/// ends sooner by waiting.
+pub fn is_ahead(due_clock: Time, now: Time) -> bool {
+    due_clock.0 > now.0.saturating_add(2_000_000)
+}
+
 /// What a leader knows of the time when it proposes a batch.
 #[derive(Clone, Copy, Debug)]
 pub struct ClockReading {
-    /// The highest [`majority_time`] so far. The due clock is not beyond it when the batch is applied.
+    /// The highest [`majority_time`] so far. The due clock is not beyond it when the batch is applied, unless it awaits a rewind.
     pub reached: Time,
     /// See [`delay_start`].
     pub delay_start: Time,

@@ -6,6 +6,7 @@
 use crate::entry::{Entry, JobPosition, SystemEntryKind};
 use crate::query::{Query, TermHash, TermHasher, TermQuery};
 use crate::types::Index;
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -101,6 +102,17 @@ pub struct QueryVersion {
     pub query: Query,
 }
 
+/// The timers that a queue had passed when the due clock was rewound. Its scan comes to them a second time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FiredTimers {
+    /// The end of the log at the rewind.
+    pub(crate) last_index: Index,
+    /// The queue's cursor.
+    pub(crate) through: JobPosition,
+    /// The cursors of the groups that were behind it.
+    pub(crate) groups: BTreeMap<TermHash, JobPosition>,
+}
+
 /// Decides which entries are the jobs of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobFilter {
@@ -113,9 +125,22 @@ pub struct JobFilter {
     /// The last deletion before the queue's creation, if its follow-up was unfinished then; otherwise 0. The queue never had the
     /// jobs that such deletions take.
     pub earlier_deletions: Index,
+    /// At most [`CLOCK_REWINDS`](crate::limits::CLOCK_REWINDS).
+    pub fired: Vec<FiredTimers>,
 }
 
 impl JobFilter {
+    /// Whether the job is a timer that got its row before a rewind of the due clock.
+    pub(crate) fn has_fired(&self, job: &Match) -> bool {
+        inject!(RewindRepeatsTimers, return false);
+        self.fired.iter().any(|fired| {
+            let of_group = job.group.and_then(|group| fired.groups.get(&group));
+            job.tick > 0
+                && job.index <= fired.last_index
+                && job.position() <= *of_group.unwrap_or(&fired.through)
+        })
+    }
+
     /// No entry up to this index is a job.
     pub fn start(&self) -> Index {
         self.versions.first().map_or(Index(0), |version| version.after)

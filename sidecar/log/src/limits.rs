@@ -32,8 +32,18 @@ pub const QUERY_TERMS: usize = 1_024;
 pub const PAGE_CANDIDATES: usize = 65_536;
 /// Maximum number of queues.
 pub const QUEUES: usize = 256;
-/// Maximum sum of the queues' quotas of jobs, and likewise of dead letters.
+/// Maximum number of jobs and dead letters that one queue takes from the pool of rows. The pool has twice as many.
 pub const QUEUE_ROWS: usize = 65_536;
+/// Number of rows that each queue may use even if the pool is empty.
+pub const QUEUE_GUARANTEED_ROWS: usize = 64;
+/// Number of cancelled and discarded jobs that a queue remembers.
+pub const QUEUE_OUTCOMES: usize = 4_096;
+/// Maximum number of queues in one claim.
+pub const CLAIM_QUEUES: usize = 32;
+/// Maximum number of one group's jobs that a claim offers to its queue.
+pub const SCAN_GROUP_MATCHES: usize = 32;
+/// Maximum number of rewinds of the due clock whose timers a queue has yet to pass again.
+pub const CLOCK_REWINDS: usize = 16;
 /// Maximum total length of the types and tags in a queue's query, in bytes.
 pub const QUEUE_QUERY_BYTES: usize = 16 << 10;
 /// Maximum number of queries that a queue keeps.

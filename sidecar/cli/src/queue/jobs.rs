@@ -25,6 +25,9 @@ pub(crate) struct List {
     /// Only the jobs in this state.
     #[arg(long, value_parser = PossibleValuesParser::new(JobState::ALL.map(JobState::as_str)))]
     state: Option<String>,
+    /// Only the jobs in this stream, such as order:39.
+    #[arg(long, value_name = "TAG", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    stream: Option<String>,
     /// At most this many jobs, oldest first.
     #[arg(long, default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
@@ -79,10 +82,15 @@ fn cells(job: &JobInfo) -> [Option<String>; 7] {
     ]
 }
 
-pub(super) async fn list(List { target, state, limit }: List) -> anyhow::Result<()> {
+pub(super) async fn list(List { target, state, stream, limit }: List) -> anyhow::Result<()> {
     let state = JobState::ALL.into_iter().find(|one| Some(one.as_str()) == state.as_deref());
     let member = &target.common.member;
-    let mut jobs = member.client()?.queue(&target.name).jobs(state).take(limit as usize);
+    let queue = member.client()?.queue(&target.name);
+    let jobs = match &stream {
+        Some(stream) => queue.jobs_in_stream(stream, state),
+        None => queue.jobs(state),
+    };
+    let mut jobs = jobs.take(limit as usize);
     let (mut table, mut count) = (table(presets::NOTHING), 0);
     table.set_header(COLUMNS.map(str::to_uppercase));
     while let Some(job) = jobs.try_next().await.map_err(|error| member.explain(error))? {
@@ -104,14 +112,23 @@ pub(super) async fn list(List { target, state, limit }: List) -> anyhow::Result<
     Ok(())
 }
 
+async fn print_outcome(target: &Target, index: u64) -> anyhow::Result<()> {
+    let outcome = target.call(async |queue| queue.outcome(index).await).await?;
+    let state = outcome.with_context(|| format!("entry {index} is no job of this queue"))?.as_str();
+    match target.common.output {
+        Format::Json => print_json(&json!({"entry": {"index": index}, "state": state})),
+        Format::Text => print_fields([("index", Some(index.to_string())), ("state", Some(state.to_owned()))]),
+    }
+}
+
 pub(super) async fn get(Get { target, index }: Get) -> anyhow::Result<()> {
     let job = target.call(async |queue| queue.job(index).await).await?;
-    let job = job
-        .with_context(|| format!("entry {index} has finished, was cancelled, or is no job of this queue"))?;
+    let Some(job) = job else { return print_outcome(&target, index).await };
     if target.common.output == Format::Json {
         return print_json(&job_json(&job));
     }
     let details = [
+        ("streams", (!job.entry.tags.is_empty()).then(|| escape_bytes(job.entry.tags.join(" ").as_bytes()))),
         ("appended", time(job.entry.time)),
         ("started", time(job.start_time)),
         ("payload", Some(escape_bytes(&job.entry.payload))),

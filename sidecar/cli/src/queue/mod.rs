@@ -20,8 +20,8 @@ use synod_client::{Consistency, OnDeadLetter, Query, Queue, QueueOptions, Reques
 pub(super) enum Command {
     /// Create a queue, or set the given options of one that exists.
     Create(Box<Create>),
-    /// Change the given options of a queue, or its filter for the entries that are appended later.
-    Update(Box<Settings>),
+    /// Change the given options of a queue, its position, or its filter for the entries that are appended later.
+    Update(Box<Update>),
     /// Stop delivering jobs; running ones can finish.
     Pause(Target),
     /// Deliver jobs again.
@@ -36,7 +36,7 @@ pub(super) enum Command {
     Work(work::Options),
     /// List the unfinished jobs with their states, attempts, workers and errors.
     Jobs(jobs::List),
-    /// Show one unfinished job.
+    /// Show one job, or how it has ended: done, dead or cancelled.
     Job(jobs::Get),
     /// Cancel jobs in any state; a running one is stopped.
     Cancel(jobs::Indexes),
@@ -82,6 +82,19 @@ pub(super) struct Create {
 }
 
 #[derive(Clone, Debug, Args)]
+pub(super) struct Update {
+    #[command(flatten)]
+    settings: Settings,
+    /// Seek: the jobs become the matching entries after this index. Finished ones run again, earlier ones are dropped, and
+    /// cancelled ones stay cancelled. Pause the queue first.
+    #[arg(long, value_name = "INDEX")]
+    after: Option<u64>,
+    /// Continue without the jobs that were removed because the queue exceeded its grant's retention hold.
+    #[arg(long, conflicts_with = "after")]
+    skip_expired: bool,
+}
+
+#[derive(Clone, Debug, Args)]
 pub(super) struct Settings {
     #[command(flatten)]
     target: Target,
@@ -99,13 +112,19 @@ pub(super) struct Settings {
     /// The longest such delay, up to 24h. Default: 10m.
     #[arg(long, value_name = "DURATION", value_parser = units::parse_positive)]
     max_backoff: Option<Duration>,
-    /// Run the jobs that have the same tag with this prefix one at a time, oldest first. It cannot be changed.
+    /// Jobs with the same tag of this prefix, such as tenant:, are a group, and groups take turns.
     #[arg(long, value_name = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     order_by: Option<String>,
-    /// How many jobs the queue tracks at once. It can only be raised. Default: 1000.
+    /// With --order-by: how many jobs of a group run at once. Default: 1, which runs them in order.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    max_per_group: Option<u32>,
+    /// When a job becomes dead, append an entry of this type to its streams. Default: '', which appends nothing.
+    #[arg(long, value_name = "TYPE")]
+    dead_letter_type: Option<String>,
+    /// How many jobs are leased or prefetched at once. Default: 1000.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     max_in_flight: Option<u32>,
-    /// With this many dead letters the queue takes no new jobs. It can only be raised. Default: 1000.
+    /// With this many dead letters the queue takes no new jobs. Default: 65536.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     max_dead_letters: Option<u32>,
     /// The longest run of one attempt, 1s to 30d. Default: 1h.
@@ -137,6 +156,8 @@ impl Settings {
             max_in_flight: self.max_in_flight,
             max_dead_letters: self.max_dead_letters,
             after: None,
+            max_per_group: self.max_per_group,
+            dead_letter_type: self.dead_letter_type.clone(),
             timeout: self.job_timeout,
             max_leased: self.max_leased,
             rate: self.rate,
@@ -206,10 +227,7 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
             let queue = target.call(async |queue| queue.get(Consistency::Linearizable).await).await?;
             show::one(&queue, target.common.output)
         }
-        Command::Update(settings) => {
-            let (query, options) = (settings.filter.query(), settings.options());
-            settings.target.change("updated", async |queue| queue.update(query, options).await).await
-        }
+        Command::Update(options) => update(*options).await,
         Command::Pause(target) => target.change("paused", async |queue| queue.pause().await).await,
         Command::Resume(target) => target.change("resumed", async |queue| queue.resume().await).await,
         Command::Delete(target) => target.change("deleted", async |queue| queue.delete().await).await,
@@ -240,6 +258,17 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
             letters.target.print_count("discarded", count, "dead letter")
         }
     }
+}
+
+async fn update(Update { settings, after, skip_expired }: Update) -> anyhow::Result<()> {
+    let (query, options) = (settings.filter.query(), QueueOptions { after, ..settings.options() });
+    let has_changes = query.is_some() || options != QueueOptions::default();
+    anyhow::ensure!(has_changes || skip_expired, "give an option to change: see `synod queue update --help`");
+    let request = async |queue: Queue| {
+        queue.update(query, options).await?;
+        if skip_expired { queue.skip_expired().await } else { Ok(()) }
+    };
+    settings.target.change("updated", request).await
 }
 
 async fn create(Create { settings, after }: Create) -> anyhow::Result<()> {

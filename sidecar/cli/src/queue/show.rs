@@ -42,7 +42,14 @@ fn queue_json(queue: &QueueStatus) -> Value {
         "cancelled": queue.cancelled,
         "backlog": queue.backlog,
         "leased": queue.leased,
-        "delayed": queue.delayed,
+        "retrying": queue.retrying,
+        "estimated": queue.estimated,
+        "outcomes_from": queue.outcomes_from,
+        "rows": queue.rows,
+        "row_limit": queue.row_limit,
+        "max_per_group": queue.max_per_group,
+        "dead_letter_type": queue.dead_letter_type,
+        "delayed": queue.retrying,
         "dead_letters": queue.dead_letters,
         "acknowledged": queue.acknowledged,
         "scanned": queue.scanned,
@@ -78,6 +85,11 @@ fn oldest_age(queue: &QueueStatus) -> String {
     format_duration(Duration::from_secs(time.elapsed().unwrap_or_default().as_secs())).to_string()
 }
 
+/// A backlog or a number of scheduled jobs, with a tilde if it is an estimate.
+fn format_count(queue: &QueueStatus, count: u64) -> String {
+    if queue.estimated && count > 0 { format!("~{count}") } else { count.to_string() }
+}
+
 pub(super) fn list(queues: &[QueueStatus], output: Format) -> anyhow::Result<()> {
     if output == Format::Json {
         return print_json(&json!({"queues": Vec::from_iter(queues.iter().map(queue_json))}));
@@ -86,18 +98,18 @@ pub(super) fn list(queues: &[QueueStatus], output: Format) -> anyhow::Result<()>
         return print_line("There is no queue: `synod queue create` makes one.");
     }
     let mut table = table(presets::NOTHING);
-    table.set_header(["NAME", "BACKLOG", "LEASED", "DELAYED", "DEAD", "DONE", "OLDEST", "SCHEDULED"]);
+    table.set_header(["NAME", "BACKLOG", "LEASED", "RETRYING", "DEAD", "DONE", "OLDEST", "SCHEDULED"]);
     for queue in queues {
-        let QueueStatus { name, backlog, leased, delayed, dead_letters, acknowledged, .. } = queue;
+        let QueueStatus { name, leased, retrying, dead_letters, acknowledged, .. } = queue;
         let cells: [&dyn ToString; 8] = [
             name,
-            backlog,
+            &format_count(queue, queue.backlog),
             leased,
-            delayed,
+            retrying,
             dead_letters,
             acknowledged,
             &oldest_age(queue),
-            &queue.scheduled,
+            &format_count(queue, queue.scheduled),
         ];
         table.add_row(cells.map(ToString::to_string));
     }
@@ -122,6 +134,8 @@ pub(super) fn one(queue: &QueueStatus, output: Format) -> anyhow::Result<()> {
         ("name", Some(queue.name.clone())),
         ("jobs", Some(describe_query(&queue.query))),
         ("order by", queue.order_by.clone()),
+        ("max per group", queue.order_by.as_ref().map(|_| queue.max_per_group.to_string())),
+        ("dead letter type", queue.dead_letter_type.clone()),
         ("lease", Some(lease.to_string())),
         ("attempts", Some(format!("{}, with a backoff from {backoff} to {max_backoff}", queue.max_attempts))),
         ("job timeout", Some(format_duration(queue.timeout).to_string())),
@@ -130,19 +144,17 @@ pub(super) fn one(queue: &QueueStatus, output: Format) -> anyhow::Result<()> {
         ("on dead letter", queue.order_by.as_ref().map(|_| queue.on_dead_letter.as_str().to_owned())),
         ("run redacted", queue.run_redacted.then(|| "yes".to_owned())),
         ("paused", queue.paused.then(|| "yes".to_owned())),
-        ("scheduled", Some(queue.scheduled.to_string())),
-        ("backlog", Some(queue.backlog.to_string())),
-        (
-            "in flight",
-            Some(format!(
-                "{} leased, {} delayed, at most {}",
-                queue.leased, queue.delayed, queue.max_in_flight
-            )),
-        ),
+        ("scheduled", Some(format_count(queue, queue.scheduled))),
+        ("backlog", Some(format_count(queue, queue.backlog))),
+        ("leased", Some(queue.leased.to_string())),
+        ("retrying", Some(queue.retrying.to_string())),
+        ("max in flight", Some(queue.max_in_flight.to_string())),
         ("oldest job", queue.oldest_index.map(|index| format!("entry {index}, {} old", oldest_age(queue)))),
         ("done", Some(queue.acknowledged.to_string())),
         ("cancelled", Some(queue.cancelled.to_string())),
         ("dead letters", Some(format!("{} of at most {}", queue.dead_letters, queue.max_dead_letters))),
+        ("rows", Some(format!("{} of at most {}", queue.rows, queue.row_limit))),
+        ("outcomes from", Some(format!("entry {}", queue.outcomes_from))),
         ("stalled", queue.stalled.clone()),
     ];
     print_fields(rows)

@@ -1,6 +1,6 @@
 //! The fields of an entry that concern queues: its due time, and the jobs that it withdraws.
 
-use super::{DUE, Entry, WITHDRAWN};
+use super::{DEATH_REPORT, DUE, Entry, WITHDRAWN};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::due::{self, ClockReading, Due, WHEEL_BITS, WHEEL_ROOT};
 use crate::limits;
@@ -78,7 +78,8 @@ impl Entry {
     /// Fixes the due time. One that is reached makes no timer, since queues may have passed its tick.
     pub(crate) fn resolve_due(&mut self, clock: ClockReading) {
         let Some(field) = self.due_field() else { return };
-        let start = if field.is_delay { clock.delay_start.0 } else { 0 };
+        // After the clocks were set back a little, the due clock is ahead of them. That must not shorten a delay.
+        let start = if field.is_delay { clock.delay_start.max(clock.reached).0 } else { 0 };
         let time = start.saturating_add(field.requested).min(Time::LATEST.0);
         let is_timer = field.requested > 0 && time > clock.reached.0;
         inject!(TimerBehindDueClock, is_timer = field.requested > 0);
@@ -100,6 +101,15 @@ impl Entry {
     /// See [`JobPosition::tick`].
     pub fn due_tick(&self) -> u64 {
         self.due_field().filter(|field| field.is_timer).map_or(0, |field| due::tick_at(Time(field.time)))
+    }
+
+    /// Whether the log has appended it because a job became a dead letter. No client can append such an entry.
+    pub fn is_death_report(&self) -> bool {
+        self.has_fields() && self.fields.find(DEATH_REPORT).is_some()
+    }
+
+    pub(crate) fn into_death_report(self) -> Entry {
+        Entry { fields: self.fields.with(DEATH_REPORT, Some(&[])), ..self }
     }
 
     /// Makes the entry the marker by which the scans of a queue skip these jobs.

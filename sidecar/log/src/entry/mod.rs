@@ -32,6 +32,8 @@ const DUE: u8 = 7;
 const WITHDRAWN: u8 = 8;
 /// Tag of the stream that a redaction marker is about.
 const REDACTED_STREAM: u8 = 9;
+/// Tag of the empty field that marks the report of a job's death.
+const DEATH_REPORT: u8 = 10;
 /// Tag of a batch's time.
 const TIME_TAG: u8 = 1;
 /// Tag of the empty field that selects the compact encoding of a batch's commands.

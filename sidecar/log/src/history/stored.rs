@@ -2,7 +2,7 @@
 
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::JobPosition;
-use crate::jobs::{Backlog, Cursor, JobFilter, Match, QueryVersion};
+use crate::jobs::{Backlog, Cursor, FiredTimers, JobFilter, Match, QueryVersion};
 use crate::limits;
 use crate::query::{Query, TermHash, TermHasher, TermKey};
 use crate::settings::{Retention, nanos};
@@ -185,9 +185,9 @@ impl Stored for Lifetime {
 /// A filter has at least one version, so an empty list can announce the fields that version 0.2 did not have.
 impl Stored for JobFilter {
     fn write(&self, w: &mut Writer) {
-        if self.runs_redacted || self.earlier_deletions > Index(0) {
+        if self.runs_redacted || self.earlier_deletions > Index(0) || !self.fired.is_empty() {
             Vec::<QueryVersion>::new().write(w);
-            self.runs_redacted.write(w);
+            write_extended(self.runs_redacted, &self.fired, w);
             self.earlier_deletions.write(w);
         }
         self.versions.write(w);
@@ -196,12 +196,13 @@ impl Stored for JobFilter {
 
     fn read(r: &mut Reader) -> Result<Self, DecodeError> {
         let mut versions = Vec::read(r)?;
-        let (mut runs_redacted, mut earlier_deletions) = (false, Index(0));
+        let (mut runs_redacted, mut fired, mut earlier_deletions) = (false, Vec::new(), Index(0));
         if versions.is_empty() {
-            (runs_redacted, earlier_deletions) = (r.bool()?, Index::read(r)?);
+            (runs_redacted, fired) = read_extended(r)?;
+            earlier_deletions = Index::read(r)?;
             versions = Vec::read(r)?;
         }
-        Ok(JobFilter { versions, order_by: String::read(r)?, runs_redacted, earlier_deletions })
+        Ok(JobFilter { versions, order_by: String::read(r)?, runs_redacted, earlier_deletions, fired })
     }
 }
 
@@ -209,6 +210,7 @@ stored!(JobPosition: tick, index);
 stored!(Match: index, tick, group, bytes);
 stored!(Cursor: index, timer);
 stored!(Backlog: after, through, jobs);
+stored!(FiredTimers: last_index, through, groups);
 stored!(QueryVersion: after, query);
 stored!(Rule: selector, lifetime);
 stored!(Policy: rules, grace_period, purge_within);

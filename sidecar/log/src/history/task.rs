@@ -48,7 +48,10 @@ impl QueueHold {
         if has_row {
             return true;
         }
-        let Some(job) = self.filter.job(index, entry, hasher) else { return false };
+        let Some(job) = self.filter.job(index, entry, hasher).filter(|job| !self.filter.has_fired(job))
+        else {
+            return false;
+        };
         if !self.scanned.has_passed(job.position()) {
             inject!(UnscannedJobExpires, return false);
             return true;

@@ -18,13 +18,17 @@ use alloc::vec::Vec;
 
 /// Number of entries in a page of the queue's scan, and in one of a group's backlog.
 const MAIN_PAGE: usize = 1_024;
-const GROUP_PAGE: usize = 32;
+const GROUP_PAGE: usize = limits::SCAN_GROUP_MATCHES;
 
 /// What a claim must know of a queue in its member's applied state.
 #[derive(Clone, Debug)]
 pub struct QueueProgress {
     /// See [`Queue::id`].
     pub id: u64,
+    /// See [`Queue::scan_epoch`].
+    pub scan_epoch: u64,
+    /// See [`Queue::last_seek`].
+    pub last_seek: u64,
     /// See [`Queue::filter`].
     pub filter: Arc<JobFilter>,
     /// See [`Queue::scanned`].
@@ -39,6 +43,8 @@ pub struct QueueProgress {
     pub timers: Timers,
     /// The queue's markers.
     pub markers: Markers,
+    /// The last marker of any queue, or of a redaction.
+    pub last_system_entry: Index,
     /// The log's hash function.
     pub hasher: TermHasher,
     /// A scan sees the entries with the deletions up to this index. It takes the jobs of later ones, so that their follow-up finds
@@ -48,8 +54,10 @@ pub struct QueueProgress {
     free_leases: usize,
     /// Number of expedited timers that a claim would bring closer to running.
     expedited: usize,
-    /// The groups that wait only for the next job of their backlogs, oldest first.
+    /// The groups that wait only for the next job of their backlogs, in the order of their turns.
     idle_groups: Vec<(TermHash, Backlog)>,
+    /// Number of jobs that a claim carries for each of them.
+    group_matches: usize,
     /// Number of groups with a backlog.
     backlogs: usize,
     /// Apply finds the markers after this index.
@@ -59,21 +67,27 @@ pub struct QueueProgress {
 impl QueueProgress {
     /// The progress of a queue of this state.
     pub fn new(queue: &Queue, state: &SystemState) -> QueueProgress {
-        let groups = if queue.can_refill() { limits::SCAN_GROUPS } else { 0 };
+        let limit = state.queues().row_limit(queue);
+        let groups = if queue.can_refill(limit) { limits::SCAN_GROUPS } else { 0 };
+        let last_markers = state.queues().all().values().map(|queue| queue.last_marker);
         QueueProgress {
             id: queue.id,
+            scan_epoch: queue.scan_epoch,
+            last_seek: queue.last_seek,
+            group_matches: GROUP_PAGE.min(queue.config.max_per_group as usize),
             filter: queue.filter.clone(),
             scanned: queue.scanned,
-            free_rows: queue.free_rows(),
-            available: queue.jobs.available().len(),
+            free_rows: queue.free_rows(limit),
+            available: queue.jobs.available(),
             end: state.due_end(),
             timers: state.timers(),
             hasher: state.hasher(),
+            last_system_entry: last_markers.fold(state.history().removals.last_redaction_marker, Index::max),
             deletions_through: state.history().removals.followed.through.max(queue.filter.earlier_deletions),
             markers: Markers { queue: queue.id, last: queue.last_marker },
             free_leases: queue.free_leases(),
-            expedited: queue.expedited_offers(),
-            idle_groups: queue.jobs.idle_groups().take(groups).collect(),
+            expedited: queue.expedited_offers(limit),
+            idle_groups: queue.jobs.idle_groups(queue.last_refilled).take(groups).collect(),
             backlogs: queue.jobs.backlogs().len(),
             window_start: state.conflicts().start(),
         }
@@ -99,10 +113,17 @@ impl QueueProgress {
         self.timers.may_follow(self.filter.start(), after)
     }
 
+    /// Whether a group's first job may be so far behind the jobs of blocked groups that the next claim does not find it.
+    pub fn needs_catch_up(&self) -> bool {
+        let is_far_behind = self.end.index > self.scanned.index.plus(MAIN_PAGE as u64)
+            || self.scanned.timer < self.end.timer && self.may_have_timers(self.scanned.timer);
+        (self.backlogs > 0 || self.group_matches > 1) && self.free_rows > 0 && is_far_behind
+    }
+
     /// How many jobs after the queue's cursor a claim should carry: usually one for each free row.
-    fn wanted_matches(&self, demand: ClaimDemand) -> usize {
+    fn wanted_matches(&self) -> usize {
         // The jobs of blocked groups need no rows, and any number of them may precede the next one that can run.
-        let must_pass_blocked_jobs = self.backlogs > 0 && self.available < demand.max && self.free_rows > 0;
+        let must_pass_blocked_jobs = self.backlogs > 0 && self.free_rows > 0;
         let at_least = if must_pass_blocked_jobs { MAIN_PAGE } else { 0 };
         self.free_rows.clamp(at_least, limits::SCAN_MATCHES)
     }
@@ -272,20 +293,43 @@ impl Buffer {
 /// The next jobs of one queue and of its groups. The claims at a member share it, so that each entry is examined once.
 #[derive(Debug, Default)]
 pub struct Lookahead {
+    /// The [`Queue::scan_epoch`] in which the jobs were found.
+    epoch: u64,
     main: Buffer,
     groups: BTreeMap<TermHash, Buffer>,
 }
 
 impl Lookahead {
+    fn follow(&mut self, queue: &QueueProgress) {
+        if self.epoch != queue.scan_epoch {
+            *self = Lookahead { epoch: queue.scan_epoch, ..Lookahead::default() };
+        }
+        self.main.advance(queue.scanned, queue);
+    }
+
+    /// Decides the next step of a claim that leases nothing, and only takes the queue's cursor past the jobs of blocked groups.
+    /// Fewer than a page of them are left to the workers' claims.
+    pub fn catch_up(&mut self, queue: &QueueProgress) -> ClaimStep {
+        self.follow(queue);
+        if let Some(search) = self.main.next_search(None, queue.end, limits::SCAN_MATCHES, queue) {
+            return ClaimStep::Search(search);
+        }
+        let main = self.main.segment(queue.end, limits::SCAN_MATCHES);
+        if main.matches.len() < MAIN_PAGE {
+            return ClaimStep::NoJob;
+        }
+        ClaimStep::Propose(Scan { queue: queue.scan_epoch, main, groups: BTreeMap::new() })
+    }
+
     /// Decides the next step of a claim. `has_searched` says whether it has read a page since it read `queue`.
     pub fn resolve(&mut self, queue: &QueueProgress, has_searched: bool, demand: ClaimDemand) -> ClaimStep {
         if queue.free_leases <= demand.reserved {
             return ClaimStep::NoJob;
         }
-        let wanted = queue.wanted_matches(demand);
+        let wanted = queue.wanted_matches();
         // One page is enough once there is a job: a worker must not wait for a search through a long log.
         let needed = if has_searched { wanted.min(1) } else { wanted };
-        self.main.advance(queue.scanned, queue);
+        self.follow(queue);
         if let Some(search) = self.main.next_search(None, queue.end, needed, queue) {
             return ClaimStep::Search(search);
         }
@@ -294,12 +338,14 @@ impl Lookahead {
         if !has_searched && self.groups.len() > 2 * queue.backlogs + GROUP_PAGE {
             self.groups.clear();
         }
-        // Each idle group can run one job.
+        // Each idle group can run at least one job.
         let idle_groups = &queue.idle_groups[..queue.idle_groups.len().min(demand.max + demand.reserved)];
         for (group, backlog) in idle_groups {
             let buffer = self.groups.entry(*group).or_default();
             buffer.advance(backlog.after, queue);
-            if let Some(search) = buffer.next_search(Some(*group), backlog.through, 1, queue) {
+            if let Some(search) =
+                buffer.next_search(Some(*group), backlog.through, queue.group_matches, queue)
+            {
                 return ClaimStep::Search(search);
             }
         }
@@ -313,21 +359,21 @@ impl Lookahead {
         let mut groups = BTreeMap::new();
         for (group, backlog) in idle_groups {
             if let Some(buffer) = self.groups.get(group) {
-                groups.insert(*group, buffer.segment(backlog.through, 1));
+                groups.insert(*group, buffer.segment(backlog.through, queue.group_matches));
             }
         }
-        ClaimStep::Propose(Scan { queue: queue.id, main, groups })
+        ClaimStep::Propose(Scan { queue: queue.scan_epoch, main, groups })
     }
 
     /// The search that brings [`Lookahead::empty_scan`] closer to the queue's next jobs; `None` once it ends before them.
     pub fn search_first_jobs(&mut self, queue: &QueueProgress) -> Option<JobSearch> {
-        self.main.advance(queue.scanned, queue);
+        self.follow(queue);
         self.main.next_search(None, queue.end, 1, queue)
     }
 
     /// The scan that moves the queue's cursor over what is known to have no job.
     pub fn empty_scan(&self, queue: &QueueProgress) -> Scan {
-        Scan { queue: queue.id, main: self.main.segment(queue.end, 0), groups: BTreeMap::new() }
+        Scan { queue: queue.scan_epoch, main: self.main.segment(queue.end, 0), groups: BTreeMap::new() }
     }
 
     /// Takes the page for the last search. No claim may be resolved between the two.
@@ -342,6 +388,7 @@ impl Lookahead {
         jobs.retain(|(job, _)| {
             search.after < job.position()
                 && job.position() <= through
+                && !queue.filter.has_fired(job)
                 && search.group.is_none_or(|group| job.group == Some(group))
         });
         jobs.sort_by_key(|(job, _)| job.position());

@@ -192,7 +192,14 @@ impl DeletionPage {
                 let withdrawal =
                     Withdrawal::new(name.clone(), JobAction::Cancel, indexes.into_iter().collect());
                 operations.push(
-                    Withdrawal { id: queue.id, checked: progress.end.index, pending, ..withdrawal }.into(),
+                    Withdrawal {
+                        id: queue.id,
+                        last_seek: queue.last_seek,
+                        checked: progress.end.index,
+                        pending,
+                        ..withdrawal
+                    }
+                    .into(),
                 );
             }
         }

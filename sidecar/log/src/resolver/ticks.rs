@@ -27,31 +27,67 @@ pub fn tick_clock(state: &SystemState) -> Time {
     state.due_clock()
 }
 
+/// Whether the schedule must skip its ticks, because the job of its last one is unfinished.
+pub fn is_previous_job_unfinished(schedule: &Schedule, state: &SystemState) -> bool {
+    inject!(TickOverlapsJob, return false);
+    let name = schedule.config.skip_if_unfinished_in.as_ref();
+    let Some(queue) = name.and_then(|name| state.queues().all().get(name)) else { return false };
+    let index = schedule.last_index;
+    if queue.jobs.rows().contains_key(&index) {
+        return true;
+    }
+    // The tick has the type and the tags of the schedule's entry, so it need not be read.
+    let job = queue.filter.job(index, &schedule.config.entry, state.hasher());
+    job.is_some_and(|job| queue.is_pending(&job)) && !queue.was_cancelled(index)
+}
+
+fn without_entry(name: &str, advance: Advance) -> Operation {
+    Operation::Schedule(Box::new(ScheduleOperation {
+        name: name.into(),
+        action: ScheduleAction::Advance(advance),
+    }))
+}
+
+/// The operation that lets a schedule continue from `now`, if wrong clocks have taken it further.
+pub fn reset_schedule(
+    name: &str,
+    schedule: &Schedule,
+    now: Time,
+    calendar: &impl Calendar,
+) -> Option<Operation> {
+    let cursor = TickCursor { through: now, next: calendar.next_after(now) };
+    (schedule.cursor.through > now)
+        .then(|| without_entry(name, Advance { revision: schedule.revision, cursor }))
+}
+
 /// The next operation for a schedule at the [`tick_clock`] `now`; `None` if it waits. Both may be out of date: apply rejects
-/// the operation if the schedule has changed.
-pub fn next_tick(name: &str, schedule: &Schedule, now: Time, calendar: &impl Calendar) -> Option<Operation> {
+/// the operation if the schedule has changed. `skips` is the result of [`is_previous_job_unfinished`].
+pub fn next_tick(
+    name: &str,
+    schedule: &Schedule,
+    now: Time,
+    skips: bool,
+    calendar: &impl Calendar,
+) -> Option<Operation> {
     let advance_to = |through| Advance {
         revision: schedule.revision,
         cursor: TickCursor { through, next: calendar.next_after(through) },
-    };
-    let without_entry = |advance| {
-        Operation::Schedule(Box::new(ScheduleOperation {
-            name: name.into(),
-            action: ScheduleAction::Advance(advance),
-        }))
     };
     // The member that took the Put may have had a wrong clock, and an upgrade may change the rules of a time zone.
     let corrected = advance_to(schedule.cursor.through);
     let needs_correction = corrected.cursor != schedule.cursor;
     inject!(FirstTickUncorrected, needs_correction = false);
     if needs_correction {
-        return Some(without_entry(corrected));
+        return Some(without_entry(name, corrected));
     }
     let time = schedule.cursor.next.filter(|next| *next <= now)?;
+    if skips {
+        return Some(without_entry(name, advance_to(now)));
+    }
     let missed_through = Time(now.0.saturating_sub(MISSED_AFTER_MICROS));
     let advance = match schedule.config.missed {
         MissedTicks::Skip if time <= missed_through => {
-            return Some(without_entry(advance_to(missed_through)));
+            return Some(without_entry(name, advance_to(missed_through)));
         }
         MissedTicks::Once => advance_to(time.max(missed_through)),
         MissedTicks::Skip | MissedTicks::All => advance_to(time),

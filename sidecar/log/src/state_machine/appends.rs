@@ -100,12 +100,14 @@ impl Append {
         let is_filler = matches!(self.identity, Identity::Session { .. })
             && self.condition().is_some()
             && matches!(&self.entries[..], [entry] if entry.size() == 0);
-        self.ack().is_some() || is_filler
+        self.ack().is_some_and(|ack| !ack.keeps_leases) || is_filler
     }
 
-    /// Whether this append lets the log shrink, as the result of a job, a tombstone or a cancellation does.
+    /// Whether this append lets the log shrink, as the result of a job, a tombstone or a cancellation does. A dead letter
+    /// can be discarded only after its report.
     pub fn frees_space(&self) -> bool {
-        self.is_needed_by_worker() || self.entries.iter().all(|entry| entry.system_kind().is_some())
+        self.is_needed_by_worker()
+            || self.entries.iter().all(|entry| entry.system_kind().is_some() || entry.is_death_report())
     }
 
     /// Why the entries were left out, if they were.

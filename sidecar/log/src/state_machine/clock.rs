@@ -14,7 +14,9 @@ use alloc::sync::Arc;
 use core::time::Duration;
 
 const ADVANCE: u8 = 128;
-const SLEEP: u8 = 129;
+const SLEEP_V0_2: u8 = 129;
+const SLEEP: u8 = 130;
+const REWIND: u8 = 131;
 
 /// The cursor of an idle queue follows the due clock in steps of this many ticks, about a minute.
 pub const TIMER_STEP: u64 = 1_024;
@@ -44,8 +46,12 @@ impl Timers {
 pub enum ClockOperation {
     /// A majority of the voters has reached this time. The leader fills it in.
     Advance(Time),
+    /// A majority of the voters has not passed this time, although the due clock has: their clocks were wrong.
+    Rewind(Time),
     /// Reports the result of a search for the next timer.
     Sleep {
+        /// The tick at which the search began. A rewind to an earlier one voids the report.
+        from: u64,
         /// See [`Timers::next_tick`].
         until: Option<u64>,
         /// The end of the search. A later timer voids the report.
@@ -60,8 +66,15 @@ impl ClockOperation {
                 w.u8(ADVANCE);
                 time.write(w);
             }
-            ClockOperation::Sleep { until, checked } => {
-                w.u8(SLEEP);
+            ClockOperation::Rewind(time) => {
+                w.u8(REWIND);
+                time.write(w);
+            }
+            ClockOperation::Sleep { from, until, checked } => {
+                w.u8(if *from == 0 { SLEEP_V0_2 } else { SLEEP });
+                if *from > 0 {
+                    from.write(w);
+                }
                 until.write(w);
                 checked.write(w);
             }
@@ -71,7 +84,14 @@ impl ClockOperation {
     pub(super) fn read(tag: u8, r: &mut Reader) -> Result<ClockOperation, DecodeError> {
         match tag {
             ADVANCE => Time::read(r).map(ClockOperation::Advance),
-            SLEEP => Ok(ClockOperation::Sleep { until: Stored::read(r)?, checked: Index::read(r)? }),
+            REWIND => Time::read(r).map(ClockOperation::Rewind),
+            SLEEP | SLEEP_V0_2 => {
+                let from = if tag == SLEEP { u64::read(r)? } else { 0 };
+                if tag == SLEEP && from == 0 {
+                    return Err(DecodeError::OutOfBounds { what: "tick", found: 0 });
+                }
+                Ok(ClockOperation::Sleep { from, until: Stored::read(r)?, checked: Index::read(r)? })
+            }
             _ => Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
         }
     }
@@ -81,8 +101,10 @@ impl SystemState {
     pub(super) fn change_clock(&mut self, operation: ClockOperation) {
         match operation {
             ClockOperation::Advance(time) => self.due_clock = self.due_clock.max(time.min(Time::LATEST)),
-            ClockOperation::Sleep { until, checked } => {
-                let has_seen_all_timers = self.timers.last_index <= checked;
+            ClockOperation::Rewind(time) => self.rewind_clock(time),
+            ClockOperation::Sleep { from, until, checked } => {
+                let has_seen_all_timers =
+                    self.timers.last_index <= checked && from <= self.due_end().timer.tick;
                 inject!(SleepPastNewTimer, has_seen_all_timers = true);
                 if has_seen_all_timers {
                     self.timers.next_tick = until;
@@ -91,6 +113,29 @@ impl SystemState {
         }
         if self.timers.last_tick < due::tick_after(self.due_clock) {
             self.timers.next_tick = None;
+        }
+    }
+
+    /// Whether [`ClockOperation::Rewind`] would take effect.
+    pub fn can_rewind_clock(&self, time: Time) -> bool {
+        let end = JobPosition { tick: due::tick_after(time), index: Index(0) };
+        time < self.due_clock && !self.is_v0_2() && !self.is_demoted() && self.queues.can_rewind(end)
+    }
+
+    /// Schedules stay where they are: moving them back repeats the times of ticks, which an administrator must decide.
+    fn rewind_clock(&mut self, time: Time) {
+        if !self.can_rewind_clock(time) {
+            return;
+        }
+        self.due_clock = time;
+        let end = self.due_end();
+        // The leader must search for the next timer again.
+        self.timers.next_tick = Some(end.timer.tick);
+        self.queues.rewind(end);
+        // A timer keeps an idle stream alive only until these cursors pass it.
+        for floor in Arc::make_mut(&mut self.history.removals.floors).categories.values_mut() {
+            floor.timers.scanned = floor.timers.scanned.min(end.timer);
+            floor.timers.due = floor.timers.due.min(end.timer);
         }
     }
 

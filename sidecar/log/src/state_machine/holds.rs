@@ -27,7 +27,7 @@ pub struct Holdings {
     pub consumers: Vec<String>,
     /// The names of its queues.
     pub queues: Vec<String>,
-    /// The rows that its queues have reserved.
+    /// The rows that its queues use.
     pub queue_rows: usize,
     /// The names of its checkpoints.
     pub checkpoints: Vec<String>,
@@ -273,7 +273,7 @@ impl SystemState {
             let holdings = all.entry(queue.owner.clone()).or_default();
             holdings.queues.push(name.clone());
             holdings.retention_hold = holdings.retention_hold.max(self.sealed_job_hold(queue));
-            holdings.queue_rows += queue.config.max_in_flight.max(queue.config.max_dead_letters) as usize;
+            holdings.queue_rows += queue.used_rows();
         }
         for (owner, rows) in self.locks.rows_by_owner() {
             all.entry(owner.clone()).or_default().lock_rows = *rows;

@@ -162,6 +162,8 @@ struct Context {
     archived: Index,
     /// See [`JobFilter::earlier_deletions`](queues::JobFilter::earlier_deletions).
     unfollowed_deletion: Index,
+    /// Whether the operation is replayed as version 0.2 applied it.
+    is_v0_2: bool,
     last_index: Index,
 }
 
@@ -457,6 +459,7 @@ impl SystemState {
         let manifest = &self.history.manifest;
         Context {
             share,
+            is_v0_2: self.is_v0_2(),
             now: self.log_time,
             limits: self.settings.limits,
             min_reader_position: manifest.min_reader_position(),

@@ -221,12 +221,10 @@ pub enum ApplyError {
         /// Its name.
         name: String,
     },
-    /// The queues would exceed their number or their total quota.
+    /// The queues would exceed their number.
     #[error(
-        "a log has at most {} queues, whose `max_in_flight` and `max_dead_letters` each add up to at most {}, and a \
-         grant has its quota.rowsPercent of both: delete a queue, or ask for smaller quotas",
-        limits::QUEUES,
-        limits::QUEUE_ROWS
+        "a log has at most {} queues, and a grant has its quota.rowsPercent of them: delete an unused queue",
+        limits::QUEUES
     )]
     TooManyQueues,
     /// A token is not its lock's current one.

@@ -31,6 +31,7 @@ impl SystemState {
         self.overhead.get_or_insert_default();
         // A task without floors would take every entry to have the default retention.
         self.history.end_task();
+        self.queues.leave_v0_2(self.last_index);
         let removals = &mut self.history.removals;
         (removals.floors, removals.gaps) = (Arc::new(floors), Arc::new(gaps));
         removals.followed.through = self.history.manifest.purged_through;

@@ -62,7 +62,7 @@ impl SystemState {
         let name = &withdrawal.queue;
         let queue =
             self.queues.all().get(name).ok_or_else(|| ApplyError::NoSuchQueue { name: name.clone() })?;
-        if queue.id != withdrawal.id {
+        if (queue.id, queue.last_seek) != (withdrawal.id, withdrawal.last_seek) {
             return Err(ApplyError::Recheck);
         }
         let mut pending = Vec::new();

@@ -33,8 +33,9 @@ use synod_proto::admin::v1::{
     PlanRecoveryRequest, PlanRecoveryResponse, PlanRetentionRequest, PlanRetentionResponse,
     PrepareStopRequest, PrepareStopResponse, PurgeRequest, PurgeResponse, PutSpecRecordRequest,
     PutSpecRecordResponse, RecoverRequest, RecoverResponse, ReleaseGrantRequest, ReleaseGrantResponse,
-    RenewRequest, RenewResponse, SetRetentionRequest, SetRetentionResponse, SetTieringRequest,
-    SetTieringResponse, TransferLeaderRequest, TransferLeaderResponse,
+    RenewRequest, RenewResponse, ResetClockRequest, ResetClockResponse, SetRetentionRequest,
+    SetRetentionResponse, SetTieringRequest, SetTieringResponse, TransferLeaderRequest,
+    TransferLeaderResponse,
 };
 use synod_proto::v1::{HistoryRequest, HistoryResponse, Reason, StatusRequest, StatusResponse};
 use tokio::sync::{mpsc, oneshot};
@@ -311,6 +312,14 @@ impl Admin for AdminService {
             retention::abandon_file(&self.peers, &request.name, request.undo_erasures, context.deadline)
                 .await?;
         Ok(Response::new(AbandonFileResponse { entries }))
+    }
+
+    async fn reset_clock(
+        &self,
+        request: Request<ResetClockRequest>,
+    ) -> Result<Response<ResetClockResponse>, Status> {
+        let (context, _) = split_request(request);
+        Ok(Response::new(ResetClockResponse { schedules: self.clients.reset_schedules(&context).await? }))
     }
 
     async fn accept_loss(

@@ -130,7 +130,7 @@ pub fn disk_full(why: DiskFull) -> Failure {
         DiskFull::Leader => "the leader",
         DiskFull::Backlog => {
             let message = "a backlog of jobs has almost filled the disk, and the rest is kept for its workers: run more \
-                           workers, delete the queue, or make the volume larger";
+                           workers, skip jobs with `synod queue update --after`, or make the volume larger";
             return rejected(Reason::DiskFull, message);
         }
         DiskFull::Quorum => return rejected(Reason::DiskFull, Rejection::QuorumFull),

@@ -39,7 +39,7 @@ pub(super) fn parse(text: &str, log: Option<ClusterId>) -> Result<Receipt> {
 
 pub(super) fn acknowledgement(ack: v1::Acknowledgement, log: Option<ClusterId>) -> Result<Acknowledgement> {
     let receipts = ack.receipts.iter().map(|text| parse(text, log)).collect::<Result<_>>()?;
-    Ok(Acknowledgement { queue: ack.queue, receipts })
+    Ok(Acknowledgement { queue: ack.queue, receipts, keeps_leases: ack.keep_leases })
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use synod_log::query::{Query, QueryItem, TermHash, TermHasher};
 use synod_log::state_machine::locks::{LockAction, LockOperation, LockRequest};
 use synod_log::state_machine::queues::{
     Acknowledgement, JobAction, Match, QueueAction, QueueConfig, QueueOperation, QueueUpdate, Receipt, Scan,
-    Settlement, Withdrawal,
+    Seek, Settlement, Withdrawal,
 };
 use synod_log::state_machine::schedules::{MissedTicks, ScheduleAction, ScheduleConfig, ScheduleOperation};
 use synod_log::value::{Append, Condition, IndexCheck, Operation, Preconditions};
@@ -61,8 +61,11 @@ impl RequestGenerator {
             exact: options & 32 != 0,
             ..Condition::new(&self.query(), Index(self.likely_number()), TermHasher::Unkeyed)
         });
-        let ack = (options & 4 != 0)
-            .then(|| Acknowledgement { queue: self.common_name(), receipts: self.receipts() });
+        let ack = (options & 4 != 0).then(|| Acknowledgement {
+            queue: self.common_name(),
+            receipts: self.receipts(),
+            keeps_leases: options & 128 != 0,
+        });
         append.preconditions = Some(Box::new(Preconditions { condition, ack, ..Preconditions::default() }));
         if options & 8 != 0 {
             append.index_key();
@@ -128,7 +131,13 @@ impl RequestGenerator {
 
     pub(super) fn schedule_operation(&mut self) -> Operation {
         let (cron, time_zone) = (self.common_name(), self.common_name());
-        let config = ScheduleConfig { cron, time_zone, entry: self.entry(), missed: MissedTicks::All };
+        let config = ScheduleConfig {
+            cron,
+            time_zone,
+            entry: self.entry(),
+            missed: MissedTicks::All,
+            skip_if_unfinished_in: None,
+        };
         let action = match self.byte() % 4 {
             0 => ScheduleAction::Delete,
             _ => ScheduleAction::Put {
@@ -153,6 +162,7 @@ impl RequestGenerator {
                 config: self.queue_config(),
                 is_paused: self.byte() < 64,
                 may_drop_query: self.byte() < 64,
+                seek: self.optional_number().map(|after| Seek::After(Index(after))),
             }),
             kind @ (11 | 12) => {
                 let action = if kind == 11 { JobAction::Cancel } else { JobAction::RetryNow };
@@ -164,7 +174,7 @@ impl RequestGenerator {
             }
             2 => QueueAction::Requeue(indexes(self)),
             3 => QueueAction::Discard(indexes(self)),
-            4 => QueueAction::Settle(self.receipts(), Settlement::Ack),
+            4 => QueueAction::Settle(self.receipts(), span.map_or(Settlement::Ack, Settlement::Snooze)),
             5 => QueueAction::Settle(self.receipts(), Settlement::Extend(span)),
             6 => QueueAction::Settle(self.receipts(), Settlement::Retry { delay: span, error: self.name() }),
             7 => QueueAction::Settle(self.receipts(), Settlement::DeadLetter(self.name())),

@@ -131,7 +131,7 @@ impl SystemState {
             deduplication_window: self.settings.deduplication_window,
             is_expiry_due: inputs.iter().any(|file| self.rewrite_reason(&file.expiry, reader_hold).is_some()),
             settings_version: self.settings.version,
-            newest_queue: self.queues.all().values().map(|queue| queue.id).max().unwrap_or(0),
+            newest_queue: self.queues.all().values().map(|queue| queue.generation()).max().unwrap_or(0),
         }
     }
 
@@ -245,8 +245,8 @@ impl SystemState {
             return Some(CommitConflict::ReaderNeedsEntry);
         }
         inject!(CommitIgnoresNewQueue, return None);
-        // The task has kept the jobs of the queues that it knew, and a queue never moves back. Ids only rise.
-        for queue in self.queues.all().values().filter(|queue| queue.id > task.newest_queue) {
+        // The task has kept the jobs of the queues that it knew, as of their last seeks. Generations only rise.
+        for queue in self.queues.all().values().filter(|queue| queue.generation() > task.newest_queue) {
             let unneeded_through = self.oldest_pending(queue).min(queue.trim_limit());
             if unneeded_through < outcome.last_changed {
                 return Some(CommitConflict::QueueNeedsEntry);

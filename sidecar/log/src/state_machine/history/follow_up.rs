@@ -15,6 +15,10 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+const DELETIONS: u8 = 0;
+const EXPIRY: u8 = 1;
+const DEATHS: u8 = 2;
+
 /// Which cursor of a type or a category an expiry advances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
@@ -76,6 +80,15 @@ pub enum FollowUp {
         /// The end of the search.
         checked: Index,
     },
+    /// Reports new dead letters. Its entries are the applications' own, and no markers.
+    Deaths {
+        /// The revision of their queue.
+        revision: u64,
+        /// The dead letters.
+        jobs: Vec<Index>,
+        /// The end of the search.
+        checked: Index,
+    },
 }
 
 impl FollowUp {
@@ -89,9 +102,15 @@ impl FollowUp {
 
 impl Stored for FollowUp {
     fn write(&self, w: &mut Writer) {
-        w.bool(matches!(self, FollowUp::Expiry { .. }));
         match self {
+            FollowUp::Deaths { revision, jobs, checked } => {
+                w.u8(DEATHS);
+                revision.write(w);
+                jobs.write(w);
+                checked.write(w);
+            }
             FollowUp::Expiry { lane, name, version, to, checked } => {
+                w.u8(EXPIRY);
                 lane.write(w);
                 name.write(w);
                 version.write(w);
@@ -99,6 +118,7 @@ impl Stored for FollowUp {
                 checked.write(w);
             }
             FollowUp::Deletions { from, to, redacted, checked } => {
+                w.u8(DELETIONS);
                 from.write(w);
                 to.write(w);
                 redacted.write(w);
@@ -108,18 +128,26 @@ impl Stored for FollowUp {
     }
 
     fn read(r: &mut Reader) -> Result<Self, DecodeError> {
-        if r.bool()? {
-            let (lane, name, version) = (Lane::read(r)?, String::read(r)?, u64::read(r)?);
-            return Ok(FollowUp::Expiry {
-                lane,
-                name,
-                version,
+        // Fields are evaluated in the order in which they are written here.
+        Ok(match r.u8()? {
+            EXPIRY => FollowUp::Expiry {
+                lane: Lane::read(r)?,
+                name: String::read(r)?,
+                version: u64::read(r)?,
                 to: Stored::read(r)?,
                 checked: Index::read(r)?,
-            });
-        }
-        let (from, to) = (Stored::read(r)?, Stored::read(r)?);
-        Ok(FollowUp::Deletions { from, to, redacted: Stored::read(r)?, checked: Index::read(r)? })
+            },
+            DELETIONS => FollowUp::Deletions {
+                from: Stored::read(r)?,
+                to: Stored::read(r)?,
+                redacted: Stored::read(r)?,
+                checked: Index::read(r)?,
+            },
+            DEATHS => {
+                FollowUp::Deaths { revision: u64::read(r)?, jobs: Vec::read(r)?, checked: Index::read(r)? }
+            }
+            found => return Err(DecodeError::Unknown { what: "follow-up", found: found.into() }),
+        })
     }
 }
 
@@ -168,12 +196,42 @@ impl SystemState {
                 }
                 floors.note_change(self.last_index);
             }
+            FollowUp::Deaths { revision, jobs, .. } => self.queues.note_reported(*revision, jobs),
             FollowUp::Deletions { to, redacted, .. } => {
                 removals.followed = *to;
                 if !markers.is_empty() {
                     removals.last_redaction_marker = self.last_index;
                 }
                 self.queues.revoke_receipts(redacted);
+            }
+        }
+        Ok(())
+    }
+
+    fn check_reports(
+        &self,
+        revision: u64,
+        jobs: &[Index],
+        checked: Index,
+        reports: &[Entry],
+    ) -> Result<(), ApplyError> {
+        if reports
+            .iter()
+            .any(|report| !report.is_death_report() || report.system_kind().is_some() || report.has_due())
+        {
+            return Err(CommandError::Marker.into());
+        }
+        if !self.queues.are_unreported(revision, jobs) {
+            return Err(ApplyError::Recheck);
+        }
+        inject!(DeathRevivesStream, return Ok(()));
+        if self.history.deletions.last_tombstone <= checked {
+            return Ok(());
+        }
+        // A report must not revive a stream that has ended since the search.
+        for tag in reports.iter().flat_map(Entry::tags) {
+            if self.conflicts.search(checked)?.contains(self.hasher.tag(tag).tombstone())? {
+                return Err(ApplyError::Recheck);
             }
         }
         Ok(())
@@ -186,6 +244,9 @@ impl SystemState {
                 let has_same_rules = *version == removals.floors.version;
                 inject!(ExpiryIgnoresNewRules, has_same_rules = true);
                 (has_same_rules && to.index <= self.last_index, SystemEntryKind::Idle, *checked)
+            }
+            FollowUp::Deaths { revision, jobs, checked } => {
+                return self.check_reports(*revision, jobs, *checked, markers);
             }
             FollowUp::Deletions { from, to, checked, .. } => {
                 let is_next =

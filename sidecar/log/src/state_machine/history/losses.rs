@@ -18,7 +18,7 @@ impl SystemState {
             let had_jobs = self.oldest_pending(queue) < range.through || !queue.rows_in(range).is_empty();
             !had_jobs && !self.may_have_lost_jobs(queue)
         };
-        let spared = Vec::from_iter(self.queues.all().values().filter(is_spared).map(|queue| queue.id));
+        let spared = Vec::from_iter(self.queues.all().values().filter(is_spared).map(Queue::generation));
         self.queues.cancel_rows(range);
         let truncated = self.history.truncated_through();
         let gaps = Arc::make_mut(&mut self.history.removals.gaps);
@@ -34,7 +34,7 @@ impl SystemState {
     /// Whether the queue may have had unfinished jobs among lost entries, and nobody has accepted that. Its claims must fail.
     pub fn may_have_lost_jobs(&self, queue: &Queue) -> bool {
         let gaps = &self.history.removals.gaps;
-        queue.filter.start() < gaps.unaccepted_loss && !gaps.spared_queues.contains(&queue.id)
+        queue.filter.start() < gaps.unaccepted_loss && !gaps.spared_queues.contains(&queue.generation())
     }
 
     pub(super) fn accept_loss(&mut self, loss: &AcceptedLoss) {

@@ -3,15 +3,21 @@
 //! Take the jobs `a1 a2 a3 b1` in the groups `a` and `b`. The scan gives `a1` a row. It passes over `a2` and `a3`, of which the
 //! backlog of `a` keeps only the range, and gives `b1` a row. When `a1` is finished, a later claim brings `a2` from that range. So a
 //! group with a million waiting jobs takes one row, and blocks no other group.
+//!
+//! Groups take turns, as in start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM 1996). A row gets the turn after its group's last
+//! one, but at least the turn after the queue's current one. With `max_per_group` 3, `a1 a2 a3` get the turns 1, 2 and 3, and `b1`
+//! gets 1, so it is leased second.
 
-use super::jobs::Job;
+use super::job::Job;
 use super::operation::{Scan, Segment};
+use super::pool::RowLimit;
 use super::queue::{Expedited, Queue};
 use crate::jobs::{Backlog, Cursor, Match};
 use crate::query::TermHash;
 use crate::state_machine::conflicts::{ConflictWindow, Undecided};
 use crate::types::Index;
 use alloc::vec::Vec;
+use core::ops::Bound;
 
 /// What a scan is checked against.
 #[derive(Clone, Copy)]
@@ -24,7 +30,14 @@ pub(in crate::state_machine) struct LogEnd<'a> {
 impl Queue {
     /// Whether a scan has yet to reach this job. It may be withdrawn.
     pub fn is_pending(&self, job: &Match) -> bool {
-        !self.scanned.has_passed(job.position()) || self.backlog_of(job).is_some()
+        let is_ahead = !self.scanned.has_passed(job.position()) || self.backlog_of(job).is_some();
+        is_ahead && !self.filter.has_fired(job) && !self.is_cancelled_before_replay(job.index)
+    }
+
+    /// Whether a seek may have brought back a cancelled job. It has no marker if it had a row then.
+    fn is_cancelled_before_replay(&self, job: Index) -> bool {
+        inject!(SeekRevivesCancelledJobs, return false);
+        self.last_seek > 0 && self.was_cancelled(job)
     }
 
     /// The backlog that the job is in.
@@ -39,6 +52,9 @@ impl Queue {
         checked: Index,
         conflicts: &ConflictWindow,
     ) -> Result<bool, Undecided> {
+        if self.is_cancelled_before_replay(job) {
+            return Ok(true);
+        }
         // A marker always comes after its job.
         if self.last_marker <= checked.max(job) {
             return Ok(false);
@@ -47,30 +63,43 @@ impl Queue {
         conflicts.search(checked)?.contains(TermHash::withdrawn(self.id, job))
     }
 
-    /// Whether a group may take the next job of its backlog. Unlike [`Queue::free_rows`], this does not count backlogs, because the
-    /// job takes over the row that its backlog uses.
-    pub(crate) fn can_refill(&self) -> bool {
-        !self.has_too_many_dead_letters() && self.jobs.rows().len() < self.config.max_in_flight as usize
+    /// The turn of a job that becomes ready in this group.
+    pub(super) fn next_turn(&self, group: Option<TermHash>) -> u64 {
+        inject!(GroupKeepsItsTurn, return 0);
+        if self.config.order_by.is_empty() || self.is_v0_2 {
+            return 0;
+        }
+        let last_of_group = group.and_then(|group| self.jobs.last_ready_turn(group));
+        self.turn.max(last_of_group.unwrap_or(0)).saturating_add(1)
+    }
+
+    /// Whether the group may have one more row. Half of `max_in_flight` is kept for groups without a ready job, so that a few
+    /// large groups cannot keep the others from their turns.
+    fn may_add_row(&self, group: TermHash) -> bool {
+        let has_spare_rows = 2 * self.jobs.in_flight() < self.config.max_in_flight as usize;
+        self.jobs.has_room(group) && (has_spare_rows || self.jobs.last_ready_turn(group).is_none())
     }
 
     /// Takes jobs from a scan, as far as there is room.
-    pub(super) fn admit(&mut self, scan: &Scan, log: LogEnd<'_>) {
-        // The queue was deleted and created again since the scan, maybe with another query.
-        if scan.queue != self.id {
+    pub(super) fn admit(&mut self, scan: &Scan, log: LogEnd<'_>, limit: RowLimit) {
+        // Since the scan, the queue was created again or its cursors were moved back.
+        if scan.queue != self.scan_epoch {
             return;
         }
         // The jobs that have been waiting get the free rows first.
-        self.admit_expedited();
-        for (group, segment) in &scan.groups {
-            self.refill(*group, segment, log);
+        self.admit_expedited(limit);
+        // Round robin, because there may be rows for only some of the groups.
+        let later = scan.groups.range((Bound::Excluded(self.last_refilled), Bound::Unbounded));
+        for (group, segment) in later.chain(scan.groups.range(..=self.last_refilled)) {
+            self.refill(*group, segment, log, limit);
         }
-        self.advance(&scan.main, log);
+        self.advance(&scan.main, log, limit);
         // The cursors may now have passed the jobs behind which an expedited timer waited.
-        self.admit_expedited();
+        self.admit_expedited(limit);
     }
 
     /// Moves the queue's cursor through a segment. Each job that it passes gets a row, joins its group's backlog, or is withdrawn.
-    fn advance(&mut self, segment: &Segment, log: LogEnd<'_>) {
+    fn advance(&mut self, segment: &Segment, log: LogEnd<'_>, limit: RowLimit) {
         // Jobs between the cursor and the start of the segment would be lost.
         let leaves_gap = !self.scanned.has_reached(segment.after);
         inject!(ClaimWithGap, leaves_gap = false);
@@ -83,7 +112,7 @@ impl Queue {
         let known = self.scanned;
         inject!(StaleClaimAdmitted, known = Cursor::default());
         let mut jobs = segment.matches.iter().filter(|job| !known.has_passed(job.position())).peekable();
-        while self.free_rows() > 0
+        while self.free_rows(limit) > 0
             && let Some(&job) = jobs.peek()
         {
             // If that cannot be decided, a later claim brings the job again, with a newer check.
@@ -96,8 +125,10 @@ impl Queue {
                 continue;
             }
             match job.group {
-                Some(group) if self.jobs.is_blocking(group) => self.add_to_backlog(group, job),
-                _ => self.add_row(job),
+                Some(group) if self.jobs.is_blocking(group) || !self.may_add_row(group) => {
+                    self.add_to_backlog(group, job)
+                }
+                _ => self.add_row(job.index, Job::new(job)),
             }
         }
         // In each lane, the cursor also passes the entries that are no jobs, up to the first job that was not taken.
@@ -108,10 +139,10 @@ impl Queue {
         self.scanned = self.scanned.join(end);
     }
 
-    fn add_row(&mut self, job: &Match) {
+    fn add_row(&mut self, index: Index, job: Job) {
         // The deletion of a stream can move an entry that has a row into the backlog of another group.
-        if self.row(job.index).is_none() {
-            self.jobs.insert(job.index, Job::new(job));
+        if self.row(index).is_none() {
+            self.jobs.insert(index, Job { turn: self.next_turn(job.group), ..job });
         }
     }
 
@@ -127,62 +158,76 @@ impl Queue {
         self.jobs.set_backlog(group, backlog);
     }
 
-    /// Gives a row to the next job in a group's backlog. The segment has at most that one job.
-    fn refill(&mut self, group: TermHash, segment: &Segment, log: LogEnd<'_>) {
+    /// Gives rows to the next jobs in a group's backlog.
+    fn refill(&mut self, group: TermHash, segment: &Segment, log: LogEnd<'_>, limit: RowLimit) {
         let Some(mut backlog) = self.jobs.backlogs().get(&group).copied() else { return };
+        let has_room = |queue: &Queue| queue.may_add_row(group) && queue.can_refill(limit);
         let leaves_gap = !backlog.after.has_reached(segment.after);
-        if leaves_gap || self.jobs.is_busy(group) || !self.can_refill() {
+        if leaves_gap || !has_room(self) {
             return;
         }
-        // Another claim may have taken this job from the backlog already.
-        if let Some(job) = segment.matches.first()
-            && backlog.contains(job.position())
+        // Other claims may have taken some of these jobs from the backlog already.
+        let range = backlog;
+        let mut jobs = segment.matches.iter().filter(|job| range.contains(job.position())).peekable();
+        while has_room(self)
+            && let Some(&job) = jobs.peek()
         {
-            let Ok(is_withdrawn) = self.is_withdrawn(job.index, segment.checked, log.conflicts) else {
-                return;
+            let is_withdrawn = match self.is_withdrawn(job.index, segment.checked, log.conflicts) {
+                Ok(is_withdrawn) => is_withdrawn,
+                Err(Undecided) if self.is_v0_2 => return,
+                Err(Undecided) => break,
             };
+            jobs.next();
             if !is_withdrawn {
-                self.add_row(job);
+                self.add_row(job.index, Job::new(job));
                 // The count is an estimate: the deletion of a stream can move jobs from one group to another.
                 backlog.jobs = backlog.jobs.saturating_sub(1);
             }
         }
         // The group's jobs after the end of the backlog are left to the queue's own scan.
-        let searched_through = segment.through.meet(backlog.through);
-        backlog.after = backlog.after.join(searched_through);
+        let mut taken_through = segment.through.meet(backlog.through);
+        for left_over in jobs {
+            taken_through = taken_through.before(left_over);
+        }
+        backlog.after = backlog.after.join(taken_through);
         self.jobs.set_backlog(group, backlog);
+        inject!(RefillsStartAtFirstGroup, return);
+        if !self.is_v0_2 && backlog != range {
+            self.last_refilled = group;
+        }
     }
 
     /// Whether an expedited timer can get a row now. In a group, it runs after the jobs that were due when it was expedited.
-    fn can_admit(&self, timer: &Expedited) -> bool {
+    fn can_admit(&self, timer: &Expedited, limit: RowLimit) -> bool {
         let group = timer.job.group;
         inject!(ExpeditedJobOvertakes, group = None);
-        let Some(group) = group else { return self.free_rows() > 0 };
-        if self.jobs.is_busy(group) {
+        let Some(group) = group else { return self.free_rows(limit) > 0 };
+        if !self.jobs.has_room(group) {
             return false;
         }
         match self.jobs.backlogs().get(&group) {
-            Some(backlog) => backlog.after.has_reached(timer.after) && self.can_refill(),
-            None => self.scanned.has_reached(timer.after) && self.free_rows() > 0,
+            Some(backlog) => backlog.after.has_reached(timer.after) && self.can_refill(limit),
+            None => self.scanned.has_reached(timer.after) && self.free_rows(limit) > 0,
         }
     }
 
     /// The number of expedited timers that a claim would admit, or bring closer to that by its scan.
-    pub(crate) fn expedited_offers(&self) -> usize {
-        let awaits_scan = |timer: &Expedited| !self.scanned.has_reached(timer.after) && self.free_rows() > 0;
-        self.expedited.values().filter(|timer| self.can_admit(timer) || awaits_scan(timer)).count()
+    pub(crate) fn expedited_offers(&self, limit: RowLimit) -> usize {
+        let awaits_scan =
+            |timer: &Expedited| !self.scanned.has_reached(timer.after) && self.free_rows(limit) > 0;
+        self.expedited.values().filter(|timer| self.can_admit(timer, limit) || awaits_scan(timer)).count()
     }
 
     /// Gives rows to the expedited timers that can run, in the order in which they were expedited.
-    pub(super) fn admit_expedited(&mut self) {
+    pub(super) fn admit_expedited(&mut self, limit: RowLimit) {
         let mut ready =
-            Vec::from_iter(self.expedited.values().filter(|timer| self.can_admit(timer)).copied());
+            Vec::from_iter(self.expedited.values().filter(|timer| self.can_admit(timer, limit)).copied());
         ready.sort_by_key(|timer| timer.after.index);
         for timer in ready {
             // An earlier one may have taken the last row, or its group.
-            if self.can_admit(&timer) {
+            if self.can_admit(&timer, limit) {
                 self.expedited.remove(&timer.job.index);
-                self.add_row(&timer.job);
+                self.add_row(timer.job.index, Job { is_expedited: !self.is_v0_2, ..Job::new(&timer.job) });
             }
         }
     }

@@ -14,13 +14,14 @@ use core::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3_600);
-pub(super) const LEASE_RULE: &str = "a lease must be between 1 s and 24 h";
+pub(super) const LEASE_RULE: &str = "`lease` must be between 1 s and 24 h";
 
 // The flags of an encoded configuration.
 const BLOCKS_ON_DEAD_LETTER: u8 = 1;
 const NEEDS_GRANT: u8 = 2;
 const HAS_GRANT_VERSION: u8 = 4;
 const RUNS_REDACTED: u8 = 8;
+const HAS_POLICIES: u8 = 16;
 
 pub(super) fn require(holds: bool, rule: &'static str) -> Result<(), CommandError> {
     if holds { Ok(()) } else { Err(CommandError::Queue(rule)) }
@@ -36,8 +37,12 @@ fn jitter(job: Index, attempts: u32, range: Duration) -> Duration {
 pub struct QueueConfig {
     /// The entries that are jobs; at most [`limits::QUEUE_QUERY_BYTES`].
     pub query: Query,
-    /// A tag prefix that puts jobs into ordered groups; empty for none.
+    /// A tag prefix that puts jobs into groups; empty for none.
     pub order_by: String,
+    /// Maximum number of one group's jobs that are leased or retrying. Only with 1 do they run in order.
+    pub max_per_group: u32,
+    /// The type of the entry that reports a new dead letter; empty for none.
+    pub dead_letter_type: String,
     /// How long a worker has for a job; within [`limits::QUEUE_LEASE`].
     pub lease: Duration,
     /// Number of attempts after which a job becomes a dead letter.
@@ -46,7 +51,7 @@ pub struct QueueConfig {
     pub backoff: Duration,
     /// The longest such delay.
     pub max_backoff: Duration,
-    /// Number of jobs at which the queue takes no further ones from the log.
+    /// Number of leased and available jobs at which the queue takes no further ones from the log.
     pub max_in_flight: u32,
     /// Number of dead letters at which the queue takes no further jobs from the log.
     pub max_dead_letters: u32,
@@ -72,12 +77,14 @@ impl QueueConfig {
         QueueConfig {
             query,
             order_by: String::new(),
+            max_per_group: 1,
+            dead_letter_type: String::new(),
             lease: Duration::from_secs(30),
             max_attempts: 5,
             backoff: Duration::from_secs(1),
             max_backoff: Duration::from_secs(600),
             max_in_flight: 1_000,
-            max_dead_letters: 1_000,
+            max_dead_letters: limits::QUEUE_ROWS as u32,
             timeout: None,
             max_leased: 0,
             millirate: 0,
@@ -119,15 +126,9 @@ impl QueueConfig {
         jitter(job, attempts, self.longest_delay(attempts).min(self.lease))
     }
 
-    /// The configuration after an update to `next`. A quota never falls: the rows may be in use, and a worker that declares
-    /// its queue must not undo what an administrator raised.
-    pub(super) fn update(&self, next: QueueConfig) -> QueueConfig {
-        QueueConfig {
-            max_in_flight: self.max_in_flight.max(next.max_in_flight),
-            max_dead_letters: self.max_dead_letters.max(next.max_dead_letters),
-            grant_version: next.grant_version.or(self.grant_version),
-            ..next
-        }
+    /// Whether it has options that version 0.2 could not encode.
+    fn has_policies(&self) -> bool {
+        self.max_per_group != 1 || !self.dead_letter_type.is_empty()
     }
 
     pub(super) fn validate(&self) -> Result<(), CommandError> {
@@ -137,6 +138,16 @@ impl QueueConfig {
         let rules = [
             (self.query.size() <= limits::QUEUE_QUERY_BYTES, "a queue's query has at most 16 KiB"),
             (self.order_by.len() <= limits::TAG_BYTES, "`order_by` is a tag prefix of at most 255 bytes"),
+            (is_quota(self.max_per_group), "`max_per_group` must be between 1 and 65,536"),
+            (
+                self.max_per_group == 1 || !self.order_by.is_empty(),
+                "`max_per_group` needs `order_by`, the tag prefix of the groups",
+            ),
+            (
+                Entry::default().with_tags(&self.dead_letter_type, &[]).is_ok()
+                    && !self.dead_letter_type.starts_with(Entry::SYSTEM_TYPE_PREFIX),
+                "`dead_letter_type` must be a valid type of at most 255 bytes that does not begin with `synod.`",
+            ),
             (limits::QUEUE_LEASE.contains(&self.lease), LEASE_RULE),
             ((1..=1_000_000).contains(&self.max_attempts), "`max_attempts` must be between 1 and 1,000,000"),
             (delays.contains(&self.backoff), "`backoff` must be between 1 ms and 24 h"),
@@ -170,7 +181,12 @@ impl Stored for QueueConfig {
         let needs_grant = if self.needs_grant { NEEDS_GRANT } else { 0 };
         let has_version = if self.grant_version.is_some() { HAS_GRANT_VERSION } else { 0 };
         let runs_redacted = if self.runs_redacted { RUNS_REDACTED } else { 0 };
-        w.u8(blocks | needs_grant | has_version | runs_redacted);
+        let has_policies = if self.has_policies() { HAS_POLICIES } else { 0 };
+        w.u8(blocks | needs_grant | has_version | runs_redacted | has_policies);
+        if self.has_policies() {
+            self.max_per_group.write(w);
+            self.dead_letter_type.write(w);
+        }
         if let Some(version) = &self.grant_version {
             version.write(w);
         }
@@ -189,13 +205,21 @@ impl Stored for QueueConfig {
             timeout: Stored::read(r)?,
             max_leased: u32::read(r)?,
             millirate: u32::read(r)?,
+            max_per_group: 1,
+            dead_letter_type: String::new(),
             blocks_on_dead_letter: false,
             runs_redacted: false,
             needs_grant: false,
             grant_version: None,
         };
         let flags = r.u8()?;
-        if flags & !(BLOCKS_ON_DEAD_LETTER | NEEDS_GRANT | HAS_GRANT_VERSION | RUNS_REDACTED) != 0 {
+        if flags & HAS_POLICIES != 0 {
+            (config.max_per_group, config.dead_letter_type) = (u32::read(r)?, String::read(r)?);
+        }
+        let has_policies = if config.has_policies() { HAS_POLICIES } else { 0 };
+        if flags & !(BLOCKS_ON_DEAD_LETTER | NEEDS_GRANT | HAS_GRANT_VERSION | RUNS_REDACTED | has_policies)
+            != 0
+        {
             return Err(DecodeError::Unknown { what: "queue flags", found: flags.into() });
         }
         config.blocks_on_dead_letter = flags & BLOCKS_ON_DEAD_LETTER != 0;

@@ -1,10 +1,12 @@
 //! What an administrator does to a queue: cancel and retry its jobs, and change its configuration.
 
 use super::config::QueueConfig;
-use super::jobs::{Job, JobState};
+use super::job::{Job, JobState};
+use super::jobs::Jobs;
 use super::operation::JobAction;
+use super::outcomes::Exception;
+use super::pool::RowLimit;
 use super::queue::{Expedited, Queue, Throttle};
-use crate::arithmetic::Minus;
 use crate::jobs::{Backlog, Cursor, Match, QueryVersion};
 use crate::limits;
 use crate::types::Index;
@@ -26,13 +28,14 @@ impl Queue {
 
     /// Number of further timers that can wait to run early.
     pub(in crate::state_machine) fn free_expedited(&self) -> usize {
-        limits::JOBS_PER_REQUEST.min(self.config.max_in_flight as usize).minus(self.expedited.len())
+        // `max_in_flight` may have been lowered.
+        limits::JOBS_PER_REQUEST.min(self.config.max_in_flight as usize).saturating_sub(self.expedited.len())
     }
 
     /// Whether the action changes a row with this index.
     pub(crate) fn is_affected(&self, action: JobAction, index: Index) -> bool {
         if self.dead_letters.contains_key(&index) {
-            return true;
+            return action == JobAction::Cancel || self.is_reported_dead(index);
         }
         let job = self.jobs.rows().get(&index);
         match action {
@@ -72,6 +75,7 @@ impl Queue {
 
     fn cancel(&mut self, index: Index) {
         self.cancelled += 1;
+        self.record_outcome(index, Exception::Cancelled);
         self.expedited.remove(&index);
         let Some(job) = self.take(index) else { return };
         // Its worker may still be running. Where the queue promises that jobs do not overlap, the row stays until the lease ends.
@@ -82,8 +86,19 @@ impl Queue {
         }
     }
 
+    /// A marker also hides the jobs that have got their rows since its member looked, so a seek must keep those rows.
+    pub(super) fn note_marked_rows(&mut self, marked: &[Match]) {
+        for Match { index, .. } in marked {
+            if let Some(dead_letter) = self.dead_letters.get_mut(index) {
+                dead_letter.is_expedited = !self.is_v0_2;
+            } else if let Some(job) = self.jobs.remove(*index) {
+                self.jobs.insert(*index, Job { is_expedited: !self.is_v0_2, ..job });
+            }
+        }
+    }
+
     /// Applies the action to jobs without a row, whose marker is the entry after `end`.
-    pub(super) fn withdraw(&mut self, action: JobAction, jobs: &[Match], end: Cursor) {
+    pub(super) fn withdraw(&mut self, action: JobAction, jobs: &[Match], end: Cursor, limit: RowLimit) {
         for job in jobs {
             self.last_marker = end.index.next();
             if let Some((group, backlog)) = job.group.zip(self.backlog_of(job)) {
@@ -91,14 +106,17 @@ impl Queue {
                 self.jobs.set_backlog(group, Backlog { jobs: backlog.jobs.saturating_sub(1), ..backlog });
             }
             match action {
-                JobAction::Cancel => self.cancelled += 1,
+                JobAction::Cancel => {
+                    self.cancelled += 1;
+                    self.record_outcome(job.index, Exception::Cancelled);
+                }
                 JobAction::RetryNow => {
                     // The marker keeps the scan from running the timer a second time when it is due.
                     self.expedited.insert(job.index, Expedited { job: *job, after: end });
                 }
             }
         }
-        self.admit_expedited();
+        self.admit_expedited(limit);
     }
 
     /// Replaces the configuration by a checked one. A new query applies to the entries after `last_index`.
@@ -114,15 +132,35 @@ impl Queue {
         if config.millirate != self.config.millirate {
             self.throttle = Throttle::default();
         }
-        if config.blocks_on_dead_letter != self.config.blocks_on_dead_letter {
-            for group in self.dead_letters.values().filter_map(|job| job.group) {
-                if config.blocks_on_dead_letter {
-                    self.jobs.block_on_dead_letter(group);
-                } else {
-                    self.jobs.unblock_from_dead_letter(group);
-                }
-            }
+        // The scan has skipped entries that are jobs by the new rules, and they must not count as done.
+        let grants = self.config.grant_version.zip(config.grant_version);
+        let has_other_categories = grants.is_some_and(|(former, next)| former.categories != next.categories);
+        if has_other_categories || config.runs_redacted != self.config.runs_redacted {
+            self.forget_outcomes_through(last_index);
         }
+        if config.dead_letter_type.is_empty() {
+            self.unreported_deaths.clear();
+        }
+        let changes_groups = config.blocks_on_dead_letter != self.config.blocks_on_dead_letter
+            || config.max_per_group != self.config.max_per_group;
         (self.config, self.revision) = (config, revision);
+        if changes_groups {
+            self.jobs = self.rebuilt_jobs();
+        }
+    }
+
+    /// The table with all of its indexes derived again, from the rows and the configuration.
+    pub(super) fn rebuilt_jobs(&self) -> Jobs {
+        let mut rebuilt = Jobs::new(self.config.max_per_group);
+        for (group, backlog) in self.jobs.backlogs() {
+            rebuilt.set_backlog(*group, *backlog);
+        }
+        for (index, job) in self.jobs.rows() {
+            rebuilt.insert(*index, job.clone());
+        }
+        for group in self.dead_letters.values().filter_map(|job| self.group_blocked_by(job)) {
+            rebuilt.block_on_dead_letter(group);
+        }
+        rebuilt
     }
 }

@@ -1,12 +1,13 @@
 //! The invariants of the queues.
 
 use super::Queues;
-use super::jobs::{JobState, Jobs};
+use super::job::JobState;
+use super::pool::POOL_ROWS;
 use super::queue::Queue;
 use crate::jobs::Cursor;
 use crate::limits;
 use crate::violation::{Violation, ensure, ensure_le};
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 
 const PART: &str = "queues";
@@ -15,6 +16,10 @@ impl Queues {
     /// `end` is the log's [`due_end`](crate::SystemState::due_end).
     pub(in crate::state_machine) fn check_invariants(&self, end: Cursor) -> Result<(), Violation> {
         ensure_le!(PART, self.by_name.len(), limits::QUEUES);
+        let pooled = |queue: &Queue| {
+            (queue.jobs.rows().len() + queue.dead_letters.len()).saturating_sub(limits::QUEUE_GUARANTEED_ROWS)
+        };
+        ensure_le!(PART, self.by_name.values().map(pooled).sum::<usize>(), POOL_ROWS);
         let mut tokens = BTreeSet::new();
         for (name, queue) in &self.by_name {
             let with_name = |found: Violation| Violation { rule: format!("{name}: {}", found.rule), ..found };
@@ -23,6 +28,7 @@ impl Queues {
             // A number that is given out twice would make an old receipt or scan valid again.
             ensure_le!(PART, queue.id, queue.revision);
             ensure_le!(PART, queue.revision, self.last_token);
+            ensure_le!(PART, queue.last_seek.max(queue.scan_epoch), self.last_token);
             let rows = queue.jobs.rows().values().chain(queue.dead_letters.values());
             for token in rows.filter_map(|job| job.token).chain([queue.id]) {
                 ensure_le!(PART, token, self.last_token);
@@ -56,35 +62,36 @@ impl Queue {
     }
 
     fn check_rows(&self) -> Result<(), Violation> {
-        let max_in_flight = self.config.max_in_flight as usize;
-        let rows = self.jobs.rows().len() + self.dead_letters.len();
-        ensure_le!(PART, rows, max_in_flight + self.config.max_dead_letters as usize);
-        ensure_le!(PART, self.expedited.len(), max_in_flight.min(limits::JOBS_PER_REQUEST));
-
-        // A member that starts from a snapshot rebuilds the table's indexes, and must lease the same jobs as the others.
-        let mut rebuilt = Jobs::default();
-        let mut running_groups = BTreeSet::new();
-        for (group, backlog) in self.jobs.backlogs() {
-            rebuilt.set_backlog(*group, *backlog);
-        }
+        ensure_le!(PART, self.expedited.len(), limits::JOBS_PER_REQUEST);
+        ensure_le!(PART, self.outcomes.records.len(), limits::QUEUE_OUTCOMES);
+        ensure_le!(PART, self.filter.fired.len(), limits::CLOCK_REWINDS);
+        let mut leased_by_group = BTreeMap::new();
         for (index, job) in self.jobs.rows() {
-            if job.is_leased() {
-                ensure!(PART, job.token.is_some(), "job {index} is leased without a token");
-                let runs_alone = job.group.is_none_or(|group| running_groups.insert(group));
-                ensure!(PART, runs_alone, "job {index} is leased together with another of its group");
-            } else {
+            if !job.is_leased() {
                 ensure!(PART, !job.is_cancelled, "job {index} is cancelled, and would run again");
+                continue;
             }
-            rebuilt.insert(*index, job.clone());
+            ensure!(PART, job.token.is_some(), "job {index} is leased without a token");
+            // An update may have lowered the limit while more jobs were running.
+            if let Some(group) = job.group.filter(|_| self.revision == self.id) {
+                let leased = leased_by_group.entry(group).or_insert(0);
+                *leased += 1;
+                ensure!(PART, *leased <= self.config.max_per_group, "job {index} exceeds its group's limit");
+            }
         }
         for (index, job) in &self.dead_letters {
             let is_live = self.jobs.rows().contains_key(index) || job.state != JobState::Ready;
             ensure!(PART, !is_live, "dead letter {index} is also a job");
-            if let Some(group) = self.group_blocked_by(job) {
-                rebuilt.block_on_dead_letter(group);
-            }
         }
-        ensure!(PART, rebuilt == self.jobs, "the indexes of its jobs differ from its rows");
+        for index in &self.unreported_deaths {
+            ensure!(
+                PART,
+                self.dead_letters.contains_key(index),
+                "job {index} is to be reported, but is not dead"
+            );
+        }
+        // A member that starts from a snapshot rebuilds the table's indexes, and must lease the same jobs as the others.
+        ensure!(PART, self.rebuilt_jobs() == self.jobs, "the indexes of its jobs differ from its rows");
         Ok(())
     }
 }

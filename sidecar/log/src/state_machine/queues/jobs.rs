@@ -1,148 +1,70 @@
 //! The table of a queue's unfinished jobs, with the indexes that find the next available one and the next timeout.
 
-use super::operation::{read_error, read_worker};
+use super::job::{Job, JobState};
 use crate::arithmetic::Minus;
-use crate::codec::{DecodeError, Reader, Writer};
-use crate::history::stored::Stored;
-use crate::jobs::{Backlog, Match};
+use crate::jobs::Backlog;
 use crate::query::TermHash;
-use crate::settings::nanos;
 use crate::types::Index;
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::String;
+use core::ops::Bound;
 use core::time::Duration;
 
-/// What a job waits for. Times are in log time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum JobState {
-    /// A claim, and the earlier jobs of its group.
-    Ready,
-    /// The end of its backoff.
-    Delayed(Duration),
-    /// Its worker, until the lease expires.
-    Leased(Duration),
-}
-
-/// An entry that a queue tracks.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Job {
-    /// See [`Match::group`].
-    pub group: Option<TermHash>,
-    /// See [`Match::bytes`].
-    pub bytes: u32,
-    /// Number of deliveries so far, without those that a demotion, restore or recovery interrupted.
-    pub attempts: u32,
-    /// The token of its only valid receipt, if it has one.
-    pub token: Option<u64>,
-    /// What it waits for.
-    pub state: JobState,
-    /// Whether its last attempt follows an expired lease. A queue leases one such job at a time, so that a job which kills
-    /// its worker makes no dead letters of those that it has interrupted before.
-    pub is_suspect: bool,
-    /// Whether it was cancelled while it ran. Its row stays until its worker reports or its lease ends, so that neither its
-    /// group nor `max_leased` lets another job overlap with it.
-    pub is_cancelled: bool,
-    /// When its last attempt began.
-    pub started: Duration,
-    /// The worker of that attempt; may be empty.
-    pub worker: String,
-    /// The error of its last failed attempt; may be empty.
-    pub error: String,
-}
-
-impl Job {
-    pub(super) fn new(found: &Match) -> Job {
-        Job {
-            group: found.group,
-            bytes: found.bytes,
-            attempts: 0,
-            token: None,
-            state: JobState::Ready,
-            is_suspect: false,
-            is_cancelled: false,
-            started: Duration::ZERO,
-            worker: String::new(),
-            error: String::new(),
-        }
-    }
-
-    /// The end of its lease or delay.
-    pub fn due(&self) -> Option<Duration> {
-        match self.state {
-            JobState::Ready => None,
-            JobState::Delayed(due) | JobState::Leased(due) => Some(due),
-        }
-    }
-
-    pub(super) fn is_leased(&self) -> bool {
-        matches!(self.state, JobState::Leased(_))
-    }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        w.option(self.group, |w, group| w.u64(group.0));
-        w.varint(self.bytes.into());
-        w.varint(self.attempts.into());
-        w.option(self.token, Writer::varint);
-        w.option(self.due(), |w, due| {
-            w.bool(self.is_leased());
-            w.u64(nanos(due));
-        });
-        w.bool(self.is_suspect);
-        w.bool(self.is_cancelled);
-        self.started.write(w);
-        self.worker.write(w);
-        self.error.write(w);
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<Job, DecodeError> {
-        let timed = |r: &mut Reader| {
-            let state = if r.bool()? { JobState::Leased } else { JobState::Delayed };
-            Ok(state(Duration::from_nanos(r.u64()?)))
-        };
-        Ok(Job {
-            group: r.option(|r| Ok(TermHash(r.u64()?)))?,
-            bytes: u32::read(r)?,
-            attempts: u32::read(r)?,
-            token: r.option(Reader::varint)?,
-            state: r.option(timed)?.unwrap_or(JobState::Ready),
-            is_suspect: r.bool()?,
-            is_cancelled: r.bool()?,
-            started: Duration::read(r)?,
-            worker: read_worker(r)?,
-            error: read_error(r)?,
-        })
-    }
-}
+/// A job's turn and index, which give the order of leases.
+type Rank = (u64, Index);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Group {
     jobs: BTreeSet<Index>,
+    ready: BTreeSet<Rank>,
     leased: usize,
     /// Number of dead letters that it waits for.
     dead: usize,
+    /// The job that it has among the candidates.
+    candidate: Option<Rank>,
+    /// Number of further jobs that could be leased together with that one.
+    followers: usize,
 }
 
-/// The ready jobs that are in no group, or are the oldest of a group without a leased job.
+impl Group {
+    /// The job to lease next, if the group may start one now.
+    fn next_job(&self, rows: &BTreeMap<Index, Job>, limit: usize) -> Option<Rank> {
+        // Requeued dead letters, or a lowered limit, can give a group more rows than may run.
+        let is_full = self.leased >= limit;
+        inject!(GroupLeasedTwice, is_full = false);
+        inject!(GroupExceedsLimit, is_full = is_full && limit == 1);
+        if is_full {
+            return None;
+        }
+        if limit > 1 {
+            return if self.dead == 0 { self.ready.first().copied() } else { None };
+        }
+        // In an ordered group, no job overtakes the oldest one's backoff.
+        let (index, oldest) = rows.get_key_value(self.jobs.first()?)?;
+        (oldest.state == JobState::Ready).then_some((oldest.turn, *index))
+    }
+}
+
+/// The ready jobs that are in no group, and the next job of each group that may start one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Candidates {
-    /// Those that are no suspects, and the oldest suspect unless one is leased.
-    available: BTreeSet<Index>,
-    suspects: BTreeSet<Index>,
+    /// Those that are no suspects, and the first suspect unless one is leased.
+    available: BTreeSet<Rank>,
+    suspects: BTreeSet<Rank>,
     leased_suspects: usize,
 }
 
 impl Candidates {
-    fn insert(&mut self, index: Index, job: &Job) {
-        if job.is_suspect {
-            self.update_suspects(|all| _ = all.suspects.insert(index));
+    fn insert(&mut self, rank: Rank, is_suspect: bool) {
+        if is_suspect {
+            self.update_suspects(|all| _ = all.suspects.insert(rank));
         } else {
-            self.available.insert(index);
+            self.available.insert(rank);
         }
     }
 
-    fn remove(&mut self, index: Index) {
-        self.available.remove(&index);
-        self.update_suspects(|all| _ = all.suspects.remove(&index));
+    fn remove(&mut self, rank: Rank) {
+        self.available.remove(&rank);
+        self.update_suspects(|all| _ = all.suspects.remove(&rank));
     }
 
     /// Makes a change that may affect which suspect is available.
@@ -162,8 +84,14 @@ impl Candidates {
 pub struct Jobs {
     rows: BTreeMap<Index, Job>,
     backlogs: BTreeMap<TermHash, Backlog>,
-    /// The groups that have a backlog and wait for nothing but its next job, oldest first.
-    idle: BTreeSet<(Index, TermHash)>,
+    /// See [`QueueConfig::max_per_group`](super::QueueConfig::max_per_group).
+    max_per_group: usize,
+    /// The groups that have a backlog and wait for nothing but its next job.
+    idle: BTreeSet<TermHash>,
+    /// Number of those that have no job in `rows`.
+    bare_idle: usize,
+    /// The sum of the groups' `followers`.
+    followers: usize,
     /// Number of backlogs whose groups have no job in `rows`.
     bare_backlogs: usize,
     /// Number of jobs in all backlogs.
@@ -177,14 +105,34 @@ pub struct Jobs {
 }
 
 impl Jobs {
+    pub(super) fn new(max_per_group: u32) -> Jobs {
+        Jobs { max_per_group: max_per_group as usize, ..Jobs::default() }
+    }
+
     /// All jobs, by index.
     pub fn rows(&self) -> &BTreeMap<Index, Job> {
         &self.rows
     }
 
-    /// The jobs that a claim can lease now.
-    pub fn available(&self) -> &BTreeSet<Index> {
-        &self.candidates.available
+    /// Number of jobs that their groups allow to be leased now.
+    pub fn available(&self) -> usize {
+        self.candidates.available.len() + self.followers
+    }
+
+    /// The job that a claim leases next.
+    pub(super) fn next_available(&self) -> Option<Index> {
+        self.candidates.available.first().map(|(_, index)| *index)
+    }
+
+    /// What counts against `max_in_flight`: the leased and available jobs, and one for each group that is about to get a row.
+    pub(super) fn in_flight(&self) -> usize {
+        self.leased + self.available() + self.bare_idle
+    }
+
+    /// Whether a ready row must wait for other jobs of its group.
+    pub fn waits_for_group(&self, index: Index, job: &Job) -> bool {
+        let Some(group) = job.group.and_then(|group| self.groups.get(&group)) else { return false };
+        group.candidate.is_none_or(|(_, next)| next != index && group.followers == 0)
     }
 
     /// Number of leased jobs.
@@ -192,8 +140,8 @@ impl Jobs {
         self.leased
     }
 
-    /// Number of delayed jobs.
-    pub fn delayed(&self) -> usize {
+    /// Number of jobs that wait for the end of a backoff or a snooze.
+    pub fn retrying(&self) -> usize {
         self.deadlines.len() - self.leased
     }
 
@@ -217,19 +165,25 @@ impl Jobs {
         &self.backlogs
     }
 
-    /// The groups that can take the next job of their backlogs, oldest first.
-    pub(crate) fn idle_groups(&self) -> impl Iterator<Item = (TermHash, Backlog)> {
-        self.idle.iter().filter_map(|(_, group)| Some((*group, *self.backlogs.get(group)?)))
+    /// The groups that can take the next job of their backlogs, in a cycle that ends with `last`.
+    pub(crate) fn idle_groups(&self, last: TermHash) -> impl Iterator<Item = (TermHash, Backlog)> {
+        let later = self.idle.range((Bound::Excluded(last), Bound::Unbounded));
+        later.chain(self.idle.range(..=last)).filter_map(|group| Some((*group, *self.backlogs.get(group)?)))
     }
 
-    /// Whether the group has a row, or waits for a dead letter.
-    pub(super) fn is_busy(&self, group: TermHash) -> bool {
-        self.groups.contains_key(&group)
+    /// Whether the group has fewer rows than may run, and waits for no dead letter.
+    pub(super) fn has_room(&self, group: TermHash) -> bool {
+        self.groups.get(&group).is_none_or(|group| group.dead == 0 && group.jobs.len() < self.max_per_group)
+    }
+
+    /// The highest turn of the group's ready rows, if it has any.
+    pub(super) fn last_ready_turn(&self, group: TermHash) -> Option<u64> {
+        self.groups.get(&group)?.ready.last().map(|(turn, _)| *turn)
     }
 
     /// Whether a further job of this group must wait.
     pub fn is_blocking(&self, group: TermHash) -> bool {
-        self.is_busy(group) || self.backlogs.contains_key(&group)
+        !self.has_room(group) || self.backlogs.contains_key(&group)
     }
 
     /// Replaces a group's backlog, or removes it if its range is now empty.
@@ -261,8 +215,9 @@ impl Jobs {
         let Some(&backlog) = self.backlogs.get(&group) else { return };
         self.blocked = self.blocked.wrapping_add(backlog.jobs);
         self.bare_backlogs += usize::from(self.is_bare(group));
-        if !self.is_busy(group) {
-            self.idle.insert((backlog.after.index, group));
+        if self.has_room(group) && self.last_ready_turn(group).is_none() {
+            self.idle.insert(group);
+            self.bare_idle += usize::from(self.is_bare(group));
         }
     }
 
@@ -270,7 +225,9 @@ impl Jobs {
         let Some(&backlog) = self.backlogs.get(&group) else { return };
         self.blocked = self.blocked.wrapping_sub(backlog.jobs);
         self.bare_backlogs -= usize::from(self.is_bare(group));
-        self.idle.remove(&(backlog.after.index, group));
+        if self.idle.remove(&group) {
+            self.bare_idle -= usize::from(self.is_bare(group));
+        }
     }
 
     /// The lease or delay that ends first.
@@ -278,8 +235,11 @@ impl Jobs {
         self.deadlines.first().copied()
     }
 
-    pub(super) fn is_group_leased(&self, group: Option<TermHash>) -> bool {
-        group.and_then(|group| self.groups.get(&group)).is_some_and(|group| group.leased > 0)
+    /// Whether as many of the group's jobs are leased as may be.
+    pub(super) fn is_group_full(&self, group: Option<TermHash>) -> bool {
+        group
+            .and_then(|group| self.groups.get(&group))
+            .is_some_and(|group| group.leased >= self.max_per_group)
     }
 
     /// Adds a job that the table does not have.
@@ -291,13 +251,15 @@ impl Jobs {
             self.candidates.update_suspects(|all| all.leased_suspects += 1);
         }
         let (group, is_leased) = (job.group, job.is_leased());
-        if group.is_none() && job.state == JobState::Ready {
-            self.candidates.insert(index, &job);
+        let ready = (job.state == JobState::Ready).then_some((job.turn, index));
+        if let (None, Some(rank)) = (group, ready) {
+            self.candidates.insert(rank, job.is_suspect);
         }
         self.rows.insert(index, job);
         if let Some(term) = group {
             self.update_group(term, |group| {
                 group.jobs.insert(index);
+                group.ready.extend(ready);
                 group.leased += usize::from(is_leased);
             });
         }
@@ -305,7 +267,7 @@ impl Jobs {
 
     pub(super) fn remove(&mut self, index: Index) -> Option<Job> {
         let job = self.rows.remove(&index)?;
-        self.candidates.remove(index);
+        self.candidates.remove((job.turn, index));
         if job.is_suspect && job.is_leased() {
             self.candidates.update_suspects(|all| all.leased_suspects -= 1);
         }
@@ -317,30 +279,33 @@ impl Jobs {
         if let Some(term) = job.group {
             self.update_group(term, |group| {
                 group.jobs.remove(&index);
+                group.ready.remove(&(job.turn, index));
                 group.leased -= usize::from(job.is_leased());
             });
         }
         Some(job)
     }
 
-    /// Changes a group, and derives again which of its jobs can be leased: the oldest, if that is ready and none is leased.
+    /// Changes a group, and derives again which of its jobs can be leased.
     fn update_group(&mut self, term: TermHash, change: impl FnOnce(&mut Group)) {
         self.unindex_backlog(term);
         let group = self.groups.entry(term).or_default();
-        if let Some(oldest) = group.jobs.first() {
-            self.candidates.remove(*oldest);
+        if let Some(rank) = group.candidate {
+            self.candidates.remove(rank);
         }
+        self.followers -= core::mem::take(&mut group.followers);
         change(group);
-        // A requeued dead letter can be older than the job that is running.
-        let is_running = group.leased > 0;
-        inject!(GroupLeasedTwice, is_running = false);
-        if !is_running
-            && let Some(oldest) = group.jobs.first()
-            && let Some(job) = self.rows.get(oldest)
-            && job.state == JobState::Ready
-        {
-            self.candidates.insert(*oldest, job);
+        group.candidate = group.next_job(&self.rows, self.max_per_group);
+        if let Some(rank @ (_, index)) = group.candidate {
+            let is_suspect = self.rows.get(&index).is_some_and(|job| job.is_suspect);
+            self.candidates.insert(rank, is_suspect);
+            // A suspect may have to wait, and then its followers do too.
+            if !is_suspect {
+                let free_slots = self.max_per_group.saturating_sub(group.leased);
+                group.followers = group.ready.len().min(free_slots).saturating_sub(1);
+            }
         }
+        self.followers += group.followers;
         if group.jobs.is_empty() && group.dead == 0 {
             self.groups.remove(&term);
         }

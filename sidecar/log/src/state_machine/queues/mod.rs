@@ -12,7 +12,7 @@
 //! | job | an entry that matches the queue's query; it stays in the log, and is not copied |
 //! | row | the replicated state of one job; only a bounded number of jobs have one |
 //! | scan | the jobs after the queue's cursor, which a member finds and puts into a claim, because apply cannot read entries |
-//! | group | jobs with the same `order_by` tag, which run one at a time and in order |
+//! | group | jobs with the same `order_by` tag, of which at most `max_per_group` run at once |
 //! | backlog | the range of a group's jobs that the cursor has passed without giving them rows |
 //! | pending | a job without a row that the queue's cursor, or its backlog's, has yet to reach |
 //! | marker | an entry that *withdraws* pending jobs, so that scans leave them out: they were cancelled or expedited |
@@ -22,11 +22,17 @@
 mod admission;
 mod config;
 mod control;
+mod encoding;
 mod grant_version;
 mod invariants;
+mod job;
 mod jobs;
 mod operation;
+mod outcomes;
+mod pool;
+mod positions;
 mod queue;
+mod v0_2;
 
 pub use super::outcome::{Lease, QueueReply, Receipt};
 pub use crate::entry::JobPosition;
@@ -34,11 +40,14 @@ pub use crate::jobs::{Backlog, Cursor, JobFilter, Match, QueryVersion};
 pub(super) use admission::LogEnd;
 pub use config::QueueConfig;
 pub use grant_version::{GrantFreshness, GrantVersion};
-pub use jobs::{Job, JobState, Jobs};
+pub use job::{Job, JobState};
+pub use jobs::Jobs;
 pub use operation::{
-    Acknowledgement, JobAction, QueueAction, QueueOperation, QueueUpdate, Scan, Segment, Settlement,
+    Acknowledgement, JobAction, QueueAction, QueueOperation, QueueUpdate, Scan, Seek, Segment, Settlement,
     Withdrawal,
 };
+pub use outcomes::JobOutcome;
+pub use pool::RowLimit;
 pub use queue::{Expedited, Queue};
 
 use super::Context;
@@ -60,6 +69,14 @@ pub struct Queues {
     /// The last number that was given to a queue, a revision or a lease. None is used twice, so a receipt of a deleted queue is not
     /// valid in its successor.
     last_token: u64,
+}
+
+/// The queue's share of the pool after a request of this client. Only its owner's requests carry that share.
+fn share_percent(queue: &Queue, context: &Context) -> u8 {
+    match &context.share {
+        Some(share) if !queue.is_v0_2 && queue.owner == context.owner() => share.percent,
+        _ => queue.share_percent,
+    }
 }
 
 impl Queues {
@@ -87,6 +104,7 @@ impl Queues {
     pub(super) fn discard_trimmed_dead_letters(&mut self, trimmed: Index) {
         for queue in self.by_name.values_mut().filter(|queue| queue.owner.is_some()) {
             let indexes = queue.dead_letters.range(..=trimmed).map(|(index, _)| *index).collect();
+            queue.unreported_deaths.retain(|index| *index > trimmed);
             queue.discard_dead_letters(Some(indexes));
         }
     }
@@ -108,6 +126,7 @@ impl Queues {
                 let may_be_pending_timer = has_timers && !had_row(&lost);
                 if is_unfinished || may_be_pending_timer {
                     queue.overrun = queue.overrun.max(Some(lost));
+                    queue.forget_outcomes_through(lost);
                 }
             }
             queue.drop_rows(had_row);
@@ -132,14 +151,17 @@ impl Queues {
     }
 
     /// Invalidates the receipts of jobs that stay although an erasure has redacted them. Their workers have seen the payload, so a
-    /// result could bring it back. A running attempt keeps its group until its lease ends, and does not count.
+    /// result could bring it back. A running attempt keeps its group until its lease ends, and does not count. An error
+    /// may quote the payload, so it is erased too.
     pub(super) fn revoke_receipts(&mut self, redacted: &[Index]) {
         inject!(RedactedJobKeepsReceipt, return);
         for queue in self.by_name.values_mut().filter(|queue| queue.config.runs_redacted) {
             for &index in redacted {
                 if let Some(dead_letter) = queue.dead_letters.get_mut(&index) {
                     dead_letter.token = None;
+                    dead_letter.error.clear();
                 } else if let Some(mut job) = queue.jobs.remove(index) {
+                    job.error.clear();
                     if job.token.is_some() && !job.is_cancelled {
                         self.last_token += 1;
                         job.token = Some(self.last_token);
@@ -181,6 +203,9 @@ impl Queues {
         context: &Context,
         log: LogEnd<'_>,
     ) -> Result<QueueReply, ApplyError> {
+        // Only a claim adds rows.
+        let is_claim = matches!(action, QueueAction::Claim { .. });
+        let limit = if is_claim { self.row_limit_of(&name) } else { RowLimit(0) };
         Ok(match (action, self.by_name.get_mut(&name)) {
             (QueueAction::Create { config, after }, _) => {
                 QueueReply::Created(self.create(name, config, after, context)?)
@@ -189,7 +214,7 @@ impl Queues {
             (_, None) => return Err(ApplyError::NoSuchQueue { name }),
             (QueueAction::Claim { max, scan, worker }, Some(queue)) => {
                 queue.check_retained(context.min_reader_position)?;
-                queue.admit(&scan, log);
+                queue.admit(&scan, log, limit);
                 let leases = queue.lease(max, &worker, context.now, &mut self.last_token);
                 QueueReply::Claimed(leases, queue.config.first_lease())
             }
@@ -235,6 +260,11 @@ impl Queues {
             }
             (QueueAction::Update(update), Some(queue)) => match self.check_update(name, update, context) {
                 Ok(Some(config)) if config != queue.config || update.is_paused != queue.is_paused => None,
+                Ok(Some(_))
+                    if update.seek.is_some() || share_percent(queue, context) != queue.share_percent =>
+                {
+                    None
+                }
                 checked => Some(checked.map(|config| QueueReply::Count(config.is_some().into()))),
             },
             (QueueAction::Jobs(action, indexes), Some(queue)) => {
@@ -262,40 +292,32 @@ impl Queues {
         after: Option<Index>,
         context: &Context,
     ) -> Result<QueueConfig, ApplyError> {
-        let current = self.by_name.get(name).map(|queue| &queue.config);
-        let config = match current {
-            None => config,
-            Some(current) if (&current.query, &current.order_by) == (&config.query, &config.order_by) => {
-                current.update(config)
+        if let Some(Queue { config: current, .. }) = self.by_name.get(name) {
+            if (&current.query, &current.order_by) != (&config.query, &config.order_by) {
+                return Err(ApplyError::QueueExists { name: name.into() });
             }
-            Some(_) => return Err(ApplyError::QueueExists { name: name.into() }),
-        };
-        self.check_quotas(name, &config, context)?;
-        if current.is_none() {
-            context.check_retained(after.unwrap_or(context.min_reader_position))?;
+            return self.complete_config(name, config, context);
         }
+        let own = self.by_name.values().filter(|queue| queue.owner == context.owner()).count();
+        if !context.admits(own + 1, self.by_name.len() - own, limits::QUEUES) {
+            return Err(ApplyError::TooManyQueues);
+        }
+        let config = self.complete_config(name, config, context)?;
+        context.check_retained(after.unwrap_or(context.min_reader_position))?;
         Ok(config)
     }
 
-    /// Checks that the client's share of each table has room for the queue with this configuration.
-    fn check_quotas(&self, name: &str, config: &QueueConfig, context: &Context) -> Result<(), ApplyError> {
-        let current = self.by_name.get(name);
-        let owner = context.owner();
-        let check = |rows_of: fn(&QueueConfig) -> u32, capacity| {
-            // A share shrinks when others grow, and a worker must still be able to declare its queue.
-            if current.is_some_and(|queue| rows_of(&queue.config) == rows_of(config)) {
-                return Ok(());
-            }
-            let (mut own, mut others) = (rows_of(config) as usize, 0);
-            for (_, queue) in self.by_name.iter().filter(|(other, _)| *other != name) {
-                let total = if queue.owner == owner { &mut own } else { &mut others };
-                *total += rows_of(&queue.config) as usize;
-            }
-            if context.admits(own, others, capacity) { Ok(()) } else { Err(ApplyError::TooManyQueues) }
-        };
-        check(|_| 1, limits::QUEUES)?;
-        check(|config| config.max_in_flight, limits::QUEUE_ROWS)?;
-        check(|config| config.max_dead_letters, limits::QUEUE_ROWS)
+    /// Adds to a requested configuration what the queue keeps of its current one.
+    fn complete_config(
+        &self,
+        name: &str,
+        mut config: QueueConfig,
+        context: &Context,
+    ) -> Result<QueueConfig, ApplyError> {
+        if let Some(queue) = self.by_name.get(name) {
+            config.grant_version = config.grant_version.or(queue.config.grant_version);
+        }
+        if context.is_v0_2 { self.reserve_in_v0_2(name, config, context) } else { Ok(config) }
     }
 
     /// Returns the configuration after the update; `None` if that is based on another revision.
@@ -308,18 +330,15 @@ impl Queues {
         let Some(queue) = self.by_name.get(name).filter(|queue| queue.revision == update.revision) else {
             return Ok(None);
         };
-        let config = queue.config.update(update.config.clone());
+        queue.check_seek(update, context)?;
         config::require(
-            config.order_by == queue.config.order_by,
-            "`order_by` cannot be changed: create another queue",
-        )?;
-        config::require(
-            config.query == queue.config.query
+            update.config.query == queue.config.query
+                || matches!(update.seek, Some(Seek::After(_)))
                 || queue.filter.versions.len() < limits::QUEUE_QUERIES
                 || update.may_drop_query,
             "a queue keeps 8 queries, and the oldest has unfinished jobs: finish or cancel them, and change `query` then",
         )?;
-        self.check_quotas(name, &config, context).map(|()| Some(config))
+        self.complete_config(name, update.config.clone(), context).map(Some)
     }
 
     /// Returns false if the update is based on another revision.
@@ -329,14 +348,38 @@ impl Queues {
         self.last_token += 1;
         queue.reconfigure(config, context.last_index, self.last_token);
         queue.is_paused = update.is_paused;
+        queue.share_percent = share_percent(queue, context);
+        if let Some(seek) = update.seek {
+            queue.seek(seek, context);
+        }
         Ok(true)
     }
 
     /// Applies a checked withdrawal, of whose jobs these are still `pending`, in a log that ends at `end`.
     pub(super) fn withdraw(&mut self, withdrawal: &Withdrawal, pending: &[Match], end: Cursor) {
+        let limit = self.row_limit_of(&withdrawal.queue);
         let Some(queue) = self.by_name.get_mut(&withdrawal.queue) else { return };
         queue.change_rows(withdrawal.action, &withdrawal.indexes);
-        queue.withdraw(withdrawal.action, pending, end);
+        queue.note_marked_rows(&withdrawal.pending);
+        queue.withdraw(withdrawal.action, pending, end, limit);
+    }
+
+    fn row_limit_of(&self, name: &str) -> RowLimit {
+        self.by_name.get(name).map_or(RowLimit(0), |queue| self.row_limit(queue))
+    }
+
+    /// Whether the queue with this revision has yet to report each of these dead letters.
+    pub(super) fn are_unreported(&self, revision: u64, jobs: &[Index]) -> bool {
+        inject!(DeathReportedTwice, return true);
+        let queue = self.by_name.values().find(|queue| queue.revision == revision);
+        queue.is_some_and(|queue| jobs.iter().all(|job| queue.unreported_deaths.contains(job)))
+    }
+
+    pub(super) fn note_reported(&mut self, revision: u64, jobs: &[Index]) {
+        let Some(queue) = self.by_name.values_mut().find(|queue| queue.revision == revision) else { return };
+        for job in jobs {
+            queue.unreported_deaths.remove(job);
+        }
     }
 
     /// Returns whether the queue is new.
@@ -363,17 +406,20 @@ impl Queues {
             after.unwrap_or(context.min_reader_position),
         );
         Arc::make_mut(&mut queue.filter).earlier_deletions = context.unfollowed_deletion;
+        queue.is_v0_2 = context.is_v0_2;
+        queue.share_percent = share_percent(&queue, context);
         self.by_name.insert(name, queue);
         Ok(true)
     }
 
-    /// Whether no receipt of an acknowledgement is valid, in this state or a later one.
+    /// Whether an acknowledgement finishes no job, in this state or a later one.
     pub(crate) fn is_obsolete(&self, ack: &Acknowledgement) -> bool {
-        ack.receipts.iter().all(|receipt| {
-            // A higher token may be from a claim that this member has yet to apply.
-            let is_known = receipt.token <= self.last_token;
-            is_known && !self.is_valid_receipt(&ack.queue, *receipt)
-        })
+        ack.keeps_leases
+            || ack.receipts.iter().all(|receipt| {
+                // A higher token may be from a claim that this member has yet to apply.
+                let is_known = receipt.token <= self.last_token;
+                is_known && !self.is_valid_receipt(&ack.queue, *receipt)
+            })
     }
 
     fn is_valid_receipt(&self, queue: &str, receipt: Receipt) -> bool {
@@ -382,12 +428,19 @@ impl Queues {
 
     /// The first job of an acknowledgement whose receipt is not valid.
     pub(super) fn find_lost(&self, ack: &Acknowledgement) -> Option<Index> {
-        let lost = ack.receipts.iter().find(|receipt| !self.is_valid_receipt(&ack.queue, **receipt))?;
-        Some(lost.index)
+        // A dead letter may still be acknowledged late, but its worker may not go on.
+        let is_dead =
+            |index| self.by_name.get(&ack.queue).is_some_and(|queue| queue.dead_letters.contains_key(&index));
+        let is_lost = |receipt: &&Receipt| {
+            !self.is_valid_receipt(&ack.queue, **receipt) || ack.keeps_leases && is_dead(receipt.index)
+        };
+        Some(ack.receipts.iter().find(is_lost)?.index)
     }
 
     pub(super) fn acknowledge(&mut self, ack: &Acknowledgement, now: Duration) {
-        let Some(queue) = self.by_name.get_mut(&ack.queue) else { return };
+        let finishes_jobs = !ack.keeps_leases;
+        inject!(LeaseCheckFinishesJob, finishes_jobs = true);
+        let Some(queue) = self.by_name.get_mut(&ack.queue).filter(|_| finishes_jobs) else { return };
         for receipt in &ack.receipts {
             queue.settle(*receipt, &Settlement::Ack, now);
         }

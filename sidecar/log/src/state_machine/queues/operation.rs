@@ -2,7 +2,7 @@
 
 use super::config::{LEASE_RULE, QueueConfig, require};
 use crate::codec::{DecodeError, Reader, Writer};
-use crate::history::stored::{Stored, stored};
+use crate::history::stored::{Stored, read_extended, stored, write_extended};
 use crate::jobs::{Cursor, Match};
 use crate::query::TermHash;
 use crate::settings::nanos;
@@ -46,11 +46,11 @@ stored!(Segment: after, through, checked, matches);
 /// The jobs that a claim offers to its queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scan {
-    /// The [`id`](super::Queue::id) of the queue whose query was used.
+    /// The [`scan_epoch`](super::Queue::scan_epoch) of the queue whose query was used.
     pub queue: u64,
     /// The jobs after the queue's cursor.
     pub main: Segment,
-    /// The next job in the backlog of each of at most [`limits::SCAN_GROUPS`] groups.
+    /// The next jobs in the backlog of each of at most [`limits::SCAN_GROUPS`] groups.
     pub groups: BTreeMap<TermHash, Segment>,
 }
 stored!(Scan: queue, main, groups);
@@ -81,6 +81,8 @@ pub struct Withdrawal {
     pub queue: String,
     /// Its [`id`](super::Queue::id); 0 if the member knows no such queue.
     pub id: u64,
+    /// Its [`last_seek`](super::Queue::last_seek). A later seek may have taken the rows of the jobs.
+    pub last_seek: u64,
     /// What to do.
     pub action: JobAction,
     /// The requested jobs, ascending.
@@ -90,7 +92,45 @@ pub struct Withdrawal {
     /// No marker up to this index withdraws any of them.
     pub checked: Index,
 }
-stored!(Withdrawal: queue, id, action, indexes, pending, checked);
+
+impl Stored for Withdrawal {
+    fn write(&self, w: &mut Writer) {
+        self.queue.write(w);
+        self.id.write(w);
+        write_extended(self.action == JobAction::RetryNow, &self.last_seek, w);
+        self.indexes.write(w);
+        self.pending.write(w);
+        self.checked.write(w);
+    }
+
+    fn read(r: &mut Reader) -> Result<Withdrawal, DecodeError> {
+        let (queue, id) = (String::read(r)?, u64::read(r)?);
+        let (is_retry, last_seek) = read_extended(r)?;
+        let action = if is_retry { JobAction::RetryNow } else { JobAction::Cancel };
+        let (indexes, pending, checked) = (Vec::read(r)?, Vec::read(r)?, Index::read(r)?);
+        Ok(Withdrawal { queue, id, last_seek, action, indexes, pending, checked })
+    }
+}
+
+/// A change of a queue's position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Seek {
+    /// Its jobs become the entries after this index that match its newest query, except for cancelled ones.
+    After(Index),
+    /// It continues without the jobs that have exceeded its grant's retention hold.
+    PastExpired,
+}
+
+impl Stored for Seek {
+    fn write(&self, w: &mut Writer) {
+        let after = if let Seek::After(index) = self { Some(*index) } else { None };
+        after.write(w);
+    }
+
+    fn read(r: &mut Reader) -> Result<Seek, DecodeError> {
+        Ok(Option::read(r)?.map_or(Seek::PastExpired, Seek::After))
+    }
+}
 
 /// A change of a queue (compare-and-swap).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,8 +143,10 @@ pub struct QueueUpdate {
     pub is_paused: bool,
     /// Whether the member has found that all jobs of the oldest query are finished.
     pub may_drop_query: bool,
+    /// Its new position, if that changes.
+    pub seek: Option<Seek>,
 }
-stored!(QueueUpdate: revision, config, is_paused, may_drop_query);
+stored!(QueueUpdate: revision, config, is_paused; may_drop_query + seek;);
 
 /// What a worker reports of its jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,6 +166,8 @@ pub enum Settlement {
     DeadLetter(String),
     /// The worker gives the job back, and its attempt does not count.
     Release,
+    /// As `Release`, but the job waits for this long, at most [`limits::QUEUE_DELAY`].
+    Snooze(Duration),
 }
 
 /// Jobs that an append completes.
@@ -133,6 +177,8 @@ pub struct Acknowledgement {
     pub queue: String,
     /// 1 to [`limits::JOBS_PER_REQUEST`] receipts.
     pub receipts: Vec<Receipt>,
+    /// Whether the append only requires that the receipts are valid, and the jobs stay leased.
+    pub keeps_leases: bool,
 }
 
 /// An operation on the queue with this name.
@@ -160,7 +206,7 @@ pub enum QueueAction {
     Jobs(JobAction, Vec<Index>),
     /// Deletes the queue.
     Delete,
-    /// Takes jobs from the scan as far as there is room, then leases the oldest available ones.
+    /// Takes jobs from the scan as far as there is room, then leases the next available ones.
     Claim {
         /// Maximum number of jobs to lease, up to [`limits::JOBS_PER_REQUEST`]; 0 only advances the queue.
         max: u32,
@@ -218,12 +264,12 @@ impl Withdrawal {
     pub fn new(queue: String, action: JobAction, mut indexes: Vec<Index>) -> Withdrawal {
         indexes.sort_unstable();
         indexes.dedup();
-        Withdrawal { queue, id: 0, action, indexes, pending: Vec::new(), checked: Index(0) }
+        Withdrawal { queue, id: 0, last_seek: 0, action, indexes, pending: Vec::new(), checked: Index(0) }
     }
 
     /// An upper bound of the encoded size, in bytes.
     pub(crate) fn size(&self) -> usize {
-        32 + self.queue.len() + 9 * self.indexes.len() + MATCH_BYTES * self.pending.len()
+        48 + self.queue.len() + 9 * self.indexes.len() + MATCH_BYTES * self.pending.len()
     }
 
     /// Checks the bounds.
@@ -251,12 +297,19 @@ impl Acknowledgement {
     }
 
     pub(crate) fn write(&self, w: &mut Writer) {
+        // No queue has an empty name. Without this prefix, these are the bytes that version 0.2 wrote.
+        if self.keeps_leases {
+            w.short_bytes(&[]);
+        }
         w.short_bytes(self.queue.as_bytes());
         write_receipts(&self.receipts, w);
     }
 
     pub(crate) fn read(r: &mut Reader) -> Result<Acknowledgement, DecodeError> {
-        Ok(Acknowledgement { queue: read_name(r)?, receipts: read_receipts(r)? })
+        let first = read_name(r)?;
+        let keeps_leases = first.is_empty();
+        let queue = if keeps_leases { read_name(r)? } else { first };
+        Ok(Acknowledgement { queue, receipts: read_receipts(r)?, keeps_leases })
     }
 }
 
@@ -283,7 +336,7 @@ impl Scan {
     fn validate(&self) -> Result<(), CommandError> {
         let is_valid = self.main.is_valid(limits::SCAN_MATCHES)
             && self.groups.len() <= limits::SCAN_GROUPS
-            && self.groups.values().all(|segment| segment.is_valid(1));
+            && self.groups.values().all(|segment| segment.is_valid(limits::SCAN_GROUP_MATCHES));
         require(is_valid, "the matches of a scan must be ascending and within its range")
     }
 }
@@ -294,8 +347,9 @@ impl Settlement {
             |error: &str| require(error.len() <= limits::JOB_ERROR_BYTES, "an error has at most 256 bytes");
         match self {
             Settlement::Ack | Settlement::Release => Ok(()),
+            Settlement::Snooze(delay) => require(*delay <= limits::QUEUE_DELAY, "`delay` is at most 24 h"),
             Settlement::Retry { delay, error } => {
-                require(delay.is_none_or(|delay| delay <= limits::QUEUE_DELAY), "a delay is at most 24 h")?;
+                require(delay.is_none_or(|delay| delay <= limits::QUEUE_DELAY), "`delay` is at most 24 h")?;
                 check_error(error)
             }
             Settlement::Extend(lease) => {
@@ -312,6 +366,10 @@ impl Settlement {
             Settlement::Extend(lease) => (2, Some(lease), None),
             Settlement::DeadLetter(error) => (3, None, Some(error)),
             Settlement::Release => (4, None, None),
+            Settlement::Snooze(delay) => {
+                w.u8(5);
+                return w.u64(nanos(*delay));
+            }
         };
         w.u8(kind);
         span.into_iter().for_each(|span| w.option(*span, |w, span| w.u64(nanos(span))));
@@ -326,6 +384,7 @@ impl Settlement {
             2 => Settlement::Extend(span(r)?),
             3 => Settlement::DeadLetter(read_error(r)?),
             4 => Settlement::Release,
+            5 => Settlement::Snooze(Duration::from_nanos(r.u64()?)),
             found => return Err(DecodeError::Unknown { what: "settlement", found: found.into() }),
         })
     }
@@ -338,13 +397,15 @@ impl QueueOperation {
         self.name.len()
             + match &self.action {
                 QueueAction::Create { config, .. } | QueueAction::Update(QueueUpdate { config, .. }) => {
-                    512 + config.query.size() + 4 * config.query.term_count()
+                    512 + config.dead_letter_type.len() + config.query.size() + 4 * config.query.term_count()
                 }
                 QueueAction::Delete => 0,
                 QueueAction::Claim { scan, worker, .. } => {
+                    let in_groups: usize =
+                        scan.groups.values().map(|segment| segment.matches.len().max(1)).sum();
                     worker.len()
-                        + MATCH_BYTES * scan.main.matches.len()
-                        + (SEGMENT_BYTES + MATCH_BYTES) * scan.groups.len()
+                        + MATCH_BYTES * (scan.main.matches.len() + in_groups)
+                        + SEGMENT_BYTES * scan.groups.len()
                 }
                 QueueAction::Jobs(_, indexes) => 9 * indexes.len(),
                 QueueAction::Settle(receipts, _) => limits::JOB_ERROR_BYTES + 20 * receipts.len(),
@@ -358,7 +419,11 @@ impl QueueOperation {
         names::check(&self.name)?;
         match &self.action {
             QueueAction::Create { config, .. } => config.validate(),
-            QueueAction::Update(update) => update.config.validate(),
+            QueueAction::Update(update) => {
+                let is_too_high = matches!(update.seek, Some(Seek::After(index)) if index > MAX_INDEX);
+                require(!is_too_high, "`after` is beyond the end of the log")?;
+                update.config.validate()
+            }
             QueueAction::Jobs(_, indexes) => check_indexes(indexes),
             QueueAction::Delete => Ok(()),
             QueueAction::Claim { max, scan, worker } => {

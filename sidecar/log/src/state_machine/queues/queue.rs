@@ -1,19 +1,20 @@
 //! One queue: its state, and how jobs are leased, settled and dead-lettered.
 
 use super::config::QueueConfig;
-use super::jobs::{Job, JobState, Jobs};
+use super::job::{Job, JobState};
+use super::jobs::Jobs;
 use super::operation::Settlement;
+use super::outcomes::{Exception, Outcomes};
 use crate::arithmetic::log_time_after;
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::history::Range;
-use crate::history::stored::{Stored, stored};
+use crate::history::stored::stored;
 use crate::jobs::{Backlog, Cursor, JobFilter, Match, QueryVersion};
 use crate::limits;
-use crate::owner::{Owner, read_owner, write_owner};
+use crate::owner::Owner;
 use crate::query::TermHash;
 use crate::state_machine::outcome::{ApplyError, Lease, Receipt};
 use crate::types::Index;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -55,8 +56,7 @@ impl Throttle {
     }
 }
 
-/// A queue. Invariants: every matching entry up to `scanned` is a job, in a backlog, a dead letter, or finished; and there
-/// are at most `max_in_flight + max_dead_letters` jobs and dead letters together.
+/// A queue. Invariant: every matching entry up to `scanned` is a job, in a backlog, a dead letter, or finished.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Queue {
     /// Tells this queue from an earlier one with the same name.
@@ -88,6 +88,20 @@ pub struct Queue {
     pub dead_letters: BTreeMap<Index, Job>,
     /// The last unfinished job that has expired from history, because its grant had exceeded its retention hold.
     pub overrun: Option<Index>,
+    /// The dead letters that still lack their entry of the `dead_letter_type`. They are neither requeued nor discarded.
+    pub unreported_deaths: BTreeSet<Index>,
+    pub(super) outcomes: Outcomes,
+    /// Its owner's share of the pool of rows, as of the owner's last request that created or updated it.
+    pub(super) share_percent: u8,
+    /// The revision of its last seek; 0 if there was none.
+    pub last_seek: u64,
+    /// Changes whenever its cursors move back, which makes earlier scans invalid. At first it is the id.
+    pub scan_epoch: u64,
+    /// The highest turn of a job that it has leased.
+    pub(super) turn: u64,
+    /// The group that has last taken jobs from its backlog.
+    pub(crate) last_refilled: TermHash,
+    pub(super) is_v0_2: bool,
 }
 
 impl Queue {
@@ -101,34 +115,29 @@ impl Queue {
                 order_by: config.order_by.clone(),
                 runs_redacted: config.runs_redacted,
                 earlier_deletions: Index(0),
+                fired: Vec::new(),
             }),
             is_paused: false,
             throttle: Throttle::default(),
             last_marker: Index(0),
             expedited: BTreeMap::new(),
             cancelled: 0,
+            jobs: Jobs::new(config.max_per_group),
             owner,
             config,
             scanned: Cursor::at(scanned),
             acknowledged: 0,
-            jobs: Jobs::default(),
             dead_letters: BTreeMap::new(),
             overrun: None,
+            unreported_deaths: BTreeSet::new(),
+            outcomes: Outcomes::default(),
+            share_percent: 100,
+            last_seek: 0,
+            scan_epoch: id,
+            turn: 0,
+            last_refilled: TermHash(u64::MAX),
+            is_v0_2: false,
         }
-    }
-
-    /// Whether the dead letters have reached their quota, so that the queue takes no new jobs.
-    pub fn has_too_many_dead_letters(&self) -> bool {
-        self.dead_letters.len() >= self.config.max_dead_letters as usize
-    }
-
-    /// Number of further jobs that the queue can take from the log.
-    pub fn free_rows(&self) -> usize {
-        if self.has_too_many_dead_letters() {
-            return 0;
-        }
-        // Requeued dead letters can take the queue above `max_in_flight`.
-        (self.config.max_in_flight as usize).saturating_sub(self.jobs.used_rows())
     }
 
     /// Number of further jobs that may be leased now, at most.
@@ -136,11 +145,12 @@ impl Queue {
         if self.is_paused || self.throttle.until.is_some() {
             return 0;
         }
-        match self.config.max_leased {
-            0 => usize::MAX,
-            // The limit may have been lowered while more jobs were running.
-            max => (max as usize).saturating_sub(self.jobs.leased()),
+        let mut limit = if self.is_v0_2 { usize::MAX } else { self.config.max_in_flight as usize };
+        if self.config.max_leased > 0 {
+            limit = limit.min(self.config.max_leased as usize);
         }
+        // The limit may have been lowered while more jobs were running.
+        limit.saturating_sub(self.jobs.leased())
     }
 
     /// The earliest of its own cursor and those of its groups.
@@ -206,6 +216,7 @@ impl Queue {
             self.jobs.set_backlog(group, Backlog { after: backlog.after.join(Cursor::at(lost)), ..backlog });
         }
         self.drop_rows(|index| *index <= lost);
+        self.forget_outcomes_through(lost);
     }
 
     /// Forgets the jobs and dead letters whose entries are gone.
@@ -220,6 +231,7 @@ impl Queue {
     /// Removes a job or a dead letter.
     pub(super) fn take(&mut self, index: Index) -> Option<Job> {
         let Some(job) = self.dead_letters.remove(&index) else { return self.jobs.remove(index) };
+        self.unreported_deaths.remove(&index);
         if let Some(group) = self.group_blocked_by(&job) {
             self.jobs.unblock_from_dead_letter(group);
         }
@@ -231,7 +243,7 @@ impl Queue {
         if self.config.blocks_on_dead_letter { dead_letter.group } else { None }
     }
 
-    /// Leases the oldest available jobs: at most `max`, and beyond the first at most [`limits::BATCH_BYTES`].
+    /// Leases the next available jobs: at most `max`, and beyond the first at most [`limits::BATCH_BYTES`].
     pub(super) fn lease(
         &mut self,
         max: u32,
@@ -242,7 +254,7 @@ impl Queue {
         let (mut leases, mut bytes) = (Vec::new(), 0);
         while leases.len() < max as usize
             && self.free_leases() > 0
-            && let Some(&index) = self.jobs.available().first()
+            && let Some(index) = self.jobs.next_available()
             && let Some(job) = self.jobs.remove(index)
         {
             bytes += job.bytes as usize;
@@ -253,7 +265,11 @@ impl Queue {
             *last_token += 1;
             let (attempts, token) = (job.attempts.saturating_add(1), *last_token);
             let state = JobState::Leased(log_time_after(now, self.config.first_lease()));
-            let job = Job { attempts, token: Some(token), state, started: now, worker: worker.into(), ..job };
+            // If the job comes back, it waits for the next turn. Otherwise one that is released again and again would starve the others.
+            self.turn = self.turn.max(job.turn);
+            let turn = self.next_turn(None);
+            let job =
+                Job { attempts, turn, token: Some(token), state, started: now, worker: worker.into(), ..job };
             self.jobs.insert(index, job);
             self.throttle.record_lease(self.config.millirate, now);
             leases.push(Lease { receipt: Receipt { index, token }, attempt: attempts });
@@ -316,8 +332,17 @@ impl Queue {
         }
     }
 
-    fn dead_letter(&mut self, index: Index, job: Job) {
+    fn dead_letter(&mut self, index: Index, mut job: Job) {
         inject!(DeadLetterDropped, return);
+        if !self.config.dead_letter_type.is_empty() {
+            // Applications compensate for a reported death, so a slow worker's result must not count any more.
+            job.token = None;
+            self.unreported_deaths.insert(index);
+        }
+        self.insert_dead_letter(index, job);
+    }
+
+    pub(super) fn insert_dead_letter(&mut self, index: Index, job: Job) {
         debug_assert!(self.row(index).is_none(), "the job has been taken out of its table");
         if let Some(group) = self.group_blocked_by(&job) {
             self.jobs.block_on_dead_letter(group);
@@ -350,9 +375,11 @@ impl Queue {
         match settlement {
             Settlement::Extend(_) => self.can_extend(receipt.index, job, now),
             // These end the attempt, which is safe however late it comes.
-            Settlement::Ack | Settlement::Release | Settlement::Retry { .. } | Settlement::DeadLetter(_) => {
-                true
-            }
+            Settlement::Ack
+            | Settlement::Release
+            | Settlement::Snooze(_)
+            | Settlement::Retry { .. }
+            | Settlement::DeadLetter(_) => true,
         }
     }
 
@@ -368,7 +395,7 @@ impl Queue {
         // The lease has expired. The worker gets it back, unless another job has taken its place meanwhile.
         let max_leased = self.config.max_leased as usize;
         let is_at_limit = max_leased > 0 && self.jobs.leased() >= max_leased;
-        !is_at_limit && !self.jobs.is_group_leased(job.group)
+        !is_at_limit && !self.jobs.is_group_full(job.group)
     }
 
     /// Settles one job. Returns false if the lease is lost, which changes nothing but to free the row of a cancelled job.
@@ -395,6 +422,12 @@ impl Queue {
                 let attempts = job.attempts.saturating_sub(1);
                 self.jobs.insert(index, Job { attempts, state: JobState::Ready, ..job });
             }
+            Settlement::Snooze(delay) => {
+                let attempts = job.attempts.saturating_sub(1);
+                inject!(SnoozeUsesAttempt, attempts = job.attempts);
+                let state = JobState::Delayed(log_time_after(now, *delay));
+                self.jobs.insert(index, Job { attempts, state, ..job });
+            }
             Settlement::Extend(lease) => {
                 let end =
                     log_time_after(now, lease.unwrap_or(self.config.lease)).min(self.attempt_deadline(&job));
@@ -419,81 +452,36 @@ impl Queue {
         let taken = self.take_dead_letters(indexes);
         let count = taken.len() as u32;
         for (index, job) in taken {
-            self.jobs.insert(index, Job { attempts: 0, token: None, is_suspect: false, ..job });
+            let turn = self.next_turn(job.group);
+            self.jobs.insert(index, Job { attempts: 0, turn, token: None, is_suspect: false, ..job });
         }
         count
     }
 
     /// Removes these dead letters, or all. Returns their number.
     pub(super) fn discard_dead_letters(&mut self, indexes: Option<Vec<Index>>) -> u32 {
-        self.take_dead_letters(indexes).len() as u32
+        let taken = self.take_dead_letters(indexes);
+        for (index, _) in &taken {
+            self.record_outcome(*index, Exception::Discarded);
+        }
+        taken.len() as u32
+    }
+
+    /// Whether the job is a dead letter that can be requeued or discarded. Its report needs its row.
+    pub(super) fn is_reported_dead(&self, index: Index) -> bool {
+        inject!(RequeueDropsReport, return self.dead_letters.contains_key(&index));
+        self.dead_letters.contains_key(&index) && !self.unreported_deaths.contains(&index)
     }
 
     fn take_dead_letters(&mut self, indexes: Option<Vec<Index>>) -> Vec<(Index, Job)> {
         let mut taken = Vec::new();
         for index in indexes.unwrap_or_else(|| self.dead_letters.keys().copied().collect()) {
-            if self.dead_letters.contains_key(&index)
+            if self.is_reported_dead(index)
                 && let Some(job) = self.take(index)
             {
                 taken.push((index, job));
             }
         }
         taken
-    }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        w.u64(self.id);
-        write_owner(&self.owner, w);
-        self.config.write(w);
-        self.revision.write(w);
-        self.filter.write(w);
-        self.is_paused.write(w);
-        self.throttle.write(w);
-        self.scanned.write(w);
-        self.last_marker.write(w);
-        self.expedited.write(w);
-        w.u64(self.cancelled);
-        w.u64(self.acknowledged);
-        self.overrun.write(w);
-        self.jobs.backlogs().write(w);
-        for rows in [self.jobs.rows(), &self.dead_letters] {
-            w.list(rows, |w, (index, job)| {
-                index.write(w);
-                job.write(w);
-            });
-        }
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<Queue, DecodeError> {
-        let mut queue = Queue {
-            id: r.u64()?,
-            owner: read_owner(r)?,
-            config: Stored::read(r)?,
-            revision: Stored::read(r)?,
-            filter: Stored::read(r)?,
-            is_paused: r.bool()?,
-            throttle: Stored::read(r)?,
-            scanned: Stored::read(r)?,
-            last_marker: Stored::read(r)?,
-            expedited: Stored::read(r)?,
-            cancelled: r.position("cancelled jobs")?,
-            acknowledged: r.position("acknowledged jobs")?,
-            overrun: Stored::read(r)?,
-            jobs: Jobs::default(),
-            dead_letters: BTreeMap::new(),
-        };
-        for (group, backlog) in BTreeMap::<TermHash, Backlog>::read(r)? {
-            queue.jobs.set_backlog(group, backlog);
-        }
-        for is_dead in [false, true] {
-            for _ in 0..r.length("jobs", 2 * limits::QUEUE_ROWS, 6)? {
-                let (index, job) = (Index::read(r)?, Job::read(r)?);
-                if index == Index(0) || queue.row(index).is_some() {
-                    return Err(DecodeError::OutOfOrder);
-                }
-                if is_dead { queue.dead_letter(index, job) } else { queue.jobs.insert(index, job) }
-            }
-        }
-        Ok(queue)
     }
 }

@@ -10,6 +10,8 @@ use alloc::string::String;
 const PUT: u8 = 176;
 const DELETE: u8 = 177;
 const ADVANCE: u8 = 178;
+/// A flag in the byte of the policy for missed ticks.
+const WITH_QUEUE: u8 = 128;
 
 /// The headers that each tick adds to its entry: the schedule's name, and the tick's time.
 pub const TICK_HEADERS: [&str; 2] = ["schedule", "tick"];
@@ -36,6 +38,8 @@ pub struct ScheduleConfig {
     pub entry: Entry,
     /// The policy for missed ticks.
     pub missed: MissedTicks,
+    /// Ticks are skipped while the previous one's entry is an unfinished job of this queue.
+    pub skip_if_unfinished_in: Option<String>,
 }
 
 /// How far a schedule is.
@@ -102,6 +106,9 @@ pub(super) fn read_time(r: &mut Reader) -> Result<Time, DecodeError> {
 
 impl ScheduleConfig {
     fn validate(&self) -> Result<(), CommandError> {
+        if self.skip_if_unfinished_in.as_ref().is_some_and(|queue| names::check(queue).is_err()) {
+            return Err(CommandError::Field("`skip_if_unfinished_in` must be the name of a queue"));
+        }
         let headers = self.entry.headers();
         Err(CommandError::Field(if self.cron.len().max(self.time_zone.len()) > limits::CRON_BYTES {
             "`cron` and `time_zone` have at most 255 bytes each"
@@ -123,16 +130,24 @@ impl ScheduleConfig {
         w.short_bytes(self.time_zone.as_bytes());
         w.short_bytes(&self.entry.payload);
         w.short_bytes(self.entry.encoded_fields());
-        w.u8(self.missed as u8);
+        w.u8(self.missed as u8 | if self.skip_if_unfinished_in.is_some() { WITH_QUEUE } else { 0 });
+        if let Some(queue) = &self.skip_if_unfinished_in {
+            w.short_bytes(queue.as_bytes());
+        }
     }
 
     pub(super) fn read(r: &mut Reader) -> Result<ScheduleConfig, DecodeError> {
         let part = |r: &mut Reader| r.short_bytes("schedule's entry", limits::SCHEDULE_ENTRY_BYTES);
+        let cron = r.short_text("cron expression", limits::CRON_BYTES)?;
+        let time_zone = r.short_text("time zone", limits::CRON_BYTES)?;
+        let entry = Entry::from_parts(part(r)?, part(r)?, None)?.copied();
+        let flags = r.u8()?;
         Ok(ScheduleConfig {
-            cron: r.short_text("cron expression", limits::CRON_BYTES)?,
-            time_zone: r.short_text("time zone", limits::CRON_BYTES)?,
-            entry: Entry::from_parts(part(r)?, part(r)?, None)?.copied(),
-            missed: match r.u8()? {
+            cron,
+            time_zone,
+            entry,
+            skip_if_unfinished_in: if flags & WITH_QUEUE != 0 { Some(read_name(r)?) } else { None },
+            missed: match flags & !WITH_QUEUE {
                 0 => MissedTicks::Skip,
                 1 => MissedTicks::Once,
                 2 => MissedTicks::All,
@@ -186,7 +201,8 @@ impl ScheduleOperation {
     /// Size of the parts of variable size, in bytes.
     pub(crate) fn size(&self) -> usize {
         let ScheduleAction::Put { config, .. } = &self.action else { return self.name.len() };
-        self.name.len() + config.cron.len() + config.time_zone.len() + config.entry.size()
+        let queue = config.skip_if_unfinished_in.as_ref().map_or(0, String::len);
+        self.name.len() + queue + config.cron.len() + config.time_zone.len() + config.entry.size()
     }
 
     pub(crate) fn validate(&self) -> Result<(), CommandError> {

@@ -294,6 +294,11 @@ fn register_replicated_state(registry: &mut Registry, report: &StatusReport) {
             "How far the newest entry's time is ahead of this clock; 0 up to a minute",
             report.entry_time_ahead.as_secs(),
         ),
+        (
+            "schedule_ahead_seconds",
+            "How far the last tick of a schedule is ahead of this clock; 0 up to a minute",
+            report.schedule_ahead.as_secs(),
+        ),
         ("session_rows_limit", "Rows at which new sessions are rejected", u64::from(limit)),
     ];
     for (name, help, value) in gauges {

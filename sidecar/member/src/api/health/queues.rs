@@ -21,9 +21,12 @@ pub(super) fn register_queues(registry: &mut Registry, queues: &[Queue]) {
         }
         registry.register(format!("queue_{name}"), format!("{help}; at the leader only"), family);
     };
-    gauge("backlog_jobs", "Unfinished jobs, leased and delayed ones included", |queue| queue.backlog);
+    gauge("backlog_jobs", "Unfinished jobs, leased and retrying ones included", |queue| queue.backlog);
     gauge("leased_jobs", "Jobs that workers have", |queue| queue.leased.into());
-    gauge("delayed_jobs", "Jobs that wait for a retry", |queue| queue.delayed.into());
+    gauge("retrying_jobs", "Jobs that wait for a retry, or are snoozed", |queue| queue.retrying.into());
+    gauge("delayed_jobs", "The former name of synod_queue_retrying_jobs", |queue| queue.retrying.into());
+    gauge("rows", "Rows of replicated state in use", |queue| queue.rows.into());
+    gauge("rows_limit", "Rows at which the queue takes no new jobs", |queue| queue.row_limit.into());
     gauge("scheduled_jobs", "Jobs that are not due yet", |queue| queue.scheduled);
     gauge("paused", "Whether the queue is paused", |queue| queue.paused.into());
     gauge("dead_letters", "Jobs that failed permanently and hold back trimming", |queue| {

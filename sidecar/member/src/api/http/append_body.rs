@@ -66,6 +66,9 @@ struct Acknowledgement {
     /// The receipts. The append fails with `LEASE_LOST` unless all are valid.
     #[schemars(with = "Vec<String>", length(min = 1, max = MAX_JOBS))]
     receipts: List<String, MAX_JOBS>,
+    /// Only require that the receipts are valid: the jobs stay leased.
+    #[serde(default)]
+    keep_leases: bool,
 }
 
 /// Jobs of one queue that an append cancels.
@@ -230,7 +233,11 @@ pub(super) fn parse(body: &[u8]) -> Result<AppendRequest, Problem> {
         retained_only,
         exact,
     });
-    let ack = many.ack.map(|ack| v1::Acknowledgement { queue: ack.queue, receipts: ack.receipts.0 });
+    let ack = many.ack.map(|ack| v1::Acknowledgement {
+        queue: ack.queue,
+        receipts: ack.receipts.0,
+        keep_leases: ack.keep_leases,
+    });
     Ok(AppendRequest {
         entries: entries.collect::<Result<_, _>>()?,
         condition,

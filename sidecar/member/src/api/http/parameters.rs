@@ -269,13 +269,23 @@ pub(super) const QUEUE: &[Parameter] = &[
     param(
         "order_by",
         TAG,
-        "A tag prefix. Jobs with the same tag of this prefix are leased one at a time, oldest first.",
+        "A tag prefix. Jobs with the same tag of this prefix are a group, and groups take turns.",
     ),
-    param("max_in_flight", ROWS, "How many jobs the queue tracks at once; 1000 by default."),
+    param(
+        "max_per_group",
+        ROWS,
+        "How many jobs of a group run at once. With 1, the default, they run in order.",
+    ),
+    param(
+        "dead_letter_type",
+        Value::AnyText,
+        "The type of the entry that is appended when a job becomes dead; empty, the default, for none.",
+    ),
+    param("max_in_flight", ROWS, "How many jobs are leased or prefetched at once; 1000 by default."),
     param(
         "max_dead_letters",
         ROWS,
-        "With this many dead letters the queue takes no new jobs; 1000 by default.",
+        "With this many dead letters the queue takes no new jobs; 65536 by default.",
     ),
     param(
         "job_timeout_ms",
@@ -303,11 +313,29 @@ pub(super) const QUEUE: &[Parameter] = &[
         "true: a job that an erasure has redacted runs without its payload, and is not cancelled.",
     ),
 ];
+pub(super) const SEEK: &[Parameter] = &[
+    param(
+        "after",
+        INDEXES,
+        "Seeks a paused queue: its jobs become the matching entries after this index, finished ones included.",
+    ),
+    param(
+        "skip_expired",
+        FLAG,
+        "true: continue without the jobs that have exceeded the grant's retention hold.",
+    ),
+];
+pub(super) const SNOOZE: &[Parameter] = &[param(
+    "delay_ms",
+    Value::Number(0, DAY_MS),
+    "Milliseconds until the jobs are available again; 0 by default.",
+)];
 pub(super) const PAUSED: &[Parameter] =
     &[param("paused", FLAG, "true pauses the queue, and false resumes it.")];
 /// In the order of their numbers in the protocol, from 1.
 pub(super) const JOB_STATES: &[&str] = &["available", "scheduled", "leased", "retrying", "blocked", "dead"];
 pub(super) const JOB_PAGE: &[Parameter] = &[
+    param("stream", TAG, "Only the jobs with this tag."),
     param("state", Value::Word(JOB_STATES), "Only the jobs in this state."),
     param("after", INDEXES, "Return the jobs after this index."),
     param("limit", Value::Number(1, MAX_JOBS as u64), "Maximum number of jobs; 100 by default."),
@@ -319,6 +347,16 @@ pub(super) const JOBS: &[Parameter] = &[param(
     "The index of a job; may be repeated.",
 )];
 pub(super) const CLAIM: &[Parameter] = &[
+    param(
+        "queue",
+        Value::List(&Value::Text(limits::NAME_BYTES), limits::CLAIM_QUEUES - 1),
+        "A further queue, which is tried if the earlier ones have no job; may be repeated.",
+    ),
+    param(
+        "weight",
+        Value::List(&Value::Number(1, u32::MAX as u64), limits::CLAIM_QUEUES),
+        "Choose among the queues by weight instead. Repeat it for each queue, that of the path first.",
+    ),
     param("worker", Value::Text(limits::WORKER_BYTES), "The worker's name, which lists of jobs show."),
     param("max", Value::Number(1, MAX_JOBS as u64), "Maximum number of jobs; 1 by default."),
     param(
@@ -394,5 +432,10 @@ pub(super) const SCHEDULE: &[Parameter] = &[
         "missed",
         Value::Word(&["skip", "once", "all"]),
         "Which ticks that are over a minute late are appended; once by default.",
+    ),
+    param(
+        "skip_if_unfinished_in",
+        Value::Text(limits::NAME_BYTES),
+        "Skip ticks while the previous tick is an unfinished job of this queue.",
     ),
 ];

@@ -35,10 +35,15 @@ pub(super) struct Queue {
     backoff_ms: u64,
     /// The longest delay after a failed attempt, in milliseconds.
     max_backoff_ms: u64,
-    /// The tag prefix of its ordered groups; absent if it has none.
+    /// The tag prefix of its groups; absent if it has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     order_by: Option<String>,
-    /// How many jobs it tracks at once.
+    /// How many jobs of a group run at once.
+    max_per_group: u32,
+    /// The type of the entry that is appended when a job becomes dead; absent if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dead_letter_type: Option<String>,
+    /// How many jobs are leased or prefetched at once.
     max_in_flight: u32,
     /// With this many dead letters it takes no new jobs.
     max_dead_letters: u32,
@@ -58,11 +63,21 @@ pub(super) struct Queue {
     scheduled: u64,
     /// Number of jobs that were cancelled since it was created.
     cancelled: u64,
-    /// Number of unfinished jobs, leased and delayed ones included, dead letters not; counted up to about 1,000,000.
+    /// Number of unfinished jobs, leased and retrying ones included, dead letters not; counted up to about 1,000,000.
     backlog: u64,
     /// Number of jobs that workers have.
     leased: u32,
-    /// Number of jobs that wait for a retry.
+    /// Whether `backlog` and `scheduled` are estimates.
+    estimated: bool,
+    /// It knows how the jobs from this index on have ended.
+    outcomes_from: u64,
+    /// Number of rows of replicated state that it uses.
+    rows: u32,
+    /// At this number of rows it takes no new jobs.
+    row_limit: u32,
+    /// Number of jobs that wait for a retry, or are snoozed.
+    retrying: u32,
+    /// The former name of `retrying`.
     delayed: u32,
     /// Number of dead letters.
     dead_letters: u32,
@@ -102,7 +117,10 @@ pub(super) struct Deleted {}
 /// Leased jobs.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Claimed {
-    /// The jobs, oldest first; empty if there was none in time.
+    /// The queue of the jobs; absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    queue: Option<String>,
+    /// The jobs; empty if there was none in time.
     jobs: Vec<Job>,
     /// How long each lease lasts, in milliseconds.
     lease_ms: u64,
@@ -169,6 +187,9 @@ pub(super) struct JobLookup {
     /// The job; absent if it has finished or was cancelled, or if the entry is no job of this queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     job: Option<JobInfo>,
+    /// `done`, `dead`, `cancelled` or `unknown`; absent if the job is unfinished, or the entry is no job of this queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    outcome: Option<String>,
 }
 
 /// An unfinished job or a dead letter.
@@ -246,6 +267,13 @@ impl From<v1::Queue> for Queue {
             backlog: wire.backlog,
             leased: wire.leased,
             delayed: wire.delayed,
+            retrying: wire.retrying,
+            estimated: wire.estimated,
+            outcomes_from: wire.outcomes_from,
+            rows: wire.rows,
+            row_limit: wire.row_limit,
+            max_per_group: config.max_per_group,
+            dead_letter_type: config.dead_letter_type.filter(|name| !name.is_empty()),
             dead_letters: wire.dead_letters,
             acknowledged: wire.acknowledged,
             scanned: wire.scanned,
@@ -302,6 +330,8 @@ fn config(query: &input::Query) -> Result<QueueConfig, Problem> {
         max_leased: query.number("max_leased")?.map(|max| u32::try_from(max).unwrap_or(u32::MAX)),
         rate: rate.map_err(|_| Problem::invalid("rate must be a decimal number of jobs per second"))?,
         on_dead_letter: policy.into(),
+        max_per_group: count(query, "max_per_group")?,
+        dead_letter_type: query.text("dead_letter_type").map(str::to_owned),
         run_redacted: query.has("run_redacted").then_some(query.flag("run_redacted")?),
     })
 }
@@ -309,8 +339,12 @@ fn config(query: &input::Query) -> Result<QueueConfig, Problem> {
 pub(super) async fn update(service: &Service, incoming: ApiRequest) -> ApiResult {
     let ApiRequest { name, query, context, .. } = incoming;
     let paused = query.has("paused").then_some(query.flag("paused")?);
+    let (after, skip_expired) = (query.number("after")?, query.flag("skip_expired")?);
     service
-        .update_queue(&context, UpdateQueueRequest { name, config: Some(config(&query)?), paused })
+        .update_queue(
+            &context,
+            UpdateQueueRequest { name, config: Some(config(&query)?), paused, after, skip_expired },
+        )
         .await?;
     json_response(&Updated {})
 }
@@ -328,6 +362,18 @@ pub(super) async fn delete(service: &Service, incoming: ApiRequest) -> ApiResult
     json_response(&Deleted {})
 }
 
+/// The queue of the path and the further ones, with their weights.
+fn claim_sources(first: String, query: &input::Query) -> Result<Vec<v1::ClaimSource>, Problem> {
+    let (further, weights) = (query.texts("queue"), query.numbers("weight")?);
+    let is_valid = |weight: &u64| (1..=u64::from(u32::MAX)).contains(weight);
+    if !weights.is_empty() && (weights.len() != further.len() + 1 || !weights.iter().all(is_valid)) {
+        return Err(Problem::invalid("give one weight from 1 to 4294967295 for each queue, or none"));
+    }
+    let mut weights = weights.into_iter().filter_map(|weight| u32::try_from(weight).ok());
+    let names = [first].into_iter().chain(further.iter().cloned());
+    Ok(names.map(|name| v1::ClaimSource { name, weight: weights.next().unwrap_or(0) }).collect())
+}
+
 pub(super) async fn claim(service: &Service, incoming: ApiRequest) -> ApiResult {
     let ApiRequest { name, query, mut context, .. } = incoming;
     let max = u32::try_from(query.bounded_number("max", 1, MAX_JOBS as u64)?).unwrap_or(u32::MAX);
@@ -337,7 +383,13 @@ pub(super) async fn claim(service: &Service, incoming: ApiRequest) -> ApiResult 
     };
     context.deadline += wait;
     let worker = query.nonempty_text("worker")?.unwrap_or_default().to_owned();
-    let request = ClaimRequest { name, max, worker, wait: Some(synod_proto::duration(wait)) };
+    let request = ClaimRequest {
+        name: String::new(),
+        queues: claim_sources(name, &query)?,
+        max,
+        worker,
+        wait: Some(synod_proto::duration(wait)),
+    };
     let claimed = service.claim(&context, request).await?;
     let job = |v1::Job { entry, attempt, receipt, stream_ended }| Job {
         entry: entry.unwrap_or_default().into(),
@@ -346,6 +398,7 @@ pub(super) async fn claim(service: &Service, incoming: ApiRequest) -> ApiResult 
         stream_ended,
     };
     json_response(&Claimed {
+        queue: Some(claimed.queue).filter(|name| !name.is_empty()),
         jobs: claimed.jobs.into_iter().map(job).collect(),
         lease_ms: millis(claimed.lease),
         job_timeout_ms: millis(claimed.timeout),
@@ -415,7 +468,8 @@ pub(super) async fn discard(service: &Service, incoming: ApiRequest) -> ApiResul
 }
 
 pub(super) async fn release(service: &Service, incoming: ApiRequest) -> ApiResult {
-    settle(service, incoming, Action::Release(settle_request::Release {})).await
+    let delay = incoming.query.number("delay_ms")?.map(|ms| synod_proto::duration(Duration::from_millis(ms)));
+    settle(service, incoming, Action::Release(settle_request::Release { delay })).await
 }
 
 pub(super) async fn list_jobs(service: &Service, incoming: ApiRequest) -> ApiResult {
@@ -424,6 +478,7 @@ pub(super) async fn list_jobs(service: &Service, incoming: ApiRequest) -> ApiRes
     let state = query.text("state").map_or(Some(0), number);
     let request = ListJobsRequest {
         name,
+        stream: query.nonempty_text("stream")?.unwrap_or_default().to_owned(),
         state: state
             .ok_or_else(|| Problem::invalid(format!("state must be one of {}", JOB_STATES.join(", "))))?,
         after: query.number("after")?.unwrap_or_default(),
@@ -445,7 +500,11 @@ pub(super) async fn get_job(service: &Service, incoming: ApiRequest) -> ApiResul
         index: query.number("index")?.unwrap_or_default(),
         consistency: Some(query.consistency()?),
     };
-    json_response(&JobLookup { job: service.get_job(&context, request).await?.job.map(JobInfo::from) })
+    let found = service.get_job(&context, request).await?;
+    let outcome = Some(found.outcome()).filter(|outcome| *outcome != v1::JobOutcome::Unspecified);
+    let outcome =
+        outcome.map(|outcome| outcome.as_str_name().trim_start_matches("JOB_OUTCOME_").to_lowercase());
+    json_response(&JobLookup { job: found.job.map(JobInfo::from), outcome })
 }
 
 pub(super) async fn cancel(service: &Service, incoming: ApiRequest) -> ApiResult {

@@ -22,6 +22,9 @@ pub(super) struct Schedule {
     time_zone: String,
     /// Which missed ticks are appended: `skip`, `once` or `all`.
     missed: &'static str,
+    /// Ticks are skipped while the previous one is an unfinished job of this queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    skip_if_unfinished_in: Option<String>,
     #[serde(flatten)]
     payload: Payload,
     /// The entry's type; empty for none.
@@ -66,7 +69,7 @@ impl From<v1::Schedule> for Schedule {
             MissedTicks::Unspecified | MissedTicks::Once => "once",
             MissedTicks::All => "all",
         };
-        let ScheduleConfig { cron, time_zone, entry, .. } = config;
+        let ScheduleConfig { cron, time_zone, entry, skip_if_unfinished_in, .. } = config;
         let NewEntry { payload, r#type: event_type, tags, headers, .. } = entry.unwrap_or_default();
         let (payload, next_time, last_time) = (Payload::new(&payload), time(next_time), time(last_time));
         Schedule {
@@ -74,6 +77,7 @@ impl From<v1::Schedule> for Schedule {
             cron,
             time_zone,
             missed,
+            skip_if_unfinished_in: Some(skip_if_unfinished_in).filter(|queue| !queue.is_empty()),
             payload,
             event_type,
             tags,
@@ -101,6 +105,7 @@ pub(super) async fn put(
         cron: query.text("cron").unwrap_or_default().to_owned(),
         time_zone: query.nonempty_text("time_zone")?.unwrap_or_default().to_owned(),
         entry: Some(entry),
+        skip_if_unfinished_in: query.nonempty_text("skip_if_unfinished_in")?.unwrap_or_default().to_owned(),
         missed: i32::from(match query.text("missed") {
             Some("skip") => MissedTicks::Skip,
             None | Some("once") => MissedTicks::Once,

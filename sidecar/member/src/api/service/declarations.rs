@@ -123,18 +123,14 @@ impl Service {
             return Ok(if live.is_some() { Comparison::Current } else { Comparison::Absent });
         };
         let defaults = QueueConfig::new(convert::query(declared.query.take())?);
-        let mut wanted = config::to_proto(config::from_proto(declared, defaults)?);
+        let wanted = config::to_proto(config::from_proto(declared, defaults)?);
         let live = live.map(config::to_proto);
-        if let Some(live) = &live {
-            if live.order_by != wanted.order_by {
-                return Err(failure::invalid(format!(
-                    "`orderBy` cannot be changed: revert it, or give the queue another name and `start: {{queue: {}}}`, \
+        if live.as_ref().is_some_and(|live| live.order_by != wanted.order_by) {
+            return Err(failure::invalid(format!(
+                "`orderBy` cannot be changed: revert it, or give the queue another name and `start: {{queue: {}}}`, \
                      so that finished jobs do not run again",
-                    request.name
-                )));
-            }
-            wanted.max_in_flight = wanted.max_in_flight.max(live.max_in_flight);
-            wanted.max_dead_letters = wanted.max_dead_letters.max(live.max_dead_letters);
+                request.name
+            )));
         }
         match live {
             Some(live) if live == wanted => {}
@@ -142,7 +138,7 @@ impl Service {
             Some(_) => {
                 self.update_queue(
                     context,
-                    UpdateQueueRequest { name: request.name, config: Some(wanted), paused: None },
+                    UpdateQueueRequest { name: request.name, config: Some(wanted), ..Default::default() },
                 )
                 .await?;
             }

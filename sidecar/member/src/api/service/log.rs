@@ -90,7 +90,7 @@ impl Service {
             return Some(convert::append_response(reply));
         }
         // Under a key, the acknowledgement of a duplicate must still be written.
-        if append.ack().is_some() {
+        if append.ack().is_some_and(|ack| !ack.keeps_leases) {
             return None;
         }
         append.index_key();

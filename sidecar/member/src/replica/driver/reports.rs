@@ -18,6 +18,8 @@ pub struct StatusReport {
     pub configuration: Option<(Configuration, bool)>,
     /// How far the newest entry's time is ahead of this member's clock; zero up to a minute.
     pub entry_time_ahead: Duration,
+    /// The same for the schedule that has ticked furthest.
+    pub schedule_ahead: Duration,
 }
 
 /// The configurations and leaderships so far.

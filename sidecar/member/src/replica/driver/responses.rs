@@ -56,7 +56,10 @@ impl Driver {
         });
         let system = self.node.system();
         let entry_time_ahead = system.map(|s| clock::ahead_of_wall_clock(s.entry_time())).unwrap_or_default();
-        StatusReport { status, configuration, entry_time_ahead }
+        let last_tick =
+            system.and_then(|s| s.schedules().all().values().map(|schedule| schedule.cursor.through).max());
+        let schedule_ahead = last_tick.map(clock::ahead_of_wall_clock).unwrap_or_default();
+        StatusReport { status, configuration, entry_time_ahead, schedule_ahead }
     }
 
     pub(super) fn application(&self) -> ApplicationState {

@@ -26,8 +26,12 @@ impl Node {
             recent.extend((age <= system.settings().election.timeout).then_some(time));
         }
         let majority = due::majority_time(recent, voters).unwrap_or_default();
-        proposer.due_clock = proposer.due_clock.max(system.due_clock()).max(majority);
-        Some(ClockReading { reached: proposer.due_clock, delay_start: due::delay_start(estimates, voters)? })
+        let delay_start = due::delay_start(estimates, voters)?;
+        // A time that wrong clocks have left behind must not make new timers due. Until the rewind, apply rejects them.
+        let earlier = [proposer.due_clock, system.due_clock()].into_iter();
+        proposer.due_clock =
+            earlier.filter(|time| !due::is_ahead(*time, delay_start)).fold(majority, Time::max);
+        Some(ClockReading { reached: proposer.due_clock, delay_start })
     }
 
     /// Fills in the due times of a batch. Apply rejects an append without them, and its client retries.
@@ -39,16 +43,18 @@ impl Node {
         }
     }
 
-    /// The batch that advances the due clock, if the state waits for a time that has come.
+    /// The batch that advances the due clock, if the state waits for a time that has come, or that rewinds it.
     pub(super) fn due_clock_batch(&mut self, now: Instant) -> Option<Value> {
-        let system = self.shared.system.as_ref()?;
+        let clock = self.read_clocks(now).filter(|_| !self.shared.space.is_spent())?;
+        let (system, ballot) = (self.shared.system.as_ref()?, self.proposer.as_ref()?.ballot);
+        let batch = |operation| Value::internal_batch(ballot, [Operation::Clock(operation)]);
+        if due::is_ahead(system.due_clock(), clock.delay_start) {
+            return system
+                .can_rewind_clock(clock.delay_start)
+                .then(|| batch(ClockOperation::Rewind(clock.delay_start)));
+        }
         let step = if self.shared.space.quorum_full { FULL_DISK_STEP } else { 0 };
         let wakeup = system.next_wakeup()?.max(Time(system.due_clock().0.saturating_add(step)));
-        let time = Some(self.read_clocks(now)?.reached)
-            .filter(|time| *time >= wakeup && !self.shared.space.is_spent())?;
-        Some(Value::internal_batch(
-            self.proposer.as_ref()?.ballot,
-            [Operation::Clock(ClockOperation::Advance(time))],
-        ))
+        (clock.reached >= wakeup).then(|| batch(ClockOperation::Advance(clock.reached)))
     }
 }

@@ -84,7 +84,7 @@ pub(super) const ROUTES: &[Route] = &[
         )
     },
     Route {
-        query: &[FILTER, QUEUE, PAUSED, TIMEOUT],
+        query: &[FILTER, QUEUE, PAUSED, SEEK, TIMEOUT],
         ..route(
             "POST",
             "/v1/queues/{name}/update",
@@ -94,7 +94,7 @@ pub(super) const ROUTES: &[Route] = &[
         )
     },
     Route {
-        query: &[RECEIPTS, TIMEOUT],
+        query: &[RECEIPTS, SNOOZE, TIMEOUT],
         required: &["receipt"],
         ..route(
             "POST",
@@ -121,7 +121,7 @@ pub(super) const ROUTES: &[Route] = &[
             "GET",
             "/v1/queues/{name}/job",
             Endpoint::GetJob,
-            "One unfinished job.",
+            "One job, or how it has ended.",
             ResponseKind::Json(schema_of::<JobLookup>),
         )
     },

@@ -2,7 +2,7 @@
 
 use super::jobs::JobReader;
 use super::status::QueueState;
-use super::{config, operation, unknown_queue};
+use super::{config, operation, priorities, unknown_queue};
 use crate::api::failure::{self, Result, ensure_active, ensure_writable};
 use crate::api::service::read::consistency;
 use crate::api::service::{RequestContext, Service};
@@ -10,9 +10,10 @@ use crate::api::{log_id, receipts};
 use crate::replica::driver::Handle;
 use crate::replica::log_view::ReadView;
 use crate::replica::shared::Shared;
-use futures::future::OptionFuture;
+use futures::future::{OptionFuture, select_all};
 use parking_lot::Mutex;
 use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::resolver::{ClaimDemand, ClaimStep, Lookahead};
@@ -47,9 +48,9 @@ struct Dispatcher {
 }
 
 /// A claim's share of [`Dispatcher::demand`].
-struct Demand<'a>(&'a Dispatcher, usize);
+struct Demand(Arc<Dispatcher>, usize);
 
-impl Drop for Demand<'_> {
+impl Drop for Demand {
     fn drop(&mut self) {
         self.0.demand.send_modify(|demand| *demand -= self.1);
     }
@@ -66,7 +67,8 @@ impl Dispatchers {
     }
 }
 
-/// One request for jobs.
+/// One request for jobs, from one of its queues.
+#[derive(Clone)]
 struct Claim<'a> {
     shared: &'a Shared,
     handle: Handle,
@@ -75,6 +77,7 @@ struct Claim<'a> {
     name: &'a str,
     max: u32,
     worker: String,
+    began: Instant,
     /// When it stops waiting for a job.
     wait_until: Instant,
     /// Whether this member has confirmed that it has applied everything that was acknowledged before the request.
@@ -92,7 +95,6 @@ enum Step {
 
 impl Claim<'_> {
     async fn run(&mut self, service: &Service) -> Result<ClaimResponse> {
-        let began = Instant::now();
         loop {
             let Some(state) = QueueState::read(self.shared, &self.handle, self.name).await? else {
                 match self.catch_up().await? {
@@ -116,7 +118,7 @@ impl Claim<'_> {
             let (dispatcher, lease) =
                 (service.dispatchers.get(self.log, state.progress.id), state.config.first_lease());
             let (step, _demand) = self.wait_for_jobs(&dispatcher, state.clone()).await?;
-            let waited = began.elapsed();
+            let waited = self.began.elapsed();
             let scan = match step {
                 Step::Propose(scan) => scan,
                 Step::Restart => continue,
@@ -136,6 +138,55 @@ impl Claim<'_> {
         }
     }
 
+    /// Leases jobs from the first of these queues that has any, and waits for all of them if none has.
+    async fn run_on_any(&mut self, service: &Service, names: &[String]) -> Result<ClaimResponse> {
+        self.check_existence(names).await?;
+        let mut demand = None;
+        loop {
+            let mut response = ClaimResponse::default();
+            for name in names {
+                let mut attempt = Claim { name, wait_until: self.began, ..self.clone() };
+                response = attempt.run(service).await?;
+                self.is_current = attempt.is_current;
+                if !response.jobs.is_empty() {
+                    return Ok(response);
+                }
+            }
+            if Instant::now() >= self.wait_until {
+                return Ok(response);
+            }
+            // The demand is kept during the attempts, so that one job wakes only one of the waiting claims.
+            drop(demand);
+            let mut waits = Vec::new();
+            for name in names {
+                waits.push(Box::pin(Claim { name, ..self.clone() }.wait_for_change(service)));
+            }
+            demand = select_all(waits).await.0?;
+        }
+    }
+
+    /// Otherwise a mistake in the last name would go unnoticed for as long as the other queues have jobs.
+    async fn check_existence(&mut self, names: &[String]) -> Result<()> {
+        loop {
+            let names = names.to_vec();
+            let find = self
+                .handle
+                .inspect(|state| names.into_iter().find(|name| !state.queues().all().contains_key(name)));
+            let Some(missing) = find.await?.flatten() else { return Ok(()) };
+            if !self.catch_up().await? {
+                return Err(unknown_queue(&missing));
+            }
+        }
+    }
+
+    /// Waits until the queue is worth another attempt.
+    async fn wait_for_change(mut self, service: &Service) -> Result<Option<Demand>> {
+        let state = QueueState::read(self.shared, &self.handle, self.name).await?;
+        let Some(state) = state.filter(QueueState::may_scan) else { return Ok(None) };
+        let dispatcher = service.dispatchers.get(self.log, state.progress.id);
+        Ok(self.wait_for_jobs(&dispatcher, state).await?.1)
+    }
+
     /// The time after which no further proposal is started.
     fn last_attempt(&self) -> Instant {
         self.wait_until.max(self.context.deadline - PROPOSAL_TIME)
@@ -150,11 +201,11 @@ impl Claim<'_> {
     }
 
     /// Waits until the queue has jobs that no claim in flight here asks for. A claim that no longer waits competes for them.
-    async fn wait_for_jobs<'d>(
+    async fn wait_for_jobs(
         &mut self,
-        dispatcher: &'d Dispatcher,
+        dispatcher: &Arc<Dispatcher>,
         mut state: QueueState,
-    ) -> Result<(Step, Option<Demand<'d>>)> {
+    ) -> Result<(Step, Option<Demand>)> {
         let (mut positions, mut demand) = (self.handle.watch(), dispatcher.demand.subscribe());
         let mut permit = None;
         for round in 0_u64.. {
@@ -162,7 +213,7 @@ impl Claim<'_> {
             let reserved = || if is_waiting { *demand.borrow_and_update() } else { 0 };
             if let Some(scan) = self.resolve(dispatcher, &state, reserved).await? {
                 dispatcher.demand.send_modify(|demand| *demand += self.max as usize);
-                return Ok((Step::Propose(scan), Some(Demand(dispatcher, self.max as usize))));
+                return Ok((Step::Propose(scan), Some(Demand(dispatcher.clone(), self.max as usize))));
             }
             if !is_waiting {
                 return Ok((Step::GiveUp, None));
@@ -333,16 +384,18 @@ fn has_same_jobs(one: &QueueState, other: &QueueState) -> bool {
 fn response(jobs: Vec<Job>, lease: Duration, waited: Duration, state: &QueueState) -> ClaimResponse {
     let [lease, waited, timeout] =
         [lease, waited, state.config.attempt_timeout()].map(synod_proto::duration).map(Some);
-    ClaimResponse { jobs, lease, waited, timeout }
+    let queue = if jobs.is_empty() { String::new() } else { state.name.clone() };
+    ClaimResponse { jobs, lease, waited, timeout, queue }
 }
 
 impl Service {
     pub(in crate::api) async fn claim(
         &self,
         context: &RequestContext,
-        ClaimRequest { name, max, wait, worker }: ClaimRequest,
+        ClaimRequest { name, max, wait, worker, queues }: ClaimRequest,
     ) -> Result<ClaimResponse> {
-        context.check_queue_and_read(&name)?;
+        let names = priorities::order(name, queues, || RandomState::new().hash_one(()))?;
+        names.iter().try_for_each(|name| context.check_queue_and_read(name))?;
         let wait = config::duration("wait", wait)?.unwrap_or_default();
         if max as usize > limits::JOBS_PER_REQUEST || wait > MAX_WAIT {
             return Err(failure::invalid(
@@ -365,18 +418,18 @@ impl Service {
         let wait_until = now + wait.min(left - PROPOSAL_TIME.min(left / 2));
         let (shared, handle) = (&*self.shared, self.shared.handle());
         let _tail_reader = (!wait.is_zero()).then(|| handle.tail_reader());
-        Claim {
+        let mut claim = Claim {
+            began: now,
             shared,
             handle,
             log,
             context,
-            name: &name,
+            name: &names[0],
             max: max.max(1),
             worker,
             wait_until,
             is_current: false,
-        }
-        .run(self)
-        .await
+        };
+        if names.len() == 1 { claim.run(self).await } else { Box::pin(claim.run_on_any(self, &names)).await }
     }
 }

@@ -2,16 +2,17 @@
 
 use super::listing::{JobSelection, job_page};
 use super::status::QueueState;
-use super::{config, unknown_queue};
+use super::{config, deaths, unknown_queue};
 use crate::api::convert;
 use crate::api::failure::{self, Result, ensure_active, ensure_writable};
 use crate::api::service::read::consistency;
 use crate::api::service::{RequestContext, Service};
+use crate::net::access::Permission;
 use std::time::Duration;
 use synod_log::history::Range;
 use synod_log::query::Query;
 use synod_log::state_machine::queues::{
-    JobAction, QueueAction, QueueConfig, QueueReply, QueueUpdate, Withdrawal,
+    JobAction, QueueAction, QueueConfig, QueueReply, QueueUpdate, Seek, Withdrawal,
 };
 use synod_log::{ApplyError, Index, Reply, limits};
 use synod_paxos::Rejection;
@@ -29,6 +30,12 @@ impl RequestContext {
     fn check_config(&self, name: &str, wanted: Option<v1::QueueConfig>) -> Result<v1::QueueConfig> {
         self.check_queue_and_read(name)?;
         let wanted = wanted.unwrap_or_default();
+        if let Some(remote) = self.remote.as_ref().filter(|_| !wanted.dead_letter_type().is_empty()) {
+            remote.principal.require("queue with a `dead_letter_type`", Some(Permission::Append))?;
+        }
+        if let Some(remote) = self.remote.as_ref().filter(|_| !wanted.order_by.is_empty()) {
+            remote.check_readable("queue", &wanted.order_by)?;
+        }
         if let (Some(remote), Some(mut query)) = (&self.remote, wanted.query.clone()) {
             remote.scope_query("queue", &mut query)?;
             if !self.may_read_query(&convert::query(Some(query))?, &wanted.order_by) {
@@ -93,7 +100,7 @@ impl Service {
             {
                 wanted.query.clone_from(&declared);
             }
-            match self.try_update(context, &state, wanted, None).await {
+            match self.try_update(context, &state, wanted, None, None).await {
                 Ok(true) => return Ok(CreateQueueResponse { created: false }),
                 Err(failure) if failure.reason() != Reason::UnknownQueue => return Err(failure),
                 Ok(false) | Err(_) => {}
@@ -110,13 +117,20 @@ impl Service {
     pub(in crate::api) async fn update_queue(
         &self,
         context: &RequestContext,
-        UpdateQueueRequest { name, config, paused }: UpdateQueueRequest,
+        UpdateQueueRequest { name, config, paused, after, skip_expired }: UpdateQueueRequest,
     ) -> Result<UpdateQueueResponse> {
         let wanted = context.check_config(&name, config)?;
+        if after.is_some() && skip_expired {
+            return Err(failure::invalid("set either `after` or `skip_expired`"));
+        }
+        let seek = after.map(|index| Seek::After(Index(index))).or(skip_expired.then_some(Seek::PastExpired));
+        if after.is_some() {
+            self.report_deaths_first(context, &name).await?;
+        }
         loop {
             let state =
                 self.current_queue(&name, context.deadline).await?.ok_or_else(|| unknown_queue(&name))?;
-            if self.try_update(context, &state, wanted.clone(), paused).await? {
+            if self.try_update(context, &state, wanted.clone(), paused, seek).await? {
                 return Ok(UpdateQueueResponse {});
             }
         }
@@ -129,6 +143,7 @@ impl Service {
         state: &QueueState,
         wanted: v1::QueueConfig,
         paused: Option<bool>,
+        seek: Option<Seek>,
     ) -> Result<bool> {
         context.check_job_filter(&state.progress.filter)?;
         let mut config = config::from_proto(wanted, state.config.clone())?;
@@ -138,6 +153,7 @@ impl Service {
             Some(narrowed) => config.query = narrowed,
             None => {}
         }
+        self.check_reports(context, state, &config, seek)?;
         let versions = &state.declared.versions;
         let may_drop_query =
             config.query != state.config.query && versions.len() >= limits::QUEUE_QUERIES && {
@@ -145,9 +161,34 @@ impl Service {
                 Box::pin(self.are_finished(context, state, range)).await?
             };
         let is_paused = paused.unwrap_or(state.is_paused);
-        let update = QueueUpdate { revision: state.revision, config, is_paused, may_drop_query };
+        let update = QueueUpdate { revision: state.revision, config, is_paused, may_drop_query, seek };
         Ok(self.act_on_queue(context, &state.name, QueueAction::Update(update)).await?
             == QueueReply::Count(1))
+    }
+
+    /// A queue appends its reports with the rights of its owner, so no other grant may choose their type or their streams.
+    fn check_reports(
+        &self,
+        context: &RequestContext,
+        state: &QueueState,
+        config: &QueueConfig,
+        seek: Option<Seek>,
+    ) -> Result<()> {
+        if config.dead_letter_type.is_empty() {
+            return Ok(());
+        }
+        let changes_type = config.dead_letter_type != state.config.dead_letter_type;
+        let changes_jobs = config.query != state.config.query || matches!(seek, Some(Seek::After(_)));
+        if let Some(remote) =
+            context.remote.as_ref().filter(|_| !context.owns(state) && (changes_type || changes_jobs))
+        {
+            let rule = "may set `dead_letter_type`, or change the jobs of a queue that has one, only in a queue that it has created";
+            return Err(remote.principal.deny("queue", rule));
+        }
+        if changes_type {
+            deaths::reporting_grant(&self.shared, &state.owner)?;
+        }
+        Ok(())
     }
 
     /// Whether the queue has no unfinished job in `range`.
@@ -170,7 +211,7 @@ impl Service {
                 return Err(failure::rejected(Reason::Behind, message).into());
             }
             let selection = JobSelection { range, state: JobState::Unspecified, limit: 1 };
-            (jobs, range.after) = job_page(context, &handle, state, selection).await?;
+            (jobs, range.after) = job_page(context, &handle, state, selection, None).await?;
         }
         Ok(jobs.is_empty())
     }
@@ -195,6 +236,7 @@ impl Service {
             return Err(failure.into());
         }
         (withdrawal.id, withdrawal.checked) = (state.progress.id, state.progress.end.index);
+        withdrawal.last_seek = state.progress.last_seek;
         // The entry of a job with a row is not read, so that it can be cancelled even if it is unreadable.
         let (name, mut indexes) = (withdrawal.queue.clone(), withdrawal.indexes.clone());
         let without_row = handle.inspect(move |system| {
@@ -233,9 +275,18 @@ impl Service {
         let withdrawal = context.new_withdrawal(name, action, indexes)?;
         ensure_writable(&self.shared)?;
         // Without a marker, apply would not notice that this member knows an earlier queue of the name.
-        self.current_queue(&withdrawal.queue, context.deadline)
-            .await?
-            .ok_or_else(|| unknown_queue(&withdrawal.queue))?;
+        let state = self.current_queue(&withdrawal.queue, context.deadline).await?;
+        if state.ok_or_else(|| unknown_queue(&withdrawal.queue))?.has_unreported_deaths {
+            // A cancellation must succeed even if the report cannot, as on a full disk, so that gets only half of the time.
+            let now = Instant::now();
+            let deadline = now + context.deadline.saturating_duration_since(now) / 2;
+            let reported = self
+                .report_deaths_first(&RequestContext { deadline, ..context.clone() }, &withdrawal.queue)
+                .await;
+            if action == JobAction::RetryNow {
+                reported?;
+            }
+        }
         let withdrawal = self.resolve_withdrawal(context, withdrawal, context.deadline).await?;
         match self.execute(context, withdrawal.into()).await? {
             Reply::Queue(QueueReply::Count(count)) => Ok(JobsResponse { count }),

@@ -26,6 +26,10 @@ pub(super) struct Tally {
     pub(super) count: u64,
     /// Some of the first, ascending.
     pub(super) sample: Vec<Index>,
+    /// Whether the count has stopped early, or may include jobs that are cancelled or deleted.
+    pub(super) is_estimate: bool,
+    /// The lowest index that is counted, but not in the sample.
+    first_unsampled: Option<Index>,
     pages: usize,
 }
 
@@ -51,10 +55,13 @@ impl Tally {
                     None => ordinary_jobs(postings, queue, &terms, rest)?,
                 };
                 self.count += jobs.len() as u64;
-                self.sample.extend(jobs.into_iter().take(PAGE - self.sample.len()));
+                let mut jobs = jobs.into_iter();
+                self.sample.extend(jobs.by_ref().take(PAGE - self.sample.len()));
+                self.first_unsampled = jobs.next().into_iter().chain(self.first_unsampled).min();
                 self.pages += usize::from(end < rest.through);
                 rest.after = end;
             }
+            self.is_estimate |= rest.after < rest.through;
         }
         Ok(())
     }
@@ -65,14 +72,23 @@ impl Tally {
         self.sample.sort_unstable();
         self.sample = reader.drop_withdrawn(std::mem::take(&mut self.sample), |index| *index).await?;
         let last_change = view.history.deletions.last_tombstone.max(reader.queue.markers.last);
+        // A query for every entry also matches system entries, which are no jobs.
+        let matches_markers = reader.queue.terms(Index(0)).matches_all();
+        let last_change =
+            if matches_markers { last_change.max(reader.queue.last_system_entry) } else { last_change };
         let suspects = &self.sample[..self.sample.partition_point(|index| *index <= last_change)];
+        let mut first_unread = suspects.first().copied();
         // One attempt at one page: a status must not wait for object storage.
         if let Ok((stored, examined)) = view.read_at(suspects, PAGE_BYTES).await
             && let Ok(visible) = view.hide_deleted(stored)
         {
             let jobs = visible.iter().filter_map(|(index, logged)| reader.queue.job(*index, &logged.entry));
+            first_unread = suspects.get(examined).copied();
             self.sample.splice(..examined, jobs.map(|job| job.index));
         }
+        let last_deletion = if matches_markers { last_change } else { view.history.deletions.last_tombstone };
+        self.is_estimate |= self.first_unsampled.is_some_and(|index| index <= last_change)
+            || first_unread.is_some_and(|index| index <= last_deletion);
         self.count -= (sampled - self.sample.len()) as u64;
         Ok(())
     }
@@ -114,6 +130,10 @@ impl Untracked {
             && queue.timers.last_index.max(queue.markers.last) <= after;
         if !queue.may_have_timers(queue.scanned.timer) && (after >= through || is_whole_log) {
             counts.due.count = through.0.saturating_sub(after.0);
+            // The range may have system entries, deleted entries and gaps.
+            let history = ReadView::new(reader.handle).history.clone();
+            let last_change = history.deletions.last_tombstone.max(history.manifest.last_changed);
+            counts.due.is_estimate = after < through && after < last_change.max(queue.last_system_entry);
             counts.due.sample.extend((after < through).then(|| after.next()));
             return Ok(counts);
         }

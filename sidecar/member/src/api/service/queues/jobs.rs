@@ -235,6 +235,13 @@ impl<'a> JobReader<'a> {
         Ok((messages, ended))
     }
 
+    /// The entry at an applied index, whether or not it is a job; `None` if it is gone, or a deletion cancels its job.
+    pub(super) async fn read_one(self, index: Index) -> Result<Option<synod_log::value::Entry>> {
+        self.handle.applied(index, self.deadline).await?;
+        let (mut entries, _) = self.read_some(&[index], Purpose::Delivery).await?;
+        Ok(entries.pop().map(|(_, logged)| logged.entry))
+    }
+
     async fn read_entries(self, indexes: &[Index]) -> Result<Vec<(Index, LogEntry)>> {
         let Some(last) = indexes.last() else { return Ok(Vec::new()) };
         self.handle.applied(*last, self.deadline).await?;

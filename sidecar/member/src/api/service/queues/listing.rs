@@ -1,22 +1,24 @@
 //! Lists the unfinished jobs of a queue: its rows, and the entries that its scans have yet to reach.
 
-use super::jobs::JobReader;
+use super::jobs::{JobReader, look_up};
 use super::status::QueueState;
 use super::unknown_queue;
 use crate::api::failure::{self, Result};
 use crate::api::service::read::consistency;
 use crate::api::service::{RequestContext, Service};
 use crate::replica::driver::Handle;
+use crate::replica::log_view::Searcher;
 use crate::runtime::clock;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::history::Range;
-use synod_log::resolver::all_timers;
+use synod_log::query::wildcard_category;
+use synod_log::resolver::{Postings, all_timers};
 use synod_log::state_machine::queues::{self, Match, Queue};
 use synod_log::{Index, SystemState, due, limits};
 use synod_proto::v1::{
-    DeadLetter, GetJobRequest, GetJobResponse, JobInfo, JobState, ListDeadLettersRequest,
-    ListDeadLettersResponse, ListJobsRequest, ListJobsResponse,
+    DeadLetter, JobInfo, JobState, ListDeadLettersRequest, ListDeadLettersResponse, ListJobsRequest,
+    ListJobsResponse,
 };
 
 /// Number of jobs in a page unless the request says otherwise.
@@ -37,18 +39,23 @@ impl JobSelection {
         self.state == JobState::Unspecified || self.state == state
     }
 
-    /// The first selected jobs among the rows and the `found` entries, each with its size and without its entry.
+    /// The first selected jobs among the rows and the `found` entries, each with its size and without its entry. If `only` is
+    /// given, they are among these ascending indexes.
     fn describe(
         self,
         queue: &Queue,
         system: &SystemState,
         found: &[Match],
+        only: Option<&[Index]>,
     ) -> BTreeMap<Index, (u32, JobInfo)> {
         let mut jobs = BTreeMap::new();
+        let is_wanted = |index: &Index| only.is_none_or(|only| only.binary_search(index).is_ok());
         for rows in [queue.jobs.rows(), &queue.dead_letters] {
             let rows =
                 rows.range(self.range.after.next()..).take_while(|(index, _)| **index <= self.range.through);
-            let rows = rows.map(|(index, job)| (*index, job, row_state(queue, *index, job)));
+            let rows = rows
+                .filter(|(index, _)| is_wanted(index))
+                .map(|(index, job)| (*index, job, row_state(queue, *index, job)));
             let selected =
                 rows.filter(|(_, job, state)| !job.is_cancelled && self.accepts(*state)).take(self.limit + 1);
             jobs.extend(
@@ -65,7 +72,7 @@ impl JobSelection {
                 } else {
                     JobState::Available
                 };
-            if self.range.contains(job.index) && self.accepts(state) {
+            if self.range.contains(job.index) && is_wanted(&job.index) && self.accepts(state) {
                 jobs.insert(job.index, (job.bytes, JobInfo { state: state.into(), ..JobInfo::default() }));
             }
         }
@@ -78,9 +85,7 @@ fn row_state(queue: &Queue, index: Index, job: &queues::Job) -> JobState {
         queues::JobState::Leased(_) => JobState::Leased,
         queues::JobState::Delayed(_) => JobState::Retrying,
         queues::JobState::Ready if queue.dead_letters.contains_key(&index) => JobState::Dead,
-        queues::JobState::Ready if job.group.is_some() && !queue.jobs.available().contains(&index) => {
-            JobState::Blocked
-        }
+        queues::JobState::Ready if queue.jobs.waits_for_group(index, job) => JobState::Blocked,
         queues::JobState::Ready => JobState::Available,
     }
 }
@@ -118,6 +123,26 @@ async fn find_pending(reader: JobReader<'_>, name: String, range: Range) -> Resu
     Ok((page.jobs.into_iter().map(|(job, _)| job).collect(), page.through.index))
 }
 
+/// The first entries of a stream that may be unfinished jobs, and the index up to which they are all.
+async fn find_in_stream(
+    reader: JobReader<'_>,
+    name: String,
+    stream: &str,
+    range: Range,
+) -> Result<(Vec<Index>, Index)> {
+    let finished = reader.handle.inspect(move |system| {
+        system.queues().all().get(&name).map(|queue| system.oldest_pending(queue).min(queue.trim_limit()))
+    });
+    let range = Range { after: range.after.max(finished.await?.flatten().unwrap_or_default()), ..range };
+    if range.after >= range.through {
+        return Ok((Vec::new(), range.through));
+    }
+    let terms = reader.candidates().terms(range.after).and(reader.queue.hasher.tag(stream));
+    reader.handle.applied(range.through, reader.deadline).await?;
+    let find = move |postings: &Searcher| postings.find(&terms, range, DEFAULT_LIMIT);
+    look_up(reader.handle, range.through, reader.deadline, find).await
+}
+
 /// The first selected jobs, possibly none, and the index up to which they are all. The range is not empty, and ends within
 /// the log of `state`.
 pub(super) async fn job_page(
@@ -125,17 +150,26 @@ pub(super) async fn job_page(
     handle: &Handle,
     state: &QueueState,
     mut selection: JobSelection,
+    stream: Option<&str>,
 ) -> Result<(Vec<JobInfo>, Index)> {
     let (reader, name, id) = (state.reader(handle, context.deadline), state.name.clone(), state.progress.id);
+    let mut in_stream = None;
+    if let Some(stream) = stream {
+        let (indexes, through) = find_in_stream(reader, name.clone(), stream, selection.range).await?;
+        (in_stream, selection.range.through) = (Some(indexes), through);
+    }
     let (found, mut through) = match selection.state {
         JobState::Leased | JobState::Retrying | JobState::Dead => (Vec::new(), selection.range.through),
         _ if state.is_suspended => (Vec::new(), selection.range.through),
-        _ => find_pending(reader, name.clone(), selection.range).await?,
+        _ => match &in_stream {
+            Some(indexes) => (reader.find(indexes.clone()).await?, selection.range.through),
+            None => find_pending(reader, name.clone(), selection.range).await?,
+        },
     };
     selection.range.through = through;
     let described = handle.inspect(move |system| {
         let queue = system.queues().all().get(&name).filter(|queue| queue.id == id)?;
-        Some(selection.describe(queue, system, &found))
+        Some(selection.describe(queue, system, &found, in_stream.as_deref()))
     });
     let described = described.await?.flatten().ok_or_else(|| unknown_queue(&state.name))?;
     let (mut indexes, mut bytes) = (Vec::new(), 0);
@@ -156,7 +190,10 @@ pub(super) async fn job_page(
     };
     let mut entries = reader.read(context.remote.as_ref(), &indexes).await?;
     let jobs = described.into_iter().filter_map(|(index, (_, job))| {
-        let entry = entries.remove(&index)?;
+        // The postings still have an entry that a deletion has taken from the stream.
+        let entry = entries
+            .remove(&index)
+            .filter(|entry| stream.is_none_or(|stream| entry.tags.iter().any(|tag| tag == stream)))?;
         let next_time = if job.state() == JobState::Scheduled { entry.due_time } else { job.next_time };
         Some(JobInfo { entry: Some(entry), next_time, ..job })
     });
@@ -164,15 +201,20 @@ pub(super) async fn job_page(
 }
 
 impl Service {
-    /// Lists the jobs up to the index `last`.
-    async fn list_jobs_through(
+    pub(in crate::api) async fn list_jobs(
         &self,
         context: &RequestContext,
         request: ListJobsRequest,
-        last: Index,
     ) -> Result<ListJobsResponse> {
-        let ListJobsRequest { name, state, after, limit, consistency } = request;
+        let ListJobsRequest { name, state, after, limit, consistency, stream } = request;
         context.check_queue_and_read(&name)?;
+        let stream = Some(stream.as_str()).filter(|tag| !tag.is_empty());
+        if stream.is_some_and(|tag| tag.len() > limits::TAG_BYTES || wildcard_category(tag).is_some()) {
+            return Err(failure::invalid("`stream` is one tag of at most 255 bytes, and no pattern"));
+        }
+        if let Some((remote, tag)) = context.remote.as_ref().zip(stream) {
+            remote.check_readable("queue", tag)?;
+        }
         let state =
             JobState::try_from(state).map_err(|_| failure::invalid("`state` is no state of a job"))?;
         let limit = if limit == 0 { DEFAULT_LIMIT } else { limits::JOBS_PER_REQUEST.min(limit as usize) };
@@ -184,36 +226,16 @@ impl Service {
             QueueState::read(&self.shared, &handle, &name).await?.ok_or_else(|| unknown_queue(&name))?;
         context.check_job_filter(&queue.progress.filter)?;
         let (mut jobs, mut range) =
-            (Vec::new(), Range { after: Index(after), through: last.min(queue.progress.end.index) });
+            (Vec::new(), Range { after: Index(after), through: queue.progress.end.index });
         for _ in 0..MAX_SEARCHES {
             if !jobs.is_empty() || range.after >= range.through {
                 break;
             }
             (jobs, range.after) =
-                job_page(context, &handle, &queue, JobSelection { range, state, limit }).await?;
+                Box::pin(job_page(context, &handle, &queue, JobSelection { range, state, limit }, stream))
+                    .await?;
         }
         Ok(ListJobsResponse { jobs, next: if range.after < range.through { range.after.0 } else { 0 } })
-    }
-
-    pub(in crate::api) async fn list_jobs(
-        &self,
-        context: &RequestContext,
-        request: ListJobsRequest,
-    ) -> Result<ListJobsResponse> {
-        Box::pin(self.list_jobs_through(context, request, Index(u64::MAX))).await
-    }
-
-    pub(in crate::api) async fn get_job(
-        &self,
-        context: &RequestContext,
-        GetJobRequest { name, index, consistency }: GetJobRequest,
-    ) -> Result<GetJobResponse> {
-        context.check_queue_and_read(&name)?;
-        let after = index.checked_sub(1).ok_or_else(|| failure::invalid("`index` must be at least 1"))?;
-        let request = ListJobsRequest { name, after, consistency, ..ListJobsRequest::default() };
-        Ok(GetJobResponse {
-            job: Box::pin(self.list_jobs_through(context, request, Index(index))).await?.jobs.pop(),
-        })
     }
 
     pub(in crate::api) async fn list_dead_letters(
@@ -221,7 +243,14 @@ impl Service {
         context: &RequestContext,
         ListDeadLettersRequest { name, after, limit, consistency }: ListDeadLettersRequest,
     ) -> Result<ListDeadLettersResponse> {
-        let mut request = ListJobsRequest { name, state: JobState::Dead.into(), after, limit, consistency };
+        let mut request = ListJobsRequest {
+            name,
+            state: JobState::Dead.into(),
+            after,
+            limit,
+            consistency,
+            stream: String::new(),
+        };
         // An empty page is the last one, so pages of deleted entries are skipped.
         loop {
             let ListJobsResponse { jobs, next } = self.list_jobs(context, request.clone()).await?;

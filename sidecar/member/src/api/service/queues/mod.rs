@@ -1,12 +1,16 @@
 //! Work queues: the entries that match a query, leased to competing workers (docs: protocol.md, "Work queues").
 
+mod catch_up;
 mod claim;
 pub(super) mod config;
 mod control;
 mod count;
+mod deaths;
 mod jobs;
 mod listing;
 mod monitor;
+mod outcome;
+mod priorities;
 mod start;
 mod status;
 mod strays;
@@ -63,7 +67,10 @@ fn settlement(action: Option<Action>) -> Result<Settlement> {
             failure::invalid("set one of `ack`, `retry`, `extend`, `release` and `dead_letter`")
         })? {
             Action::Ack(_) => Settlement::Ack,
-            Action::Release(_) => Settlement::Release,
+            Action::Release(release) => match config::duration("delay", release.delay)? {
+                Some(delay) if !delay.is_zero() => Settlement::Snooze(delay),
+                _ => Settlement::Release,
+            },
             Action::Retry(retry) => Settlement::Retry {
                 delay: config::duration("delay", retry.delay)?,
                 error: shorten(retry.error),
@@ -191,6 +198,7 @@ impl Service {
         name: &str,
         action: QueueAction,
     ) -> Result<DeadLettersResponse> {
+        self.report_deaths_first(context, name).await?;
         match self.act_on_queue(context, name, action).await? {
             QueueReply::Count(count) => Ok(DeadLettersResponse { count }),
             other => unreachable!("the core resolved dead letters with {other:?}"),

@@ -2,8 +2,8 @@
 //! samples their metrics. Every member also records a change of their grants.
 
 use super::jobs::look_up;
-use super::operation;
 use super::status::QueueState;
+use super::{catch_up, deaths, operation};
 use crate::api::failure::{Result, ensure_active, ensure_writable};
 use crate::replica::log_view::Searcher;
 use crate::replica::shared::Shared;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_log::Index;
 use synod_log::resolver::{Lookahead, TimerSearch};
-use synod_log::state_machine::queues::{GrantFreshness, JobPosition, QueueAction};
+use synod_log::state_machine::queues::{JobPosition, QueueAction};
 use synod_log::state_machine::{SystemState, TIMER_STEP};
 use synod_log::value::{ClockOperation, Operation};
 use synod_proto::v1;
@@ -30,7 +30,12 @@ pub(crate) type QueueStats = Arc<Mutex<Vec<v1::Queue>>>;
 
 /// Runs until it is aborted.
 pub(crate) async fn monitor(shared: Arc<Shared>, stats: QueueStats) {
-    tokio::join!(follow_grants(&shared), maintain_queues(shared.clone(), stats));
+    tokio::join!(
+        follow_grants(&shared),
+        catch_up::run(&shared),
+        deaths::report_all(&shared),
+        maintain_queues(shared.clone(), stats)
+    );
 }
 
 /// Records a changed grant even if no worker uses this member, so that members with the former file stop skipping its jobs.
@@ -66,9 +71,7 @@ async fn maintain_queues(shared: Arc<Shared>, stats: QueueStats) {
         }
         for (state, point) in states {
             let (state, deadline) = (state.within_grant(&shared), Instant::now() + TIMEOUT);
-            if state.compacted.is_none()
-                && !state.is_suspended
-                && state.grant_freshness() == GrantFreshness::Current
+            if state.may_scan()
                 && let Err(failure) = advance(&shared, &state, point, deadline).await
             {
                 tracing::debug!(queue = state.name, error = failure.message, "the queue was not advanced");
@@ -106,10 +109,11 @@ fn next_timer_search(system: &SystemState) -> Option<TimerSearch> {
 async fn report_next_timer(shared: &Shared, search: TimerSearch) -> Result<()> {
     let (handle, deadline, checked) = (shared.handle(), Instant::now() + TIMEOUT, search.range.through);
     handle.applied(checked, deadline).await?;
+    let from = search.after.tick;
     let until =
         look_up(&handle, checked, deadline, move |postings: &Searcher| search.first_tick(postings)).await?;
     handle
-        .propose_and_wait(Operation::Clock(ClockOperation::Sleep { until, checked }), Some(deadline))
+        .propose_and_wait(Operation::Clock(ClockOperation::Sleep { from, until, checked }), Some(deadline))
         .await?;
     Ok(())
 }

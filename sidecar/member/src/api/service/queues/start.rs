@@ -99,7 +99,7 @@ impl Service {
         let set_paused = |paused| {
             self.update_queue(
                 context,
-                UpdateQueueRequest { name: start.source.clone(), config: None, paused: Some(paused) },
+                UpdateQueueRequest { name: start.source.clone(), paused: Some(paused), ..Default::default() },
             )
         };
         if pauses {

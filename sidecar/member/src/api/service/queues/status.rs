@@ -1,9 +1,9 @@
 //! What a member reports of a queue.
 
-use super::config;
 use super::count::Untracked;
 use super::jobs::JobReader;
 use super::strays::Strays;
+use super::{config, deaths};
 use crate::api::failure::{self, Result};
 use crate::net::access::Categories;
 use crate::replica::driver::Handle;
@@ -43,7 +43,12 @@ pub(super) struct QueueState {
     has_lost_jobs: bool,
     tracked: u64,
     leased: usize,
-    delayed: usize,
+    retrying: usize,
+    rows: usize,
+    row_limit: usize,
+    outcomes_from: Index,
+    has_unmarked_skips: bool,
+    pub(super) has_unreported_deaths: bool,
     dead_letters: usize,
     acknowledged: u64,
     oldest: Option<Index>,
@@ -88,7 +93,12 @@ impl QueueState {
             has_lost_jobs,
             tracked,
             leased: jobs.leased(),
-            delayed: jobs.delayed(),
+            retrying: jobs.retrying(),
+            rows: queue.used_rows(),
+            row_limit: system.queues().row_limit(queue).0,
+            outcomes_from: queue.outcomes_from(),
+            has_unmarked_skips: queue.has_unmarked_skips(),
+            has_unreported_deaths: !queue.unreported_deaths.is_empty(),
             dead_letters: queue.dead_letters.len(),
             acknowledged: queue.acknowledged,
             oldest: jobs.rows().keys().next().copied(),
@@ -130,6 +140,11 @@ impl QueueState {
         }
     }
 
+    /// Whether this member may move the queue's cursor.
+    pub(super) fn may_scan(&self) -> bool {
+        self.compacted.is_none() && !self.is_suspended && self.grant_freshness() == GrantFreshness::Current
+    }
+
     /// The action that records this member's version of the grant, if that is newer than the queue's.
     pub(super) fn grant_update(&self) -> Option<QueueAction> {
         if self.grant_freshness() != GrantFreshness::Newer {
@@ -140,6 +155,7 @@ impl QueueState {
             config: QueueConfig { grant_version: self.grant_version, ..self.config.clone() },
             is_paused: self.is_paused,
             may_drop_query: false,
+            seek: None,
         }))
     }
 
@@ -159,7 +175,7 @@ impl QueueState {
         let owner = self.owner.as_ref().filter(|_| self.is_suspended)?;
         let message = format!(
             "the queue takes its jobs from the categories of grant {owner}, which is revoked or has none: restore the \
-             grant, or delete the queue"
+             grant"
         );
         Some(failure::rejected(v1::Reason::PermissionDenied, message))
     }
@@ -176,7 +192,7 @@ impl QueueState {
         }
         let message = format!(
             "the queue has exceeded its grant's retention hold, and its jobs before index {first} were \
-             removed: delete it and create it again"
+             removed: to continue without them, update it with `skip_expired` (`synod queue update --skip-expired`)"
         );
         Some(v1::Failure { message, ..failure::compacted(first, None) })
     }
@@ -212,20 +228,28 @@ impl QueueState {
             config: Some(config::to_proto(self.config.clone())),
             backlog: self.tracked + due.count,
             leased: count(self.leased),
-            delayed: count(self.delayed),
+            delayed: count(self.retrying),
+            retrying: count(self.retrying),
+            estimated: due.is_estimate
+                || scheduled.is_estimate
+                || self.is_suspended
+                || self.has_unmarked_skips && self.tracked + due.count + scheduled.count > 0,
+            outcomes_from: self.outcomes_from.0,
+            rows: count(self.rows),
+            row_limit: count(self.row_limit),
             dead_letters: count(self.dead_letters),
             acknowledged: self.acknowledged,
             scanned: self.progress.scanned.index.0,
             oldest_index: oldest.unwrap_or_default().0,
             oldest_time: time,
-            stalled: self.explain_stall(due.count).unwrap_or_default(),
+            stalled: self.explain_stall(shared).unwrap_or_default(),
             paused: self.is_paused,
             scheduled: scheduled.count,
             cancelled: self.cancelled,
         })
     }
 
-    fn explain_stall(&self, untracked: u64) -> Option<String> {
+    fn explain_stall(&self, shared: &Shared) -> Option<String> {
         if let Some(failure) = self.compacted_failure().or_else(|| self.suspended_failure()) {
             return Some(failure.message);
         }
@@ -235,11 +259,20 @@ impl QueueState {
                 self.dead_letters
             ));
         }
-        (untracked > 0 && self.progress.free_rows + self.progress.available + self.leased == 0 && !self.progress.has_idle_groups()).then(|| {
+        if self.has_unreported_deaths
+            && let Err(failure) = deaths::reporting_grant(shared, &self.owner)
+        {
+            return Some(failure.message);
+        }
+        // Jobs in flight give their rows back when they are done.
+        let is_busy = self.progress.available + self.leased > 0 || self.progress.has_idle_groups();
+        let is_full =
+            self.retrying + self.dead_letters >= self.row_limit || self.rows >= self.row_limit && !is_busy;
+        is_full.then(|| {
             format!(
-                "all its {} tracked jobs wait for a retry, their own or one of their group: fix what makes them fail, \
-                 or raise `max_in_flight`",
-                self.tracked
+                "its {} retrying jobs and {} dead letters have used its share of the rows, {}: fix what makes them fail, \
+                 and requeue, discard or cancel them",
+                self.retrying, self.dead_letters, self.row_limit
             )
         })
     }

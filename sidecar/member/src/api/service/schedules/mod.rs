@@ -23,7 +23,7 @@ fn timestamp(time: Option<Time>) -> Option<synod_proto::Timestamp> {
 }
 
 pub(super) fn from_proto(
-    v1::ScheduleConfig { cron, time_zone, entry, missed }: v1::ScheduleConfig,
+    v1::ScheduleConfig { cron, time_zone, entry, missed, skip_if_unfinished_in }: v1::ScheduleConfig,
 ) -> Result<ScheduleConfig> {
     let missed = match v1::MissedTicks::try_from(missed) {
         Ok(v1::MissedTicks::Skip) => MissedTicks::Skip,
@@ -34,11 +34,13 @@ pub(super) fn from_proto(
     let entry = convert::new_entries(Vec::from_iter(entry))?.pop();
     let entry = entry.ok_or_else(|| failure::invalid("`entry` is missing: say what each tick appends"))?;
     let time_zone = if time_zone.is_empty() { "UTC".to_owned() } else { time_zone };
-    Ok(ScheduleConfig { cron, time_zone, entry, missed })
+    let skip_if_unfinished_in = Some(skip_if_unfinished_in).filter(|queue| !queue.is_empty());
+    Ok(ScheduleConfig { cron, time_zone, entry, missed, skip_if_unfinished_in })
 }
 
 fn to_proto(name: String, schedule: Schedule) -> v1::Schedule {
-    let ScheduleConfig { cron, time_zone, entry, missed } = schedule.config;
+    let ScheduleConfig { cron, time_zone, entry, missed, skip_if_unfinished_in } = schedule.config;
+    let skip_if_unfinished_in = skip_if_unfinished_in.unwrap_or_default();
     let v1::Entry { payload, headers, r#type, tags, .. } = convert::entry(0, LogEntry { time: None, entry });
     let entry = Some(v1::NewEntry { payload, headers, r#type, tags, ..v1::NewEntry::default() });
     let missed = i32::from(match missed {
@@ -48,7 +50,7 @@ fn to_proto(name: String, schedule: Schedule) -> v1::Schedule {
     });
     v1::Schedule {
         name,
-        config: Some(v1::ScheduleConfig { cron, time_zone, entry, missed }),
+        config: Some(v1::ScheduleConfig { cron, time_zone, entry, missed, skip_if_unfinished_in }),
         next_time: timestamp(schedule.cursor.next),
         last_time: timestamp(schedule.last_time),
         last_index: schedule.last_index.0,
@@ -67,6 +69,20 @@ impl RequestContext {
 }
 
 impl Service {
+    /// With a mistake in `skip_if_unfinished_in`, no tick would ever be skipped, and nothing would say so.
+    async fn check_queue_of_ticks(&self, context: &RequestContext, config: &ScheduleConfig) -> Result<()> {
+        let Some(name) = config.skip_if_unfinished_in.clone() else { return Ok(()) };
+        context.check_queue(&name)?;
+        let (handle, _) = consistency::read_point(&self.shared, None, context.deadline).await?;
+        let query = handle.inspect(move |state| Some(state.queues().all().get(&name)?.config.query.clone()));
+        if query.await?.flatten().is_some_and(|query| query.matches(&config.entry)) {
+            return Ok(());
+        }
+        Err(failure::invalid(
+            "`skip_if_unfinished_in` must name a queue whose query matches the schedule's entry: create the queue first",
+        ))
+    }
+
     pub(in crate::api) async fn put_schedule(
         &self,
         context: &RequestContext,
@@ -79,6 +95,7 @@ impl Service {
         }
         context.check_schedule(&name)?;
         let config = from_proto(config)?;
+        self.check_queue_of_ticks(context, &config).await?;
         let next = CronCalendar::parse(&config.cron, &config.time_zone)?.next_after(clock::wall_time());
         let next = next.ok_or_else(|| {
             failure::invalid("`cron` has no tick in the next 8 years: check its day and month")

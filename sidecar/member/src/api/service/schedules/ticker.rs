@@ -1,7 +1,7 @@
 //! The leader's loop around [`next_tick`].
 
 use super::calendar::CronCalendar;
-use crate::api::failure::Result;
+use crate::api::failure::{self, Result};
 use crate::api::service::{RequestContext, Service};
 use crate::net::access::{Cost, Grant, Permission, RateClass};
 use crate::replica::driver::Handle;
@@ -9,7 +9,7 @@ use crate::runtime::clock;
 use futures::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_log::resolver::{next_tick, tick_clock};
+use synod_log::resolver::{is_previous_job_unfinished, next_tick, reset_schedule, tick_clock};
 use synod_log::state_machine::schedules::Schedule;
 use synod_log::value::{ClockOperation, Entry, Operation};
 use synod_log::{SystemState, Time};
@@ -51,6 +51,29 @@ impl Service {
             }
             tokio::time::sleep(INTERVAL).await;
         }
+    }
+
+    /// Moves the schedules that are ahead of the voters' clocks back to the present. Returns their names.
+    pub(in crate::api) async fn reset_schedules(&self, context: &RequestContext) -> Result<Vec<String>> {
+        let (handle, deadline) = (self.shared.handle(), Some(context.deadline));
+        // The leader fills in the time.
+        handle.propose_and_wait(Operation::Clock(ClockOperation::Advance(Time(0))), deadline).await?;
+        let read = handle.inspect(|state| (state.schedules().all().clone(), tick_clock(state)));
+        let (schedules, now) = read.await?.ok_or_else(failure::stopping)?;
+        if now.0.abs_diff(clock::wall_time().0) > MAX_CLOCK_AGE {
+            return Err(failure::invalid(
+                "the log's clock differs from this member's: correct the clocks of all members, and retry",
+            ));
+        }
+        let mut names = Vec::new();
+        for (name, schedule) in schedules {
+            let calendar = CronCalendar::parse(&schedule.config.cron, &schedule.config.time_zone)?;
+            if let Some(operation) = reset_schedule(&name, &schedule, now, &calendar) {
+                handle.propose_and_wait(operation, deadline).await?;
+                names.push(name);
+            }
+        }
+        Ok(names)
     }
 
     async fn tick_while_leading(&self, handle: &Handle) {
@@ -117,7 +140,13 @@ impl Service {
         now: Time,
     ) -> Result<()> {
         let calendar = CronCalendar::parse(&schedule.config.cron, &schedule.config.time_zone)?;
-        let Some(operation) = next_tick(name, schedule, now, &calendar) else { return Ok(()) };
+        let mut skips = false;
+        if schedule.config.skip_if_unfinished_in.is_some() {
+            let schedule = schedule.clone();
+            let read = handle.inspect(move |state| is_previous_job_unfinished(&schedule, state));
+            skips = read.await?.ok_or_else(failure::stopping)?;
+        }
+        let Some(operation) = next_tick(name, schedule, now, skips, &calendar) else { return Ok(()) };
         if let Some(grant) = grant {
             // It does not wait for a short delay, which would hold up the schedules of other grants.
             grant.quota.reserve(RateClass::General, Cost::Bytes(operation.size()))?;

@@ -1,0 +1,101 @@
+//! How jobs have ended (docs: decisions/0223).
+//!
+//! Most jobs succeed, so a queue records only the exceptions. A job that is neither unfinished nor recorded is done, provided that
+//! the records are complete for its index.
+
+use super::queue::Queue;
+use crate::codec::{DecodeError, Reader, Writer};
+use crate::history::stored::{Stored, stored};
+use crate::limits;
+use crate::types::Index;
+use alloc::collections::BTreeMap;
+
+/// How a job has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobOutcome {
+    /// A worker has acknowledged it.
+    Done,
+    /// It is a dead letter, or was discarded as one.
+    Dead,
+    /// It was cancelled.
+    Cancelled,
+    /// The queue cannot tell.
+    Unknown,
+}
+
+/// An outcome that needs a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Exception {
+    Discarded,
+    Cancelled,
+}
+
+impl Stored for Exception {
+    fn write(&self, w: &mut Writer) {
+        w.bool(*self == Exception::Cancelled);
+    }
+
+    fn read(r: &mut Reader) -> Result<Exception, DecodeError> {
+        Ok(if r.bool()? { Exception::Cancelled } else { Exception::Discarded })
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Outcomes {
+    /// The [`limits::QUEUE_OUTCOMES`] exceptions with the highest indexes.
+    pub(super) records: BTreeMap<Index, Exception>,
+    /// A job up to this index may have ended without success, and without a record.
+    incomplete_through: Index,
+}
+stored!(Outcomes: records, incomplete_through);
+
+impl Queue {
+    /// The first index from which the queue knows how its jobs have ended.
+    pub fn outcomes_from(&self) -> Index {
+        self.outcomes.incomplete_through.max(self.filter.start()).next()
+    }
+
+    /// How the job at `index` has ended; `None` if it has a row and is unfinished. The caller has found that no scan will
+    /// bring it, and says whether its entry can be read and `is_job`.
+    pub fn outcome(&self, index: Index, is_job: bool) -> Option<JobOutcome> {
+        if self.dead_letters.contains_key(&index) {
+            return Some(JobOutcome::Dead);
+        }
+        if self.row(index).is_some_and(|job| !job.is_cancelled) || self.expedited.contains_key(&index) {
+            return None;
+        }
+        let is_complete = !self.is_v0_2 && index >= self.outcomes_from();
+        Some(match self.outcomes.records.get(&index) {
+            Some(Exception::Cancelled) => JobOutcome::Cancelled,
+            Some(Exception::Discarded) => JobOutcome::Dead,
+            None if is_complete && is_job => JobOutcome::Done,
+            None => JobOutcome::Unknown,
+        })
+    }
+
+    /// Whether the queue remembers that the job was cancelled.
+    pub fn was_cancelled(&self, index: Index) -> bool {
+        self.outcomes.records.get(&index) == Some(&Exception::Cancelled)
+    }
+
+    pub(super) fn record_outcome(&mut self, index: Index, exception: Exception) {
+        inject!(CancellationUnrecorded, return);
+        if self.is_v0_2 {
+            return;
+        }
+        self.outcomes.records.insert(index, exception);
+        if self.outcomes.records.len() > limits::QUEUE_OUTCOMES
+            && let Some((oldest, _)) = self.outcomes.records.pop_first()
+        {
+            inject!(DroppedOutcomeIsDone, return);
+            self.forget_outcomes_through(oldest);
+        }
+    }
+
+    /// Notes that jobs up to this index may end without a record.
+    pub(super) fn forget_outcomes_through(&mut self, index: Index) {
+        if !self.is_v0_2 {
+            self.outcomes.incomplete_through = self.outcomes.incomplete_through.max(index);
+        }
+    }
+}
