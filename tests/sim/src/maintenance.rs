@@ -8,10 +8,13 @@ use crate::terms::HASHER;
 use std::sync::Arc;
 use synod_log::SystemState;
 use synod_log::history::{HistoryFile, LocalCopy, Manifest, Outcome, Task, Tombstones};
-use synod_log::resolver::{DeletionScan, Lookahead, QueueProgress, TimerSearch, next_tick, tick_clock};
+use synod_log::resolver::{
+    ClaimDemand, ClaimStep, DeathScan, DeletionScan, Lookahead, QueueProgress, TimerSearch,
+    is_previous_job_unfinished, next_tick, tick_clock,
+};
 use synod_log::state_machine::ArchiveHold;
 use synod_log::state_machine::history::{Local, RemoteCheck, Step, Worker};
-use synod_log::state_machine::queues::QueueAction;
+use synod_log::state_machine::queues::{QueueAction, Scan};
 use synod_log::value::{ArchiveOperation, ClockOperation, HistoryOperation, Operation};
 
 /// The real history worker of one process, and the task that it runs.
@@ -87,10 +90,26 @@ pub fn deletion_step(log: &LogView<'_>, state: &SystemState, limit: usize) -> Ve
     if cancellations.is_empty() { vec![page.into_step()] } else { cancellations }
 }
 
+/// The next reports of each queue's dead letters.
+pub fn death_reports(log: &LogView<'_>, state: &SystemState) -> Vec<Operation> {
+    let scans = state.queues().all().iter().filter_map(|(name, queue)| DeathScan::new(name, queue));
+    scans.flat_map(|scan| scan.run(log, |_| true)).collect()
+}
+
 /// The next tick of each schedule that is due.
 pub fn ticks(state: &SystemState) -> Vec<Operation> {
     let schedules = state.schedules().all().iter();
-    schedules.filter_map(|(name, schedule)| next_tick(name, schedule, tick_clock(state), &Periodic)).collect()
+    schedules
+        .filter_map(|(name, schedule)| {
+            next_tick(
+                name,
+                schedule,
+                tick_clock(state),
+                is_previous_job_unfinished(schedule, state),
+                &Periodic,
+            )
+        })
+        .collect()
 }
 
 /// The report that lets the due clock rest until the next timer, if the state does not know that.
@@ -100,7 +119,25 @@ pub(crate) fn next_timer_report(log: &LogView<'_>, state: &SystemState) -> Optio
         return None;
     }
     let Ok(until) = TimerSearch::all(now, checked).first_tick(log);
-    Some(Operation::Clock(ClockOperation::Sleep { until, checked }))
+    Some(Operation::Clock(ClockOperation::Sleep { from: now.tick, until, checked }))
+}
+
+/// Runs a member's searches for a claim of `max` jobs. Returns `None` if they find none.
+pub fn claim_scan(
+    log: &LogView<'_>,
+    queue: &QueueProgress,
+    lookahead: &mut Lookahead,
+    max: usize,
+) -> Option<Scan> {
+    loop {
+        match lookahead.resolve(queue, false, ClaimDemand { max, reserved: 0 }) {
+            ClaimStep::Search(search) => {
+                lookahead.record(queue, search, job_page(log, queue, search, search.limit()))
+            }
+            ClaimStep::Propose(scan) => return Some(scan),
+            ClaimStep::NoJob => return None,
+        }
+    }
 }
 
 /// The claims that move each queue over the entries that are no jobs, so that it does not hold them.

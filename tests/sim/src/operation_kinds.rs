@@ -26,6 +26,7 @@ pub const EXEMPT: &[(&str, &str)] = &[
     ("operation.checkpoint.replace", "only a restore writes it"),
     ("operation.provenance", "only the operator and a restore write it"),
     ("operation.test_only", "no client can request it"),
+    ("outcome.too_many_queues", "rows are not reserved, and a run has only a few queues"),
     ("outcome.too_many_locks", "the smallest share has 163 rows"),
 ];
 
@@ -66,7 +67,7 @@ tables! {
         Operation::Granted(..) => "granted",
         Operation::ForceTrim(..) => "force_trim",
         Operation::Provenance(..) => "provenance",
-Operation::TestOnly => "test_only",
+        Operation::TestOnly => "test_only",
         Operation::Session(SessionOperation::Open) => "session.open",
         Operation::Session(SessionOperation::OpenAs { .. }) => "session.open_as",
         Operation::Session(SessionOperation::Close { .. }) => "session.close",
@@ -91,6 +92,7 @@ Operation::TestOnly => "test_only",
         Operation::Grants(GrantOperation::SetHoldLimits(..)) => "grants.set_hold_limits",
         Operation::Grants(GrantOperation::Release(..)) => "grants.release",
         Operation::Clock(ClockOperation::Advance(..)) => "clock.advance",
+        Operation::Clock(ClockOperation::Rewind(..)) => "clock.rewind",
         Operation::Clock(ClockOperation::Sleep { .. }) => "clock.sleep",
     }
 
@@ -108,6 +110,7 @@ Operation::TestOnly => "test_only",
         QueueAction::Settle(_, Settlement::Extend(..)) => "extend",
         QueueAction::Settle(_, Settlement::DeadLetter(..)) => "dead_letter",
         QueueAction::Settle(_, Settlement::Release) => "release",
+        QueueAction::Settle(_, Settlement::Snooze(..)) => "snooze",
     }
 
     fn lock_kind(LockAction) in "operation.lock" {

@@ -11,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use synod_log::state_machine::grants::Owner;
 use synod_log::state_machine::queues::{
-    JobAction, Match, Queue, QueueAction, QueueConfig, QueueOperation, QueueReply, Receipt, Settlement,
+    JobAction, JobOutcome, Lease, Match, Queue, QueueAction, QueueConfig, QueueOperation, QueueReply,
+    Receipt, Seek, Settlement,
 };
 use synod_log::value::{Append, Operation};
 use synod_log::{ApplyError, Index, Reply, SystemState, Time};
@@ -28,6 +29,10 @@ struct Job {
     has_started: bool,
     /// Whether its group may continue without it.
     was_passed: bool,
+    /// Its deliveries, without those that were given back. A requeue or a demotion lowers the real number.
+    attempts: u32,
+    /// The end of its snooze, in log time.
+    not_before: Duration,
 }
 
 impl Job {
@@ -60,6 +65,12 @@ struct QueueModel {
     with_payload: BTreeSet<Receipt>,
     /// Whether it has exceeded its grant's hold. Claims then fail, and nothing is kept for it.
     is_overrun: bool,
+    /// Whether `max_per_group` has always been 1.
+    is_ordered: bool,
+    /// How the finished jobs have ended.
+    outcomes: BTreeMap<Index, JobOutcome>,
+    /// The jobs that a marker names.
+    marked: BTreeSet<Index>,
 }
 
 #[derive(Debug, Default)]
@@ -136,7 +147,7 @@ impl JobModel {
                     queue.jobs.values().find(|job| deletion(job).is_some_and(|index| index <= followed));
                 ensure!(left.is_none(), "a deletion cancels its jobs", "{left:?} of {name}");
             }
-            if intent.queue == Some(step.before.queues().all()[name].id) {
+            if intent.queue == Some(step.before.queues().all()[name].generation()) {
                 let mut cancelled = intent.deleted_jobs.iter().filter_map(|index| queue.jobs.get(index));
                 let intact = cancelled.find(|job| deletion(job).is_none());
                 ensure!(intact.is_none(), "a deletion cancels no other job", "{intact:?} of {name}");
@@ -163,15 +174,27 @@ impl JobModel {
                 log.stored_after(after.unwrap_or_default()).for_each(|record| queue.offer(record));
                 self.queues.insert(name.clone(), queue);
             }
+            (QueueAction::Create { config, .. }, _) => self.queue(name)?.configure(config),
+            (QueueAction::Discard(_), _) => {
+                let [before, after] =
+                    [step.before, step.after].map(|state| &state.queues().all()[name].dead_letters);
+                for index in before.keys().filter(|index| !after.contains_key(index)) {
+                    self.queue(name)?.finish(*index, JobOutcome::Dead);
+                }
+            }
             (QueueAction::Delete, _) => drop(self.queues.remove(name)),
             (QueueAction::Update(update), QueueReply::Count(1)) => {
                 let queue = self.queue(name)?;
-                (queue.config, queue.is_paused) = (update.config.clone(), update.is_paused);
+                queue.configure(&update.config);
+                queue.is_paused = update.is_paused;
+                if let Some(Seek::After(after)) = update.seek {
+                    queue.seek(after, log);
+                }
             }
             (QueueAction::Claim { .. }, QueueReply::Claimed(leases, _)) => {
                 for lease in leases {
                     let queue = self.queue(name)?;
-                    queue.lease(lease.receipt, step)?;
+                    queue.lease(*lease, step)?;
                     if log.record(lease.receipt.index).has_payload() {
                         queue.with_payload.insert(lease.receipt);
                     }
@@ -185,7 +208,8 @@ impl JobModel {
             (QueueAction::Jobs(action, indexes), _) => {
                 // A request that was resolved for a deleted queue finds only the rows of its successor.
                 let real = &step.before.queues().all()[name];
-                let is_found = |index: &Index| intent.queue == Some(real.id) || has_row(real, *index);
+                let is_found =
+                    |index: &Index| intent.queue == Some(real.generation()) || has_row(real, *index);
                 let indexes = Vec::from_iter(indexes.iter().copied().filter(is_found));
                 self.queue(name)?.withdraw(step, name, *action, &indexes)?;
             }
@@ -211,10 +235,23 @@ impl JobModel {
                     "a deleted job appends no result",
                     "{record:?}"
                 );
-                self.queue(&ack.queue)?.settle(*receipt, &Settlement::Ack, true, step, log)?;
+                if ack.keeps_leases {
+                    let is_unfinished =
+                        queue.jobs.contains_key(&receipt.index) || queue.undefined.contains(&receipt.index);
+                    let is_replaced =
+                        queue.running.keys().any(|other| other.index == receipt.index && other != receipt);
+                    ensure!(
+                        is_unfinished && !is_replaced,
+                        "only a job's last worker appends for it",
+                        "{receipt:?}"
+                    );
+                } else {
+                    queue.settle(*receipt, &Settlement::Ack, true, step, log)?;
+                }
             }
         }
         let Some(jobs) = append.withdrawal() else { return Ok(()) };
+        self.queue(&jobs.queue)?.marked.extend(jobs.pending.iter().map(|job| job.index));
         self.queue(&jobs.queue)?.withdraw(step, &jobs.queue, jobs.action, &jobs.indexes)
     }
 
@@ -284,6 +321,8 @@ fn count_cases(queue: &Queue, coverage: &mut Coverage) {
     coverage.count_case_if(queue.jobs.blocked() > 1, Case::Backlog);
     coverage.count_case_if(!queue.expedited.is_empty(), Case::ExpeditedTimer);
     coverage.count_case_if(queue.jobs.cancelled() > 0, Case::CancelledWhileRunning);
+    coverage.count_case_if(queue.last_seek > 0, Case::QueueSeek);
+    coverage.count_case_if(queue.config.max_per_group > 1 && queue.jobs.blocked() > 0, Case::ConcurrentGroup);
     coverage.count_case_if(queue.filter.versions.len() > 1, Case::SecondQuery);
 }
 
@@ -291,6 +330,9 @@ impl QueueModel {
     fn new(config: QueueConfig, owner: Owner) -> QueueModel {
         let (jobs, undefined, running, with_payload) = Default::default();
         QueueModel {
+            is_ordered: config.max_per_group == 1,
+            outcomes: BTreeMap::new(),
+            marked: BTreeSet::new(),
             config,
             owner,
             is_paused: false,
@@ -300,6 +342,44 @@ impl QueueModel {
             with_payload,
             is_overrun: false,
         }
+    }
+
+    fn configure(&mut self, config: &QueueConfig) {
+        self.is_ordered &= config.max_per_group == 1;
+        self.config = config.clone();
+    }
+
+    /// Returns whether the job was unfinished.
+    fn finish(&mut self, index: Index, outcome: JobOutcome) -> bool {
+        let was_unfinished = self.jobs.remove(&index).is_some();
+        if was_unfinished {
+            self.outcomes.insert(index, outcome);
+        }
+        was_unfinished
+    }
+
+    /// Every match after the index is a job again, unless it was cancelled.
+    fn seek(&mut self, after: Index, log: &RemovalModel) {
+        let mut former = std::mem::take(&mut self.jobs);
+        self.running.clear();
+        self.is_overrun = false;
+        for record in log.stored_after(after) {
+            if self.outcomes.get(&record.index) != Some(&JobOutcome::Cancelled) {
+                self.outcomes.remove(&record.index);
+                self.offer(record);
+            }
+        }
+        // A timer that was retried early runs again only if its marker has expired.
+        let uncertain = Vec::from_iter(self.marked.union(&self.undefined).copied());
+        for index in uncertain {
+            if self.outcomes.get(&index) != Some(&JobOutcome::Cancelled) {
+                former.remove(&index);
+                self.give_up(index);
+            }
+        }
+        self.outcomes.extend(
+            former.into_keys().filter(|index| *index <= after).map(|index| (index, JobOutcome::Unknown)),
+        );
     }
 
     /// The first deletion that has taken the job's entry, its payload if the queue needs that, or the tag of its group.
@@ -337,6 +417,8 @@ impl QueueModel {
             behind: index.previous(),
             has_started: false,
             was_passed: false,
+            attempts: 0,
+            not_before: Duration::ZERO,
         };
         self.jobs.insert(index, job);
     }
@@ -345,9 +427,10 @@ impl QueueModel {
         self.jobs.remove(&index);
         self.running.retain(|receipt, _| receipt.index != index);
         self.undefined.insert(index);
+        self.outcomes.remove(&index);
     }
 
-    fn lease(&mut self, receipt: Receipt, step: &Transition<'_>) -> Result<(), Violation> {
+    fn lease(&mut self, Lease { receipt, attempt }: Lease, step: &Transition<'_>) -> Result<(), Violation> {
         let (index, now) = (receipt.index, step.after.log_time());
         ensure!(!self.is_paused, "a paused queue leases nothing", "{receipt:?}");
         if self.undefined.contains(&index) {
@@ -363,9 +446,23 @@ impl QueueModel {
             step.clocks.true_time()
         );
         self.running.retain(|_, (_, until)| now < *until);
-        let rival =
-            self.running.values().find(|(other, _)| other.index == index || is_same_group(other, &job.place));
-        ensure!(rival.is_none(), "the jobs of a group do not overlap", "{job:?} beside {rival:?}");
+        ensure!(
+            self.running.keys().all(|other| other.index != index),
+            "a job runs once at a time",
+            "{job:?}"
+        );
+        let rivals = self.running.values().filter(|(other, _)| is_same_group(other, &job.place)).count();
+        ensure!(
+            rivals < self.config.max_per_group as usize,
+            "no group exceeds its limit",
+            "{job:?} beside {rivals}"
+        );
+        ensure!(self.running.len() < self.config.max_in_flight as usize, "`max_in_flight` holds", "{job:?}");
+        ensure!(
+            attempt <= job.attempts + 1 && now >= job.not_before,
+            "a snooze lasts, and uses no attempt",
+            "{job:?}"
+        );
         let limit = self.config.max_leased as usize;
         ensure!(
             limit == 0 || self.running.len() < limit,
@@ -373,12 +470,12 @@ impl QueueModel {
             "{job:?} beside {:?}",
             self.running
         );
-        if !job.has_started {
+        if !job.has_started && self.is_ordered {
             let overtaken = self.jobs.values().find(|other| other.must_start_before(job));
             ensure!(overtaken.is_none(), "a group runs in order", "{job:?} overtakes {overtaken:?}");
         }
         self.running.insert(receipt, (job.place, now + self.config.lease));
-        self.jobs.entry(index).and_modify(|job| job.has_started = true);
+        self.jobs.entry(index).and_modify(|job| (job.has_started, job.attempts) = (true, attempt));
         Ok(())
     }
 
@@ -404,12 +501,16 @@ impl QueueModel {
             return violation("a cancelled or finished job gets no result", format!("{receipt:?}"));
         };
         match settlement {
-            Settlement::Ack => _ = self.jobs.remove(&receipt.index),
+            Settlement::Ack => _ = self.finish(receipt.index, JobOutcome::Done),
             Settlement::DeadLetter(_) => job.was_passed = !self.config.blocks_on_dead_letter,
             Settlement::Extend(lease) => {
                 self.running.insert(receipt, (job.place, now + lease.unwrap_or(self.config.lease)));
             }
-            Settlement::Retry { .. } | Settlement::Release => {}
+            Settlement::Release => job.attempts = job.attempts.saturating_sub(1),
+            Settlement::Snooze(delay) => {
+                (job.attempts, job.not_before) = (job.attempts.saturating_sub(1), now + *delay)
+            }
+            Settlement::Retry { .. } => {}
         }
         Ok(())
     }
@@ -428,7 +529,8 @@ impl QueueModel {
         };
         let undefined = indexes.iter().filter(|index| self.undefined.contains(index)).count();
         if action == JobAction::Cancel {
-            let unfinished = indexes.iter().filter_map(|index| self.jobs.remove(index)).count();
+            let unfinished =
+                indexes.iter().filter(|index| self.finish(**index, JobOutcome::Cancelled)).count();
             let total = |state: &SystemState| state.queues().all()[name].cancelled as usize;
             let counted = total(step.after) - total(step.before);
             let is_right = (unfinished..=unfinished + undefined).contains(&counted)
@@ -438,6 +540,7 @@ impl QueueModel {
             let Some(job) = self.jobs.get_mut(&indexes[0]) else {
                 return violation("only an unfinished job is retried", format!("{:?}", step.command));
             };
+            job.not_before = Duration::ZERO;
             if !job.has_started {
                 (job.due, job.is_expedited, job.behind) = (Time(0), true, step.after.last_index());
             }
@@ -446,9 +549,15 @@ impl QueueModel {
     }
 
     fn compare(&self, real: &Queue, state: &SystemState) -> Result<(), Violation> {
-        let rows = (real.jobs.rows().len() + real.dead_letters.len()).max(real.jobs.backlogs().len());
-        let quota = (self.config.max_in_flight + self.config.max_dead_letters) as usize;
-        ensure!(rows <= quota, "a queue's state is bounded", "{real:?}");
+        for (index, expected) in &self.outcomes {
+            let reported = real.outcome(*index, true);
+            let is_forgotten = *index < real.outcomes_from() && reported == Some(JobOutcome::Unknown);
+            ensure!(
+                reported == Some(*expected) || is_forgotten,
+                "an outcome is true",
+                "{index:?}: {reported:?}, not {expected:?}"
+            );
+        }
         let due_end = state.due_end().timer;
         for (index, job) in self.jobs.iter().filter(|(index, _)| !has_row(real, **index)) {
             ensure!(real.is_pending(&job.place), "no job is lost", "{job:?} in {real:?}");

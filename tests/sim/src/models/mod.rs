@@ -9,6 +9,8 @@
 //! | `appends` | the responses to conditions, idempotency keys and fences |
 //! | `tables` | a row has the last value that was put |
 //! | `jobs` | no job is lost, early, out of order, run twice at once, or finished twice |
+//! | `turns` | no group of jobs starves |
+//! | `deaths` | each death of a job has one report, which revives no stream |
 //! | `timers` | due times and the due clock against the true time |
 //! | `schedules` | no tick is early, repeated or missing |
 //! | `locks` | mutual exclusion, the order of waiters, TTLs and fencing tokens |
@@ -18,6 +20,7 @@
 
 mod appends;
 mod archive;
+mod deaths;
 mod demotion;
 mod holds;
 mod jobs;
@@ -28,6 +31,7 @@ pub(crate) mod schedules;
 pub(crate) mod tables;
 mod timers;
 mod transition;
+mod turns;
 
 pub(crate) use transition::{AppliedCommand, Intent, Transition};
 
@@ -47,6 +51,8 @@ pub(crate) struct Models {
     pub(crate) locks: locks::LockModel,
     pub(crate) archive: archive::ArchiveModel,
     appends: appends::AppendModel,
+    deaths: deaths::DeathModel,
+    turns: turns::TurnModel,
     reads: reads::ReadModel,
     holds: holds::HoldModel,
     demotion: demotion::DemotionModel,
@@ -90,6 +96,8 @@ impl Models {
         self.jobs.check(step, intent, &self.removal, coverage)?;
         self.jobs.check_removals(step, &changed, &self.holds, coverage)?;
         self.jobs.compare(step, coverage)?;
+        self.deaths.check(step, &self.removal, coverage)?;
+        self.turns.check(step)?;
         self.tables.check(step, intent, coverage)?;
         self.schedules.check(step, intent, coverage)?;
         self.locks.check(step, intent, coverage)?;

@@ -95,7 +95,15 @@ impl QueueModel {
                     .group_of(**index, job)
                     .all(|(other, peer)| other > *index && peer.leased_until.is_none())
         };
-        self.jobs.iter().find(is_available).map(|(index, _)| *index)
+        if self.jobs.values().filter(|job| job.leased_until.is_some()).count()
+            >= self.config.max_in_flight as usize
+        {
+            return None;
+        }
+        // Groups take turns, which `models::turns` checks. Without groups, the oldest job is next.
+        let mut available = self.jobs.iter().filter(is_available).map(|(index, _)| *index);
+        available
+            .find(|index| self.config.order_by.is_empty() || offered.is_none_or(|offered| offered == *index))
     }
 
     /// Checks the reply to an operation, and applies the operation.
@@ -161,8 +169,9 @@ impl QueueModel {
                 (job.token, job.leased_until, job.not_before) = (None, None, now + delay.unwrap_or(backoff));
                 job.is_dead |= job.attempts >= self.config.max_attempts;
             }
-            Settlement::Release => {
-                (job.attempts, job.not_before) = (job.attempts.saturating_sub(1), now);
+            Settlement::Release | Settlement::Snooze(_) => {
+                let delay = if let Settlement::Snooze(delay) = settlement { *delay } else { Duration::ZERO };
+                (job.attempts, job.not_before) = (job.attempts.saturating_sub(1), now + delay);
                 (job.token, job.leased_until, job.is_dead) = (None, None, false);
             }
             Settlement::DeadLetter(_) => (job.token, job.leased_until, job.is_dead) = (None, None, true),

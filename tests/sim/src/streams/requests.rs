@@ -121,9 +121,11 @@ impl Events {
             retained_only: self.retained_only,
             exact: self.exact,
         });
-        let ack = self
-            .ack
-            .map(|job| Acknowledgement { queue: queue_name(job.queue), receipts: vec![job.receipt()] });
+        let ack = self.ack.map(|job| Acknowledgement {
+            queue: queue_name(job.queue),
+            receipts: vec![job.receipt()],
+            keeps_leases: false,
+        });
         (condition.is_some() || ack.is_some())
             .then(|| Box::new(Preconditions { condition, ack, ..Preconditions::default() }))
     }

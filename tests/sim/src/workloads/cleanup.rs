@@ -100,6 +100,7 @@ fn drain(client: &mut Client<'_>, name: &str, queue: &Queue) -> Remedy {
             config,
             is_paused: false,
             may_drop_query: false,
+            seek: None,
         }));
     }
     if !queue.dead_letters.is_empty() {

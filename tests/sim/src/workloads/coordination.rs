@@ -74,7 +74,13 @@ fn put_schedule(client: &mut Client<'_>) -> Option<Request> {
         Random::new(client.mix.seed).one_of(&[MissedTicks::Skip, MissedTicks::Once, MissedTicks::All]);
     let stream = client.stream();
     let entry = client.entry("job", &[stream]);
-    let config = ScheduleConfig { cron: "periodic".into(), time_zone: "UTC".into(), entry, missed };
+    let config = ScheduleConfig {
+        cron: "periodic".into(),
+        time_zone: "UTC".into(),
+        entry,
+        missed,
+        skip_if_unfinished_in: None,
+    };
     let next = Periodic::tick_after(client.clocks.wall_time(client.member));
     Some(on_schedule(&client.name(&SCHEDULE_NAMES), ScheduleAction::Put { config, next, start: None }).into())
 }

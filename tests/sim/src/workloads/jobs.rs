@@ -2,6 +2,7 @@
 
 use super::client::{Client, GROUP, Request, Requests, append_of};
 use crate::clocks::SPANS;
+use crate::maintenance::death_reports;
 use crate::models::Intent;
 use crate::random::Random;
 use crate::resolver::{find_job, job_page, on_queue};
@@ -10,13 +11,16 @@ use synod_log::due::Due;
 use synod_log::query::{Query, QueryItem};
 use synod_log::resolver::{ClaimDemand, ClaimStep, QueueProgress};
 use synod_log::state_machine::queues::{
-    Acknowledgement, JobAction, Queue, QueueAction, QueueConfig, QueueUpdate, Settlement, Withdrawal,
+    Acknowledgement, JobAction, Queue, QueueAction, QueueConfig, QueueUpdate, Seek, Settlement, Withdrawal,
 };
-use synod_log::value::{Entry, Operation};
-use synod_log::{Index, Time, limits};
+use synod_log::value::{ClockOperation, Entry, Operation};
+use synod_log::{Index, Time};
 
 /// No claim needs as many searches, unless they make no progress.
 const MAX_SEARCHES: usize = 2_000;
+
+/// The highest `max_in_flight`.
+const MAX_IN_FLIGHT: u64 = 8;
 
 pub(super) const JOBS: Requests = &[
     (30, enqueue),
@@ -29,12 +33,15 @@ pub(super) const JOBS: Requests = &[
     (6, retry_now),
     (4, repeat_withdrawal),
     (3, requeue),
+    (1, discard),
+    (3, report_deaths),
+    (3, seek),
     (2, update),
     (2, create),
     (1, delete),
 ];
 
-pub(super) const TIMERS: Requests = &[(20, enqueue_with_delay), (15, enqueue_for_a_time)];
+pub(super) const TIMERS: Requests = &[(20, enqueue_with_delay), (15, enqueue_for_a_time), (2, rewind_clock)];
 
 fn queue_name(client: &mut Client<'_>) -> String {
     format!("queue-{}", client.random.below(client.mix.queues))
@@ -50,26 +57,26 @@ fn query(second_type: &str) -> Query {
 }
 
 fn create(client: &mut Client<'_>) -> Option<Request> {
-    // A queue has the same bounds for the whole run.
+    // A queue is always created with the same options.
     let number = client.random.below(client.mix.queues);
     let mut fixed = Random::new(client.mix.seed ^ (number + 1));
+    let has_groups = fixed.chance(800);
     let config = QueueConfig {
-        order_by: if fixed.chance(800) { format!("{GROUP}:") } else { String::new() },
+        order_by: if has_groups { format!("{GROUP}:") } else { String::new() },
         lease: Duration::from_secs(2),
         max_attempts: 1_000,
         backoff: Duration::from_millis(200),
         max_backoff: Duration::from_secs(2),
-        max_in_flight: 1 + fixed.below(8) as u32,
+        max_in_flight: 1 + fixed.below(MAX_IN_FLIGHT) as u32,
         max_dead_letters: 3,
         max_leased: fixed.one_of(&[0, 0, 2]),
         blocks_on_dead_letter: fixed.chance(500),
         runs_redacted: fixed.chance(400),
+        max_per_group: if has_groups { fixed.one_of(&[1, 1, 2, 3]) } else { 1 },
+        // A report of the type "mail" is a job itself.
+        dead_letter_type: fixed.one_of(&["", "y", "mail"]).into(),
         ..QueueConfig::new(query("mail"))
     };
-    if !client.state.queues().all().is_empty() && client.random.chance(100) {
-        let config = QueueConfig { max_in_flight: limits::QUEUE_ROWS as u32, ..config };
-        return Some(on_queue("too-large", QueueAction::Create { config, after: None }).into());
-    }
     let after = client.random.chance(200).then(|| client.index());
     Some(on_queue(&format!("queue-{number}"), QueueAction::Create { config, after }).into())
 }
@@ -80,10 +87,44 @@ fn delete(client: &mut Client<'_>) -> Option<Request> {
 
 fn update(client: &mut Client<'_>) -> Option<Request> {
     let (name, queue) = any_queue(client)?;
-    let config = QueueConfig { query: query(client.random.one_of(&["mail", "x"])), ..queue.config.clone() };
+    let mut config =
+        QueueConfig { query: query(client.random.one_of(&["mail", "x"])), ..queue.config.clone() };
+    if config.max_per_group > 1 {
+        config.max_per_group = 1 + client.random.below(3) as u32;
+        config.max_in_flight = 1 + client.random.below(MAX_IN_FLIGHT) as u32;
+    }
     let is_paused = !queue.is_paused && client.random.chance(100);
-    let update = QueueUpdate { revision: queue.revision, config, is_paused, may_drop_query: false };
+    let update =
+        QueueUpdate { revision: queue.revision, config, is_paused, may_drop_query: false, seek: None };
     Some(on_queue(name, QueueAction::Update(update)).into())
+}
+
+/// Takes one step of an administrator who pauses a queue, seeks, and resumes it.
+fn seek(client: &mut Client<'_>) -> Option<Request> {
+    let (name, queue) = any_queue(client)?;
+    let has_sought = queue.last_seek == queue.revision;
+    if !queue.is_paused && !client.random.chance(200) {
+        return None;
+    }
+    let seek = (queue.is_paused && !has_sought).then(|| Seek::After(client.index()));
+    let (revision, config) = (queue.revision, queue.config.clone());
+    let update = QueueUpdate { revision, config, is_paused: !has_sought, may_drop_query: false, seek };
+    Some(on_queue(name, QueueAction::Update(update)).into())
+}
+
+/// What a leader proposes while the clocks of most voters are behind.
+fn rewind_clock(client: &mut Client<'_>) -> Option<Request> {
+    let time = Time(client.state.due_clock().0.checked_sub(span(client))?);
+    Some(Operation::Clock(ClockOperation::Rewind(time)).into())
+}
+
+/// Any member does this before it requeues or discards, and so races with the leader.
+fn report_deaths(client: &mut Client<'_>) -> Option<Request> {
+    death_reports(client.log?, client.state).pop().map(Request::from)
+}
+
+fn discard(client: &mut Client<'_>) -> Option<Request> {
+    Some(on_queue(&queue_name(client), QueueAction::Discard(None)).into())
 }
 
 fn requeue(client: &mut Client<'_>) -> Option<Request> {
@@ -159,11 +200,12 @@ pub(super) fn claim(client: &mut Client<'_>, name: &str, queue: &QueueProgress) 
 
 fn settle(client: &mut Client<'_>) -> Option<Request> {
     let (name, receipt) = client.random.pick(&client.memory.receipts)?.clone();
-    let settlement = match client.random.below(12) {
+    let settlement = match client.random.below(14) {
         0 => Settlement::Release,
-        1 => Settlement::DeadLetter("rejected".into()),
+        1 | 4 => Settlement::DeadLetter("rejected".into()),
         2 => Settlement::Retry { delay: None, error: "failed".into() },
         3 => Settlement::Extend(None),
+        5 => Settlement::Snooze(Duration::from_millis(300)),
         _ => Settlement::Ack,
     };
     if settlement != Settlement::Extend(None) {
@@ -178,7 +220,7 @@ fn append_result(client: &mut Client<'_>) -> Option<Request> {
     let stream = client.stream();
     let mut append = append_of(client.entry("y", &[stream]));
     append.preconditions.get_or_insert_default().ack =
-        Some(Acknowledgement { queue, receipts: vec![receipt] });
+        Some(Acknowledgement { queue, receipts: vec![receipt], keeps_leases: client.random.chance(250) });
     Some(Operation::Append(append).into())
 }
 
@@ -203,12 +245,18 @@ fn withdrawal(client: &mut Client<'_>, action: JobAction) -> Option<Withdrawal> 
     let without_row = request.indexes.iter().filter(|index| queue.row(**index).is_none());
     let jobs = without_row.filter_map(|index| find_job(log, &progress, *index));
     let pending = jobs.filter(|job| queue.needs_marker(action, job, progress.end)).collect();
-    Some(Withdrawal { id: queue.id, pending, checked: progress.end.index, ..request })
+    Some(Withdrawal {
+        id: queue.id,
+        last_seek: queue.last_seek,
+        pending,
+        checked: progress.end.index,
+        ..request
+    })
 }
 
 fn withdraw(client: &mut Client<'_>, action: JobAction) -> Option<Request> {
     let withdrawal = withdrawal(client, action)?;
-    let intent = Intent { queue: Some(withdrawal.id), ..Intent::default() };
+    let intent = Intent { queue: Some(withdrawal.id.max(withdrawal.last_seek)), ..Intent::default() };
     Some(client.memory.last_withdrawal.insert(Request { operation: withdrawal.into(), intent }).clone())
 }
 

@@ -51,7 +51,7 @@ impl World {
             _ => operation.as_append()?.withdrawal().map(|jobs| (&jobs.queue, &jobs.indexes))?,
         };
         let queue = self.node(id)?.system()?.queues().all().get(name)?;
-        Some(Intent { queue: Some(queue.id), deleted_jobs: indexes.clone(), ..Intent::default() })
+        Some(Intent { queue: Some(queue.generation()), deleted_jobs: indexes.clone(), ..Intent::default() })
     }
 
     fn is_active(&self, id: MemberId) -> bool {
@@ -179,6 +179,7 @@ impl World {
             Sender::QueueMonitor if random.chance(200) => {
                 let log = LogView::of(slots, &member.files, state)?;
                 let mut operations = Vec::from_iter(maintenance::next_timer_report(&log, state));
+                operations.extend(maintenance::death_reports(&log, state));
                 if random.chance(150) {
                     operations.extend(maintenance::empty_claims(&log, state));
                 }

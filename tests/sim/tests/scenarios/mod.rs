@@ -1,5 +1,6 @@
 //! Exact sequences that random runs reach too rarely, or whose results the models only bound.
 
+mod jobs;
 mod removal;
 
 use std::time::Duration;
@@ -172,6 +173,7 @@ fn the_policy_decides_which_ticks_of_an_outage_are_appended() {
         let mut log = Log::new();
         let put = |event_type| {
             let config = ScheduleConfig {
+                skip_if_unfinished_in: None,
                 cron: "periodic".into(),
                 time_zone: "UTC".into(),
                 entry: entry(event_type),
@@ -316,7 +318,8 @@ fn lease_first_job(log: &mut Log) -> Operation {
     let reply = log.on_queue(claim_last(log));
     let Ok(Reply::Queue(QueueReply::Claimed(leases, _))) = reply else { panic!("{reply:?}") };
     let mut append = Append::plain(vec!["result".into()]);
-    let ack = Acknowledgement { queue: "jobs".into(), receipts: vec![leases[0].receipt] };
+    let ack =
+        Acknowledgement { queue: "jobs".into(), receipts: vec![leases[0].receipt], keeps_leases: false };
     append.preconditions.get_or_insert_default().ack = Some(ack);
     Operation::Append(append)
 }

@@ -1,0 +1,55 @@
+//! No group starves: while it has a job that could run, no other group starts more than a few (docs: decisions/0222).
+
+use super::transition::Transition;
+use crate::violation::{Violation, ensure};
+use std::collections::{BTreeMap, BTreeSet};
+use synod_log::Reply;
+use synod_log::query::TermHash;
+use synod_log::state_machine::queues::{JobState, Queue, QueueReply};
+use synod_log::value::Operation;
+
+/// The jobs of a group that come back from a backoff or as dead letters share a turn, and the workloads allow three of each.
+const MAX_OVERTAKES: u32 = 9;
+
+#[derive(Debug, Default)]
+pub(super) struct TurnModel {
+    /// By queue and waiting group: the leases of each other group since it began to wait.
+    overtakes: BTreeMap<u64, BTreeMap<TermHash, BTreeMap<TermHash, u32>>>,
+}
+
+/// The groups that wait for nothing but a claim.
+fn waiting_groups(queue: &Queue) -> BTreeSet<TermHash> {
+    let ready = queue.jobs.rows().iter().filter(|(_, job)| job.state == JobState::Ready && !job.is_suspect);
+    ready
+        .filter(|(index, job)| !queue.jobs.waits_for_group(**index, job))
+        .filter_map(|(_, job)| job.group)
+        .collect()
+}
+
+impl TurnModel {
+    pub(super) fn check(&mut self, step: &Transition<'_>) -> Result<(), Violation> {
+        let Some((Operation::Queue(operation), Reply::Queue(QueueReply::Claimed(leases, _)))) =
+            step.accepted()
+        else {
+            return Ok(());
+        };
+        let [before, after] = [step.before, step.after].map(|state| &state.queues().all()[&operation.name]);
+        let leased = Vec::from_iter(leases.iter().filter_map(|lease| after.row(lease.receipt.index)?.group));
+        let mut waiting = waiting_groups(before);
+        waiting.retain(|group| !leased.contains(group));
+        let overtakes = self.overtakes.entry(after.generation()).or_default();
+        overtakes.retain(|group, _| waiting.contains(group));
+        for group in waiting {
+            for other in &leased {
+                let count = overtakes.entry(group).or_default().entry(*other).or_default();
+                *count += 1;
+                ensure!(
+                    *count <= MAX_OVERTAKES,
+                    "no group starves",
+                    "{group:?} behind {other:?} in {after:?}"
+                );
+            }
+        }
+        Ok(())
+    }
+}

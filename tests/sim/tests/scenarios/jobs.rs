@@ -1,0 +1,305 @@
+//! Turns, rows, outcomes, reports of deaths, seeks and wrong clocks.
+
+use super::*;
+use synod_log::limits;
+use synod_log::resolver::Lookahead;
+use synod_log::state_machine::queues::{JobOutcome, Lease, QueueUpdate, Seek, Settlement};
+use synod_sim::maintenance::{claim_scan, death_reports};
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// A log with one queue, and the member through which its workers claim.
+struct Workers {
+    log: Log,
+    lookahead: Lookahead,
+}
+
+impl Workers {
+    fn new(change: impl FnOnce(&mut QueueConfig)) -> Workers {
+        let query = Query { items: vec![QueryItem { types: vec!["job".into()], tags: Vec::new() }] };
+        let mut config = QueueConfig { order_by: "a:".into(), ..QueueConfig::new(query) };
+        change(&mut config);
+        let mut log = Log::new();
+        log.on_queue(QueueAction::Create { config, after: None }).unwrap();
+        Workers { log, lookahead: Lookahead::default() }
+    }
+
+    fn enqueue(&mut self, tag: &str, count: usize) {
+        let entries = vec![event("job", tag); count];
+        self.log.apply(Operation::Append(Append { entries, ..Append::plain(Vec::new()) })).unwrap();
+    }
+
+    fn claim(&mut self, max: u32) -> Vec<Lease> {
+        let progress = QueueProgress::new(queue(&self.log), &self.log.state);
+        let Some(scan) = claim_scan(&self.log.view(), &progress, &mut self.lookahead, max as usize) else {
+            return Vec::new();
+        };
+        match self.log.on_queue(QueueAction::Claim { max, scan, worker: String::new() }) {
+            Ok(Reply::Queue(QueueReply::Claimed(leases, _))) => leases,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn settle(&mut self, leases: &[Lease], settlement: Settlement) {
+        let receipts = leases.iter().map(|lease| lease.receipt).collect();
+        self.log.on_queue(QueueAction::Settle(receipts, settlement)).unwrap();
+    }
+
+    /// Claims and settles jobs one by one, until there is none. Returns their indexes.
+    fn drain(&mut self, settlement: &Settlement) -> Vec<u64> {
+        let mut indexes = Vec::new();
+        while let [lease] = self.claim(1)[..] {
+            indexes.push(lease.receipt.index.0);
+            self.settle(&[lease], settlement.clone());
+        }
+        indexes
+    }
+
+    fn update(&mut self, change: impl FnOnce(&mut QueueUpdate)) -> Result<Reply, ApplyError> {
+        let Queue { revision, config, is_paused, .. } = queue(&self.log).clone();
+        let mut update = QueueUpdate { revision, config, is_paused, may_drop_query: false, seek: None };
+        change(&mut update);
+        self.log.on_queue(QueueAction::Update(update))
+    }
+
+    fn seek(&mut self, after: u64) {
+        let seek = |update: &mut QueueUpdate| update.seek = Some(Seek::After(Index(after)));
+        assert!(self.update(seek).is_err(), "the queue is not paused");
+        self.update(|update| update.is_paused = true).unwrap();
+        self.update(seek).unwrap();
+        self.update(|update| update.is_paused = false).unwrap();
+    }
+
+    /// The operation on jobs that have no rows.
+    fn withdrawal(&self, action: JobAction, indexes: impl IntoIterator<Item = u64>) -> Operation {
+        let (view, queue, state) = (self.log.view(), queue(&self.log), &self.log.state);
+        let request = Withdrawal::new("jobs".into(), action, indexes.into_iter().map(Index).collect());
+        let job =
+            |index: &Index| queue.filter.job(*index, view.stored(*index).unwrap(), state.hasher()).unwrap();
+        let pending = request.indexes.iter().map(job).collect();
+        Withdrawal {
+            id: queue.id,
+            last_seek: queue.last_seek,
+            pending,
+            checked: state.last_index(),
+            ..request
+        }
+        .into()
+    }
+
+    fn outcome(&self, index: u64) -> Option<JobOutcome> {
+        queue(&self.log).outcome(Index(index), true)
+    }
+
+    fn next_report(&self) -> Operation {
+        death_reports(&self.log.view(), &self.log.state).remove(0)
+    }
+}
+
+fn dead() -> Settlement {
+    Settlement::DeadLetter("rejected".into())
+}
+
+#[test]
+fn a_tenants_only_job_overtakes_a_backlog_that_keeps_all_workers_busy() {
+    let mut workers = Workers::new(|config| config.max_per_group = 8);
+    workers.enqueue("a:big", 100);
+    let running = workers.claim(20);
+    assert_eq!(running.len(), 8);
+    workers.enqueue("a:small", 1);
+    workers.settle(&running, Settlement::Ack);
+    assert_eq!(workers.drain(&Settlement::Ack)[..3], [9, 101, 10]);
+}
+
+#[test]
+fn groups_take_turns_at_their_backlogs() {
+    let mut workers = Workers::new(|_| {});
+    (0..5).for_each(|group| workers.enqueue(&format!("a:{group}"), 10));
+    let first = workers.claim(5);
+    workers.settle(&first, Settlement::Ack);
+    let order = workers.drain(&Settlement::Ack);
+    assert_eq!(order.len(), 45);
+    for round in order.chunks(5) {
+        let groups = std::collections::BTreeSet::from_iter(round.iter().map(|index| (index - 1) / 10));
+        assert_eq!(groups.len(), 5, "{order:?}");
+    }
+}
+
+#[test]
+fn requeued_jobs_obey_a_lowered_limit_of_their_group() {
+    let mut workers = Workers::new(|config| config.max_per_group = 4);
+    workers.enqueue("a:1", 6);
+    assert_eq!(workers.drain(&dead()).len(), 6);
+    workers.log.on_queue(QueueAction::Requeue(None)).unwrap();
+    workers.update(|update| update.config.max_per_group = 2).unwrap();
+    assert_eq!(workers.claim(6).len(), 2);
+}
+
+#[test]
+fn snoozed_jobs_use_the_slots_of_their_group_but_no_attempt_and_stop_no_others() {
+    let mut workers = Workers::new(|config| (config.max_in_flight, config.max_per_group) = (2, 3));
+    workers.enqueue("a:down", 10);
+    workers.enqueue("b:ungrouped", 5);
+    assert_eq!(workers.drain(&Settlement::Snooze(DAY)).len(), 3 + 5);
+    workers.log.choose(&Value::Batch {
+        ballot: BALLOT,
+        advance: DAY,
+        fields: Fields::NONE,
+        commands: Vec::new(),
+    });
+    assert_eq!(Vec::from_iter(workers.claim(8).iter().map(|lease| lease.attempt)), [1, 1]);
+}
+
+#[test]
+fn an_append_can_require_a_lease_and_keep_it() {
+    let mut log = Log::new();
+    let result = lease_first_job(&mut log);
+    let mut progress = result.clone();
+    progress.as_append_mut().unwrap().preconditions.as_mut().unwrap().ack.as_mut().unwrap().keeps_leases =
+        true;
+    log.apply(progress.clone()).unwrap();
+    log.apply(result).unwrap();
+    assert_eq!(log.apply(progress), Err(ApplyError::LeaseLost { index: Index(1) }));
+}
+
+#[test]
+fn a_job_whose_record_was_dropped_is_not_called_done() {
+    let mut workers = Workers::new(|_| {});
+    workers.enqueue("b:1", 1);
+    workers.drain(&Settlement::Ack);
+    workers.enqueue("b:1", 1);
+    workers.drain(&dead());
+    workers.log.on_queue(QueueAction::Discard(None)).unwrap();
+    assert_eq!([1, 2].map(|job| workers.outcome(job)), [Some(JobOutcome::Done), Some(JobOutcome::Dead)]);
+    for _ in 0..=limits::QUEUE_OUTCOMES / 1_000 {
+        let first = workers.log.state.last_index().0 + 1;
+        workers.enqueue("b:1", 1_000);
+        workers.log.apply(workers.withdrawal(JobAction::Cancel, first..first + 1_000)).unwrap();
+        assert_eq!(workers.outcome(first), Some(JobOutcome::Cancelled));
+    }
+    assert_eq!([1, 2, 3].map(|job| workers.outcome(job)), [Some(JobOutcome::Unknown); 3]);
+}
+
+#[test]
+fn each_death_has_one_report_whose_own_death_has_none() {
+    let mut workers = Workers::new(|config| config.dead_letter_type = "job".into());
+    workers.enqueue("a:1", 1);
+    workers.drain(&dead());
+    assert_eq!(workers.log.on_queue(QueueAction::Requeue(None)), Ok(Reply::Queue(QueueReply::Count(0))));
+    let report = workers.next_report();
+    workers.log.apply(report.clone()).unwrap();
+    assert_eq!(workers.log.apply(report), Err(ApplyError::Recheck));
+    let entry = workers.log.view().stored(Index(2)).unwrap().clone();
+    assert_eq!(entry.payload, r#"{"queue":"jobs","job":1,"attempts":1}"#);
+    assert!(entry.tags().eq(["a:1"]));
+
+    assert_eq!(workers.drain(&dead()), [2]);
+    workers.log.apply(workers.next_report()).unwrap();
+    assert_eq!(workers.log.state.last_index(), Index(2));
+}
+
+#[test]
+fn a_report_revives_no_stream_that_ends_after_its_search() {
+    let mut workers = Workers::new(|config| config.dead_letter_type = "failed".into());
+    let rules = vec![Rule { selector: Selector::Category("b".into()), lifetime: Lifetime::MaxIdle(DAY) }];
+    workers.log.apply(HistoryOperation::SetPolicy(Policy { rules, ..Policy::default() }).into()).unwrap();
+    workers
+        .log
+        .append(Entry::default().with_tags("job", &["a:1".into(), "b:1".into(), "c:1".into()]).unwrap());
+    workers.drain(&dead());
+
+    let before_deletion = workers.next_report();
+    workers.log.append(tombstone("c:1", SystemEntryKind::Delete));
+    assert_eq!(workers.log.apply(before_deletion), Err(ApplyError::Recheck));
+
+    let before_expiry = workers.next_report();
+    workers.log.choose(&Value::Batch {
+        ballot: BALLOT,
+        advance: 2 * DAY,
+        fields: Fields::NONE,
+        commands: Vec::new(),
+    });
+    workers.log.follow_up();
+    assert_eq!(workers.log.apply(before_expiry), Err(ApplyError::Recheck));
+
+    workers.log.apply(workers.next_report()).unwrap();
+    assert!(workers.log.view().stored(workers.log.state.last_index()).unwrap().tags().eq(["a:1"]));
+}
+
+#[test]
+fn a_seek_repeats_finished_jobs_but_no_cancelled_ones() {
+    let mut workers = Workers::new(|_| {});
+    workers.enqueue("b:1", 4);
+    workers.log.append(entry("job").with_due(Due::After(DAY)));
+    workers.log.apply(workers.withdrawal(JobAction::Cancel, [5])).unwrap();
+    let leases = workers.claim(4);
+    workers.log.on_queue(QueueAction::Jobs(JobAction::Cancel, vec![Index(3)])).unwrap();
+    workers.settle(&leases, Settlement::Ack);
+    assert!(workers.claim(1).is_empty());
+    workers.seek(1);
+    workers.log.advance_clock(2 * DAY);
+    assert_eq!(workers.drain(&Settlement::Ack), [2, 4]);
+    assert_eq!(workers.outcome(1), Some(JobOutcome::Unknown));
+}
+
+#[test]
+fn a_seek_keeps_the_timers_that_a_marker_hides_from_the_scan() {
+    let mut workers = Workers::new(|_| {});
+    for days in [1, 9] {
+        workers.log.append(entry("job").with_due(Due::After(days * DAY)));
+    }
+    let retry = workers.withdrawal(JobAction::RetryNow, [1, 2]);
+    workers.log.advance_clock(2 * DAY);
+    workers.claim(0);
+    workers.log.apply(retry).unwrap();
+    workers.seek(0);
+    assert_eq!(workers.drain(&Settlement::Ack), [1, 2]);
+}
+
+#[test]
+fn after_wrong_clocks_each_timer_fires_once_and_the_rest_on_time() {
+    let mut workers = Workers::new(|_| {});
+    for days in [10, 20, 60] {
+        workers.log.append(event("job", "a:1").with_due(Due::After(days * DAY)));
+    }
+    workers.log.advance_clock(30 * DAY);
+    let early = workers.claim(3);
+    workers.log.now = START;
+    workers.log.apply(Operation::Clock(ClockOperation::Rewind(START))).unwrap();
+    workers.settle(&early, Settlement::Ack);
+    workers.log.append(event("job", "a:1").with_due(Due::After(5 * DAY)));
+    workers.log.advance_clock(Duration::from_secs(1));
+    let mut fired = Vec::new();
+    for day in 0..70 {
+        fired.extend(workers.drain(&Settlement::Ack).into_iter().map(|job| (job, day)));
+        workers.log.advance_clock(DAY);
+    }
+    assert_eq!(fired, [(4, 5), (2, 20), (3, 60)]);
+    assert_eq!(SystemState::decode(workers.log.state.encode()).unwrap(), workers.log.state);
+}
+
+#[test]
+fn a_schedule_skips_its_ticks_while_the_previous_job_is_unfinished() {
+    let mut workers = Workers::new(|_| {});
+    let config = ScheduleConfig {
+        cron: "periodic".into(),
+        time_zone: "UTC".into(),
+        entry: entry("job"),
+        missed: MissedTicks::All,
+        skip_if_unfinished_in: Some("jobs".into()),
+    };
+    let action = ScheduleAction::Put { config, next: START, start: None };
+    workers.log.apply(Operation::Schedule(Box::new(ScheduleOperation { name: "s".into(), action }))).unwrap();
+    let wait_and_count_ticks = |log: &mut Log| {
+        log.advance_clock(Duration::from_secs(10));
+        while let Some(step) = ticks(&log.state).pop() {
+            log.apply(step).unwrap();
+        }
+        log.state.last_index().0
+    };
+    assert_eq!(wait_and_count_ticks(&mut workers.log), 1, "the job has no row yet");
+    let running = workers.claim(1);
+    assert_eq!(wait_and_count_ticks(&mut workers.log), 1, "the job is leased");
+    workers.settle(&running, dead());
+    assert_eq!(wait_and_count_ticks(&mut workers.log), 2);
+}
