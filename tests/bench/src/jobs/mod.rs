@@ -2,6 +2,7 @@
 
 mod coordination;
 mod queues;
+mod tenants;
 
 use crate::cluster::Setup;
 use crate::compare::peers::Peers;
@@ -41,6 +42,10 @@ pub(crate) struct Options {
 enum Part {
     /// Memory and the rate of other jobs, beside waiting timers and beside a blocked group.
     Waiting,
+    /// When a tenant's only job starts, behind the backlog of another.
+    Fairness,
+    /// The rate of other jobs, beside 20,000 retrying jobs and 10,000 dead letters.
+    Failures,
     /// How late timers are, also during a rolling restart.
     Lateness,
     /// Jobs a second, beside River on PostgreSQL with a synchronous standby.
@@ -89,6 +94,8 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
             eprintln!("{part:?}: round {number} of {}", options.rounds);
             let round = match part {
                 Part::Waiting => queues::waiting(&options).await?,
+                Part::Fairness => tenants::fairness(&options).await?,
+                Part::Failures => tenants::beside_failures(&options).await?,
                 Part::Lateness => queues::lateness(&options).await?,
                 Part::River => queues::beside_river(&options).await?,
                 Part::Locks => coordination::locks(&options).await?,

@@ -22,7 +22,7 @@ const MAX_BACKLOG: u64 = 20_000;
 const DAY: Duration = Duration::from_hours(24);
 const SECOND: Duration = Duration::from_secs(1);
 
-fn job() -> NewEntry {
+pub(super) fn job() -> NewEntry {
     NewEntry::new(PAYLOAD).event_type("job")
 }
 
@@ -58,7 +58,12 @@ async fn work(queue: Queue, done: Arc<AtomicU64>) -> anyhow::Result<()> {
 }
 
 /// Returns the jobs that are acknowledged each second.
-async fn job_rate(options: &Options, client: &Client, producers: u32, batch: u64) -> anyhow::Result<f64> {
+pub(super) async fn job_rate(
+    options: &Options,
+    client: &Client,
+    producers: u32,
+    batch: u64,
+) -> anyhow::Result<f64> {
     let (span, done) = (options.span(), Arc::<AtomicU64>::default());
     let mut workers: JoinSet<_> = (0..WORKERS).map(|_| work(client.queue("jobs"), done.clone())).collect();
     let producer = Producer { client: client.clone(), batch, appended: Arc::default(), done: done.clone() };
@@ -74,7 +79,7 @@ async fn job_rate(options: &Options, client: &Client, producers: u32, batch: u64
     }
 }
 
-async fn start(options: &Options, settings: QueueOptions) -> anyhow::Result<(Subject, Queue)> {
+pub(super) async fn start(options: &Options, settings: QueueOptions) -> anyhow::Result<(Subject, Queue)> {
     let subject = Subject::start(&options.setup, 3).await?;
     let queue = subject.client.queue("jobs");
     queue.create_with(Query::types(["job"]), settings).await?;
