@@ -107,6 +107,15 @@ groups:
         annotations:
           summary: The queue {{ $labels.queue }} of {{ $labels.namespace }}/{{ $labels.paxoscluster }} has dead letters or is stalled.
           description: The log is not trimmed past these jobs until they are finished, requeued or discarded.
+      - alert: SynodClockWasAhead
+        expr: >-
+          min by (namespace, paxoscluster) (synod_schedule_ahead_seconds) > 0
+          or min by (namespace, paxoscluster) (delta(synod_entry_time_ahead_seconds[1h])) > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The clocks of {{ $labels.namespace }}/{{ $labels.paxoscluster }} have been ahead.
+          description: Scheduled jobs may have run early, and schedules may wait until you reset the clock.
       - alert: SynodChangePending
         expr: >-
           max by (namespace, paxoscluster, reason) (synod_operator_cluster_condition{condition="ChangesPending"}) == 1

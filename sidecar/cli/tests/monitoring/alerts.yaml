@@ -242,6 +242,34 @@ tests:
             exp_annotations:
               summary: "The queue mail of ns/shop has dead letters or is stalled."
               description: "The log is not trimmed past these jobs until they are finished, requeued or discarded."
+  - name: "SynodClockWasAhead: a schedule is ahead of every clock"
+    interval: 1m
+    input_series:
+      - {series: 'synod_schedule_ahead_seconds{namespace="ns", paxoscluster="shop", pod="shop-0"}', values: '0x4 86400x90'}
+      - {series: 'synod_schedule_ahead_seconds{namespace="ns", paxoscluster="shop", pod="shop-1"}', values: '0x14 86400x80'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: SynodClockWasAhead, exp_alerts: []}
+      - eval_time: 20m
+        alertname: SynodClockWasAhead
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop}
+            exp_annotations:
+              summary: "The clocks of ns/shop have been ahead."
+              description: "Scheduled jobs may have run early, and schedules may wait until you reset the clock."
+  - name: "SynodClockWasAhead: for an hour after the correction"
+    interval: 1m
+    input_series:
+      - {series: 'synod_entry_time_ahead_seconds{namespace="ns", paxoscluster="shop", pod="shop-0"}', values: '0x4 86400x90'}
+      - {series: 'synod_entry_time_ahead_seconds{namespace="ns", paxoscluster="shop", pod="shop-1"}', values: '0x14 86400x80'}
+    alert_rule_test:
+      - {eval_time: 90m, alertname: SynodClockWasAhead, exp_alerts: []}
+      - eval_time: 20m
+        alertname: SynodClockWasAhead
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop}
+            exp_annotations:
+              summary: "The clocks of ns/shop have been ahead."
+              description: "Scheduled jobs may have run early, and schedules may wait until you reset the clock."
   - name: "SynodDiskLow"
     interval: 1m
     input_series:
