@@ -30,10 +30,11 @@ async fn queues_belong_to_their_grant() {
         (secured.log(), QueuesClient::new(secured.channel()), || QUEUE.to_owned());
     queues.create(with_token(&billing, create())).await.unwrap();
     log.append(with_token(&bill, entry("job"))).await.unwrap();
-    let claim = || ClaimRequest { name: name(), max: 1, wait: None, worker: String::new() };
+    let claim = || ClaimRequest { name: name(), max: 1, ..Default::default() };
     let receipts =
         vec![queues.claim(with_token(&billing, claim())).await.unwrap().get_ref().jobs[0].receipt.clone()];
-    let acknowledging = append(None, Some(Acknowledgement { queue: name(), receipts: receipts.clone() }));
+    let acknowledging =
+        append(None, Some(Acknowledgement { queue: name(), receipts: receipts.clone(), keep_leases: false }));
     let settle = SettleRequest { name: name(), receipts, action: Some(Action::Ack(Ack {})) };
     let dead = || ListDeadLettersRequest { name: name(), ..Default::default() };
     let all = || DeadLettersRequest { name: name(), indexes: Vec::new(), all: true };
@@ -72,7 +73,7 @@ async fn waiting_claim_gets_no_job_after_its_grant_is_revoked() {
         name: QUEUE.into(),
         max: 1,
         wait: Some(synod_proto::duration(TIMEOUT)),
-        worker: String::new(),
+        ..Default::default()
     };
     let revoke = async {
         secured.set_grants(&[grant("billing", &["consume"])]).await;

@@ -104,8 +104,13 @@ async fn invalid_queries_and_entries_are_rejected() {
     let typed = |name: String| {
         append_request(vec![v1::NewEntry { r#type: name, ..v1::NewEntry::default() }], None, None)
     };
-    let acked =
-        |receipts| append_request(one(), None, Some(v1::Acknowledgement { queue: "q".into(), receipts }));
+    let acked = |receipts| {
+        append_request(
+            one(),
+            None,
+            Some(v1::Acknowledgement { queue: "q".into(), receipts, keep_leases: false }),
+        )
+    };
     let far = v1::Condition { fail_if: query(1, names(1), vec![]), after: u64::MAX, ..Default::default() };
     let full = v1::NewEntry { payload: vec![0; 1 << 20].into(), tags: names(1), ..v1::NewEntry::default() };
     for (what, request, reason) in [

@@ -129,3 +129,37 @@ async fn timers_and_cancellations_outlive_retention_but_not_erasure() {
     assert!(claim_all(&queue).await.is_empty());
     assert_eq!(states(&queue).await, [(1, JobState::Scheduled), (4, JobState::Leased)]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_finds_a_tenants_job_behind_a_backlog_without_any_claim() {
+    let cluster = Cluster::start_formed(1).await;
+    let client = connect(&cluster.members[0]);
+    let options =
+        QueueOptions { order_by: Some("tenant:".into()), max_per_group: Some(8), ..QueueOptions::default() };
+    let queue = create_queue(&client, options).await;
+    add(&client, vec![job().tag("tenant:big"); 3_000]).await;
+    let small = add(&client, [job().tag("tenant:small")]).await;
+    until("the scan has passed the backlog", || async {
+        let scanned = queue.get(Consistency::Linearizable).await.unwrap().scanned;
+        if scanned >= 3_000 { Ok(()) } else { Err(scanned) }
+    })
+    .await;
+    assert_eq!(indexes(&claim_all(&queue).await), [1, small, 2, 3, 4, 5, 6, 7, 8]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn count_is_exact_or_marked_as_an_estimate() {
+    let cluster = Cluster::start_formed(1).await;
+    let client = connect(&cluster.members[0]);
+    let queue = create_queue(&client, QueueOptions::default()).await;
+    let count = async || {
+        let status = queue.get(Consistency::Linearizable).await.unwrap();
+        (status.backlog, status.estimated)
+    };
+    add(&client, vec![job(); 2_500]).await;
+    queue.cancel(&[1]).await.unwrap();
+    let last = add(&client, vec![job(); 2_500]).await;
+    assert_eq!(count().await, (4_999, false));
+    queue.cancel(&[last]).await.unwrap();
+    assert_eq!(count().await, (4_999, true));
+}

@@ -47,7 +47,20 @@ pub(super) fn with_jobs(count: usize, quota: u32) -> SystemState {
 }
 
 #[test]
-fn queues_and_their_quotas_are_bounded_together() {
+fn empty_queues_reserve_nothing_and_their_limits_can_be_lowered() {
+    let mut state = state(Limits::default());
+    let start = Value::KeyedLeaderStart { ballot: BALLOT, key: synod_log::query::TermKey([1; 16]) };
+    state.apply(state.applied().next(), &start.encode()).unwrap();
+    for number in 0..limits::QUEUES {
+        assert_eq!(create(&mut state, &number.to_string(), "job", 65_536), Ok(QueueReply::Created(true)));
+    }
+    assert_eq!(create(&mut state, "more", "job", 1), Err(ApplyError::TooManyQueues));
+    create(&mut state, "1", "job", 1).unwrap();
+    assert_eq!(state.queues().all()["1"].config.max_in_flight, 1);
+}
+
+#[test]
+fn slots_of_version_0_2_still_reserve_rows() {
     let mut state = state(Limits::default());
     let share = (limits::QUEUE_ROWS / limits::QUEUES) as u32;
     for number in 0..limits::QUEUES {
@@ -158,6 +171,7 @@ fn update(state: &mut SystemState, change: impl FnOnce(&mut QueueUpdate)) -> Res
         config: queue.config.clone(),
         is_paused: false,
         may_drop_query: false,
+        seek: None,
     };
     change(&mut update);
     act(state, "jobs", QueueAction::Update(update))

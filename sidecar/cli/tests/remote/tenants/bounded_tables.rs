@@ -16,7 +16,7 @@ enum Table {
     Sessions,
     Consumers,
     Queues,
-    Jobs,
+    RetryingJobs,
     DeadLetters,
     Locks,
     Schedules,
@@ -29,7 +29,7 @@ const SHARED: [(Table, &str); 9] = [
     (Table::Sessions, "SESSION_ROWS"),
     (Table::Consumers, "CONSUMERS"),
     (Table::Queues, "QUEUES"),
-    (Table::Jobs, "QUEUE_ROWS"),
+    (Table::RetryingJobs, "QUEUE_ROWS"),
     (Table::DeadLetters, "QUEUE_ROWS"),
     (Table::Locks, "LOCK_ROWS"),
     (Table::Schedules, "SCHEDULES"),
@@ -38,12 +38,13 @@ const SHARED: [(Table, &str); 9] = [
 ];
 
 /// The other constants, except for sizes in bytes, by the reason why no tenant can exhaust them for another.
-const NOT_SHARED: [&str; 5] = [
+const NOT_SHARED: [&str; 6] = [
     // They bound one request.
     "BATCH_ENTRIES HEADERS REQUEST_HEADERS TAGS REQUEST_TAGS QUERY_ITEMS QUERY_TERMS PAGE_CANDIDATES",
     "SCAN_GROUPS SCAN_MATCHES JOBS_PER_REQUEST JOB_TIMEOUT QUEUE_DELAY QUEUE_LEASE LOCK_TTL CONSUMER_EXPIRY",
+    "CLAIM_QUEUES SCAN_GROUP_MATCHES",
     // They bound one object, which belongs to one grant.
-    "QUEUE_QUERIES LOCK_WAITERS SESSION_WINDOW CHECKPOINTS",
+    "QUEUE_GUARANTEED_ROWS QUEUE_OUTCOMES CLOCK_REWINDS QUEUE_QUERIES LOCK_WAITERS SESSION_WINDOW CHECKPOINTS",
     // Only administrators add rows.
     "GRANTS DISMISSED_SUCCESSORS MEMBERS ALPHA HISTORY FORMER_RULES FLOORS",
     // The log evicts, merges or thins out the rows, and rejects no request.
@@ -89,8 +90,33 @@ fn every_limit_has_an_attack_or_needs_none() {
 
 /// The size of the table of sessions in this test.
 const SESSION_ROWS: usize = 400;
-/// The rows that a queue reserves in an attack on them.
-const QUEUE_QUOTA: u32 = 1_000;
+/// The jobs that fail in one step of an attack on the pool of rows.
+const FAILED_JOBS: u32 = 1_000;
+
+/// Lets the jobs of a new queue fail. A queue without rows does not reject requests, but stalls, which counts as a quota here.
+async fn fail_jobs(tenant: &Tenant, name: String, action: settle_request::Action) -> Result<(), Reason> {
+    let config = Some(QueueConfig { query: of_type(&name), ..Default::default() });
+    tenant
+        .call::<()>("Queues/Create", CreateQueueRequest { name: name.clone(), config, after: None })
+        .await
+        .unwrap();
+    let entries = vec![NewEntry { r#type: name.clone(), ..Default::default() }; FAILED_JOBS as usize];
+    tenant.append(AppendRequest { entries, ..Default::default() }).await.unwrap();
+    let claim = ClaimRequest { name: name.clone(), max: FAILED_JOBS, ..Default::default() };
+    let jobs = tenant.call::<ClaimResponse>("Queues/Claim", claim).await.unwrap().jobs;
+    let receipts = Vec::from_iter(jobs.iter().map(|job| job.receipt.clone()));
+    tenant
+        .call::<()>("Queues/Settle", SettleRequest { name: name.clone(), receipts, action: Some(action) })
+        .await
+        .unwrap();
+    let status = tenant
+        .call::<GetQueueResponse>("Queues/Get", GetQueueRequest { name, consistency: None })
+        .await
+        .unwrap();
+    let is_stalled = !status.queue.unwrap().stalled.is_empty();
+    assert_eq!(is_stalled, jobs.len() < FAILED_JOBS as usize);
+    if is_stalled { Err(Reason::QuotaExceeded) } else { Ok(()) }
+}
 
 impl Table {
     /// The number of requests that would fill it, and the reason with which it rejects one.
@@ -99,8 +125,8 @@ impl Table {
             Table::Sessions => (SESSION_ROWS, Reason::TooManySessions),
             Table::Consumers => (limits::CONSUMERS, Reason::TooManyConsumers),
             Table::Queues => (limits::QUEUES, Reason::TooManyQueues),
-            Table::Jobs | Table::DeadLetters => {
-                (limits::QUEUE_ROWS / QUEUE_QUOTA as usize, Reason::TooManyQueues)
+            Table::RetryingJobs | Table::DeadLetters => {
+                (2 * limits::QUEUE_ROWS / FAILED_JOBS as usize, Reason::QuotaExceeded)
             }
             Table::Locks => (limits::LOCK_ROWS, Reason::TooManyLocks),
             Table::Schedules => (limits::SCHEDULES, Reason::TooManySchedules),
@@ -112,21 +138,21 @@ impl Table {
     /// Sends a request that takes new rows.
     async fn take_rows(self, secured: &SecuredCluster, tenant: &Tenant, number: usize) -> Result<(), Reason> {
         let name = tenant.own(&format!("{self:?}-{number}"));
-        let create_queue = |max_in_flight, max_dead_letters| {
-            let config = Some(QueueConfig {
-                query: of_type("job"),
-                max_in_flight,
-                max_dead_letters,
-                ..Default::default()
-            });
-            tenant.call::<()>("Queues/Create", CreateQueueRequest { name: name.clone(), config, after: None })
-        };
         let outcome = match self {
             Table::Sessions => tenant.open_session().await.map(drop),
             Table::Consumers => tenant.register(&number.to_string()).await,
-            Table::Queues => create_queue(1, 1).await,
-            Table::Jobs => create_queue(QUEUE_QUOTA, 1).await,
-            Table::DeadLetters => create_queue(1, QUEUE_QUOTA).await,
+            Table::Queues => {
+                let config = Some(QueueConfig { query: of_type("job"), ..Default::default() });
+                tenant.call::<()>("Queues/Create", CreateQueueRequest { name, config, after: None }).await
+            }
+            Table::RetryingJobs => {
+                let snooze =
+                    settle_request::Release { delay: Some(synod_proto::duration(limits::QUEUE_DELAY)) };
+                return fail_jobs(tenant, name, settle_request::Action::Release(snooze)).await;
+            }
+            Table::DeadLetters => {
+                return fail_jobs(tenant, name, settle_request::Action::DeadLetter(Default::default())).await;
+            }
             Table::Locks => tenant.acquire(name).await.map(drop),
             Table::Schedules => tenant.put_schedule(name, "@yearly", "tick").await,
             Table::Checkpoints => {

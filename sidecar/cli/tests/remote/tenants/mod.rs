@@ -216,7 +216,7 @@ impl Tenant {
     fn result(&self, jobs: &[Job], bytes: usize) -> AppendRequest {
         let receipts = jobs.iter().map(|job| job.receipt.clone()).collect();
         AppendRequest {
-            ack: Some(Acknowledgement { queue: self.own("jobs"), receipts }),
+            ack: Some(Acknowledgement { queue: self.own("jobs"), receipts, keep_leases: false }),
             ..append_of("result", bytes)
         }
     }

@@ -21,7 +21,9 @@ fn on_socket(secured: &SecuredCluster) -> Tenant {
 async fn select_type(tenant: &Tenant, r#type: &str) -> Outcome<()> {
     let lease = Some(synod_proto::duration(TIMEOUT * 60));
     let config = Some(QueueConfig { query: of_type(r#type), max_attempts: 1, lease, ..Default::default() });
-    tenant.call("Queues/Update", UpdateQueueRequest { name: tenant.own("jobs"), config, paused: None }).await
+    tenant
+        .call("Queues/Update", UpdateQueueRequest { name: tenant.own("jobs"), config, ..Default::default() })
+        .await
 }
 
 async fn requeue_and_claim(tenant: &Tenant) -> Vec<u64> {
@@ -108,4 +110,52 @@ async fn member_with_an_older_access_file_skips_no_job_of_other_clients() {
 
     let shop = shop_with(&secured, &["order", "refund"]).await;
     assert_eq!(claim_indexes(&shop, 9).await, [2, 3]);
+}
+
+#[tokio::test]
+async fn job_policies_reach_no_further_than_the_grant() {
+    let mut grant = limited(&["order", "audit"]);
+    grant["categories"]["append"] = json!(["order"]);
+    let secured = SecuredCluster::start(1, &[grant]).await;
+    let (shop, local) = (Tenant::connect(&secured, "shop"), on_socket(&secured));
+    let report_deaths = |name| {
+        let config = Some(QueueConfig { dead_letter_type: Some("failed".into()), ..Default::default() });
+        shop.call::<()>(
+            "Queues/Update",
+            UpdateQueueRequest { name: shop.own(name), config, ..Default::default() },
+        )
+    };
+    let query = Some(Query { items: vec![QueryItem { types: Vec::new(), tags: vec!["audit:*".into()] }] });
+    let config = Some(QueueConfig { query, ..Default::default() });
+    local
+        .call::<()>("Queues/Create", CreateQueueRequest { name: shop.own("declared"), config, after: None })
+        .await
+        .unwrap();
+    assert_eq!(reason(report_deaths("declared").await), Reason::PermissionDenied);
+
+    let name = || shop.own("jobs");
+    shop.create_queue(None).await.unwrap();
+    report_deaths("jobs").await.unwrap();
+    local.append(tagged(&["order:1", "audit:1", "salary:1"])).await.unwrap();
+    local.append(tagged(&["salary:2"])).await.unwrap();
+    let claim_from = |names: Vec<String>| {
+        let queues = names.into_iter().map(|name| ClaimSource { name, weight: 0 }).collect();
+        shop.call::<ClaimResponse>("Queues/Claim", ClaimRequest { queues, ..Default::default() })
+    };
+    assert_eq!(reason(claim_from(vec![name(), "other/jobs".into()]).await), Reason::PermissionDenied);
+    let list = ListJobsRequest { name: name(), stream: "salary:1".into(), ..Default::default() };
+    assert_eq!(reason(shop.call::<()>("Queues/ListJobs", list).await), Reason::PermissionDenied);
+
+    let receipts = vec![claim_from(vec![name()]).await.unwrap().jobs.remove(0).receipt];
+    let action = Some(settle_request::Action::DeadLetter(Default::default()));
+    shop.call::<()>("Queues/Settle", SettleRequest { name: name(), receipts, action }).await.unwrap();
+    shop.call::<()>("Queues/Discard", DeadLettersRequest { name: name(), indexes: vec![1], all: false })
+        .await
+        .unwrap();
+    let read = ReadRequest { from: 3, ..Default::default() };
+    assert_eq!(local.call::<ReadResponse>("Log/Read", read).await.unwrap().entries[0].tags, ["order:1"]);
+    for (index, outcome) in [(1, JobOutcome::Dead), (2, JobOutcome::Unknown)] {
+        let get = GetJobRequest { name: name(), index, consistency: None };
+        assert_eq!(shop.call::<GetJobResponse>("Queues/GetJob", get).await.unwrap().outcome(), outcome);
+    }
 }
