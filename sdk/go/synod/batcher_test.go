@@ -46,7 +46,7 @@ func TestLoadsShareTheNextBatchAndWhatItDoesNotServeIsReadAlone(t *testing.T) {
 		member := batchingMember{responses: make(chan pageBatch)}
 		client := &Client{timeout: time.Minute, requests: member}
 		client.batcher.client = client
-		client.hasStateReads.Store(true)
+		client.features.Store("state-reads", true)
 		client.ctx, client.cancel = context.WithCancelCause(t.Context())
 		load := func(tag string) chan string {
 			result := make(chan string, 1)

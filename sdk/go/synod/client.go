@@ -84,8 +84,8 @@ type Client struct {
 	requests grpc.ClientConnInterface
 	batcher  batcher
 	appender *appender
-	// hasStateReads: a member has reported the feature "state-reads".
-	hasStateReads atomic.Bool
+	// features has a key for each feature that a member has reported.
+	features sync.Map
 	// seen is the highest index that was acknowledged or read.
 	seen atomic.Uint64
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"math"
-	"slices"
 	"strconv"
 
 	"synod.dev/sdk/go/synodpb"
@@ -37,18 +36,7 @@ func (m matches) checkStart() error {
 
 // requireStateReads fails if the member is too old to report removals. It would ignore the fields that ask for that.
 func (c *Client) requireStateReads(ctx context.Context) error {
-	if c.hasStateReads.Load() {
-		return nil
-	}
-	info, err := retry(ctx, c, c.cluster.ServerInfo, &synodpb.ServerInfoRequest{})
-	if err != nil {
-		return err
-	}
-	if !slices.Contains(info.GetFeatures(), "state-reads") {
-		return local(ErrInvalid, "the member lacks the feature state-reads: upgrade the log, or use the SDK of its version")
-	}
-	c.hasStateReads.Store(true)
-	return nil
+	return c.requireFeature(ctx, "state-reads")
 }
 
 func changedDuringRead() *Error {

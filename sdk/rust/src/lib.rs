@@ -89,6 +89,7 @@ mod consumers;
 mod endpoint;
 mod error;
 mod events;
+mod features;
 mod listing;
 mod locks;
 #[cfg(feature = "machine")]

@@ -4,8 +4,8 @@
 use crate::endpoint::TokenFile;
 use crate::error::{RequestError, closed};
 use futures::future::BoxFuture;
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock, RwLock};
 use std::task::{Context, Poll};
 use synod_proto::v1::{Failure, Reason};
 use tokio_util::sync::CancellationToken;
@@ -24,8 +24,8 @@ const STATUS: &str = "/synod.v1.Cluster/Status";
 /// What all connections of a client share.
 #[derive(Debug, Default)]
 pub(crate) struct Binding {
-    /// Whether a member has reported the feature `state-reads`.
-    pub(crate) has_state_reads: AtomicBool,
+    /// The features that members have reported.
+    pub(crate) features: RwLock<BTreeSet<String>>,
     /// The id that the client was given, or that of its first response.
     pub(crate) log_id: OnceLock<HeaderValue>,
     /// Cancelled when the client is closed.

@@ -3,7 +3,8 @@ import type { Batcher } from "./batcher.js";
 import type { Channel } from "./connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions, type RequestOptions } from "./context.js";
 import { decodeEntry, type Entry } from "./entry.js";
-import { CompactedError, localError, outOfDateError, outOfOrderError, SynodError } from "./errors.js";
+import { CompactedError, outOfDateError, outOfOrderError, SynodError } from "./errors.js";
+import { requireFeature } from "./features.js";
 import { encodeQuery, validateQuery } from "./query.js";
 import * as validate from "./validate.js";
 import { enumName, toNumber } from "./wire/codec.js";
@@ -41,12 +42,7 @@ const LOAD_OPTIONS = { ...CONSISTENCY_OPTIONS, start: validate.positiveInteger }
 
 /** Fails if the member is too old to report removals. It would ignore the fields that ask for that. */
 export async function requireStateReads(channel: Channel, options: RequestOptions): Promise<void> {
-  if (channel.context.hasStateReads) return;
-  const { features } = await channel.request("Cluster/ServerInfo", {}, options);
-  if (!features?.includes("state-reads")) {
-    throw localError("INVALID", "the member lacks the feature state-reads: upgrade the log, or use the SDK of its version");
-  }
-  channel.context.hasStateReads = true;
+  await requireFeature(channel, "state-reads", options);
 }
 
 export function changedDuringRead(): CompactedError {

@@ -14,7 +14,7 @@ from synod._connection import Connection
 from synod._errors import CompactedError, Reason, SynodError
 from synod._query import Query, encode_query
 from synod._stream import Page, Source, Stream
-from synod.v1 import cluster_pb2, log_pb2
+from synod.v1 import log_pb2
 
 EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 #: Maximum number of entries in a page.
@@ -161,14 +161,7 @@ def bounds(connection: Connection, consistency: Consistency, timeout: float | No
 
 def require_state_reads(connection: Connection, timeout: float | None) -> None:
     """Raises if the member is too old to report removals. It would ignore the fields that ask for that."""
-    if connection.has_state_reads:
-        return
-    info = connection.request(connection.cluster.ServerInfo, cluster_pb2.ServerInfoRequest(), timeout)
-    if "state-reads" not in info.features:
-        raise SynodError(
-            Reason.INVALID, "the member lacks the feature state-reads: upgrade the log, or use the SDK of its version"
-        )
-    connection.has_state_reads = True
+    connection.require_feature("state-reads", timeout)
 
 
 def changed_during_read() -> CompactedError:

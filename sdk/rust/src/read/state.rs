@@ -2,13 +2,10 @@
 
 use super::{Consistency, Entry, LoadOptions, Page, Pager, ReadOptions, sequential};
 use crate::error::RequestError;
-use crate::retry::with_retries;
 use crate::transport::Transport;
 use crate::{Client, Query};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
-use synod_proto::v1::cluster_client::ClusterClient;
-use synod_proto::v1::{ReadRequest, Reason, Reset, ServerInfoRequest};
+use synod_proto::v1::{ReadRequest, Reason, Reset};
 
 /// How often a read begins before it gives up on streams that keep changing.
 const MAX_ATTEMPTS: usize = 8;
@@ -31,18 +28,7 @@ pub(crate) enum Pass {
 
 /// Fails if the member is too old to report removals. It would ignore the fields that ask for that, and give wrong results.
 pub(crate) async fn require_support(channel: &Transport, timeout: Duration) -> Result<(), RequestError> {
-    if channel.binding.has_state_reads.load(Ordering::Relaxed) {
-        return Ok(());
-    }
-    let send = |request| async { ClusterClient::new(channel.clone()).server_info(request).await };
-    let info = with_retries(timeout, ServerInfoRequest {}, send).await?;
-    if !info.features.iter().any(|feature| feature == "state-reads") {
-        let message =
-            "the member lacks the feature state-reads: upgrade the log, or use the SDK of its version";
-        return Err(RequestError::local(Reason::Invalid, message));
-    }
-    channel.binding.has_state_reads.store(true, Ordering::Relaxed);
-    Ok(())
+    crate::features::require(channel, timeout, "state-reads").await
 }
 
 pub(super) fn changed_during_read() -> RequestError {
