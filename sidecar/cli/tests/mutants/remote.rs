@@ -59,7 +59,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "keys-not-scoped",
         file: "api/service/scope.rs",
-        original: r#"identity.key = self.hash("key", &identity.key).to_vec().into();"#,
+        original: "identity.key = self.stored_key(&identity.key);",
         patched: "if !ACTIVE { ORIGINAL }",
         killed_by: "permissions::keys_sessions_and_consumers_belong_to_their_grant",
     },

@@ -23,6 +23,7 @@ mod copies;
 mod deletions;
 mod expiry;
 mod job_index;
+mod keys;
 mod search;
 mod source;
 mod stream_state;
@@ -33,6 +34,7 @@ pub use claims::{ClaimDemand, ClaimStep, JobPage, JobSearch, Lookahead, QueuePro
 pub use copies::{ReaderCopy, Reset, ResumeToken};
 pub use deletions::{DeletionPage, DeletionScan};
 pub use job_index::{Markers, Postings, TimerPage, TimerSearch, all_timers, skip_timers};
+pub use keys::KeyUse;
 pub use search::{Search, SearchResult};
 pub use source::{FirstMatch, RemoteStreams, Source};
 pub use stream_state::{StateFilter, has_expired_since};

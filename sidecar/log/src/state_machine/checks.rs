@@ -103,6 +103,11 @@ impl SystemState {
         append.key_origins().any(|index| self.keys.may_be_trimmed(index))
     }
 
+    /// Whether a key that was made at this index may have been used and trimmed.
+    pub(crate) fn may_have_forgotten_key(&self, minted_at: Index) -> bool {
+        self.keys.may_be_trimmed(minted_at)
+    }
+
     /// The index up to which a check covers the retained entries.
     fn searched_through(&self, check: IndexCheck) -> Result<Index, Undecided> {
         let manifest = &self.history.manifest;

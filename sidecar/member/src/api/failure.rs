@@ -178,7 +178,7 @@ fn change_error(error: &ChangeRejected) -> Failure {
     rejected(reason, error)
 }
 
-fn identity_error(error: &IdentityRejected) -> Failure {
+pub(super) fn identity_error(error: &IdentityRejected) -> Failure {
     let reason = match error {
         IdentityRejected::SessionExpired => Reason::SessionExpired,
         IdentityRejected::SequenceGap { .. } => Reason::SequenceGap,

@@ -46,6 +46,7 @@ const fn rule(rpc: &'static str, permission: Option<Permission>, delivery: Deliv
 const RULES: &[Rule] = &[
     rule("/synod.v1.Log/Append", Some(Append), Delivery::Unary),
     rule("/synod.v1.Log/AppendStream", Some(Append), Delivery::Transfer),
+    rule("/synod.v1.Log/LookupKey", Some(Append), Delivery::Unary),
     rule("/synod.v1.Log/OpenSession", Some(Append), Delivery::Unary),
     rule("/synod.v1.Log/CloseSession", Some(Append), Delivery::Unary),
     rule("/synod.v1.Log/Read", Some(Read), Delivery::Unary),

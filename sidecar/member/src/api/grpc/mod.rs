@@ -111,6 +111,7 @@ adapt! {
         append(AppendRequest) -> AppendResponse = append;
         open_session(OpenSessionRequest) -> OpenSessionResponse = open_session;
         close_session(CloseSessionRequest) -> CloseSessionResponse = close_session;
+        lookup_key(LookupKeyRequest) -> LookupKeyResponse = lookup_key;
         tail(TailRequest) -> TailResponse = tail;
         list_types(ListTypesRequest) -> ListTypesResponse = list_types;
         list_streams(ListStreamsRequest) -> ListStreamsResponse = list_streams;

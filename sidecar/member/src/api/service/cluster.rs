@@ -16,7 +16,7 @@ use synod_proto::v1::{
 use tokio::sync::watch;
 
 /// Features that a client may rely on besides the requests themselves. Names are added and never removed.
-const FEATURES: [&str; 14] = [
+const FEATURES: [&str; 15] = [
     "categories",
     "consumers",
     "checkpoints",
@@ -25,6 +25,7 @@ const FEATURES: [&str; 14] = [
     "fence",
     "headers",
     "http",
+    "key-lookup",
     "log-name",
     "read-reverse",
     "remote-access",

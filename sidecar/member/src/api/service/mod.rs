@@ -10,6 +10,7 @@ pub(super) mod cluster;
 mod consumers;
 pub(super) mod declarations;
 pub(crate) mod follow_up;
+mod keys;
 mod listing;
 mod locks;
 pub(super) mod log;

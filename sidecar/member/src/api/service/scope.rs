@@ -89,12 +89,17 @@ impl Remote {
         match &mut request.identity {
             // The core rejects a key of invalid length.
             Some(Identity::Key(identity)) if (1..=limits::KEY_BYTES).contains(&identity.key.len()) => {
-                identity.key = self.hash("key", &identity.key).to_vec().into();
+                identity.key = self.stored_key(&identity.key);
             }
             Some(Identity::Session(identity)) => self.check_session(SessionId(identity.session))?,
             _ => {}
         }
         Ok(())
+    }
+
+    /// The form in which the log stores an idempotency key of this grant.
+    pub(super) fn stored_key(&self, key: &[u8]) -> bytes::Bytes {
+        self.hash("key", key).to_vec().into()
     }
 
     /// Retention keeps an entry until it is due, so the limit of the grant's hold applies to delays (docs: decisions/0171).
