@@ -350,6 +350,8 @@ pub(crate) fn entry_to_json(entry: Entry) -> Value {
         formatted["headers"] = json!(entry.headers);
     }
     formatted["due_ms"] = json!(entry.due_time.map(epoch_millis));
+    formatted["order_tag"] = json!(entry.tag_of("order"));
+    formatted["order_id"] = json!(entry.id_of("order"));
     formatted["grant"] = json!(entry.grant);
     formatted["tombstone"] = json!(entry.tombstone.map(synod_client::Tombstone::as_str));
     formatted["redacted"] = json!(entry.redacted);

@@ -2,6 +2,7 @@
 
 use crate::arguments::{self, Arguments, Payload, StartArgument};
 use crate::coordination::{Coordination, schedule_call};
+use crate::decisions::decide;
 use crate::machine::TestMachine;
 use crate::problem::Problem;
 use crate::queues::Queues;
@@ -87,6 +88,9 @@ impl Adapter {
         let result = async {
             match call.split_once('_').map_or(call, |(group, _)| group) {
                 "append" => self.append(&arguments).await,
+                "decide" => {
+                    decide(&self.client(&arguments)?, &arguments, self.append_options(&arguments)?).await
+                }
                 "client" | "on" => self.connection(call, &arguments).await,
                 "read" | "subscribe" => self.read(call, &arguments).await,
                 "delete" | "streams" | "types" => self.streams(call, &arguments).await,
@@ -130,7 +134,7 @@ impl Adapter {
         Ok(json!({}))
     }
 
-    async fn append(&self, arguments: &Arguments) -> Result<Value, Problem> {
+    fn append_options(&self, arguments: &Arguments) -> Result<AppendOptions, Problem> {
         let Arguments { fence, minted_at, .. } = *arguments;
         let deduplication = match (&arguments.key, minted_at) {
             (Some(key), _) => Deduplication::Key(
@@ -144,7 +148,11 @@ impl Adapter {
         let cancel =
             arguments.cancel.clone().map(|jobs| Cancellation { queue: jobs.queue, indexes: jobs.indexes });
         let lock = arguments.lock.map(|token| self.coordination.lock_token(token)).transpose()?;
-        let options = AppendOptions { fence, deduplication, timeout: None, condition, ack, cancel, lock };
+        Ok(AppendOptions { fence, deduplication, timeout: None, condition, ack, cancel, lock })
+    }
+
+    async fn append(&self, arguments: &Arguments) -> Result<Value, Problem> {
+        let options = self.append_options(arguments)?;
         let (entries, due) = (arguments.entries.iter().map(Payload::entry), arguments.due()?);
         let entries = entries.map(|entry| NewEntry { due: entry.due.or(due), ..entry }).collect();
         let client = self.client(arguments)?;

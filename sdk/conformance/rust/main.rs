@@ -3,6 +3,7 @@
 mod arguments;
 mod calls;
 mod coordination;
+mod decisions;
 #[allow(dead_code, reason = "the example has a command line, too")]
 #[path = "../../rust/examples/kv.rs"]
 mod kv;

@@ -3,7 +3,7 @@
 use crate::arguments::{AllOr, Arguments, entry_to_json, epoch_millis, millis};
 use crate::calls::unknown_call;
 use crate::problem::Problem;
-use futures::TryStreamExt;
+use futures::{FutureExt, TryStreamExt};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -158,6 +158,16 @@ async fn follow_headers(client: &Client, job: &Job) -> Result<(), JobError> {
     }
     if let Some(why) = headers.get("permanent") {
         return Err(JobError::permanent(why));
+    }
+    if let Some(tag) = headers.get("unawaited") {
+        let (stream, options) = (client.stream(tag), AppendOptions::default().with_ack(job));
+        let mut append =
+            Box::pin(async move { stream.append_with(vec![NewEntry::new("")], 0, options).await });
+        // The first poll starts the append.
+        match (&mut append).now_or_never() {
+            Some(result) => return Ok(result.map(drop)?),
+            None => drop(tokio::spawn(append)),
+        }
     }
     if let Some(tag) = headers.get("result") {
         let result = NewEntry::new(job.entry.payload.clone()).tag(tag);

@@ -1,13 +1,14 @@
 //! Aggregates: load a stream, decide, and append unless it has changed (docs: decisions/0176).
 
 use crate::read::state::{self, Loaded, Pass};
-use crate::retry::{Backoff, deadline_after};
+use crate::retry::{Backoff, deadline_after, with_retries};
 use crate::{
-    AppendError, AppendOptions, Appended, Entry, EventStream, LoadOptions, NewEntry, Reason, RequestError,
+    AppendError, AppendOptions, Appended, Change, Deduplication, Entry, EventStream, LoadOptions, Reason,
+    RequestError, features, read,
 };
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
-use synod_proto::v1::Reset;
+use synod_proto::v1::{LookupKeyRequest, Reset};
 use tokio::time::Instant;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(2);
@@ -54,7 +55,7 @@ enum OnExpiry {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Decision<S> {
-    /// The state on which the decision was made, without the new entries.
+    /// The state on which the decision was made, without the new entries. For a duplicate, it may be any later state.
     pub snapshot: Snapshot<S>,
     /// `None` if the decision had no entries.
     pub appended: Option<Appended>,
@@ -66,7 +67,7 @@ pub enum DecideError<E> {
     /// The application's function returned this error. Nothing was appended.
     #[error("{0}")]
     Rejected(E),
-    /// The stream could not be loaded. Nothing was appended.
+    /// The stream could not be loaded, or the key could not be looked up. This call appended nothing.
     #[error(transparent)]
     Load(RequestError),
     /// The append failed; with [`AppendError::ConditionFailed`] if other writers came first until the timeout.
@@ -113,27 +114,30 @@ impl EventStream {
         Ok(Snapshot { log_id, ..Snapshot::default() }.advance(&loaded))
     }
 
-    /// Appends the entries that `decide` returns for the stream's current state. If another writer comes first, it decides
+    /// Appends the entries or the [`Change`] that `decide` returns for the stream's current state. If another writer comes first, it decides
     /// again, until the client's timeout; so `decide` must have no side effects.
     ///
     /// # Errors
     /// See [`DecideError`].
-    pub async fn decide<S: Aggregate, E>(
+    pub async fn decide<S: Aggregate, C: Into<Change>, E>(
         &self,
-        decide: impl FnMut(&S) -> Result<Vec<NewEntry>, E>,
+        decide: impl FnMut(&S) -> Result<C, E>,
     ) -> Result<Decision<S>, DecideError<E>> {
         self.decide_with(None, AppendOptions::default(), decide).await
     }
 
     /// Like [`EventStream::decide`], with a snapshot as in [`EventStream::fold`], and options other than a condition.
     ///
+    /// A [`Deduplication::Key`] names the command. If an append has used it, `decide` is not called, and the result has that
+    /// append's indexes as a duplicate.
+    ///
     /// # Errors
     /// See [`DecideError`].
-    pub async fn decide_with<S: Aggregate, E>(
+    pub async fn decide_with<S: Aggregate, C: Into<Change>, E>(
         &self,
         mut snapshot: Option<Snapshot<S>>,
         options: AppendOptions,
-        mut decide: impl FnMut(&S) -> Result<Vec<NewEntry>, E>,
+        mut decide: impl FnMut(&S) -> Result<C, E>,
     ) -> Result<Decision<S>, DecideError<E>> {
         if options.condition.is_some() {
             return Err(DecideError::Append(AppendError::invalid_argument(
@@ -145,15 +149,26 @@ impl EventStream {
         let on_expiry = if snapshot.is_some() { OnExpiry::Fail } else { OnExpiry::Reload };
         loop {
             let current = self.fold_from(snapshot, on_expiry).await.map_err(DecideError::Load)?;
-            let entries = decide(&current.state).map_err(DecideError::Rejected)?;
+            let first_result =
+                self.first_result(&options, current.through).await.map_err(DecideError::Load)?;
+            if first_result.is_some() {
+                return Ok(Decision { snapshot: current, appended: first_result });
+            }
+            let change: Change = decide(&current.state).map_err(DecideError::Rejected)?.into();
+            let mut options = options.clone();
+            let entries = change.merge_into(&mut options).map_err(DecideError::Append)?;
             if entries.is_empty() {
                 return Ok(Decision { snapshot: current, appended: None });
             }
-            match self.append_with(entries, current.version, options.clone()).await {
+            match self.append_with(entries, current.version, options).await {
                 Ok(appended) => return Ok(Decision { snapshot: current, appended: Some(appended) }),
+                // With `KeyReused`, a concurrent attempt of this command came first. The next lookup finds it.
                 Err(
                     AppendError::ConditionFailed { .. }
-                    | AppendError::NotAppended(RequestError { reason: Reason::Compacted, .. }),
+                    | AppendError::NotAppended(RequestError {
+                        reason: Reason::Compacted | Reason::KeyReused,
+                        ..
+                    }),
                 ) if Instant::now() < deadline => {}
                 Err(error) => return Err(DecideError::Append(error)),
             }
@@ -162,5 +177,26 @@ impl EventStream {
             let percent = 100 + (RandomState::new().hash_one(0_u8) % 50) as u32;
             tokio::time::sleep(backoff.next_delay() * percent / 100).await;
         }
+    }
+
+    /// Returns the append that has used the command's key. The lookup includes the index `through` of the load, so the command
+    /// is never decided on a state that has its own entries.
+    async fn first_result(
+        &self,
+        options: &AppendOptions,
+        through: u64,
+    ) -> Result<Option<Appended>, RequestError> {
+        let Deduplication::Key(key) = &options.deduplication else { return Ok(None) };
+        let (channel, timeout) =
+            (&self.client.channels.requests, options.timeout.unwrap_or(self.client.timeout));
+        features::require(channel, timeout, "key-lookup").await?;
+        let consistency = Some(read::sequential(through));
+        let request = LookupKeyRequest { key: Some(key.to_wire()), stream: self.tag.clone(), consistency };
+        let send = |request| async { read::log(channel.clone()).lookup_key(request).await };
+        let appended = with_retries(timeout, request, send).await?.appended.map(Appended::from);
+        if let Some(appended) = appended {
+            self.client.not_before(appended.last_index);
+        }
+        Ok(appended)
     }
 }

@@ -82,6 +82,7 @@
 
 mod aggregate;
 mod append;
+mod change;
 #[cfg(feature = "checkpoints")]
 mod checkpoints;
 mod connect;
@@ -114,6 +115,7 @@ pub mod wire;
 
 pub use aggregate::{Aggregate, DecideError, Decision, Snapshot};
 pub use append::{AppendOptions, Appended, Deduplication, Due, IdempotencyKey, LockToken, NewEntry};
+pub use change::Change;
 #[cfg(feature = "checkpoints")]
 pub use checkpoints::{Checkpoint, Checkpoints, Fetched, ListedCheckpoint, Progress};
 pub use connect::{SOCKET_VARIABLE, socket_path};

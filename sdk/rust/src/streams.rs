@@ -20,7 +20,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct EventStream {
     pub(crate) client: Client,
-    tag: String,
+    pub(crate) tag: String,
 }
 
 impl Client {

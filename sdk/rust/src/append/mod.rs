@@ -75,6 +75,10 @@ impl IdempotencyKey {
         self.minted_at = Some(index);
         self
     }
+
+    pub(crate) fn to_wire(&self) -> v1::IdempotencyKey {
+        v1::IdempotencyKey { key: self.key.clone(), minted_at: self.minted_at }
+    }
 }
 
 /// How the log recognises a duplicate append.

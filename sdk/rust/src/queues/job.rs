@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use synod_proto::v1;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 /// Maximum number of jobs that one request claims or acknowledges.
@@ -39,6 +40,7 @@ pub(super) struct AttemptState {
     pub(super) lease_lost: CancellationToken,
     /// Number of appends in flight that acknowledge the job.
     pending_acks: AtomicUsize,
+    ack_ended: Notify,
     is_acknowledged: AtomicBool,
     /// Whether an outage has failed such an append. The handler's own error may hide that, as `anyhow` does.
     pub(super) had_outage: AtomicBool,
@@ -47,6 +49,16 @@ pub(super) struct AttemptState {
 impl AttemptState {
     pub(super) fn is_acknowledged(&self) -> bool {
         self.is_acknowledged.load(Ordering::SeqCst)
+    }
+
+    /// Waits for the appends in flight that acknowledge the job. Returns whether there were any, and none has succeeded.
+    pub(super) async fn pending_acks_fail(&self) -> bool {
+        let mut has_waited = false;
+        while self.pending_acks.load(Ordering::SeqCst) > 0 {
+            has_waited = true;
+            self.ack_ended.notified().await;
+        }
+        has_waited && !self.is_acknowledged()
     }
 
     /// Whether an append of this process may have used up the receipt.
@@ -111,6 +123,7 @@ impl Drop for PendingAck {
     fn drop(&mut self) {
         for job in &self.0 {
             job.state.pending_acks.fetch_sub(1, Ordering::SeqCst);
+            job.state.ack_ended.notify_one();
         }
     }
 }

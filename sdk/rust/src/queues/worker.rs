@@ -288,9 +288,15 @@ async fn handle(job: &Job, handler: impl Future<Output = Result<(), JobError>> +
     // In another task, a handler that panics or blocks does not stop the extensions. The set cancels it when dropped.
     let mut task = JoinSet::new();
     task.spawn(handler);
-    let failure = match task.join_next().await {
+    let result = task.join_next().await;
+    // The handler may have left its result to another task. The job must not be acknowledged without that result.
+    let has_lost_result = job.state.pending_acks_fail().await;
+    let failure = match result {
         Some(Ok(Err(failure))) => failure,
         Some(Err(panic)) => JobError::from_panic(panic),
+        _ if has_lost_result => {
+            "the append that acknowledges the job failed after the handler had returned".into()
+        }
         _ => return Action::Ack(Ack {}),
     };
     let error = shorten(&failure.message);

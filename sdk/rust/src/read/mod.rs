@@ -161,6 +161,17 @@ impl Entry {
     pub fn text(&self) -> Result<&str, std::str::Utf8Error> {
         std::str::from_utf8(&self.payload)
     }
+
+    /// Returns its tag of a category: `order:17` for `order`. Of several, it is the first in sorted order.
+    pub fn tag_of(&self, category: &str) -> Option<&str> {
+        let is_of_category = |tag: &&str| tag.split_once(':').is_some_and(|(name, _)| name == category);
+        self.tags.iter().map(String::as_str).find(is_of_category)
+    }
+
+    /// Like [`Entry::tag_of`], without the category: `17` for `order`.
+    pub fn id_of(&self, category: &str) -> Option<&str> {
+        self.tag_of(category)?.split_once(':').map(|(_, id)| id)
+    }
 }
 
 impl From<v1::Entry> for Entry {
