@@ -143,12 +143,13 @@ impl Adapter {
             (None, Some(_)) => return Err(Problem::usage("only a key has a minted_at")),
             (None, None) => Deduplication::Session,
         };
+        let lease = arguments.lease.as_deref().map(|receipts| self.queues.jobs(receipts)).transpose()?;
         let ack = arguments.ack.as_deref().map(|receipts| self.queues.jobs(receipts)).transpose()?;
         let condition = arguments.condition()?;
         let cancel =
             arguments.cancel.clone().map(|jobs| Cancellation { queue: jobs.queue, indexes: jobs.indexes });
         let lock = arguments.lock.map(|token| self.coordination.lock_token(token)).transpose()?;
-        Ok(AppendOptions { fence, deduplication, timeout: None, condition, ack, cancel, lock })
+        Ok(AppendOptions { fence, deduplication, timeout: None, condition, ack, lease, cancel, lock })
     }
 
     async fn append(&self, arguments: &Arguments) -> Result<Value, Problem> {

@@ -133,6 +133,7 @@ pub(crate) async fn schedule_call(
         "schedule_put" => {
             let entry = arguments.entries.first().ok_or_else(|| Problem::usage("an entry is required"))?;
             let mut config = ScheduleConfig::new(&arguments.cron, entry.entry());
+            config.skip_if_unfinished_in.clone_from(&arguments.skip_if_unfinished_in);
             config.time_zone.clone_from(&arguments.time_zone);
             if let Some((_, missed)) = MISSED_TICKS.into_iter().find(|(word, _)| *word == arguments.missed) {
                 config.missed = missed;
@@ -181,6 +182,7 @@ fn schedule_to_json(Schedule { name, config, next_time, last_index, .. }: &Sched
         "name": name,
         "cron": config.cron,
         "time_zone": config.time_zone,
+        "skip_if_unfinished_in": config.skip_if_unfinished_in.as_deref().unwrap_or_default(),
         "missed": MISSED_TICKS.iter().find(|(_, missed)| *missed == config.missed).map(|(word, _)| word),
         "text": text(&config.entry.payload),
         "next_ms": next_time.map(epoch_millis),

@@ -11,8 +11,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_client::{
-    AppendOptions, Client, DeadLetter, Job, JobError, JobInfo, JobState, NewEntry, OnDeadLetter, Queue,
-    QueueOptions, QueueStatus, RequestError, Selection, WorkOptions,
+    AppendOptions, Client, DeadLetter, Job, JobError, JobInfo, JobOutcome, JobState, NewEntry, OnDeadLetter,
+    Queue, QueueOptions, QueueSet, QueueStatus, RequestError, Selection, WorkOptions,
 };
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -63,8 +63,9 @@ impl Queues {
                 json!({"created": queue.create_with(arguments.required_query()?, options(arguments)).await?}),
             ),
             "queue_claim" => {
-                let jobs =
-                    queue.claim(arguments.max.unwrap_or(1), Duration::from_millis(arguments.wait_ms)).await?;
+                let jobs = queue_set(client, arguments)
+                    .claim(arguments.max.unwrap_or(1), Duration::from_millis(arguments.wait_ms))
+                    .await?;
                 self.jobs.lock().extend(jobs.iter().map(|job| (job.receipt.clone(), job.clone())));
                 Ok(json!({"jobs": Vec::from_iter(jobs.into_iter().map(job_to_json))}))
             }
@@ -120,8 +121,7 @@ impl Queues {
     /// Starts a worker, which stops when its `stop` is dropped.
     fn start(&self, client: &Client, arguments: &Arguments) -> Worker {
         *self.counters.lock() = Counters::default();
-        let (queue, client, counters) =
-            (client.queue(&arguments.name), client.clone(), self.counters.clone());
+        let (queue, client, counters) = (queue_set(client, arguments), client.clone(), self.counters.clone());
         let options = WorkOptions { concurrency: arguments.concurrency.unwrap_or(1) };
         let (stop, stopped) = oneshot::channel::<()>();
         let handler = move |job| handle(client.clone(), counters.clone(), job);
@@ -129,6 +129,14 @@ impl Queues {
             queue.work_with(options, async { stopped.await.unwrap_or_default() }, handler).await
         });
         Worker { stop, task }
+    }
+}
+
+fn queue_set(client: &Client, arguments: &Arguments) -> QueueSet {
+    match (&arguments.queues, &arguments.weights) {
+        (Some(names), _) => client.queue_set(names),
+        (None, Some(weights)) => client.weighted_queue_set(weights.clone()),
+        (None, None) => client.queue_set([&arguments.name]),
     }
 }
 
@@ -155,6 +163,14 @@ async fn follow_headers(client: &Client, job: &Job) -> Result<(), JobError> {
     tokio::time::sleep(Duration::from_millis(number("sleep-ms")?.into())).await;
     if job.attempt < number("fail-until")? {
         return Err(format!("attempt {} failed", job.attempt).into());
+    }
+    if headers.contains_key("snooze-ms") {
+        return Err(JobError::snooze(Duration::from_millis(number("snooze-ms")?.into())));
+    }
+    if let Some(tag) = headers.get("progress") {
+        client
+            .append_entries(vec![NewEntry::new("").tag(tag)], AppendOptions::default().with_lease(job))
+            .await?;
     }
     if let Some(why) = headers.get("permanent") {
         return Err(JobError::permanent(why));
@@ -186,6 +202,8 @@ fn options(arguments: &Arguments) -> QueueOptions {
         max_in_flight: arguments.max_in_flight,
         max_dead_letters: arguments.max_dead_letters,
         after: arguments.after,
+        max_per_group: arguments.max_per_group,
+        dead_letter_type: arguments.dead_letter_type.clone(),
         timeout: arguments.job_timeout_ms.map(Duration::from_millis),
         max_leased: arguments.max_leased,
         rate: arguments.rate,
@@ -208,9 +226,15 @@ async fn operate(call: &str, queue: &Queue, arguments: &Arguments) -> Result<Val
         "queue_cancel" => json!({"count": queue.cancel(indexes()?).await?}),
         "queue_retry_now" => json!({"count": queue.retry_now(indexes()?).await?}),
         "queue_job" => json!({"job": queue.job(arguments.index.unwrap_or(0)).await?.map(job_info_to_json)}),
+        "queue_skip_expired" => queue.skip_expired().await.map(|()| json!({}))?,
+        "queue_outcome" => {
+            json!({"outcome": queue.outcome(arguments.index.unwrap_or(0)).await?.map(JobOutcome::as_str)})
+        }
         "queue_jobs" => {
             let state = JobState::ALL.into_iter().find(|state| state.as_str() == arguments.job_state);
-            let jobs: Vec<JobInfo> = queue.jobs(state).try_collect().await?;
+            let jobs =
+                arguments.tag().map_or_else(|| queue.jobs(state), |tag| queue.jobs_in_stream(tag, state));
+            let jobs: Vec<JobInfo> = jobs.try_collect().await?;
             let jobs = jobs.into_iter().filter(|job| Some(job.entry.index) > arguments.after);
             json!({"jobs": Vec::from_iter(jobs.take(arguments.limit()).map(job_info_to_json))})
         }
@@ -223,6 +247,7 @@ async fn settle(queue: &Queue, arguments: &Arguments) -> Result<Value, Problem> 
     let lost = match arguments.action.as_str() {
         "ack" => queue.ack(receipts).await?,
         "release" => queue.release(receipts).await?,
+        "snooze" => queue.snooze(receipts, Duration::from_millis(delay_ms.unwrap_or(0))).await?,
         "retry" => queue.retry(receipts, delay_ms.map(Duration::from_millis), error).await?,
         "extend" => queue.extend(receipts, lease_ms.map(Duration::from_millis)).await?,
         "dead_letter" => queue.dead_letter(receipts, error).await?,
@@ -234,6 +259,7 @@ async fn settle(queue: &Queue, arguments: &Arguments) -> Result<Value, Problem> 
 fn job_to_json(job: Job) -> Value {
     json!({
         "entry": entry_to_json(job.entry),
+        "queue": job.queue,
         "attempt": job.attempt,
         "receipt": job.receipt,
         "lease_ms": millis(job.lease),
@@ -262,7 +288,14 @@ fn queue_to_json(queue: QueueStatus) -> Value {
         "name": queue.name,
         "backlog": queue.backlog,
         "leased": queue.leased,
-        "delayed": queue.delayed,
+        "retrying": queue.retrying,
+        "estimated": queue.estimated,
+        "outcomes_from": queue.outcomes_from,
+        "rows": queue.rows,
+        "row_limit": queue.row_limit,
+        "max_in_flight": queue.max_in_flight,
+        "max_per_group": queue.max_per_group,
+        "dead_letter_type": queue.dead_letter_type.unwrap_or_default(),
         "dead_letters": queue.dead_letters,
         "acknowledged": queue.acknowledged,
         "oldest_index": queue.oldest_index.unwrap_or_default(),

@@ -15,6 +15,8 @@ pub struct Change {
     pub entries: Vec<NewEntry>,
     /// See [`AppendOptions::ack`].
     pub ack: Option<Vec<Job>>,
+    /// See [`AppendOptions::lease`].
+    pub lease: Option<Vec<Job>>,
     /// See [`AppendOptions::cancel`].
     pub cancel: Option<Cancellation>,
     /// See [`AppendOptions::lock`].
@@ -51,8 +53,9 @@ impl Change {
 
     /// Adds its options to those of the call, and returns its entries. It fails rather than drop an option.
     pub(crate) fn merge_into(self, options: &mut AppendOptions) -> Result<Vec<NewEntry>, AppendError> {
-        let Change { entries, ack, cancel, lock, fence } = self;
+        let Change { entries, ack, lease, cancel, lock, fence } = self;
         merge("ack", ack, &mut options.ack, &entries)?;
+        merge("lease", lease, &mut options.lease, &entries)?;
         merge("cancel", cancel, &mut options.cancel, &entries)?;
         merge("lock", lock, &mut options.lock, &entries)?;
         merge("fence", fence, &mut options.fence, &entries)?;

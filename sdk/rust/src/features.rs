@@ -25,7 +25,11 @@ pub(crate) async fn require(
     if is_known() {
         return Ok(());
     }
+    Err(missing(feature))
+}
+
+pub(crate) fn missing(feature: &str) -> RequestError {
     let message =
         format!("the member lacks the feature {feature}: upgrade the log, or use the SDK of its version");
-    Err(RequestError::local(Reason::Invalid, message))
+    RequestError::local(Reason::Invalid, message)
 }

@@ -130,8 +130,8 @@ pub use locks::{Lock, LockGuard, LockHolder, LockOptions};
 pub use projection::{Position, ProjectOptions};
 pub use query::{Condition, Query, QueryItem};
 pub use queues::{
-    Cancellation, DeadLetter, Job, JobError, JobInfo, JobState, OnDeadLetter, Queue, QueueOptions,
-    QueueStatus, Selection, WorkOptions,
+    Cancellation, DeadLetter, Job, JobError, JobInfo, JobOutcome, JobState, OnDeadLetter, Queue,
+    QueueOptions, QueueSet, QueueStatus, Selection, WorkOptions,
 };
 pub use read::{
     Consistency, Entries, Entry, LoadOptions, ReadOptions, Start, SubscribeOptions, Subscription, Until,

@@ -33,6 +33,8 @@ pub struct ScheduleConfig {
     pub entry: NewEntry,
     /// The policy for missed ticks.
     pub missed: MissedTicks,
+    /// The name of an existing queue. A tick is skipped while the previous tick's entry is an unfinished job there.
+    pub skip_if_unfinished_in: Option<String>,
 }
 
 impl ScheduleConfig {
@@ -69,7 +71,14 @@ impl Schedule {
         let v1::NewEntry { payload, headers, r#type, tags, .. } = config.entry.unwrap_or_default();
         let event_type = Some(r#type).filter(|name| !name.is_empty());
         let entry = NewEntry { payload, headers, event_type, tags, ..NewEntry::default() };
-        let config = ScheduleConfig { cron: config.cron, time_zone: config.time_zone, entry, missed };
+        let skip_if_unfinished_in = Some(config.skip_if_unfinished_in).filter(|queue| !queue.is_empty());
+        let config = ScheduleConfig {
+            cron: config.cron,
+            time_zone: config.time_zone,
+            entry,
+            missed,
+            skip_if_unfinished_in,
+        };
         let [next_time, last_time] = [next_time, last_time].map(|time| time.and_then(system_time));
         Schedule { name, config, next_time, last_time, last_index }
     }
@@ -90,13 +99,23 @@ impl Client {
         name: impl Into<String>,
         config: ScheduleConfig,
     ) -> Result<bool, RequestError> {
-        let ScheduleConfig { cron, time_zone, entry, missed } = config;
+        let ScheduleConfig { cron, time_zone, entry, missed, skip_if_unfinished_in } = config;
+        let skip_if_unfinished_in = skip_if_unfinished_in.unwrap_or_default();
+        if !skip_if_unfinished_in.is_empty() {
+            self.require_job_policies().await?;
+        }
         let missed = i32::from(match missed {
             MissedTicks::Skip => v1::MissedTicks::Skip,
             MissedTicks::Once => v1::MissedTicks::Once,
             MissedTicks::All => v1::MissedTicks::All,
         });
-        let config = Some(v1::ScheduleConfig { cron, time_zone, entry: Some(entry.into_wire()), missed });
+        let config = Some(v1::ScheduleConfig {
+            cron,
+            time_zone,
+            entry: Some(entry.into_wire()),
+            missed,
+            skip_if_unfinished_in,
+        });
         let send = |request| async { service(self).put(request).await };
         Ok(with_retries(self.timeout, PutScheduleRequest { name: name.into(), config }, send).await?.created)
     }

@@ -118,6 +118,8 @@ pub struct AppendOptions {
     /// Acknowledge these jobs together with the append: both happen, or neither. They are 1 to 1,000 jobs of one queue. The
     /// append fails with `Reason::LeaseLost` unless every receipt is valid.
     pub ack: Option<Vec<queues::Job>>,
+    /// Like `ack`, but the jobs stay leased: for the progress of a running job. It excludes `ack`.
+    pub lease: Option<Vec<queues::Job>>,
     /// Cancel these jobs together with the append: both happen, or neither. Jobs that have finished are ignored.
     pub cancel: Option<queues::Cancellation>,
 }
@@ -148,6 +150,13 @@ impl AppendOptions {
     #[must_use]
     pub fn with_ack(mut self, job: &queues::Job) -> AppendOptions {
         self.ack.get_or_insert_default().push(job.clone());
+        self
+    }
+
+    /// Adds a job whose lease the append requires; see [`AppendOptions::lease`].
+    #[must_use]
+    pub fn with_lease(mut self, job: &queues::Job) -> AppendOptions {
+        self.lease.get_or_insert_default().push(job.clone());
         self
     }
 
@@ -288,7 +297,7 @@ impl Appender {
         options: AppendOptions,
         default_timeout: Duration,
     ) -> Result<Appended, AppendError> {
-        let AppendOptions { fence, lock, timeout, deduplication, condition, ack, cancel } = options;
+        let AppendOptions { fence, lock, timeout, deduplication, condition, ack, lease, cancel } = options;
         let deadline = deadline_after(timeout.unwrap_or(default_timeout));
         let ack = ack.map(PendingAck::new);
         let rejected = |error| final_error(error, false);
@@ -297,6 +306,11 @@ impl Appender {
         content.ack = ack.as_ref().map(PendingAck::to_wire).transpose().map_err(rejected)?;
         content.cancel = cancel.map(queues::Cancellation::into_wire).transpose().map_err(rejected)?;
         content.fence = fence;
+        if let Some(jobs) = lease
+            && content.ack.replace(queues::required_leases(&jobs).map_err(rejected)?).is_some()
+        {
+            return Err(AppendError::invalid_argument("`ack` and `lease` exclude each other"));
+        }
         content.lock = lock.map(|LockToken { name, token }| v1::LockToken { name, token });
         if self.is_closing.load(Ordering::Relaxed) {
             return Err(final_error(RequestError::closed(), false));

@@ -31,6 +31,8 @@ pub struct Job {
     pub lease: Duration,
     /// The longest run of this attempt: no extension lasts beyond it.
     pub timeout: Duration,
+    /// Whether its member has the feature `job-policies`. An append cannot ask for that without losing its place in the order.
+    pub(super) has_policies: bool,
     pub(super) state: Arc<AttemptState>,
 }
 
@@ -82,6 +84,26 @@ impl AsRef<str> for Job {
     }
 }
 
+fn acknowledgement(option: &str, jobs: &[Job]) -> Result<v1::Acknowledgement, RequestError> {
+    match jobs.first().map(|job| &job.queue) {
+        Some(queue) if jobs.len() <= MAX_JOBS && jobs.iter().all(|job| job.queue == *queue) => {
+            let receipts = jobs.iter().map(|job| job.receipt.clone()).collect();
+            Ok(v1::Acknowledgement { queue: queue.clone(), receipts, keep_leases: false })
+        }
+        _ => Err(RequestError::invalid_argument(&format!(
+            "an append's `{option}` has 1 to 1,000 jobs of one queue"
+        ))),
+    }
+}
+
+/// The part of an append that requires the leases of jobs. An older member would finish the jobs instead.
+pub(crate) fn required_leases(jobs: &[Job]) -> Result<v1::Acknowledgement, RequestError> {
+    if !jobs.iter().all(|job| job.has_policies) {
+        return Err(crate::features::missing(super::JOB_POLICIES));
+    }
+    Ok(v1::Acknowledgement { keep_leases: true, ..acknowledgement("lease", jobs)? })
+}
+
 /// The jobs that an append in flight acknowledges.
 #[derive(Debug)]
 pub(crate) struct PendingAck(Vec<Job>);
@@ -95,13 +117,7 @@ impl PendingAck {
     }
 
     pub(crate) fn to_wire(&self) -> Result<v1::Acknowledgement, RequestError> {
-        match self.0.first().map(|job| &job.queue) {
-            Some(queue) if self.0.len() <= MAX_JOBS && self.0.iter().all(|job| job.queue == *queue) => {
-                let receipts = self.0.iter().map(|job| job.receipt.clone()).collect();
-                Ok(v1::Acknowledgement { queue: queue.clone(), receipts })
-            }
-            _ => Err(RequestError::invalid_argument("an append acknowledges 1 to 1,000 jobs of one queue")),
-        }
+        acknowledgement("ack", &self.0)
     }
 
     /// Records that the append has failed.

@@ -2,35 +2,35 @@
 
 mod job;
 mod operations;
+mod set;
 mod status;
 mod worker;
 
 pub use job::Job;
-pub(crate) use job::PendingAck;
-pub use operations::{Cancellation, JobInfo, JobState};
+pub(crate) use job::{PendingAck, required_leases};
+pub use operations::{Cancellation, JobInfo, JobOutcome, JobState};
+pub use set::QueueSet;
 pub use status::{DeadLetter, OnDeadLetter, QueueOptions, QueueStatus, Selection};
 pub use worker::{JobError, WorkOptions};
 
 use crate::error::RequestError;
 use crate::read::MAX_MESSAGE_BYTES;
-use crate::retry::{deadline_after, with_retries};
+use crate::retry::with_retries;
 use crate::transport::Transport;
 use crate::{Client, Consistency, Query};
 use futures::{Stream, TryStreamExt};
-use std::sync::Arc;
 use std::time::Duration;
 use synod_proto::duration;
 use synod_proto::v1::queues_client::QueuesClient;
 use synod_proto::v1::settle_request::{self, Action};
 use synod_proto::v1::{
-    ClaimRequest, ClaimResponse, CreateQueueRequest, DeadLettersRequest, DeleteQueueRequest, GetQueueRequest,
-    ListDeadLettersRequest, ListQueuesRequest, SettleRequest,
+    CreateQueueRequest, DeadLettersRequest, DeleteQueueRequest, GetQueueRequest, ListDeadLettersRequest,
+    ListQueuesRequest, SettleRequest,
 };
-use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-/// The longest wait of one claim, which must end well within the timeout of an attempt.
-const CLAIM_ROUND: Duration = Duration::from_secs(5);
+/// The feature of group limits, snooze, outcomes, seeks and claims on several queues.
+const JOB_POLICIES: &str = "job-policies";
 /// Bytes of an error that are sent; the log keeps no more.
 const ERROR_BYTES: usize = 256;
 const WORKER_BYTES: usize = 64;
@@ -68,6 +68,10 @@ impl Client {
     /// Returns access to the queue with this name, of 1 to 253 bytes. It need not exist yet.
     pub fn queue(&self, name: impl Into<String>) -> Queue {
         Queue { client: self.clone(), name: name.into(), worker: default_worker_name() }
+    }
+
+    pub(crate) async fn require_job_policies(&self) -> Result<(), RequestError> {
+        crate::features::require(&self.channels.requests, self.timeout, JOB_POLICIES).await
     }
 
     /// Returns all queues, ordered by name.
@@ -127,54 +131,27 @@ impl Queue {
     /// `Reason::TooManyQueues`.
     pub async fn create_with(&self, query: Query, options: QueueOptions) -> Result<bool, RequestError> {
         let (name, after) = (self.name.clone(), options.after);
+        let needs_policies = options.has_policies();
         let request = CreateQueueRequest { name, config: Some(options.into_wire(Some(query))?), after };
+        if needs_policies {
+            self.client.require_job_policies().await?;
+        }
         let response =
             call(&self.client, request, |mut service, request| async move { service.create(request).await });
         Ok(response.await?.created)
     }
 
-    /// Leases up to `max` (1 to 1,000) of the oldest available jobs. If there is none, waits up to `wait` for one. Jobs whose
+    /// Leases up to `max` (1 to 1,000) of the next available jobs. If there is none, waits up to `wait` for one. Jobs whose
     /// response is lost are delivered again when their leases expire.
     ///
     /// # Errors
     /// See [`RequestError`].
     pub async fn claim(&self, max: u32, wait: Duration) -> Result<Vec<Job>, RequestError> {
-        if !usize::try_from(max).is_ok_and(|max| (1..=job::MAX_JOBS).contains(&max)) {
-            return Err(RequestError::invalid_argument("a claim's `max` is 1 to 1,000"));
-        }
-        let until = deadline_after(wait);
-        loop {
-            let left = until.saturating_duration_since(Instant::now());
-            let round = left.min(CLAIM_ROUND);
-            let client = self.client.clone().timeout(self.client.timeout.saturating_add(round));
-            let request = self.claim_request(max, round);
-            let claimed =
-                call(&client, request, |mut service, request| async move { service.claim(request).await })
-                    .await?;
-            if !claimed.jobs.is_empty() || left == round {
-                return Ok(self.leased_jobs(claimed));
-            }
-        }
+        self.as_set().claim(max, wait).await
     }
 
-    fn claim_request(&self, max: u32, wait: Duration) -> ClaimRequest {
-        ClaimRequest { name: self.name.clone(), max, wait: Some(duration(wait)), worker: self.worker.clone() }
-    }
-
-    fn leased_jobs(&self, ClaimResponse { jobs, lease, timeout, .. }: ClaimResponse) -> Vec<Job> {
-        let [lease, timeout] =
-            [lease, timeout].map(|wire| wire.as_ref().and_then(synod_proto::span).unwrap_or_default());
-        let jobs = jobs.into_iter().map(|job| Job {
-            entry: job.entry.unwrap_or_default().into(),
-            attempt: job.attempt,
-            stream_ended: job.stream_ended,
-            receipt: job.receipt,
-            queue: self.name.clone(),
-            lease,
-            timeout,
-            state: Arc::default(),
-        });
-        jobs.collect()
+    fn as_set(&self) -> QueueSet {
+        self.client.queue_set([&self.name]).worker_name(&self.worker)
     }
 
     async fn settle(&self, receipts: Vec<String>, action: Action) -> Result<Vec<String>, RequestError> {
@@ -229,7 +206,21 @@ impl Queue {
     /// # Errors
     /// See [`RequestError`].
     pub async fn release(&self, jobs: &[impl AsRef<str>]) -> Result<Vec<String>, RequestError> {
-        self.settle(receipts(jobs), Action::Release(settle_request::Release {})).await
+        self.settle(receipts(jobs), Action::Release(settle_request::Release { delay: None })).await
+    }
+
+    /// Like [`Queue::release`], but the jobs are available again only after `delay`, up to 24 h.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn snooze(
+        &self,
+        jobs: &[impl AsRef<str>],
+        delay: Duration,
+    ) -> Result<Vec<String>, RequestError> {
+        let (receipts, release) = (receipts(jobs), settle_request::Release { delay: Some(duration(delay)) });
+        self.client.require_job_policies().await?;
+        self.settle(receipts, Action::Release(release)).await
     }
 
     /// Turns jobs into dead letters. Returns the lost receipts, as [`Queue::ack`] does.

@@ -4,7 +4,8 @@ use super::job::MAX_JOBS;
 use super::{Queue, QueueOptions, call};
 use crate::read::system_time;
 use crate::{Entry, Query, RequestError};
-use futures::{Stream, TryStreamExt};
+use futures::TryStreamExt;
+use futures::stream::BoxStream;
 use std::time::SystemTime;
 use synod_proto::v1::{self, GetJobRequest, JobsRequest, ListJobsRequest, UpdateQueueRequest};
 
@@ -17,9 +18,9 @@ pub enum JobState {
     Scheduled,
     /// Its worker.
     Leased,
-    /// The end of its backoff.
+    /// The end of its backoff or snooze.
     Retrying,
-    /// An earlier job of its group.
+    /// Other jobs of its group.
     Blocked,
     /// It is a dead letter.
     Dead,
@@ -50,6 +51,31 @@ impl JobState {
             JobState::Retrying => v1::JobState::Retrying,
             JobState::Blocked => v1::JobState::Blocked,
             JobState::Dead => v1::JobState::Dead,
+        }
+    }
+}
+
+/// How a job has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobOutcome {
+    /// A worker has acknowledged it.
+    Done,
+    /// It is a dead letter, or was discarded as one.
+    Dead,
+    /// It was cancelled, by a request or by the deletion of its stream.
+    Cancelled,
+    /// The queue cannot tell: the job is before [`crate::QueueStatus::outcomes_from`], or its entry is gone.
+    Unknown,
+}
+
+impl JobOutcome {
+    /// Returns its name in lower case.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            JobOutcome::Done => "done",
+            JobOutcome::Dead => "dead",
+            JobOutcome::Cancelled => "cancelled",
+            JobOutcome::Unknown => "unknown",
         }
     }
 }
@@ -108,12 +134,27 @@ impl Cancellation {
 }
 
 impl Queue {
-    /// Sets the given options, and the query for the entries that are appended later. Finished jobs stay finished.
+    /// Sets the given options, and the query for the entries that are appended later. Finished jobs stay finished,
+    /// unless [`QueueOptions::after`] seeks.
     ///
     /// # Errors
     /// See [`RequestError`].
     pub async fn update(&self, query: Option<Query>, options: QueueOptions) -> Result<(), RequestError> {
-        self.send_update(Some(options.into_wire(query)?), None).await
+        let (after, needs_policies) = (options.after, options.has_policies());
+        let config = Some(options.into_wire(query)?);
+        if needs_policies || after.is_some() {
+            self.client.require_job_policies().await?;
+        }
+        self.send_update(UpdateQueueRequest { config, after, ..Default::default() }).await
+    }
+
+    /// Lets a queue that has exceeded its grant's retention hold continue with the jobs that are left.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn skip_expired(&self) -> Result<(), RequestError> {
+        self.client.require_job_policies().await?;
+        self.send_update(UpdateQueueRequest { skip_expired: true, ..Default::default() }).await
     }
 
     /// Pauses the queue: claims get no jobs, and running ones can still be settled.
@@ -121,7 +162,7 @@ impl Queue {
     /// # Errors
     /// See [`RequestError`].
     pub async fn pause(&self) -> Result<(), RequestError> {
-        self.send_update(None, Some(true)).await
+        self.send_update(UpdateQueueRequest { paused: Some(true), ..Default::default() }).await
     }
 
     /// Resumes a paused queue.
@@ -129,37 +170,56 @@ impl Queue {
     /// # Errors
     /// See [`RequestError`].
     pub async fn resume(&self) -> Result<(), RequestError> {
-        self.send_update(None, Some(false)).await
+        self.send_update(UpdateQueueRequest { paused: Some(false), ..Default::default() }).await
     }
 
-    async fn send_update(
-        &self,
-        config: Option<v1::QueueConfig>,
-        paused: Option<bool>,
-    ) -> Result<(), RequestError> {
-        let request = UpdateQueueRequest { name: self.name.clone(), config, paused };
+    async fn send_update(&self, change: UpdateQueueRequest) -> Result<(), RequestError> {
+        let request = UpdateQueueRequest { name: self.name.clone(), ..change };
         call(&self.client, request, |mut service, request| async move { service.update(request).await })
             .await?;
         Ok(())
     }
 
     /// Returns the unfinished jobs and dead letters by index, or those in one state. The stream ends with the first error.
-    pub fn jobs(
+    pub fn jobs(&self, state: Option<JobState>) -> BoxStream<'static, Result<JobInfo, RequestError>> {
+        self.list_jobs(String::new(), state)
+    }
+
+    /// Like [`Queue::jobs`], for the jobs that have the tag `stream`.
+    pub fn jobs_in_stream(
         &self,
+        stream: &str,
         state: Option<JobState>,
-    ) -> impl Stream<Item = Result<JobInfo, RequestError>> + Send + Unpin + use<> {
+    ) -> BoxStream<'static, Result<JobInfo, RequestError>> {
+        if stream.is_empty() {
+            return Box::pin(futures::stream::iter([Err(RequestError::invalid_argument(
+                "`stream` must not be empty",
+            ))]));
+        }
+        self.list_jobs(stream.to_owned(), state)
+    }
+
+    fn list_jobs(
+        &self,
+        stream: String,
+        state: Option<JobState>,
+    ) -> BoxStream<'static, Result<JobInfo, RequestError>> {
         let state = state.map(JobState::to_wire).unwrap_or_default().into();
-        let pages = futures::stream::try_unfold((self.clone(), Some(0)), move |(queue, after)| async move {
-            let Some(after) = after else { return Ok(None) };
-            let request =
-                ListJobsRequest { name: queue.name.clone(), state, after, limit: 0, consistency: None };
-            let page = call(&queue.client, request, |mut service, request| async move {
-                service.list_jobs(request).await
-            })
-            .await?;
-            let jobs = futures::stream::iter(page.jobs.into_iter().map(|job| Ok(JobInfo::from(job))));
-            Ok::<_, RequestError>(Some((jobs, (queue, Some(page.next).filter(|next| *next > 0)))))
-        });
+        let first = ListJobsRequest { name: self.name.clone(), state, stream, ..Default::default() };
+        let pages =
+            futures::stream::try_unfold((self.client.clone(), Some(first)), |(client, request)| async move {
+                let Some(request) = request else { return Ok(None) };
+                if !request.stream.is_empty() {
+                    client.require_job_policies().await?;
+                }
+                let page = call(&client, request.clone(), |mut service, request| async move {
+                    service.list_jobs(request).await
+                })
+                .await?;
+                let next = (page.next > 0).then_some(ListJobsRequest { after: page.next, ..request });
+                let jobs = futures::stream::iter(page.jobs.into_iter().map(|job| Ok(JobInfo::from(job))));
+                Ok::<_, RequestError>(Some((jobs, (client, next))))
+            });
         Box::pin(pages.try_flatten())
     }
 
@@ -172,6 +232,24 @@ impl Queue {
         let response =
             call(&self.client, request, |mut service, request| async move { service.get_job(request).await });
         Ok(response.await?.job.map(JobInfo::from))
+    }
+
+    /// Returns how a job has ended; `None` if it is unfinished, or if the entry is no job of this queue.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn outcome(&self, index: u64) -> Result<Option<JobOutcome>, RequestError> {
+        self.client.require_job_policies().await?;
+        let request = GetJobRequest { name: self.name.clone(), index, consistency: None };
+        let response =
+            call(&self.client, request, |mut service, request| async move { service.get_job(request).await });
+        Ok(match v1::JobOutcome::try_from(response.await?.outcome) {
+            Ok(v1::JobOutcome::Unspecified) => None,
+            Ok(v1::JobOutcome::Done) => Some(JobOutcome::Done),
+            Ok(v1::JobOutcome::Dead) => Some(JobOutcome::Dead),
+            Ok(v1::JobOutcome::Cancelled) => Some(JobOutcome::Cancelled),
+            Ok(v1::JobOutcome::Unknown) | Err(_) => Some(JobOutcome::Unknown),
+        })
     }
 
     /// Cancels up to 1,000 jobs, and returns how many were unfinished. A running handler is notified at its next extension,

@@ -16,14 +16,19 @@ pub struct QueueOptions {
     pub backoff: Option<Duration>,
     /// The longest such delay: up to 24 h; default 10 minutes.
     pub max_backoff: Option<Duration>,
-    /// A tag prefix, such as `order:`. Jobs with the same tag of this prefix are leased one at a time, oldest first. It cannot
-    /// be changed.
+    /// A tag prefix, such as `tenant:`. Jobs with the same tag of this prefix are a group, and groups take turns. It can be
+    /// changed only together with `after`.
     pub order_by: Option<String>,
-    /// How many jobs the queue tracks at once; default 1,000. It can only be raised.
+    /// How many jobs of one group are leased or retrying at once; default 1. Only with 1 do they run in order.
+    pub max_per_group: Option<u32>,
+    /// The type of the entry that the log appends to a job's streams when it becomes a dead letter; by default, or if empty, none.
+    pub dead_letter_type: Option<String>,
+    /// How many jobs are leased or prefetched at once; default 1,000.
     pub max_in_flight: Option<u32>,
-    /// With this many dead letters the queue takes no new jobs; default 1,000. It can only be raised.
+    /// With this many dead letters the queue takes no new jobs; default 65,536.
     pub max_dead_letters: Option<u32>,
-    /// Only entries after this index are jobs; by default all that the log has. Ignored if the queue exists.
+    /// Only entries after this index are jobs; by default all that the log has. Creating a queue that exists ignores it. An
+    /// update seeks, so finished jobs after the index run again; the queue must be paused, and have no leased job.
     pub after: Option<u64>,
     /// The longest run of one attempt: 1 s to 30 days; default 1 hour, or `lease` if that is longer.
     pub timeout: Option<Duration>,
@@ -57,6 +62,10 @@ impl OnDeadLetter {
 }
 
 impl QueueOptions {
+    pub(super) fn has_policies(&self) -> bool {
+        self.max_per_group.is_some() || self.dead_letter_type.is_some()
+    }
+
     pub(super) fn into_wire(self, query: Option<Query>) -> Result<v1::QueueConfig, RequestError> {
         let on_dead_letter = match self.on_dead_letter {
             None => v1::OnDeadLetter::Unspecified,
@@ -66,19 +75,29 @@ impl QueueOptions {
         Ok(v1::QueueConfig {
             query: query.map(Query::into_wire).transpose()?,
             lease: self.lease.map(duration),
-            max_attempts: self.max_attempts.unwrap_or_default(),
+            max_attempts: positive("max_attempts", self.max_attempts)?,
             backoff: self.backoff.map(duration),
             max_backoff: self.max_backoff.map(duration),
             order_by: self.order_by.unwrap_or_default(),
-            max_in_flight: self.max_in_flight.unwrap_or_default(),
-            max_dead_letters: self.max_dead_letters.unwrap_or_default(),
+            max_in_flight: positive("max_in_flight", self.max_in_flight)?,
+            max_dead_letters: positive("max_dead_letters", self.max_dead_letters)?,
             timeout: self.timeout.map(duration),
             max_leased: self.max_leased,
             rate: self.rate,
             on_dead_letter: on_dead_letter.into(),
             run_redacted: self.run_redacted,
+            max_per_group: positive("max_per_group", self.max_per_group)?,
+            dead_letter_type: self.dead_letter_type,
         })
     }
+}
+
+/// Rejects an explicit 0, which the member would take for "unchanged".
+fn positive(option: &str, count: Option<u32>) -> Result<u32, RequestError> {
+    if count == Some(0) {
+        return Err(RequestError::invalid_argument(&format!("`{option}` is at least 1")));
+    }
+    Ok(count.unwrap_or(0))
 }
 
 /// A queue: its configuration, as in [`QueueOptions`], and its state.
@@ -99,7 +118,11 @@ pub struct QueueStatus {
     pub max_backoff: Duration,
     /// The tag prefix of its ordered groups.
     pub order_by: Option<String>,
-    /// How many jobs it tracks at once.
+    /// How many jobs of one group are leased or retrying at once.
+    pub max_per_group: u32,
+    /// The type of the entry that reports a dead letter.
+    pub dead_letter_type: Option<String>,
+    /// How many jobs are leased or prefetched at once.
     pub max_in_flight: u32,
     /// With this many dead letters it takes no new jobs.
     pub max_dead_letters: u32,
@@ -119,12 +142,20 @@ pub struct QueueStatus {
     pub scheduled: u64,
     /// Number of jobs that were cancelled since it was created.
     pub cancelled: u64,
-    /// Number of unfinished jobs, leased and delayed ones included, dead letters and scheduled jobs not; counted up to about 1,000,000.
+    /// Number of unfinished jobs, leased and retrying ones included, dead letters and scheduled jobs not; counted up to about 1,000,000.
     pub backlog: u64,
     /// Number of jobs that workers have.
     pub leased: u32,
-    /// Number of jobs that wait for a retry.
-    pub delayed: u32,
+    /// Number of jobs that wait for a retry, or are snoozed.
+    pub retrying: u32,
+    /// Whether `backlog` and `scheduled` are estimates.
+    pub estimated: bool,
+    /// The outcomes of the jobs before this index are unknown.
+    pub outcomes_from: u64,
+    /// Number of rows of replicated state that it uses.
+    pub rows: u32,
+    /// At this number of rows it takes no new jobs. It depends on what other queues use.
+    pub row_limit: u32,
     /// Number of dead letters.
     pub dead_letters: u32,
     /// Number of jobs that were acknowledged since it was created.
@@ -166,7 +197,14 @@ impl From<v1::Queue> for QueueStatus {
             cancelled: queue.cancelled,
             backlog: queue.backlog,
             leased: queue.leased,
-            delayed: queue.delayed,
+            // Members of every version set the field's former name.
+            retrying: queue.delayed,
+            estimated: queue.estimated,
+            outcomes_from: queue.outcomes_from,
+            rows: queue.rows,
+            row_limit: queue.row_limit,
+            max_per_group: config.max_per_group.max(1),
+            dead_letter_type: config.dead_letter_type.filter(|name| !name.is_empty()),
             dead_letters: queue.dead_letters,
             acknowledged: queue.acknowledged,
             scanned: queue.scanned,

@@ -1,9 +1,10 @@
 //! The worker loop: claims jobs, runs a handler for each, extends their leases and settles them.
 
 use super::job::MAX_JOBS;
-use super::{Job, Queue, service, shorten};
+use super::{JOB_POLICIES, Job, Queue, QueueSet, service, shorten};
 use crate::error::{AppendError, RequestError, status_to_error};
 use crate::retry::{ATTEMPT_TIMEOUT, Backoff};
+use crate::{Reason, features};
 use std::any::Any;
 use std::fmt::Display;
 use std::pin::pin;
@@ -23,7 +24,8 @@ const CLAIM_WAIT: Duration = Duration::from_secs(1);
 const USABLE_LEASE: f64 = 0.9;
 /// Pause before a job is released after an outage, so that it does not run in a tight loop.
 const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
-const RELEASE: Action = Action::Release(Release {});
+const RELEASE: Action = Action::Release(Release { delay: None });
+const MAX_SNOOZE: Duration = Duration::from_hours(24);
 
 /// Options of a worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +53,7 @@ enum ErrorKind {
     Permanent,
     Outage,
     Release,
+    Snooze(Duration),
 }
 
 impl JobError {
@@ -62,6 +65,12 @@ impl JobError {
     /// Returns an error that returns the job to the queue at once, without using an attempt.
     pub fn release() -> JobError {
         JobError { message: String::new(), kind: ErrorKind::Release }
+    }
+
+    /// Like [`JobError::release`], but the job runs again only after `delay`, as for a `Retry-After`. A delay of more than 24 h is
+    /// shortened to that.
+    pub fn snooze(delay: Duration) -> JobError {
+        JobError { message: String::new(), kind: ErrorKind::Snooze(delay.min(MAX_SNOOZE)) }
     }
 
     fn from_panic(error: JoinError) -> JobError {
@@ -102,7 +111,7 @@ impl Queue {
     /// | returns `Ok` | is acknowledged, unless the handler has done so with an append |
     /// | returns an error, or panics | is retried after the queue's backoff; with its last attempt it becomes a dead letter |
     /// | returns [`JobError::permanent`] | becomes a dead letter |
-    /// | returns [`JobError::release`] | runs again, and has not used an attempt |
+    /// | returns [`JobError::release`] or [`JobError::snooze`] | runs again, and has not used an attempt |
     /// | runs until the queue's `timeout` | is retried as after an error; [`Job::lease_lost`] notifies the handler |
     /// | returns an [`AppendError`] that is not [final](RequestError::is_final), as on a full disk | runs again, and has not used an attempt |
     ///
@@ -122,10 +131,42 @@ impl Queue {
         H: Fn(Job) -> F + Send + Sync + 'static,
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
+        self.as_set().work_with(options, stop, handler).await
+    }
+}
+
+impl QueueSet {
+    /// Runs `handler` for one job after the other, until an error ends the worker; see [`Queue::work_with`].
+    ///
+    /// # Errors
+    /// See [`Queue::work_with`].
+    pub async fn work<H, F>(&self, handler: H) -> Result<(), RequestError>
+    where
+        H: Fn(Job) -> F + Send + Sync + 'static,
+        F: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        self.work_with(WorkOptions::default(), std::future::pending(), handler).await
+    }
+
+    /// Like [`Queue::work_with`]. The queues share the worker's `concurrency`.
+    ///
+    /// # Errors
+    /// See [`Queue::work_with`].
+    pub async fn work_with<H, F>(
+        &self,
+        options: WorkOptions,
+        stop: impl Future<Output = ()>,
+        handler: H,
+    ) -> Result<(), RequestError>
+    where
+        H: Fn(Job) -> F + Send + Sync + 'static,
+        F: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        self.validate()?;
         if options.concurrency == 0 {
             return Err(RequestError::invalid_argument("a worker's concurrency is at least 1"));
         }
-        let worker = Worker { queue: self.clone(), stopping: CancellationToken::new() };
+        let worker = Worker { queues: Arc::new(self.clone()), stopping: CancellationToken::new() };
         let mut running = pin!(worker.run(options.concurrency, Arc::new(handler)));
         tokio::select! {
             biased;
@@ -139,7 +180,7 @@ impl Queue {
 /// One run of [`Queue::work_with`].
 #[derive(Clone)]
 struct Worker {
-    queue: Queue,
+    queues: Arc<QueueSet>,
     stopping: CancellationToken,
 }
 
@@ -167,11 +208,14 @@ impl Worker {
                     }
                 }
                 Err(error) if error.is_final() => {
-                    result = Err(error);
                     self.stopping.cancel();
+                    // An older member rejects a claim on several queues without saying why.
+                    let missing = self.queues.require_support().await.err();
+                    result =
+                        Err(missing.filter(|missing| missing.reason == Reason::Invalid).unwrap_or(error));
                 }
                 Err(error) => {
-                    tracing::warn!(queue = self.queue.name, %error, "cannot claim jobs; retrying");
+                    tracing::warn!(queue = self.queues.names(), %error, "cannot claim jobs; retrying");
                     let delay = backoff.next_delay().max(error.retry_after.unwrap_or_default());
                     self.stopping.run_until_cancelled(sleep(delay)).await;
                 }
@@ -185,11 +229,12 @@ impl Worker {
     async fn claim(&self, max: usize) -> Result<(Vec<Job>, Instant), RequestError> {
         let max = u32::try_from(max.min(MAX_JOBS)).unwrap_or(1);
         let (mut request, sent_at) =
-            (Request::new(self.queue.claim_request(max, CLAIM_WAIT)), Instant::now());
+            (Request::new(self.queues.claim_request(max, CLAIM_WAIT)), Instant::now());
         request.set_timeout(ATTEMPT_TIMEOUT);
-        let claimed = service(&self.queue.client).claim(request).await.map_err(status_to_error)?.into_inner();
+        let claimed =
+            service(&self.queues.client).claim(request).await.map_err(status_to_error)?.into_inner();
         let waited = claimed.waited.as_ref().and_then(synod_proto::span).unwrap_or_default();
-        Ok((self.queue.leased_jobs(claimed), sent_at + waited))
+        Ok((self.queues.leased_jobs(claimed), sent_at + waited))
     }
 
     async fn process(
@@ -259,7 +304,7 @@ impl Worker {
         let mut backoff = Backoff::default();
         while !job.state.is_acknowledged() {
             let sent_at = Instant::now();
-            match self.queue.extend(&[job], Some(job.lease)).await {
+            match self.queues.queue_of(job).extend(&[job], Some(job.lease)).await {
                 Ok(lost) if lost.is_empty() => return Some(sent_at),
                 // An append that acknowledges the job also invalidates its receipt.
                 Ok(_) if !job.state.may_be_acknowledged() => break,
@@ -273,7 +318,9 @@ impl Worker {
     /// Retries until the worker stops: a receipt outlives its lease.
     async fn settle(&self, job: &Job, action: Action) {
         let mut backoff = Backoff::default();
-        while let Err(error) = self.queue.settle(vec![job.receipt.clone()], action.clone()).await {
+        while let Err(error) =
+            self.queues.queue_of(job).settle(vec![job.receipt.clone()], action.clone()).await
+        {
             if error.is_final() || self.stopping.is_cancelled() {
                 let index = job.entry.index;
                 return tracing::warn!(queue = job.queue, index, %error, "cannot settle a job; its lease will expire");
@@ -302,6 +349,8 @@ async fn handle(job: &Job, handler: impl Future<Output = Result<(), JobError>> +
     let error = shorten(&failure.message);
     if failure.kind == ErrorKind::Release {
         RELEASE
+    } else if let ErrorKind::Snooze(delay) = failure.kind {
+        snooze(job, delay)
     } else if failure.kind == ErrorKind::Permanent {
         Action::DeadLetter(Reject { error })
     } else if failure.kind == ErrorKind::Outage || job.state.had_outage.load(Ordering::SeqCst) {
@@ -311,4 +360,13 @@ async fn handle(job: &Job, handler: impl Future<Output = Result<(), JobError>> +
     } else {
         Action::Retry(Retry { delay: None, error })
     }
+}
+
+fn snooze(job: &Job, delay: Duration) -> Action {
+    let delay = Some(synod_proto::duration(delay));
+    if job.has_policies {
+        return Action::Release(Release { delay });
+    }
+    // An older member would release the job at once.
+    Action::Retry(Retry { delay, error: features::missing(JOB_POLICIES).message })
 }

@@ -1,0 +1,133 @@
+//! Several queues that share a worker.
+
+use super::job::MAX_JOBS;
+use super::{Job, Queue, call, default_worker_name};
+use crate::retry::deadline_after;
+use crate::{Client, RequestError};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use synod_proto::duration;
+use synod_proto::v1::{ClaimRequest, ClaimResponse, ClaimSource};
+use tokio::time::Instant;
+
+/// The longest wait of one claim, which must end well within the timeout of an attempt.
+const CLAIM_ROUND: Duration = Duration::from_secs(5);
+const MAX_QUEUES: usize = 32;
+
+/// 1 to 32 queues that share the slots of a worker, by strict priority or by weights. All of them must exist.
+#[derive(Clone, Debug)]
+pub struct QueueSet {
+    pub(super) client: Client,
+    /// The names, and the weights if there are any.
+    queues: Vec<(String, Option<u32>)>,
+    worker: String,
+}
+
+impl Client {
+    /// Returns a set in which a queue supplies jobs only while those before it have none available.
+    pub fn queue_set(&self, names: impl IntoIterator<Item = impl Into<String>>) -> QueueSet {
+        let queues = names.into_iter().map(|name| (name.into(), None)).collect();
+        QueueSet { client: self.clone(), queues, worker: default_worker_name() }
+    }
+
+    /// Returns a set in which the queues that have jobs are chosen in proportion to their weights, so that none starves.
+    pub fn weighted_queue_set(
+        &self,
+        weights: impl IntoIterator<Item = (impl Into<String>, u32)>,
+    ) -> QueueSet {
+        let queues = weights.into_iter().map(|(name, weight)| (name.into(), Some(weight))).collect();
+        QueueSet { client: self.clone(), queues, worker: default_worker_name() }
+    }
+}
+
+impl QueueSet {
+    /// See [`Queue::worker_name`].
+    #[must_use]
+    pub fn worker_name(self, name: impl Into<String>) -> QueueSet {
+        QueueSet { worker: name.into(), ..self }
+    }
+
+    /// Like [`Queue::claim`]. The jobs are all of one queue, which [`Job::queue`] names.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn claim(&self, max: u32, wait: Duration) -> Result<Vec<Job>, RequestError> {
+        if !usize::try_from(max).is_ok_and(|max| (1..=MAX_JOBS).contains(&max)) {
+            return Err(RequestError::invalid_argument("a claim's `max` is 1 to 1,000"));
+        }
+        self.validate()?;
+        self.require_support().await?;
+        let until = deadline_after(wait);
+        loop {
+            let left = until.saturating_duration_since(Instant::now());
+            let round = left.min(CLAIM_ROUND);
+            let client = self.client.clone().timeout(self.client.timeout.saturating_add(round));
+            let request = self.claim_request(max, round);
+            let claimed =
+                call(&client, request, |mut service, request| async move { service.claim(request).await })
+                    .await?;
+            if !claimed.jobs.is_empty() || left == round {
+                return Ok(self.leased_jobs(claimed));
+            }
+        }
+    }
+
+    pub(super) fn validate(&self) -> Result<(), RequestError> {
+        let names = BTreeSet::from_iter(self.queues.iter().map(|(name, _)| name));
+        if names.len() != self.queues.len() || !(1..=MAX_QUEUES).contains(&names.len()) {
+            return Err(RequestError::invalid_argument("a set has 1 to 32 different queues"));
+        }
+        if self.queues.iter().any(|(_, weight)| *weight == Some(0)) {
+            return Err(RequestError::invalid_argument("the weight of a queue is at least 1"));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn require_support(&self) -> Result<(), RequestError> {
+        if self.queues.len() > 1 { self.client.require_job_policies().await } else { Ok(()) }
+    }
+
+    pub(super) fn names(&self) -> String {
+        Vec::from_iter(self.queues.iter().map(|(name, _)| name.as_str())).join(", ")
+    }
+
+    pub(super) fn queue_of(&self, job: &Job) -> Queue {
+        Queue { client: self.client.clone(), name: job.queue.clone(), worker: String::new() }
+    }
+
+    pub(super) fn claim_request(&self, max: u32, wait: Duration) -> ClaimRequest {
+        let source = |(name, weight): &(String, Option<u32>)| ClaimSource {
+            name: name.clone(),
+            weight: weight.unwrap_or(0),
+        };
+        let (name, queues) = match self.queues.as_slice() {
+            [(name, _)] => (name.clone(), Vec::new()),
+            several => (String::new(), several.iter().map(source).collect()),
+        };
+        ClaimRequest { name, queues, max, wait: Some(duration(wait)), worker: self.worker.clone() }
+    }
+
+    pub(super) fn leased_jobs(
+        &self,
+        ClaimResponse { jobs, lease, timeout, queue, .. }: ClaimResponse,
+    ) -> Vec<Job> {
+        let [lease, timeout] =
+            [lease, timeout].map(|wire| wire.as_ref().and_then(synod_proto::span).unwrap_or_default());
+        // Only a member with the feature `job-policies` names the queue, and the others serve only a single one.
+        let has_policies = !queue.is_empty();
+        let queue = if has_policies { queue } else { self.names() };
+        let jobs = jobs.into_iter().map(|job| Job {
+            entry: job.entry.unwrap_or_default().into(),
+            attempt: job.attempt,
+            stream_ended: job.stream_ended,
+            receipt: job.receipt,
+            queue: queue.clone(),
+            has_policies,
+            lease,
+            timeout,
+            state: Arc::default(),
+        });
+        jobs.collect()
+    }
+}
