@@ -79,7 +79,7 @@ async fn group_is_leased_one_job_at_a_time() {
     add(&["order:a", "order:a", "order:a", "order:a", "order:b"]).await;
     assert_eq!(indexes(&claim_all(&queue).await), [10]);
     let status = queue.get(Consistency::Linearizable).await.unwrap();
-    assert_eq!((status.backlog, status.delayed, status.oldest_index), (6, 1, Some(2)));
+    assert_eq!((status.backlog, status.retrying, status.oldest_index), (6, 1, Some(2)));
     assert_eq!(status.stalled, None);
     let retries = client.queue("retries");
     let options = QueueOptions { max_in_flight: Some(2), ..QueueOptions::default() };
