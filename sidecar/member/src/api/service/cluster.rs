@@ -16,7 +16,7 @@ use synod_proto::v1::{
 use tokio::sync::watch;
 
 /// Features that a client may rely on besides the requests themselves. Names are added and never removed.
-const FEATURES: [&str; 15] = [
+const FEATURES: [&str; 16] = [
     "categories",
     "consumers",
     "checkpoints",
@@ -26,6 +26,7 @@ const FEATURES: [&str; 15] = [
     "headers",
     "http",
     "job-policies",
+    "key-lookup",
     "log-name",
     "read-reverse",
     "remote-access",
