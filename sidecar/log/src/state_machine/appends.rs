@@ -95,19 +95,19 @@ impl Append {
     }
 
     /// Whether a worker needs this append to finish jobs: it acknowledges some, or it is the empty conditional append with
-    /// which an SDK uses up the sequence number of a rejected one.
+    /// which an SDK uses up the sequence number of a rejected one. Likewise, dead letters can be discarded only after their reports.
     pub fn is_needed_by_worker(&self) -> bool {
         let is_filler = matches!(self.identity, Identity::Session { .. })
             && self.condition().is_some()
             && matches!(&self.entries[..], [entry] if entry.size() == 0);
-        self.ack().is_some_and(|ack| !ack.keeps_leases) || is_filler
+        self.ack().is_some_and(|ack| !ack.keeps_leases)
+            || is_filler
+            || self.entries.first().is_some_and(Entry::is_death_report)
     }
 
-    /// Whether this append lets the log shrink, as the result of a job, a tombstone or a cancellation does. A dead letter
-    /// can be discarded only after its report.
+    /// Whether this append lets the log shrink, as the result of a job, a tombstone or a cancellation does.
     pub fn frees_space(&self) -> bool {
-        self.is_needed_by_worker()
-            || self.entries.iter().all(|entry| entry.system_kind().is_some() || entry.is_death_report())
+        self.is_needed_by_worker() || self.entries.iter().all(|entry| entry.system_kind().is_some())
     }
 
     /// Why the entries were left out, if they were.

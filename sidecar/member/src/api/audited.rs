@@ -85,7 +85,7 @@ audit!(Admin {
         put_spec_record(PutSpecRecordRequest) -> PutSpecRecordResponse = "PutSpecRecord", |r| log_id(&r.cluster_id);
         purge(PurgeRequest) -> PurgeResponse = "Purge", |r| r.destroyed_copy.clone();
         abandon_file(AbandonFileRequest) -> AbandonFileResponse = "AbandonFile", |r| r.name.clone();
-        reset_clock(ResetClockRequest) -> ResetClockResponse = "ResetClock",
+        reset_clock(ResetClockRequest) -> ResetClockResponse = "ResetClock", |_| String::new();
         accept_loss(AcceptLossRequest) -> AcceptLossResponse = "AcceptLoss",
             |r| format!("{} categories, {} types, lost files: {}", r.categories.len(), r.types.len(), r.lost_files);
         release_grant(ReleaseGrantRequest) -> ReleaseGrantResponse = "ReleaseGrant", |r| r.name.clone();

@@ -7,12 +7,12 @@ use crate::net::access::{Cost, Grant, Permission, RateClass};
 use crate::replica::driver::{Handle, RequestError};
 use crate::replica::log_view::{ReadView, with_view};
 use crate::replica::shared::Shared;
-use crate::runtime::space::SpaceLevel;
 use futures::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::resolver::DeathScan;
 use synod_log::state_machine::grants::Owner;
+use synod_log::value::Operation;
 use synod_log::{ApplyError, SystemState};
 use synod_paxos::Rejection;
 use synod_proto::v1::Reason;
@@ -34,7 +34,8 @@ pub(super) async fn report_all(shared: &Shared) {
         let handle = shared.handle();
         let mut positions = handle.watch();
         positions.mark_unchanged();
-        let scans = if handle.summary().leads { handle.inspect(due).await.ok().flatten() } else { None };
+        let is_active = handle.summary().leads && shared.space().rejection_reason().is_none();
+        let scans = if is_active { handle.inspect(due).await.ok().flatten() } else { None };
         let (deadline, mut steps) = (Instant::now() + TIMEOUT, Vec::new());
         for scan in scans.unwrap_or_default() {
             steps.push(report(shared, &handle, scan, deadline));
@@ -65,15 +66,14 @@ pub(super) fn reporting_grant(shared: &Shared, owner: &Owner) -> Result<Option<A
     }
 }
 
-/// Takes one step. It has no effect if the state has changed under its search.
-async fn report(shared: &Shared, handle: &Handle, scan: DeathScan, deadline: Instant) -> Result<()> {
+async fn next_step(
+    shared: &Shared,
+    handle: &Handle,
+    scan: &DeathScan,
+    deadline: Instant,
+) -> Result<Operation> {
     ensure_writable(shared)?;
     let grant = reporting_grant(shared, &scan.owner)?;
-    // Reports may use the disk's reserve, because dead letters cannot be discarded before.
-    if shared.space().level() >= SpaceLevel::Spent {
-        let message = "the disk has no space for the entries of the `dead_letter_type`: cancel the dead letters instead";
-        return Err(failure::rejected(Reason::DiskFull, message).into());
-    }
     let applied = handle.inspect(SystemState::last_index).await?.ok_or_else(failure::stopping)?;
     let tail = handle.applied(applied, deadline).await?;
     let search = |view: ReadView| {
@@ -85,10 +85,20 @@ async fn report(shared: &Shared, handle: &Handle, scan: DeathScan, deadline: Ins
             view.search(view.state_index(tail)?, deadline, move |source| scan.run(source, may_append)).await
         }
     };
-    let operation = with_view(handle, deadline, search).await?;
-    if let Some(grant) = &grant {
+    Ok(with_view(handle, deadline, search).await?)
+}
+
+/// Takes one of the leader's steps, at the expense of the queue's grant.
+async fn report(shared: &Shared, handle: &Handle, scan: DeathScan, deadline: Instant) -> Result<()> {
+    let operation = next_step(shared, handle, &scan, deadline).await?;
+    if let Some(grant) = reporting_grant(shared, &scan.owner)? {
         grant.quota.reserve(RateClass::General, Cost::Bytes(operation.size()))?;
     }
+    propose(handle, operation, deadline).await
+}
+
+/// The step has no effect if the state has changed under its search.
+async fn propose(handle: &Handle, operation: Operation, deadline: Instant) -> Result<()> {
     match handle.propose_and_wait(operation, Some(deadline)).await {
         Ok(_) | Err(RequestError::Rejected(Rejection::State(ApplyError::Recheck))) => Ok(()),
         Err(error) => Err(error.into()),
@@ -120,7 +130,12 @@ impl Service {
                 )
                 .into());
             }
-            Box::pin(report(&self.shared, &handle, scan, context.deadline)).await?;
+            let operation = Box::pin(next_step(&self.shared, &handle, &scan, context.deadline)).await?;
+            // On a full disk, only a request appends reports, within its client's budget for the results of jobs.
+            if operation.as_append().is_some() {
+                self.admit_append(context, &handle, &operation).await?;
+            }
+            propose(&handle, operation, context.deadline).await?;
         }
     }
 }
