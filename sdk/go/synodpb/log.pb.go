@@ -857,7 +857,9 @@ type Acknowledgement struct {
 	// The queue's name.
 	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The receipts of the jobs: 1 to 1,000.
-	Receipts      []string `protobuf:"bytes,2,rep,name=receipts,proto3" json:"receipts,omitempty"`
+	Receipts []string `protobuf:"bytes,2,rep,name=receipts,proto3" json:"receipts,omitempty"`
+	// Only require that the receipts are valid: the jobs stay leased. Feature: "job-policies".
+	KeepLeases    bool `protobuf:"varint,3,opt,name=keep_leases,json=keepLeases,proto3" json:"keep_leases,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -904,6 +906,13 @@ func (x *Acknowledgement) GetReceipts() []string {
 		return x.Receipts
 	}
 	return nil
+}
+
+func (x *Acknowledgement) GetKeepLeases() bool {
+	if x != nil {
+		return x.KeepLeases
+	}
+	return false
 }
 
 // Jobs of one queue that an append cancels.
@@ -1203,6 +1212,116 @@ func (x *AppendResponse) GetDuplicate() bool {
 	return false
 }
 
+// Asks whether a command has been executed, before the caller computes its entries.
+type LookupKeyRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The command's key. Required. With `minted_at`, the request fails with KEY_EXPIRED if the log may have forgotten the key.
+	Key *IdempotencyKey `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// The command's stream; empty for any. The request fails with KEY_REUSED if the key's first entry was not appended to it.
+	Stream string `protobuf:"bytes,2,opt,name=stream,proto3" json:"stream,omitempty"`
+	// The read consistency.
+	Consistency   *Consistency `protobuf:"bytes,3,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LookupKeyRequest) Reset() {
+	*x = LookupKeyRequest{}
+	mi := &file_synod_v1_log_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LookupKeyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LookupKeyRequest) ProtoMessage() {}
+
+func (x *LookupKeyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_log_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LookupKeyRequest.ProtoReflect.Descriptor instead.
+func (*LookupKeyRequest) Descriptor() ([]byte, []int) {
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *LookupKeyRequest) GetKey() *IdempotencyKey {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *LookupKeyRequest) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *LookupKeyRequest) GetConsistency() *Consistency {
+	if x != nil {
+		return x.Consistency
+	}
+	return nil
+}
+
+// The use of an idempotency key.
+type LookupKeyResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What a retry of the key's append would get; unset if the key is unused.
+	Appended      *AppendResponse `protobuf:"bytes,1,opt,name=appended,proto3" json:"appended,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LookupKeyResponse) Reset() {
+	*x = LookupKeyResponse{}
+	mi := &file_synod_v1_log_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LookupKeyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LookupKeyResponse) ProtoMessage() {}
+
+func (x *LookupKeyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_log_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LookupKeyResponse.ProtoReflect.Descriptor instead.
+func (*LookupKeyResponse) Descriptor() ([]byte, []int) {
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *LookupKeyResponse) GetAppended() *AppendResponse {
+	if x != nil {
+		return x.Appended
+	}
+	return nil
+}
+
 // Asks for a session.
 type OpenSessionRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1212,7 +1331,7 @@ type OpenSessionRequest struct {
 
 func (x *OpenSessionRequest) Reset() {
 	*x = OpenSessionRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[15]
+	mi := &file_synod_v1_log_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1224,7 +1343,7 @@ func (x *OpenSessionRequest) String() string {
 func (*OpenSessionRequest) ProtoMessage() {}
 
 func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[15]
+	mi := &file_synod_v1_log_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1237,7 +1356,7 @@ func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionRequest.ProtoReflect.Descriptor instead.
 func (*OpenSessionRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{15}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{17}
 }
 
 // A session.
@@ -1251,7 +1370,7 @@ type OpenSessionResponse struct {
 
 func (x *OpenSessionResponse) Reset() {
 	*x = OpenSessionResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[16]
+	mi := &file_synod_v1_log_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1263,7 +1382,7 @@ func (x *OpenSessionResponse) String() string {
 func (*OpenSessionResponse) ProtoMessage() {}
 
 func (x *OpenSessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[16]
+	mi := &file_synod_v1_log_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1276,7 +1395,7 @@ func (x *OpenSessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionResponse.ProtoReflect.Descriptor instead.
 func (*OpenSessionResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{16}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *OpenSessionResponse) GetSession() uint64 {
@@ -1297,7 +1416,7 @@ type CloseSessionRequest struct {
 
 func (x *CloseSessionRequest) Reset() {
 	*x = CloseSessionRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[17]
+	mi := &file_synod_v1_log_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1309,7 +1428,7 @@ func (x *CloseSessionRequest) String() string {
 func (*CloseSessionRequest) ProtoMessage() {}
 
 func (x *CloseSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[17]
+	mi := &file_synod_v1_log_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1322,7 +1441,7 @@ func (x *CloseSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSessionRequest.ProtoReflect.Descriptor instead.
 func (*CloseSessionRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{17}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CloseSessionRequest) GetSession() uint64 {
@@ -1341,7 +1460,7 @@ type CloseSessionResponse struct {
 
 func (x *CloseSessionResponse) Reset() {
 	*x = CloseSessionResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[18]
+	mi := &file_synod_v1_log_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1353,7 +1472,7 @@ func (x *CloseSessionResponse) String() string {
 func (*CloseSessionResponse) ProtoMessage() {}
 
 func (x *CloseSessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[18]
+	mi := &file_synod_v1_log_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1366,7 +1485,7 @@ func (x *CloseSessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSessionResponse.ProtoReflect.Descriptor instead.
 func (*CloseSessionResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{18}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{20}
 }
 
 // One append of the stream.
@@ -1384,7 +1503,7 @@ type AppendStreamRequest struct {
 
 func (x *AppendStreamRequest) Reset() {
 	*x = AppendStreamRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[19]
+	mi := &file_synod_v1_log_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1396,7 +1515,7 @@ func (x *AppendStreamRequest) String() string {
 func (*AppendStreamRequest) ProtoMessage() {}
 
 func (x *AppendStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[19]
+	mi := &file_synod_v1_log_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1409,7 +1528,7 @@ func (x *AppendStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendStreamRequest.ProtoReflect.Descriptor instead.
 func (*AppendStreamRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{19}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AppendStreamRequest) GetRequestId() uint64 {
@@ -1451,7 +1570,7 @@ type AppendStreamResponse struct {
 
 func (x *AppendStreamResponse) Reset() {
 	*x = AppendStreamResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[20]
+	mi := &file_synod_v1_log_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1463,7 +1582,7 @@ func (x *AppendStreamResponse) String() string {
 func (*AppendStreamResponse) ProtoMessage() {}
 
 func (x *AppendStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[20]
+	mi := &file_synod_v1_log_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1476,7 +1595,7 @@ func (x *AppendStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendStreamResponse.ProtoReflect.Descriptor instead.
 func (*AppendStreamResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{20}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *AppendStreamResponse) GetRequestId() uint64 {
@@ -1564,7 +1683,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_synod_v1_log_proto_msgTypes[21]
+	mi := &file_synod_v1_log_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1576,7 +1695,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[21]
+	mi := &file_synod_v1_log_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1589,7 +1708,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{21}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Entry) GetIndex() uint64 {
@@ -1711,7 +1830,7 @@ type ReadRequest struct {
 
 func (x *ReadRequest) Reset() {
 	*x = ReadRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[22]
+	mi := &file_synod_v1_log_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1723,7 +1842,7 @@ func (x *ReadRequest) String() string {
 func (*ReadRequest) ProtoMessage() {}
 
 func (x *ReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[22]
+	mi := &file_synod_v1_log_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1736,7 +1855,7 @@ func (x *ReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRequest.ProtoReflect.Descriptor instead.
 func (*ReadRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{22}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReadRequest) GetFrom() uint64 {
@@ -1829,7 +1948,7 @@ type ReadBatchRequest struct {
 
 func (x *ReadBatchRequest) Reset() {
 	*x = ReadBatchRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[23]
+	mi := &file_synod_v1_log_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1841,7 +1960,7 @@ func (x *ReadBatchRequest) String() string {
 func (*ReadBatchRequest) ProtoMessage() {}
 
 func (x *ReadBatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[23]
+	mi := &file_synod_v1_log_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1854,7 +1973,7 @@ func (x *ReadBatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBatchRequest.ProtoReflect.Descriptor instead.
 func (*ReadBatchRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{23}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReadBatchRequest) GetRanges() []*ReadRange {
@@ -1888,7 +2007,7 @@ type ReadRange struct {
 
 func (x *ReadRange) Reset() {
 	*x = ReadRange{}
-	mi := &file_synod_v1_log_proto_msgTypes[24]
+	mi := &file_synod_v1_log_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1900,7 +2019,7 @@ func (x *ReadRange) String() string {
 func (*ReadRange) ProtoMessage() {}
 
 func (x *ReadRange) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[24]
+	mi := &file_synod_v1_log_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1913,7 +2032,7 @@ func (x *ReadRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRange.ProtoReflect.Descriptor instead.
 func (*ReadRange) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{24}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReadRange) GetFrom() uint64 {
@@ -1957,7 +2076,7 @@ type ReadBatchResponse struct {
 
 func (x *ReadBatchResponse) Reset() {
 	*x = ReadBatchResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[25]
+	mi := &file_synod_v1_log_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1969,7 +2088,7 @@ func (x *ReadBatchResponse) String() string {
 func (*ReadBatchResponse) ProtoMessage() {}
 
 func (x *ReadBatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[25]
+	mi := &file_synod_v1_log_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1982,7 +2101,7 @@ func (x *ReadBatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBatchResponse.ProtoReflect.Descriptor instead.
 func (*ReadBatchResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{25}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReadBatchResponse) GetPages() []*ReadResponse {
@@ -2016,7 +2135,7 @@ type ReadResponse struct {
 
 func (x *ReadResponse) Reset() {
 	*x = ReadResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[26]
+	mi := &file_synod_v1_log_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2028,7 +2147,7 @@ func (x *ReadResponse) String() string {
 func (*ReadResponse) ProtoMessage() {}
 
 func (x *ReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[26]
+	mi := &file_synod_v1_log_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2041,7 +2160,7 @@ func (x *ReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResponse.ProtoReflect.Descriptor instead.
 func (*ReadResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{26}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReadResponse) GetEntries() []*Entry {
@@ -2133,7 +2252,7 @@ type SubscribeRequest struct {
 
 func (x *SubscribeRequest) Reset() {
 	*x = SubscribeRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[27]
+	mi := &file_synod_v1_log_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2145,7 +2264,7 @@ func (x *SubscribeRequest) String() string {
 func (*SubscribeRequest) ProtoMessage() {}
 
 func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[27]
+	mi := &file_synod_v1_log_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2158,7 +2277,7 @@ func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeRequest.ProtoReflect.Descriptor instead.
 func (*SubscribeRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{27}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SubscribeRequest) GetStart() isSubscribeRequest_Start {
@@ -2347,7 +2466,7 @@ type FirstRetained struct {
 
 func (x *FirstRetained) Reset() {
 	*x = FirstRetained{}
-	mi := &file_synod_v1_log_proto_msgTypes[28]
+	mi := &file_synod_v1_log_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2359,7 +2478,7 @@ func (x *FirstRetained) String() string {
 func (*FirstRetained) ProtoMessage() {}
 
 func (x *FirstRetained) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[28]
+	mi := &file_synod_v1_log_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2372,7 +2491,7 @@ func (x *FirstRetained) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FirstRetained.ProtoReflect.Descriptor instead.
 func (*FirstRetained) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{28}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{30}
 }
 
 // Start after the last entry.
@@ -2384,7 +2503,7 @@ type Now struct {
 
 func (x *Now) Reset() {
 	*x = Now{}
-	mi := &file_synod_v1_log_proto_msgTypes[29]
+	mi := &file_synod_v1_log_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2396,7 +2515,7 @@ func (x *Now) String() string {
 func (*Now) ProtoMessage() {}
 
 func (x *Now) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[29]
+	mi := &file_synod_v1_log_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2409,7 +2528,7 @@ func (x *Now) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Now.ProtoReflect.Descriptor instead.
 func (*Now) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{29}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{31}
 }
 
 // End with the last entry.
@@ -2421,7 +2540,7 @@ type AtTail struct {
 
 func (x *AtTail) Reset() {
 	*x = AtTail{}
-	mi := &file_synod_v1_log_proto_msgTypes[30]
+	mi := &file_synod_v1_log_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2433,7 +2552,7 @@ func (x *AtTail) String() string {
 func (*AtTail) ProtoMessage() {}
 
 func (x *AtTail) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[30]
+	mi := &file_synod_v1_log_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2446,7 +2565,7 @@ func (x *AtTail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AtTail.ProtoReflect.Descriptor instead.
 func (*AtTail) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{30}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{32}
 }
 
 // The next entries, or an event of the stream.
@@ -2472,7 +2591,7 @@ type SubscribeResponse struct {
 
 func (x *SubscribeResponse) Reset() {
 	*x = SubscribeResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[31]
+	mi := &file_synod_v1_log_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2484,7 +2603,7 @@ func (x *SubscribeResponse) String() string {
 func (*SubscribeResponse) ProtoMessage() {}
 
 func (x *SubscribeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[31]
+	mi := &file_synod_v1_log_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2497,7 +2616,7 @@ func (x *SubscribeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeResponse.ProtoReflect.Descriptor instead.
 func (*SubscribeResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{31}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SubscribeResponse) GetEntries() []*Entry {
@@ -2575,7 +2694,7 @@ type CaughtUp struct {
 
 func (x *CaughtUp) Reset() {
 	*x = CaughtUp{}
-	mi := &file_synod_v1_log_proto_msgTypes[32]
+	mi := &file_synod_v1_log_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2587,7 +2706,7 @@ func (x *CaughtUp) String() string {
 func (*CaughtUp) ProtoMessage() {}
 
 func (x *CaughtUp) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[32]
+	mi := &file_synod_v1_log_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2600,7 +2719,7 @@ func (x *CaughtUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaughtUp.ProtoReflect.Descriptor instead.
 func (*CaughtUp) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{32}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CaughtUp) GetLastIndex() uint64 {
@@ -2621,7 +2740,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_synod_v1_log_proto_msgTypes[33]
+	mi := &file_synod_v1_log_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2633,7 +2752,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[33]
+	mi := &file_synod_v1_log_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2646,7 +2765,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{33}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Heartbeat) GetLastIndex() uint64 {
@@ -2667,7 +2786,7 @@ type TailRequest struct {
 
 func (x *TailRequest) Reset() {
 	*x = TailRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[34]
+	mi := &file_synod_v1_log_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2679,7 +2798,7 @@ func (x *TailRequest) String() string {
 func (*TailRequest) ProtoMessage() {}
 
 func (x *TailRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[34]
+	mi := &file_synod_v1_log_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2692,7 +2811,7 @@ func (x *TailRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailRequest.ProtoReflect.Descriptor instead.
 func (*TailRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{34}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TailRequest) GetConsistency() *Consistency {
@@ -2715,7 +2834,7 @@ type TailResponse struct {
 
 func (x *TailResponse) Reset() {
 	*x = TailResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[35]
+	mi := &file_synod_v1_log_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2727,7 +2846,7 @@ func (x *TailResponse) String() string {
 func (*TailResponse) ProtoMessage() {}
 
 func (x *TailResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[35]
+	mi := &file_synod_v1_log_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2740,7 +2859,7 @@ func (x *TailResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailResponse.ProtoReflect.Descriptor instead.
 func (*TailResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{35}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *TailResponse) GetLastIndex() uint64 {
@@ -2774,7 +2893,7 @@ type ListStreamsRequest struct {
 
 func (x *ListStreamsRequest) Reset() {
 	*x = ListStreamsRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[36]
+	mi := &file_synod_v1_log_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2786,7 +2905,7 @@ func (x *ListStreamsRequest) String() string {
 func (*ListStreamsRequest) ProtoMessage() {}
 
 func (x *ListStreamsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[36]
+	mi := &file_synod_v1_log_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2799,7 +2918,7 @@ func (x *ListStreamsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStreamsRequest.ProtoReflect.Descriptor instead.
 func (*ListStreamsRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{36}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListStreamsRequest) GetCategory() string {
@@ -2845,7 +2964,7 @@ type StreamInfo struct {
 
 func (x *StreamInfo) Reset() {
 	*x = StreamInfo{}
-	mi := &file_synod_v1_log_proto_msgTypes[37]
+	mi := &file_synod_v1_log_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2857,7 +2976,7 @@ func (x *StreamInfo) String() string {
 func (*StreamInfo) ProtoMessage() {}
 
 func (x *StreamInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[37]
+	mi := &file_synod_v1_log_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2870,7 +2989,7 @@ func (x *StreamInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamInfo.ProtoReflect.Descriptor instead.
 func (*StreamInfo) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{37}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *StreamInfo) GetName() string {
@@ -2907,7 +3026,7 @@ type ListStreamsResponse struct {
 
 func (x *ListStreamsResponse) Reset() {
 	*x = ListStreamsResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[38]
+	mi := &file_synod_v1_log_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2919,7 +3038,7 @@ func (x *ListStreamsResponse) String() string {
 func (*ListStreamsResponse) ProtoMessage() {}
 
 func (x *ListStreamsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[38]
+	mi := &file_synod_v1_log_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2932,7 +3051,7 @@ func (x *ListStreamsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStreamsResponse.ProtoReflect.Descriptor instead.
 func (*ListStreamsResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{38}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ListStreamsResponse) GetStreams() []*StreamInfo {
@@ -2964,7 +3083,7 @@ type ListTypesRequest struct {
 
 func (x *ListTypesRequest) Reset() {
 	*x = ListTypesRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[39]
+	mi := &file_synod_v1_log_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2976,7 +3095,7 @@ func (x *ListTypesRequest) String() string {
 func (*ListTypesRequest) ProtoMessage() {}
 
 func (x *ListTypesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[39]
+	mi := &file_synod_v1_log_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2989,7 +3108,7 @@ func (x *ListTypesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTypesRequest.ProtoReflect.Descriptor instead.
 func (*ListTypesRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{39}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ListTypesRequest) GetAfter() string {
@@ -3026,7 +3145,7 @@ type ListTypesResponse struct {
 
 func (x *ListTypesResponse) Reset() {
 	*x = ListTypesResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[40]
+	mi := &file_synod_v1_log_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3038,7 +3157,7 @@ func (x *ListTypesResponse) String() string {
 func (*ListTypesResponse) ProtoMessage() {}
 
 func (x *ListTypesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[40]
+	mi := &file_synod_v1_log_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3051,7 +3170,7 @@ func (x *ListTypesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTypesResponse.ProtoReflect.Descriptor instead.
 func (*ListTypesResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{40}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ListTypesResponse) GetTypes() []string {
@@ -3123,10 +3242,12 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\afail_if\x18\x01 \x01(\v2\x0f.synod.v1.QueryR\x06failIf\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\x04R\x05after\x12#\n" +
 	"\rretained_only\x18\x03 \x01(\bR\fretainedOnly\x12\x14\n" +
-	"\x05exact\x18\x04 \x01(\bR\x05exact\"C\n" +
+	"\x05exact\x18\x04 \x01(\bR\x05exact\"d\n" +
 	"\x0fAcknowledgement\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x1a\n" +
-	"\breceipts\x18\x02 \x03(\tR\breceipts\">\n" +
+	"\breceipts\x18\x02 \x03(\tR\breceipts\x12\x1f\n" +
+	"\vkeep_leases\x18\x03 \x01(\bR\n" +
+	"keepLeases\">\n" +
 	"\fCancellation\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x18\n" +
 	"\aindexes\x18\x02 \x03(\x04R\aindexes\"5\n" +
@@ -3147,7 +3268,13 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"firstIndex\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x02 \x01(\x04R\tlastIndex\x12\x1c\n" +
-	"\tduplicate\x18\x03 \x01(\bR\tduplicate\"\x14\n" +
+	"\tduplicate\x18\x03 \x01(\bR\tduplicate\"\x8f\x01\n" +
+	"\x10LookupKeyRequest\x12*\n" +
+	"\x03key\x18\x01 \x01(\v2\x18.synod.v1.IdempotencyKeyR\x03key\x12\x16\n" +
+	"\x06stream\x18\x02 \x01(\tR\x06stream\x127\n" +
+	"\vconsistency\x18\x03 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"I\n" +
+	"\x11LookupKeyResponse\x124\n" +
+	"\bappended\x18\x01 \x01(\v2\x18.synod.v1.AppendResponseR\bappended\"\x14\n" +
 	"\x12OpenSessionRequest\"/\n" +
 	"\x13OpenSessionResponse\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\"/\n" +
@@ -3286,7 +3413,7 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\x05Reset\x12\x15\n" +
 	"\x11RESET_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rRESET_CHANGED\x10\x01\x12\x11\n" +
-	"\rRESET_EXPIRED\x10\x022\xbe\x05\n" +
+	"\rRESET_EXPIRED\x10\x022\x84\x06\n" +
 	"\x03Log\x12;\n" +
 	"\x06Append\x12\x17.synod.v1.AppendRequest\x1a\x18.synod.v1.AppendResponse\x12Q\n" +
 	"\fAppendStream\x12\x1d.synod.v1.AppendStreamRequest\x1a\x1e.synod.v1.AppendStreamResponse(\x010\x01\x125\n" +
@@ -3295,7 +3422,8 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\tSubscribe\x12\x1a.synod.v1.SubscribeRequest\x1a\x1b.synod.v1.SubscribeResponse0\x01\x125\n" +
 	"\x04Tail\x12\x15.synod.v1.TailRequest\x1a\x16.synod.v1.TailResponse\x12J\n" +
 	"\vListStreams\x12\x1c.synod.v1.ListStreamsRequest\x1a\x1d.synod.v1.ListStreamsResponse\x12D\n" +
-	"\tListTypes\x12\x1a.synod.v1.ListTypesRequest\x1a\x1b.synod.v1.ListTypesResponse\x12J\n" +
+	"\tListTypes\x12\x1a.synod.v1.ListTypesRequest\x1a\x1b.synod.v1.ListTypesResponse\x12D\n" +
+	"\tLookupKey\x12\x1a.synod.v1.LookupKeyRequest\x1a\x1b.synod.v1.LookupKeyResponse\x12J\n" +
 	"\vOpenSession\x12\x1c.synod.v1.OpenSessionRequest\x1a\x1d.synod.v1.OpenSessionResponse\x12M\n" +
 	"\fCloseSession\x12\x1d.synod.v1.CloseSessionRequest\x1a\x1e.synod.v1.CloseSessionResponseb\x06proto3"
 
@@ -3312,7 +3440,7 @@ func file_synod_v1_log_proto_rawDescGZIP() []byte {
 }
 
 var file_synod_v1_log_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_synod_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_synod_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
 var file_synod_v1_log_proto_goTypes = []any{
 	(Tombstone)(0),                // 0: synod.v1.Tombstone
 	(Reset)(0),                    // 1: synod.v1.Reset
@@ -3331,43 +3459,45 @@ var file_synod_v1_log_proto_goTypes = []any{
 	(*SessionCall)(nil),           // 14: synod.v1.SessionCall
 	(*IdempotencyKey)(nil),        // 15: synod.v1.IdempotencyKey
 	(*AppendResponse)(nil),        // 16: synod.v1.AppendResponse
-	(*OpenSessionRequest)(nil),    // 17: synod.v1.OpenSessionRequest
-	(*OpenSessionResponse)(nil),   // 18: synod.v1.OpenSessionResponse
-	(*CloseSessionRequest)(nil),   // 19: synod.v1.CloseSessionRequest
-	(*CloseSessionResponse)(nil),  // 20: synod.v1.CloseSessionResponse
-	(*AppendStreamRequest)(nil),   // 21: synod.v1.AppendStreamRequest
-	(*AppendStreamResponse)(nil),  // 22: synod.v1.AppendStreamResponse
-	(*Entry)(nil),                 // 23: synod.v1.Entry
-	(*ReadRequest)(nil),           // 24: synod.v1.ReadRequest
-	(*ReadBatchRequest)(nil),      // 25: synod.v1.ReadBatchRequest
-	(*ReadRange)(nil),             // 26: synod.v1.ReadRange
-	(*ReadBatchResponse)(nil),     // 27: synod.v1.ReadBatchResponse
-	(*ReadResponse)(nil),          // 28: synod.v1.ReadResponse
-	(*SubscribeRequest)(nil),      // 29: synod.v1.SubscribeRequest
-	(*FirstRetained)(nil),         // 30: synod.v1.FirstRetained
-	(*Now)(nil),                   // 31: synod.v1.Now
-	(*AtTail)(nil),                // 32: synod.v1.AtTail
-	(*SubscribeResponse)(nil),     // 33: synod.v1.SubscribeResponse
-	(*CaughtUp)(nil),              // 34: synod.v1.CaughtUp
-	(*Heartbeat)(nil),             // 35: synod.v1.Heartbeat
-	(*TailRequest)(nil),           // 36: synod.v1.TailRequest
-	(*TailResponse)(nil),          // 37: synod.v1.TailResponse
-	(*ListStreamsRequest)(nil),    // 38: synod.v1.ListStreamsRequest
-	(*StreamInfo)(nil),            // 39: synod.v1.StreamInfo
-	(*ListStreamsResponse)(nil),   // 40: synod.v1.ListStreamsResponse
-	(*ListTypesRequest)(nil),      // 41: synod.v1.ListTypesRequest
-	(*ListTypesResponse)(nil),     // 42: synod.v1.ListTypesResponse
-	nil,                           // 43: synod.v1.NewEntry.HeadersEntry
-	nil,                           // 44: synod.v1.Entry.HeadersEntry
-	(*durationpb.Duration)(nil),   // 45: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 46: google.protobuf.Timestamp
-	(*Failure)(nil),               // 47: synod.v1.Failure
+	(*LookupKeyRequest)(nil),      // 17: synod.v1.LookupKeyRequest
+	(*LookupKeyResponse)(nil),     // 18: synod.v1.LookupKeyResponse
+	(*OpenSessionRequest)(nil),    // 19: synod.v1.OpenSessionRequest
+	(*OpenSessionResponse)(nil),   // 20: synod.v1.OpenSessionResponse
+	(*CloseSessionRequest)(nil),   // 21: synod.v1.CloseSessionRequest
+	(*CloseSessionResponse)(nil),  // 22: synod.v1.CloseSessionResponse
+	(*AppendStreamRequest)(nil),   // 23: synod.v1.AppendStreamRequest
+	(*AppendStreamResponse)(nil),  // 24: synod.v1.AppendStreamResponse
+	(*Entry)(nil),                 // 25: synod.v1.Entry
+	(*ReadRequest)(nil),           // 26: synod.v1.ReadRequest
+	(*ReadBatchRequest)(nil),      // 27: synod.v1.ReadBatchRequest
+	(*ReadRange)(nil),             // 28: synod.v1.ReadRange
+	(*ReadBatchResponse)(nil),     // 29: synod.v1.ReadBatchResponse
+	(*ReadResponse)(nil),          // 30: synod.v1.ReadResponse
+	(*SubscribeRequest)(nil),      // 31: synod.v1.SubscribeRequest
+	(*FirstRetained)(nil),         // 32: synod.v1.FirstRetained
+	(*Now)(nil),                   // 33: synod.v1.Now
+	(*AtTail)(nil),                // 34: synod.v1.AtTail
+	(*SubscribeResponse)(nil),     // 35: synod.v1.SubscribeResponse
+	(*CaughtUp)(nil),              // 36: synod.v1.CaughtUp
+	(*Heartbeat)(nil),             // 37: synod.v1.Heartbeat
+	(*TailRequest)(nil),           // 38: synod.v1.TailRequest
+	(*TailResponse)(nil),          // 39: synod.v1.TailResponse
+	(*ListStreamsRequest)(nil),    // 40: synod.v1.ListStreamsRequest
+	(*StreamInfo)(nil),            // 41: synod.v1.StreamInfo
+	(*ListStreamsResponse)(nil),   // 42: synod.v1.ListStreamsResponse
+	(*ListTypesRequest)(nil),      // 43: synod.v1.ListTypesRequest
+	(*ListTypesResponse)(nil),     // 44: synod.v1.ListTypesResponse
+	nil,                           // 45: synod.v1.NewEntry.HeadersEntry
+	nil,                           // 46: synod.v1.Entry.HeadersEntry
+	(*durationpb.Duration)(nil),   // 47: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 48: google.protobuf.Timestamp
+	(*Failure)(nil),               // 49: synod.v1.Failure
 }
 var file_synod_v1_log_proto_depIdxs = []int32{
 	3,  // 0: synod.v1.Consistency.linearizable:type_name -> synod.v1.Linearizable
 	4,  // 1: synod.v1.Consistency.sequential:type_name -> synod.v1.Sequential
 	5,  // 2: synod.v1.Consistency.stale_bounded:type_name -> synod.v1.StaleBounded
-	45, // 3: synod.v1.StaleBounded.max:type_name -> google.protobuf.Duration
+	47, // 3: synod.v1.StaleBounded.max:type_name -> google.protobuf.Duration
 	7,  // 4: synod.v1.AppendRequest.entries:type_name -> synod.v1.NewEntry
 	10, // 5: synod.v1.AppendRequest.condition:type_name -> synod.v1.Condition
 	11, // 6: synod.v1.AppendRequest.ack:type_name -> synod.v1.Acknowledgement
@@ -3375,64 +3505,69 @@ var file_synod_v1_log_proto_depIdxs = []int32{
 	13, // 8: synod.v1.AppendRequest.lock:type_name -> synod.v1.LockToken
 	14, // 9: synod.v1.AppendRequest.session:type_name -> synod.v1.SessionCall
 	15, // 10: synod.v1.AppendRequest.key:type_name -> synod.v1.IdempotencyKey
-	43, // 11: synod.v1.NewEntry.headers:type_name -> synod.v1.NewEntry.HeadersEntry
+	45, // 11: synod.v1.NewEntry.headers:type_name -> synod.v1.NewEntry.HeadersEntry
 	0,  // 12: synod.v1.NewEntry.tombstone:type_name -> synod.v1.Tombstone
-	45, // 13: synod.v1.NewEntry.delay:type_name -> google.protobuf.Duration
-	46, // 14: synod.v1.NewEntry.due_time:type_name -> google.protobuf.Timestamp
+	47, // 13: synod.v1.NewEntry.delay:type_name -> google.protobuf.Duration
+	48, // 14: synod.v1.NewEntry.due_time:type_name -> google.protobuf.Timestamp
 	9,  // 15: synod.v1.Query.items:type_name -> synod.v1.QueryItem
 	8,  // 16: synod.v1.Condition.fail_if:type_name -> synod.v1.Query
-	6,  // 17: synod.v1.AppendStreamRequest.append:type_name -> synod.v1.AppendRequest
-	16, // 18: synod.v1.AppendStreamResponse.appended:type_name -> synod.v1.AppendResponse
-	47, // 19: synod.v1.AppendStreamResponse.failure:type_name -> synod.v1.Failure
-	46, // 20: synod.v1.Entry.time:type_name -> google.protobuf.Timestamp
-	44, // 21: synod.v1.Entry.headers:type_name -> synod.v1.Entry.HeadersEntry
-	0,  // 22: synod.v1.Entry.tombstone:type_name -> synod.v1.Tombstone
-	46, // 23: synod.v1.Entry.due_time:type_name -> google.protobuf.Timestamp
-	2,  // 24: synod.v1.ReadRequest.consistency:type_name -> synod.v1.Consistency
-	8,  // 25: synod.v1.ReadRequest.query:type_name -> synod.v1.Query
-	26, // 26: synod.v1.ReadBatchRequest.ranges:type_name -> synod.v1.ReadRange
-	2,  // 27: synod.v1.ReadBatchRequest.consistency:type_name -> synod.v1.Consistency
-	28, // 28: synod.v1.ReadBatchResponse.pages:type_name -> synod.v1.ReadResponse
-	23, // 29: synod.v1.ReadResponse.entries:type_name -> synod.v1.Entry
-	1,  // 30: synod.v1.ReadResponse.reset:type_name -> synod.v1.Reset
-	30, // 31: synod.v1.SubscribeRequest.first_retained:type_name -> synod.v1.FirstRetained
-	31, // 32: synod.v1.SubscribeRequest.now:type_name -> synod.v1.Now
-	46, // 33: synod.v1.SubscribeRequest.time:type_name -> google.protobuf.Timestamp
-	8,  // 34: synod.v1.SubscribeRequest.query:type_name -> synod.v1.Query
-	32, // 35: synod.v1.SubscribeRequest.tail:type_name -> synod.v1.AtTail
-	23, // 36: synod.v1.SubscribeResponse.entries:type_name -> synod.v1.Entry
-	34, // 37: synod.v1.SubscribeResponse.caught_up:type_name -> synod.v1.CaughtUp
-	35, // 38: synod.v1.SubscribeResponse.heartbeat:type_name -> synod.v1.Heartbeat
-	2,  // 39: synod.v1.TailRequest.consistency:type_name -> synod.v1.Consistency
-	2,  // 40: synod.v1.ListStreamsRequest.consistency:type_name -> synod.v1.Consistency
-	46, // 41: synod.v1.StreamInfo.time:type_name -> google.protobuf.Timestamp
-	39, // 42: synod.v1.ListStreamsResponse.streams:type_name -> synod.v1.StreamInfo
-	2,  // 43: synod.v1.ListTypesRequest.consistency:type_name -> synod.v1.Consistency
-	6,  // 44: synod.v1.Log.Append:input_type -> synod.v1.AppendRequest
-	21, // 45: synod.v1.Log.AppendStream:input_type -> synod.v1.AppendStreamRequest
-	24, // 46: synod.v1.Log.Read:input_type -> synod.v1.ReadRequest
-	25, // 47: synod.v1.Log.ReadBatch:input_type -> synod.v1.ReadBatchRequest
-	29, // 48: synod.v1.Log.Subscribe:input_type -> synod.v1.SubscribeRequest
-	36, // 49: synod.v1.Log.Tail:input_type -> synod.v1.TailRequest
-	38, // 50: synod.v1.Log.ListStreams:input_type -> synod.v1.ListStreamsRequest
-	41, // 51: synod.v1.Log.ListTypes:input_type -> synod.v1.ListTypesRequest
-	17, // 52: synod.v1.Log.OpenSession:input_type -> synod.v1.OpenSessionRequest
-	19, // 53: synod.v1.Log.CloseSession:input_type -> synod.v1.CloseSessionRequest
-	16, // 54: synod.v1.Log.Append:output_type -> synod.v1.AppendResponse
-	22, // 55: synod.v1.Log.AppendStream:output_type -> synod.v1.AppendStreamResponse
-	28, // 56: synod.v1.Log.Read:output_type -> synod.v1.ReadResponse
-	27, // 57: synod.v1.Log.ReadBatch:output_type -> synod.v1.ReadBatchResponse
-	33, // 58: synod.v1.Log.Subscribe:output_type -> synod.v1.SubscribeResponse
-	37, // 59: synod.v1.Log.Tail:output_type -> synod.v1.TailResponse
-	40, // 60: synod.v1.Log.ListStreams:output_type -> synod.v1.ListStreamsResponse
-	42, // 61: synod.v1.Log.ListTypes:output_type -> synod.v1.ListTypesResponse
-	18, // 62: synod.v1.Log.OpenSession:output_type -> synod.v1.OpenSessionResponse
-	20, // 63: synod.v1.Log.CloseSession:output_type -> synod.v1.CloseSessionResponse
-	54, // [54:64] is the sub-list for method output_type
-	44, // [44:54] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	15, // 17: synod.v1.LookupKeyRequest.key:type_name -> synod.v1.IdempotencyKey
+	2,  // 18: synod.v1.LookupKeyRequest.consistency:type_name -> synod.v1.Consistency
+	16, // 19: synod.v1.LookupKeyResponse.appended:type_name -> synod.v1.AppendResponse
+	6,  // 20: synod.v1.AppendStreamRequest.append:type_name -> synod.v1.AppendRequest
+	16, // 21: synod.v1.AppendStreamResponse.appended:type_name -> synod.v1.AppendResponse
+	49, // 22: synod.v1.AppendStreamResponse.failure:type_name -> synod.v1.Failure
+	48, // 23: synod.v1.Entry.time:type_name -> google.protobuf.Timestamp
+	46, // 24: synod.v1.Entry.headers:type_name -> synod.v1.Entry.HeadersEntry
+	0,  // 25: synod.v1.Entry.tombstone:type_name -> synod.v1.Tombstone
+	48, // 26: synod.v1.Entry.due_time:type_name -> google.protobuf.Timestamp
+	2,  // 27: synod.v1.ReadRequest.consistency:type_name -> synod.v1.Consistency
+	8,  // 28: synod.v1.ReadRequest.query:type_name -> synod.v1.Query
+	28, // 29: synod.v1.ReadBatchRequest.ranges:type_name -> synod.v1.ReadRange
+	2,  // 30: synod.v1.ReadBatchRequest.consistency:type_name -> synod.v1.Consistency
+	30, // 31: synod.v1.ReadBatchResponse.pages:type_name -> synod.v1.ReadResponse
+	25, // 32: synod.v1.ReadResponse.entries:type_name -> synod.v1.Entry
+	1,  // 33: synod.v1.ReadResponse.reset:type_name -> synod.v1.Reset
+	32, // 34: synod.v1.SubscribeRequest.first_retained:type_name -> synod.v1.FirstRetained
+	33, // 35: synod.v1.SubscribeRequest.now:type_name -> synod.v1.Now
+	48, // 36: synod.v1.SubscribeRequest.time:type_name -> google.protobuf.Timestamp
+	8,  // 37: synod.v1.SubscribeRequest.query:type_name -> synod.v1.Query
+	34, // 38: synod.v1.SubscribeRequest.tail:type_name -> synod.v1.AtTail
+	25, // 39: synod.v1.SubscribeResponse.entries:type_name -> synod.v1.Entry
+	36, // 40: synod.v1.SubscribeResponse.caught_up:type_name -> synod.v1.CaughtUp
+	37, // 41: synod.v1.SubscribeResponse.heartbeat:type_name -> synod.v1.Heartbeat
+	2,  // 42: synod.v1.TailRequest.consistency:type_name -> synod.v1.Consistency
+	2,  // 43: synod.v1.ListStreamsRequest.consistency:type_name -> synod.v1.Consistency
+	48, // 44: synod.v1.StreamInfo.time:type_name -> google.protobuf.Timestamp
+	41, // 45: synod.v1.ListStreamsResponse.streams:type_name -> synod.v1.StreamInfo
+	2,  // 46: synod.v1.ListTypesRequest.consistency:type_name -> synod.v1.Consistency
+	6,  // 47: synod.v1.Log.Append:input_type -> synod.v1.AppendRequest
+	23, // 48: synod.v1.Log.AppendStream:input_type -> synod.v1.AppendStreamRequest
+	26, // 49: synod.v1.Log.Read:input_type -> synod.v1.ReadRequest
+	27, // 50: synod.v1.Log.ReadBatch:input_type -> synod.v1.ReadBatchRequest
+	31, // 51: synod.v1.Log.Subscribe:input_type -> synod.v1.SubscribeRequest
+	38, // 52: synod.v1.Log.Tail:input_type -> synod.v1.TailRequest
+	40, // 53: synod.v1.Log.ListStreams:input_type -> synod.v1.ListStreamsRequest
+	43, // 54: synod.v1.Log.ListTypes:input_type -> synod.v1.ListTypesRequest
+	17, // 55: synod.v1.Log.LookupKey:input_type -> synod.v1.LookupKeyRequest
+	19, // 56: synod.v1.Log.OpenSession:input_type -> synod.v1.OpenSessionRequest
+	21, // 57: synod.v1.Log.CloseSession:input_type -> synod.v1.CloseSessionRequest
+	16, // 58: synod.v1.Log.Append:output_type -> synod.v1.AppendResponse
+	24, // 59: synod.v1.Log.AppendStream:output_type -> synod.v1.AppendStreamResponse
+	30, // 60: synod.v1.Log.Read:output_type -> synod.v1.ReadResponse
+	29, // 61: synod.v1.Log.ReadBatch:output_type -> synod.v1.ReadBatchResponse
+	35, // 62: synod.v1.Log.Subscribe:output_type -> synod.v1.SubscribeResponse
+	39, // 63: synod.v1.Log.Tail:output_type -> synod.v1.TailResponse
+	42, // 64: synod.v1.Log.ListStreams:output_type -> synod.v1.ListStreamsResponse
+	44, // 65: synod.v1.Log.ListTypes:output_type -> synod.v1.ListTypesResponse
+	18, // 66: synod.v1.Log.LookupKey:output_type -> synod.v1.LookupKeyResponse
+	20, // 67: synod.v1.Log.OpenSession:output_type -> synod.v1.OpenSessionResponse
+	22, // 68: synod.v1.Log.CloseSession:output_type -> synod.v1.CloseSessionResponse
+	58, // [58:69] is the sub-list for method output_type
+	47, // [47:58] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_log_proto_init() }
@@ -3455,12 +3590,12 @@ func file_synod_v1_log_proto_init() {
 		(*NewEntry_DueTime)(nil),
 	}
 	file_synod_v1_log_proto_msgTypes[13].OneofWrappers = []any{}
-	file_synod_v1_log_proto_msgTypes[20].OneofWrappers = []any{
+	file_synod_v1_log_proto_msgTypes[22].OneofWrappers = []any{
 		(*AppendStreamResponse_Appended)(nil),
 		(*AppendStreamResponse_Failure)(nil),
 	}
-	file_synod_v1_log_proto_msgTypes[22].OneofWrappers = []any{}
-	file_synod_v1_log_proto_msgTypes[27].OneofWrappers = []any{
+	file_synod_v1_log_proto_msgTypes[24].OneofWrappers = []any{}
+	file_synod_v1_log_proto_msgTypes[29].OneofWrappers = []any{
 		(*SubscribeRequest_From)(nil),
 		(*SubscribeRequest_FirstRetained)(nil),
 		(*SubscribeRequest_Now)(nil),
@@ -3469,7 +3604,7 @@ func file_synod_v1_log_proto_init() {
 		(*SubscribeRequest_Until)(nil),
 		(*SubscribeRequest_Tail)(nil),
 	}
-	file_synod_v1_log_proto_msgTypes[31].OneofWrappers = []any{
+	file_synod_v1_log_proto_msgTypes[33].OneofWrappers = []any{
 		(*SubscribeResponse_CaughtUp)(nil),
 		(*SubscribeResponse_Heartbeat)(nil),
 	}
@@ -3479,7 +3614,7 @@ func file_synod_v1_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_synod_v1_log_proto_rawDesc), len(file_synod_v1_log_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   43,
+			NumMessages:   45,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

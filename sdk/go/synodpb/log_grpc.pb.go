@@ -32,6 +32,7 @@ const (
 	Log_Tail_FullMethodName         = "/synod.v1.Log/Tail"
 	Log_ListStreams_FullMethodName  = "/synod.v1.Log/ListStreams"
 	Log_ListTypes_FullMethodName    = "/synod.v1.Log/ListTypes"
+	Log_LookupKey_FullMethodName    = "/synod.v1.Log/LookupKey"
 	Log_OpenSession_FullMethodName  = "/synod.v1.Log/OpenSession"
 	Log_CloseSession_FullMethodName = "/synod.v1.Log/CloseSession"
 )
@@ -60,6 +61,8 @@ type LogClient interface {
 	ListStreams(ctx context.Context, in *ListStreamsRequest, opts ...grpc.CallOption) (*ListStreamsResponse, error)
 	// Returns a page of the types that stored entries have, in the order of their names.
 	ListTypes(ctx context.Context, in *ListTypesRequest, opts ...grpc.CallOption) (*ListTypesResponse, error)
+	// Returns the indexes of the append that has used an idempotency key, if there is one. It appends nothing.
+	LookupKey(ctx context.Context, in *LookupKeyRequest, opts ...grpc.CallOption) (*LookupKeyResponse, error)
 	// Opens a session, in which each sequence number is appended at most once.
 	OpenSession(ctx context.Context, in *OpenSessionRequest, opts ...grpc.CallOption) (*OpenSessionResponse, error)
 	// Closes a session. An idle session expires without it.
@@ -166,6 +169,16 @@ func (c *logClient) ListTypes(ctx context.Context, in *ListTypesRequest, opts ..
 	return out, nil
 }
 
+func (c *logClient) LookupKey(ctx context.Context, in *LookupKeyRequest, opts ...grpc.CallOption) (*LookupKeyResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LookupKeyResponse)
+	err := c.cc.Invoke(ctx, Log_LookupKey_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *logClient) OpenSession(ctx context.Context, in *OpenSessionRequest, opts ...grpc.CallOption) (*OpenSessionResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(OpenSessionResponse)
@@ -210,6 +223,8 @@ type LogServer interface {
 	ListStreams(context.Context, *ListStreamsRequest) (*ListStreamsResponse, error)
 	// Returns a page of the types that stored entries have, in the order of their names.
 	ListTypes(context.Context, *ListTypesRequest) (*ListTypesResponse, error)
+	// Returns the indexes of the append that has used an idempotency key, if there is one. It appends nothing.
+	LookupKey(context.Context, *LookupKeyRequest) (*LookupKeyResponse, error)
 	// Opens a session, in which each sequence number is appended at most once.
 	OpenSession(context.Context, *OpenSessionRequest) (*OpenSessionResponse, error)
 	// Closes a session. An idle session expires without it.
@@ -247,6 +262,9 @@ func (UnimplementedLogServer) ListStreams(context.Context, *ListStreamsRequest) 
 }
 func (UnimplementedLogServer) ListTypes(context.Context, *ListTypesRequest) (*ListTypesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListTypes not implemented")
+}
+func (UnimplementedLogServer) LookupKey(context.Context, *LookupKeyRequest) (*LookupKeyResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method LookupKey not implemented")
 }
 func (UnimplementedLogServer) OpenSession(context.Context, *OpenSessionRequest) (*OpenSessionResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method OpenSession not implemented")
@@ -401,6 +419,24 @@ func _Log_ListTypes_Handler(srv interface{}, ctx context.Context, dec func(inter
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Log_LookupKey_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LookupKeyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LogServer).LookupKey(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Log_LookupKey_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LogServer).LookupKey(ctx, req.(*LookupKeyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Log_OpenSession_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(OpenSessionRequest)
 	if err := dec(in); err != nil {
@@ -467,6 +503,10 @@ var Log_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListTypes",
 			Handler:    _Log_ListTypes_Handler,
+		},
+		{
+			MethodName: "LookupKey",
+			Handler:    _Log_LookupKey_Handler,
 		},
 		{
 			MethodName: "OpenSession",

@@ -90,9 +90,9 @@ const (
 	JobState_JOB_STATE_SCHEDULED JobState = 2
 	// Its worker.
 	JobState_JOB_STATE_LEASED JobState = 3
-	// The end of its backoff.
+	// The end of its backoff or snooze.
 	JobState_JOB_STATE_RETRYING JobState = 4
-	// An earlier job of its group that the queue tracks.
+	// Other jobs of its group.
 	JobState_JOB_STATE_BLOCKED JobState = 5
 	// It is a dead letter.
 	JobState_JOB_STATE_DEAD JobState = 6
@@ -147,6 +147,67 @@ func (JobState) EnumDescriptor() ([]byte, []int) {
 	return file_synod_v1_queues_proto_rawDescGZIP(), []int{1}
 }
 
+// How a job has ended.
+type JobOutcome int32
+
+const (
+	// The job is unfinished, or the entry is no job of this queue.
+	JobOutcome_JOB_OUTCOME_UNSPECIFIED JobOutcome = 0
+	// A worker has acknowledged it.
+	JobOutcome_JOB_OUTCOME_DONE JobOutcome = 1
+	// It is a dead letter, or was discarded as one.
+	JobOutcome_JOB_OUTCOME_DEAD JobOutcome = 2
+	// It was cancelled, by a request or by the deletion of its stream.
+	JobOutcome_JOB_OUTCOME_CANCELLED JobOutcome = 3
+	// The queue cannot tell: the index is before its `outcomes_from`, or the entry is gone or not readable by this client.
+	JobOutcome_JOB_OUTCOME_UNKNOWN JobOutcome = 4
+)
+
+// Enum value maps for JobOutcome.
+var (
+	JobOutcome_name = map[int32]string{
+		0: "JOB_OUTCOME_UNSPECIFIED",
+		1: "JOB_OUTCOME_DONE",
+		2: "JOB_OUTCOME_DEAD",
+		3: "JOB_OUTCOME_CANCELLED",
+		4: "JOB_OUTCOME_UNKNOWN",
+	}
+	JobOutcome_value = map[string]int32{
+		"JOB_OUTCOME_UNSPECIFIED": 0,
+		"JOB_OUTCOME_DONE":        1,
+		"JOB_OUTCOME_DEAD":        2,
+		"JOB_OUTCOME_CANCELLED":   3,
+		"JOB_OUTCOME_UNKNOWN":     4,
+	}
+)
+
+func (x JobOutcome) Enum() *JobOutcome {
+	p := new(JobOutcome)
+	*p = x
+	return p
+}
+
+func (x JobOutcome) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (JobOutcome) Descriptor() protoreflect.EnumDescriptor {
+	return file_synod_v1_queues_proto_enumTypes[2].Descriptor()
+}
+
+func (JobOutcome) Type() protoreflect.EnumType {
+	return &file_synod_v1_queues_proto_enumTypes[2]
+}
+
+func (x JobOutcome) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use JobOutcome.Descriptor instead.
+func (JobOutcome) EnumDescriptor() ([]byte, []int) {
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{2}
+}
+
 // The configuration of a queue. In a request, an unset or zero field keeps its value, or has its default in a new queue.
 type QueueConfig struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -161,14 +222,15 @@ type QueueConfig struct {
 	Backoff *durationpb.Duration `protobuf:"bytes,4,opt,name=backoff,proto3" json:"backoff,omitempty"`
 	// The longest such delay: from `backoff` to 24 h; default 10 minutes, or `backoff` if that is longer.
 	MaxBackoff *durationpb.Duration `protobuf:"bytes,5,opt,name=max_backoff,json=maxBackoff,proto3" json:"max_backoff,omitempty"`
-	// A tag prefix, such as "order:". Jobs with the same tag of this prefix are a group, whose jobs are leased one at a
-	// time, oldest first. Of several such tags the smallest counts; a job with none is in no group. It cannot be changed.
+	// A tag prefix, such as "order:" or "tenant:". Jobs with the same tag of this prefix are a group: at most `max_per_group`
+	// of them run at once, and groups take turns. Of several such tags the smallest counts; a job with none is in no group.
+	// It can be changed only together with `UpdateQueueRequest.after`.
 	OrderBy string `protobuf:"bytes,6,opt,name=order_by,json=orderBy,proto3" json:"order_by,omitempty"`
-	// How many jobs the queue tracks at once, whether available, leased or retrying; default 1,000. Scheduled jobs do not
-	// count, and a blocked group counts once. It can only be raised. All queues together have at most 65,536.
+	// How many jobs are leased or prefetched at once, up to 65,536; default 1,000. It also bounds the number of groups that
+	// take turns. Scheduled, retrying, blocked and dead jobs do not count.
 	MaxInFlight uint32 `protobuf:"varint,7,opt,name=max_in_flight,json=maxInFlight,proto3" json:"max_in_flight,omitempty"`
-	// With this many dead letters the queue takes no new jobs until some are requeued or discarded; default 1,000. It can
-	// only be raised. All queues together have at most 65,536.
+	// With this many dead letters the queue takes no new jobs until some are requeued or discarded. The default is the
+	// maximum, 65,536.
 	MaxDeadLetters uint32 `protobuf:"varint,8,opt,name=max_dead_letters,json=maxDeadLetters,proto3" json:"max_dead_letters,omitempty"`
 	// The longest run of one attempt, at which its lease ends despite extensions: 1 s to 30 days; default 1 hour, or `lease`
 	// if that is longer.
@@ -182,9 +244,16 @@ type QueueConfig struct {
 	OnDeadLetter OnDeadLetter `protobuf:"varint,12,opt,name=on_dead_letter,json=onDeadLetter,proto3,enum=synod.v1.OnDeadLetter" json:"on_dead_letter,omitempty"`
 	// Whether a job runs, without its payload, after an erasure has redacted its entry. By default it is cancelled; only unset
 	// keeps the value.
-	RunRedacted   *bool `protobuf:"varint,13,opt,name=run_redacted,json=runRedacted,proto3,oneof" json:"run_redacted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RunRedacted *bool `protobuf:"varint,13,opt,name=run_redacted,json=runRedacted,proto3,oneof" json:"run_redacted,omitempty"`
+	// How many jobs of one group are leased or retrying at once, up to 65,536; default 1. It needs `order_by`. Only with 1
+	// do a group's jobs run in order. Feature: "job-policies".
+	MaxPerGroup uint32 `protobuf:"varint,14,opt,name=max_per_group,json=maxPerGroup,proto3" json:"max_per_group,omitempty"`
+	// Whenever a job becomes a dead letter, the log appends one entry of this type to those of the job's streams that have
+	// not ended. Its payload is JSON: {"queue": NAME, "job": INDEX, "attempts": N}. Empty, the default, appends nothing; only
+	// unset keeps the value. Feature: "job-policies".
+	DeadLetterType *string `protobuf:"bytes,15,opt,name=dead_letter_type,json=deadLetterType,proto3,oneof" json:"dead_letter_type,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *QueueConfig) Reset() {
@@ -308,6 +377,20 @@ func (x *QueueConfig) GetRunRedacted() bool {
 	return false
 }
 
+func (x *QueueConfig) GetMaxPerGroup() uint32 {
+	if x != nil {
+		return x.MaxPerGroup
+	}
+	return 0
+}
+
+func (x *QueueConfig) GetDeadLetterType() string {
+	if x != nil && x.DeadLetterType != nil {
+		return *x.DeadLetterType
+	}
+	return ""
+}
+
 // Creates or updates a queue.
 type CreateQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -427,7 +510,13 @@ type UpdateQueueRequest struct {
 	// The options to change. A queue keeps eight queries, so a change of the query fails while jobs of the eighth last wait.
 	Config *QueueConfig `protobuf:"bytes,2,opt,name=config,proto3" json:"config,omitempty"`
 	// True pauses the queue: claims get no jobs, and running ones can still be settled. False resumes it.
-	Paused        *bool `protobuf:"varint,3,opt,name=paused,proto3,oneof" json:"paused,omitempty"`
+	Paused *bool `protobuf:"varint,3,opt,name=paused,proto3,oneof" json:"paused,omitempty"`
+	// Seeks: the queue's jobs become the entries after this index that match its newest query, including finished ones.
+	// Earlier jobs are dropped, and cancelled ones stay cancelled. The queue must be paused, stay paused, and have no leased
+	// job. Feature: "job-policies".
+	After *uint64 `protobuf:"varint,4,opt,name=after,proto3,oneof" json:"after,omitempty"`
+	// Lets a queue that has exceeded its grant's retention hold continue with the jobs that are left. Feature: "job-policies".
+	SkipExpired   bool `protobuf:"varint,5,opt,name=skip_expired,json=skipExpired,proto3" json:"skip_expired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -483,6 +572,20 @@ func (x *UpdateQueueRequest) GetPaused() bool {
 	return false
 }
 
+func (x *UpdateQueueRequest) GetAfter() uint64 {
+	if x != nil && x.After != nil {
+		return *x.After
+	}
+	return 0
+}
+
+func (x *UpdateQueueRequest) GetSkipExpired() bool {
+	if x != nil {
+		return x.SkipExpired
+	}
+	return false
+}
+
 // The queue is changed.
 type UpdateQueueResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -523,14 +626,17 @@ func (*UpdateQueueResponse) Descriptor() ([]byte, []int) {
 // A request for jobs.
 type ClaimRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The queue's name.
+	// The queue's name; empty if `queues` is set.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Maximum number of jobs, up to 1,000; 0 for 1. Beyond the first, they have at most 1 MiB together.
 	Max uint32 `protobuf:"varint,2,opt,name=max,proto3" json:"max,omitempty"`
 	// How long to wait for a job, up to 5 minutes and within the request's deadline. If unset, it does not wait.
 	Wait *durationpb.Duration `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`
 	// The worker's name, which `ListJobs` shows: at most 64 bytes; may be empty.
-	Worker        string `protobuf:"bytes,4,opt,name=worker,proto3" json:"worker,omitempty"`
+	Worker string `protobuf:"bytes,4,opt,name=worker,proto3" json:"worker,omitempty"`
+	// Instead of `name`: 1 to 32 queues, of which one supplies the jobs. Without weights, it is the first that has any.
+	// Feature: "job-policies".
+	Queues        []*ClaimSource `protobuf:"bytes,5,rep,name=queues,proto3" json:"queues,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -593,24 +699,88 @@ func (x *ClaimRequest) GetWorker() string {
 	return ""
 }
 
+func (x *ClaimRequest) GetQueues() []*ClaimSource {
+	if x != nil {
+		return x.Queues
+	}
+	return nil
+}
+
+// One of the queues of a claim.
+type ClaimSource struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The queue's name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Among the queues that have jobs, each is chosen in proportion to its weight. Set it for all queues or for none.
+	Weight        uint32 `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClaimSource) Reset() {
+	*x = ClaimSource{}
+	mi := &file_synod_v1_queues_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClaimSource) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClaimSource) ProtoMessage() {}
+
+func (x *ClaimSource) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_queues_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClaimSource.ProtoReflect.Descriptor instead.
+func (*ClaimSource) Descriptor() ([]byte, []int) {
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ClaimSource) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ClaimSource) GetWeight() uint32 {
+	if x != nil {
+		return x.Weight
+	}
+	return 0
+}
+
 // Leased jobs. If this response is lost, they are delivered again when their leases expire.
 type ClaimResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The jobs, oldest first; empty if there was none in time.
+	// The jobs, in the order of their leases; empty if there was none in time.
 	Jobs []*Job `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	// How long each lease lasts, from no earlier than `waited` after the start of the request.
 	Lease *durationpb.Duration `protobuf:"bytes,2,opt,name=lease,proto3" json:"lease,omitempty"`
 	// How long the member had the request before it asked for these leases.
 	Waited *durationpb.Duration `protobuf:"bytes,3,opt,name=waited,proto3" json:"waited,omitempty"`
 	// The queue's `timeout`, counted like `lease`: no extension lasts beyond it.
-	Timeout       *durationpb.Duration `protobuf:"bytes,4,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	Timeout *durationpb.Duration `protobuf:"bytes,4,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	// The queue of the jobs, if there are any.
+	Queue         string `protobuf:"bytes,5,opt,name=queue,proto3" json:"queue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClaimResponse) Reset() {
 	*x = ClaimResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[6]
+	mi := &file_synod_v1_queues_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -622,7 +792,7 @@ func (x *ClaimResponse) String() string {
 func (*ClaimResponse) ProtoMessage() {}
 
 func (x *ClaimResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[6]
+	mi := &file_synod_v1_queues_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -635,7 +805,7 @@ func (x *ClaimResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimResponse.ProtoReflect.Descriptor instead.
 func (*ClaimResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{6}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ClaimResponse) GetJobs() []*Job {
@@ -666,6 +836,13 @@ func (x *ClaimResponse) GetTimeout() *durationpb.Duration {
 	return nil
 }
 
+func (x *ClaimResponse) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
 // A leased job.
 type Job struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -685,7 +862,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_synod_v1_queues_proto_msgTypes[7]
+	mi := &file_synod_v1_queues_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -697,7 +874,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[7]
+	mi := &file_synod_v1_queues_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -710,7 +887,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{7}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Job) GetEntry() *Entry {
@@ -764,7 +941,7 @@ type SettleRequest struct {
 
 func (x *SettleRequest) Reset() {
 	*x = SettleRequest{}
-	mi := &file_synod_v1_queues_proto_msgTypes[8]
+	mi := &file_synod_v1_queues_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -776,7 +953,7 @@ func (x *SettleRequest) String() string {
 func (*SettleRequest) ProtoMessage() {}
 
 func (x *SettleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[8]
+	mi := &file_synod_v1_queues_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -789,7 +966,7 @@ func (x *SettleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest.ProtoReflect.Descriptor instead.
 func (*SettleRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{8}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SettleRequest) GetName() string {
@@ -909,7 +1086,7 @@ type SettleResponse struct {
 
 func (x *SettleResponse) Reset() {
 	*x = SettleResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[9]
+	mi := &file_synod_v1_queues_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -921,7 +1098,7 @@ func (x *SettleResponse) String() string {
 func (*SettleResponse) ProtoMessage() {}
 
 func (x *SettleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[9]
+	mi := &file_synod_v1_queues_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -934,7 +1111,7 @@ func (x *SettleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleResponse.ProtoReflect.Descriptor instead.
 func (*SettleResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{9}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SettleResponse) GetLost() []string {
@@ -957,7 +1134,7 @@ type GetQueueRequest struct {
 
 func (x *GetQueueRequest) Reset() {
 	*x = GetQueueRequest{}
-	mi := &file_synod_v1_queues_proto_msgTypes[10]
+	mi := &file_synod_v1_queues_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -969,7 +1146,7 @@ func (x *GetQueueRequest) String() string {
 func (*GetQueueRequest) ProtoMessage() {}
 
 func (x *GetQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[10]
+	mi := &file_synod_v1_queues_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -982,7 +1159,7 @@ func (x *GetQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueRequest.ProtoReflect.Descriptor instead.
 func (*GetQueueRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{10}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GetQueueRequest) GetName() string {
@@ -1010,7 +1187,7 @@ type GetQueueResponse struct {
 
 func (x *GetQueueResponse) Reset() {
 	*x = GetQueueResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[11]
+	mi := &file_synod_v1_queues_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1022,7 +1199,7 @@ func (x *GetQueueResponse) String() string {
 func (*GetQueueResponse) ProtoMessage() {}
 
 func (x *GetQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[11]
+	mi := &file_synod_v1_queues_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1035,7 +1212,7 @@ func (x *GetQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueResponse.ProtoReflect.Descriptor instead.
 func (*GetQueueResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{11}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *GetQueueResponse) GetQueue() *Queue {
@@ -1056,7 +1233,7 @@ type ListQueuesRequest struct {
 
 func (x *ListQueuesRequest) Reset() {
 	*x = ListQueuesRequest{}
-	mi := &file_synod_v1_queues_proto_msgTypes[12]
+	mi := &file_synod_v1_queues_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1068,7 +1245,7 @@ func (x *ListQueuesRequest) String() string {
 func (*ListQueuesRequest) ProtoMessage() {}
 
 func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[12]
+	mi := &file_synod_v1_queues_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1081,7 +1258,7 @@ func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesRequest.ProtoReflect.Descriptor instead.
 func (*ListQueuesRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{12}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListQueuesRequest) GetConsistency() *Consistency {
@@ -1102,7 +1279,7 @@ type ListQueuesResponse struct {
 
 func (x *ListQueuesResponse) Reset() {
 	*x = ListQueuesResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[13]
+	mi := &file_synod_v1_queues_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1114,7 +1291,7 @@ func (x *ListQueuesResponse) String() string {
 func (*ListQueuesResponse) ProtoMessage() {}
 
 func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[13]
+	mi := &file_synod_v1_queues_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1127,7 +1304,7 @@ func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesResponse.ProtoReflect.Descriptor instead.
 func (*ListQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{13}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListQueuesResponse) GetQueues() []*Queue {
@@ -1144,12 +1321,12 @@ type Queue struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Its configuration, with every default filled in.
 	Config *QueueConfig `protobuf:"bytes,2,opt,name=config,proto3" json:"config,omitempty"`
-	// Number of unfinished jobs, leased and delayed ones included, dead letters and scheduled jobs not. Jobs that the queue
+	// Number of unfinished jobs, leased and retrying ones included, dead letters and scheduled jobs not. Jobs that the queue
 	// does not track yet are counted up to about 1,000,000.
 	Backlog uint64 `protobuf:"varint,3,opt,name=backlog,proto3" json:"backlog,omitempty"`
 	// Number of jobs that workers have.
 	Leased uint32 `protobuf:"varint,4,opt,name=leased,proto3" json:"leased,omitempty"`
-	// Number of jobs that wait for a retry.
+	// The former name of `retrying`.
 	Delayed uint32 `protobuf:"varint,5,opt,name=delayed,proto3" json:"delayed,omitempty"`
 	// Number of dead letters.
 	DeadLetters uint32 `protobuf:"varint,6,opt,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
@@ -1165,18 +1342,28 @@ type Queue struct {
 	Stalled string `protobuf:"bytes,11,opt,name=stalled,proto3" json:"stalled,omitempty"`
 	// Whether it is paused.
 	Paused bool `protobuf:"varint,12,opt,name=paused,proto3" json:"paused,omitempty"`
-	// Number of jobs that are not due yet, counted up to about 1,000,000. Beyond the first 4,096, here and in `backlog`,
-	// cancelled and deleted jobs may count until the queue passes them.
+	// Number of jobs that are not due yet, counted up to about 1,000,000.
 	Scheduled uint64 `protobuf:"varint,13,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
 	// Number of jobs that were cancelled since the queue was created.
-	Cancelled     uint64 `protobuf:"varint,14,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	Cancelled uint64 `protobuf:"varint,14,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	// Number of jobs that wait for a retry, or are snoozed.
+	Retrying uint32 `protobuf:"varint,15,opt,name=retrying,proto3" json:"retrying,omitempty"`
+	// Whether `backlog` and `scheduled` are estimates: counting has stopped at its limit, or they may include jobs that were
+	// cancelled or deleted. Otherwise they are exact.
+	Estimated bool `protobuf:"varint,16,opt,name=estimated,proto3" json:"estimated,omitempty"`
+	// `GetJob` knows how the jobs from this index on have ended, for as long as the log has their entries.
+	OutcomesFrom uint64 `protobuf:"varint,17,opt,name=outcomes_from,json=outcomesFrom,proto3" json:"outcomes_from,omitempty"`
+	// Number of rows of replicated state that it uses: for jobs in flight, retrying jobs, dead letters and waiting groups.
+	Rows uint32 `protobuf:"varint,18,opt,name=rows,proto3" json:"rows,omitempty"`
+	// At this number of rows it takes no new jobs. It depends on what other queues use.
+	RowLimit      uint32 `protobuf:"varint,19,opt,name=row_limit,json=rowLimit,proto3" json:"row_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_synod_v1_queues_proto_msgTypes[14]
+	mi := &file_synod_v1_queues_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1188,7 +1375,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[14]
+	mi := &file_synod_v1_queues_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1201,7 +1388,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{14}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Queue) GetName() string {
@@ -1302,6 +1489,41 @@ func (x *Queue) GetCancelled() uint64 {
 	return 0
 }
 
+func (x *Queue) GetRetrying() uint32 {
+	if x != nil {
+		return x.Retrying
+	}
+	return 0
+}
+
+func (x *Queue) GetEstimated() bool {
+	if x != nil {
+		return x.Estimated
+	}
+	return false
+}
+
+func (x *Queue) GetOutcomesFrom() uint64 {
+	if x != nil {
+		return x.OutcomesFrom
+	}
+	return 0
+}
+
+func (x *Queue) GetRows() uint32 {
+	if x != nil {
+		return x.Rows
+	}
+	return 0
+}
+
+func (x *Queue) GetRowLimit() uint32 {
+	if x != nil {
+		return x.RowLimit
+	}
+	return 0
+}
+
 // Deletes a queue.
 type DeleteQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1313,7 +1535,7 @@ type DeleteQueueRequest struct {
 
 func (x *DeleteQueueRequest) Reset() {
 	*x = DeleteQueueRequest{}
-	mi := &file_synod_v1_queues_proto_msgTypes[15]
+	mi := &file_synod_v1_queues_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1325,7 +1547,7 @@ func (x *DeleteQueueRequest) String() string {
 func (*DeleteQueueRequest) ProtoMessage() {}
 
 func (x *DeleteQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[15]
+	mi := &file_synod_v1_queues_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1338,7 +1560,7 @@ func (x *DeleteQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueueRequest.ProtoReflect.Descriptor instead.
 func (*DeleteQueueRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{15}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DeleteQueueRequest) GetName() string {
@@ -1357,7 +1579,7 @@ type DeleteQueueResponse struct {
 
 func (x *DeleteQueueResponse) Reset() {
 	*x = DeleteQueueResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[16]
+	mi := &file_synod_v1_queues_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1369,7 +1591,7 @@ func (x *DeleteQueueResponse) String() string {
 func (*DeleteQueueResponse) ProtoMessage() {}
 
 func (x *DeleteQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[16]
+	mi := &file_synod_v1_queues_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1382,7 +1604,7 @@ func (x *DeleteQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueueResponse.ProtoReflect.Descriptor instead.
 func (*DeleteQueueResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{16}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{17}
 }
 
 // A request for a page of dead letters.
@@ -1402,7 +1624,7 @@ type ListDeadLettersRequest struct {
 
 func (x *ListDeadLettersRequest) Reset() {
 	*x = ListDeadLettersRequest{}
-	mi := &file_synod_v1_queues_proto_msgTypes[17]
+	mi := &file_synod_v1_queues_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1414,7 +1636,7 @@ func (x *ListDeadLettersRequest) String() string {
 func (*ListDeadLettersRequest) ProtoMessage() {}
 
 func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[17]
+	mi := &file_synod_v1_queues_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1427,7 +1649,7 @@ func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{17}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListDeadLettersRequest) GetName() string {
@@ -1469,7 +1691,7 @@ type ListDeadLettersResponse struct {
 
 func (x *ListDeadLettersResponse) Reset() {
 	*x = ListDeadLettersResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[18]
+	mi := &file_synod_v1_queues_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1481,7 +1703,7 @@ func (x *ListDeadLettersResponse) String() string {
 func (*ListDeadLettersResponse) ProtoMessage() {}
 
 func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[18]
+	mi := &file_synod_v1_queues_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1494,7 +1716,7 @@ func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{18}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListDeadLettersResponse) GetDeadLetters() []*DeadLetter {
@@ -1519,7 +1741,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_synod_v1_queues_proto_msgTypes[19]
+	mi := &file_synod_v1_queues_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1531,7 +1753,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[19]
+	mi := &file_synod_v1_queues_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1544,7 +1766,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{19}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DeadLetter) GetEntry() *Entry {
@@ -1583,7 +1805,7 @@ type DeadLettersRequest struct {
 
 func (x *DeadLettersRequest) Reset() {
 	*x = DeadLettersRequest{}
-	mi := &file_synod_v1_queues_proto_msgTypes[20]
+	mi := &file_synod_v1_queues_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1595,7 +1817,7 @@ func (x *DeadLettersRequest) String() string {
 func (*DeadLettersRequest) ProtoMessage() {}
 
 func (x *DeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[20]
+	mi := &file_synod_v1_queues_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1608,7 +1830,7 @@ func (x *DeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*DeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{20}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DeadLettersRequest) GetName() string {
@@ -1643,7 +1865,7 @@ type DeadLettersResponse struct {
 
 func (x *DeadLettersResponse) Reset() {
 	*x = DeadLettersResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[21]
+	mi := &file_synod_v1_queues_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1655,7 +1877,7 @@ func (x *DeadLettersResponse) String() string {
 func (*DeadLettersResponse) ProtoMessage() {}
 
 func (x *DeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[21]
+	mi := &file_synod_v1_queues_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1668,7 +1890,7 @@ func (x *DeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*DeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{21}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DeadLettersResponse) GetCount() uint32 {
@@ -1701,7 +1923,7 @@ type JobInfo struct {
 
 func (x *JobInfo) Reset() {
 	*x = JobInfo{}
-	mi := &file_synod_v1_queues_proto_msgTypes[22]
+	mi := &file_synod_v1_queues_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1713,7 +1935,7 @@ func (x *JobInfo) String() string {
 func (*JobInfo) ProtoMessage() {}
 
 func (x *JobInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[22]
+	mi := &file_synod_v1_queues_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1726,7 +1948,7 @@ func (x *JobInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobInfo.ProtoReflect.Descriptor instead.
 func (*JobInfo) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{22}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *JobInfo) GetEntry() *Entry {
@@ -1790,14 +2012,16 @@ type ListJobsRequest struct {
 	// Maximum number, up to 1,000; 0 for the default, 100. Beyond the first, they have about 1 MiB at most.
 	Limit uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	// The read consistency.
-	Consistency   *Consistency `protobuf:"bytes,5,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	Consistency *Consistency `protobuf:"bytes,5,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// Return only the jobs with this tag; if empty, all. Feature: "job-policies".
+	Stream        string `protobuf:"bytes,6,opt,name=stream,proto3" json:"stream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListJobsRequest) Reset() {
 	*x = ListJobsRequest{}
-	mi := &file_synod_v1_queues_proto_msgTypes[23]
+	mi := &file_synod_v1_queues_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1809,7 +2033,7 @@ func (x *ListJobsRequest) String() string {
 func (*ListJobsRequest) ProtoMessage() {}
 
 func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[23]
+	mi := &file_synod_v1_queues_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1822,7 +2046,7 @@ func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListJobsRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{23}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListJobsRequest) GetName() string {
@@ -1860,6 +2084,13 @@ func (x *ListJobsRequest) GetConsistency() *Consistency {
 	return nil
 }
 
+func (x *ListJobsRequest) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
 // A page of jobs.
 type ListJobsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1873,7 +2104,7 @@ type ListJobsResponse struct {
 
 func (x *ListJobsResponse) Reset() {
 	*x = ListJobsResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[24]
+	mi := &file_synod_v1_queues_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1885,7 +2116,7 @@ func (x *ListJobsResponse) String() string {
 func (*ListJobsResponse) ProtoMessage() {}
 
 func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[24]
+	mi := &file_synod_v1_queues_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1898,7 +2129,7 @@ func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListJobsResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{24}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListJobsResponse) GetJobs() []*JobInfo {
@@ -1930,7 +2161,7 @@ type GetJobRequest struct {
 
 func (x *GetJobRequest) Reset() {
 	*x = GetJobRequest{}
-	mi := &file_synod_v1_queues_proto_msgTypes[25]
+	mi := &file_synod_v1_queues_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1942,7 +2173,7 @@ func (x *GetJobRequest) String() string {
 func (*GetJobRequest) ProtoMessage() {}
 
 func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[25]
+	mi := &file_synod_v1_queues_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1955,7 +2186,7 @@ func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobRequest.ProtoReflect.Descriptor instead.
 func (*GetJobRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{25}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *GetJobRequest) GetName() string {
@@ -1983,14 +2214,16 @@ func (x *GetJobRequest) GetConsistency() *Consistency {
 type GetJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job; unset if it has finished or was cancelled, or if the entry is no job of this queue.
-	Job           *JobInfo `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
+	Job *JobInfo `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
+	// How it has ended. Feature: "job-policies".
+	Outcome       JobOutcome `protobuf:"varint,2,opt,name=outcome,proto3,enum=synod.v1.JobOutcome" json:"outcome,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetJobResponse) Reset() {
 	*x = GetJobResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[26]
+	mi := &file_synod_v1_queues_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2002,7 +2235,7 @@ func (x *GetJobResponse) String() string {
 func (*GetJobResponse) ProtoMessage() {}
 
 func (x *GetJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[26]
+	mi := &file_synod_v1_queues_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2015,7 +2248,7 @@ func (x *GetJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobResponse.ProtoReflect.Descriptor instead.
 func (*GetJobResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{26}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *GetJobResponse) GetJob() *JobInfo {
@@ -2023,6 +2256,13 @@ func (x *GetJobResponse) GetJob() *JobInfo {
 		return x.Job
 	}
 	return nil
+}
+
+func (x *GetJobResponse) GetOutcome() JobOutcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return JobOutcome_JOB_OUTCOME_UNSPECIFIED
 }
 
 // Selects jobs of a queue.
@@ -2038,7 +2278,7 @@ type JobsRequest struct {
 
 func (x *JobsRequest) Reset() {
 	*x = JobsRequest{}
-	mi := &file_synod_v1_queues_proto_msgTypes[27]
+	mi := &file_synod_v1_queues_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2050,7 +2290,7 @@ func (x *JobsRequest) String() string {
 func (*JobsRequest) ProtoMessage() {}
 
 func (x *JobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[27]
+	mi := &file_synod_v1_queues_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2063,7 +2303,7 @@ func (x *JobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobsRequest.ProtoReflect.Descriptor instead.
 func (*JobsRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{27}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *JobsRequest) GetName() string {
@@ -2091,7 +2331,7 @@ type JobsResponse struct {
 
 func (x *JobsResponse) Reset() {
 	*x = JobsResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[28]
+	mi := &file_synod_v1_queues_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2103,7 +2343,7 @@ func (x *JobsResponse) String() string {
 func (*JobsResponse) ProtoMessage() {}
 
 func (x *JobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[28]
+	mi := &file_synod_v1_queues_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2116,7 +2356,7 @@ func (x *JobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobsResponse.ProtoReflect.Descriptor instead.
 func (*JobsResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{28}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *JobsResponse) GetCount() uint32 {
@@ -2135,7 +2375,7 @@ type SettleRequest_Ack struct {
 
 func (x *SettleRequest_Ack) Reset() {
 	*x = SettleRequest_Ack{}
-	mi := &file_synod_v1_queues_proto_msgTypes[29]
+	mi := &file_synod_v1_queues_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2147,7 +2387,7 @@ func (x *SettleRequest_Ack) String() string {
 func (*SettleRequest_Ack) ProtoMessage() {}
 
 func (x *SettleRequest_Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[29]
+	mi := &file_synod_v1_queues_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2160,7 +2400,7 @@ func (x *SettleRequest_Ack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest_Ack.ProtoReflect.Descriptor instead.
 func (*SettleRequest_Ack) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{8, 0}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{9, 0}
 }
 
 // Makes the jobs available again.
@@ -2176,7 +2416,7 @@ type SettleRequest_Retry struct {
 
 func (x *SettleRequest_Retry) Reset() {
 	*x = SettleRequest_Retry{}
-	mi := &file_synod_v1_queues_proto_msgTypes[30]
+	mi := &file_synod_v1_queues_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2188,7 +2428,7 @@ func (x *SettleRequest_Retry) String() string {
 func (*SettleRequest_Retry) ProtoMessage() {}
 
 func (x *SettleRequest_Retry) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[30]
+	mi := &file_synod_v1_queues_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2201,7 +2441,7 @@ func (x *SettleRequest_Retry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest_Retry.ProtoReflect.Descriptor instead.
 func (*SettleRequest_Retry) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{8, 1}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{9, 1}
 }
 
 func (x *SettleRequest_Retry) GetDelay() *durationpb.Duration {
@@ -2218,16 +2458,18 @@ func (x *SettleRequest_Retry) GetError() string {
 	return ""
 }
 
-// Makes the jobs available again at once, and does not count their attempts.
+// Makes the jobs available again, and does not count their attempts.
 type SettleRequest_Release struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Snoozes the jobs: they are retrying for this long, up to 24 h. Feature: "job-policies".
+	Delay         *durationpb.Duration `protobuf:"bytes,1,opt,name=delay,proto3" json:"delay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SettleRequest_Release) Reset() {
 	*x = SettleRequest_Release{}
-	mi := &file_synod_v1_queues_proto_msgTypes[31]
+	mi := &file_synod_v1_queues_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2239,7 +2481,7 @@ func (x *SettleRequest_Release) String() string {
 func (*SettleRequest_Release) ProtoMessage() {}
 
 func (x *SettleRequest_Release) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[31]
+	mi := &file_synod_v1_queues_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2252,7 +2494,14 @@ func (x *SettleRequest_Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest_Release.ProtoReflect.Descriptor instead.
 func (*SettleRequest_Release) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{8, 2}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{9, 2}
+}
+
+func (x *SettleRequest_Release) GetDelay() *durationpb.Duration {
+	if x != nil {
+		return x.Delay
+	}
+	return nil
 }
 
 // Restarts the leases.
@@ -2266,7 +2515,7 @@ type SettleRequest_Extend struct {
 
 func (x *SettleRequest_Extend) Reset() {
 	*x = SettleRequest_Extend{}
-	mi := &file_synod_v1_queues_proto_msgTypes[32]
+	mi := &file_synod_v1_queues_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2278,7 +2527,7 @@ func (x *SettleRequest_Extend) String() string {
 func (*SettleRequest_Extend) ProtoMessage() {}
 
 func (x *SettleRequest_Extend) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[32]
+	mi := &file_synod_v1_queues_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2291,7 +2540,7 @@ func (x *SettleRequest_Extend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest_Extend.ProtoReflect.Descriptor instead.
 func (*SettleRequest_Extend) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{8, 3}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{9, 3}
 }
 
 func (x *SettleRequest_Extend) GetLease() *durationpb.Duration {
@@ -2312,7 +2561,7 @@ type SettleRequest_Reject struct {
 
 func (x *SettleRequest_Reject) Reset() {
 	*x = SettleRequest_Reject{}
-	mi := &file_synod_v1_queues_proto_msgTypes[33]
+	mi := &file_synod_v1_queues_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2324,7 +2573,7 @@ func (x *SettleRequest_Reject) String() string {
 func (*SettleRequest_Reject) ProtoMessage() {}
 
 func (x *SettleRequest_Reject) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[33]
+	mi := &file_synod_v1_queues_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2337,7 +2586,7 @@ func (x *SettleRequest_Reject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest_Reject.ProtoReflect.Descriptor instead.
 func (*SettleRequest_Reject) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{8, 4}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{9, 4}
 }
 
 func (x *SettleRequest_Reject) GetError() string {
@@ -2351,7 +2600,7 @@ var File_synod_v1_queues_proto protoreflect.FileDescriptor
 
 const file_synod_v1_queues_proto_rawDesc = "" +
 	"\n" +
-	"\x15synod/v1/queues.proto\x12\bsynod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12synod/v1/log.proto\"\xe3\x04\n" +
+	"\x15synod/v1/queues.proto\x12\bsynod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12synod/v1/log.proto\"\xcb\x05\n" +
 	"\vQueueConfig\x12%\n" +
 	"\x05query\x18\x01 \x01(\v2\x0f.synod.v1.QueryR\x05query\x12/\n" +
 	"\x05lease\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12!\n" +
@@ -2368,38 +2617,49 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	" \x01(\rH\x00R\tmaxLeased\x88\x01\x01\x12\x17\n" +
 	"\x04rate\x18\v \x01(\x01H\x01R\x04rate\x88\x01\x01\x12<\n" +
 	"\x0eon_dead_letter\x18\f \x01(\x0e2\x16.synod.v1.OnDeadLetterR\fonDeadLetter\x12&\n" +
-	"\frun_redacted\x18\r \x01(\bH\x02R\vrunRedacted\x88\x01\x01B\r\n" +
+	"\frun_redacted\x18\r \x01(\bH\x02R\vrunRedacted\x88\x01\x01\x12\"\n" +
+	"\rmax_per_group\x18\x0e \x01(\rR\vmaxPerGroup\x12-\n" +
+	"\x10dead_letter_type\x18\x0f \x01(\tH\x03R\x0edeadLetterType\x88\x01\x01B\r\n" +
 	"\v_max_leasedB\a\n" +
 	"\x05_rateB\x0f\n" +
-	"\r_run_redacted\"|\n" +
+	"\r_run_redactedB\x13\n" +
+	"\x11_dead_letter_type\"|\n" +
 	"\x12CreateQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
 	"\x06config\x18\x02 \x01(\v2\x15.synod.v1.QueueConfigR\x06config\x12\x19\n" +
 	"\x05after\x18\x03 \x01(\x04H\x00R\x05after\x88\x01\x01B\b\n" +
 	"\x06_after\"/\n" +
 	"\x13CreateQueueResponse\x12\x18\n" +
-	"\acreated\x18\x01 \x01(\bR\acreated\"\x7f\n" +
+	"\acreated\x18\x01 \x01(\bR\acreated\"\xc7\x01\n" +
 	"\x12UpdateQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
 	"\x06config\x18\x02 \x01(\v2\x15.synod.v1.QueueConfigR\x06config\x12\x1b\n" +
-	"\x06paused\x18\x03 \x01(\bH\x00R\x06paused\x88\x01\x01B\t\n" +
-	"\a_paused\"\x15\n" +
-	"\x13UpdateQueueResponse\"{\n" +
+	"\x06paused\x18\x03 \x01(\bH\x00R\x06paused\x88\x01\x01\x12\x19\n" +
+	"\x05after\x18\x04 \x01(\x04H\x01R\x05after\x88\x01\x01\x12!\n" +
+	"\fskip_expired\x18\x05 \x01(\bR\vskipExpiredB\t\n" +
+	"\a_pausedB\b\n" +
+	"\x06_after\"\x15\n" +
+	"\x13UpdateQueueResponse\"\xaa\x01\n" +
 	"\fClaimRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03max\x18\x02 \x01(\rR\x03max\x12-\n" +
 	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12\x16\n" +
-	"\x06worker\x18\x04 \x01(\tR\x06worker\"\xcb\x01\n" +
+	"\x06worker\x18\x04 \x01(\tR\x06worker\x12-\n" +
+	"\x06queues\x18\x05 \x03(\v2\x15.synod.v1.ClaimSourceR\x06queues\"9\n" +
+	"\vClaimSource\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06weight\x18\x02 \x01(\rR\x06weight\"\xe1\x01\n" +
 	"\rClaimResponse\x12!\n" +
 	"\x04jobs\x18\x01 \x03(\v2\r.synod.v1.JobR\x04jobs\x12/\n" +
 	"\x05lease\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x121\n" +
 	"\x06waited\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06waited\x123\n" +
-	"\atimeout\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\atimeout\"\x83\x01\n" +
+	"\atimeout\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12\x14\n" +
+	"\x05queue\x18\x05 \x01(\tR\x05queue\"\x83\x01\n" +
 	"\x03Job\x12%\n" +
 	"\x05entry\x18\x01 \x01(\v2\x0f.synod.v1.EntryR\x05entry\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x18\n" +
 	"\areceipt\x18\x03 \x01(\tR\areceipt\x12!\n" +
-	"\fstream_ended\x18\x04 \x01(\bR\vstreamEnded\"\xa8\x04\n" +
+	"\fstream_ended\x18\x04 \x01(\bR\vstreamEnded\"\xd9\x04\n" +
 	"\rSettleRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breceipts\x18\x02 \x03(\tR\breceipts\x12/\n" +
@@ -2412,8 +2672,9 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\x03Ack\x1aN\n" +
 	"\x05Retry\x12/\n" +
 	"\x05delay\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12\x14\n" +
-	"\x05error\x18\x02 \x01(\tR\x05error\x1a\t\n" +
-	"\aRelease\x1a9\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x1a:\n" +
+	"\aRelease\x12/\n" +
+	"\x05delay\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x05delay\x1a9\n" +
 	"\x06Extend\x12/\n" +
 	"\x05lease\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x1a\x1e\n" +
 	"\x06Reject\x12\x14\n" +
@@ -2429,7 +2690,7 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\x11ListQueuesRequest\x127\n" +
 	"\vconsistency\x18\x01 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"=\n" +
 	"\x12ListQueuesResponse\x12'\n" +
-	"\x06queues\x18\x01 \x03(\v2\x0f.synod.v1.QueueR\x06queues\"\xc5\x03\n" +
+	"\x06queues\x18\x01 \x03(\v2\x0f.synod.v1.QueueR\x06queues\"\xd5\x04\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
 	"\x06config\x18\x02 \x01(\v2\x15.synod.v1.QueueConfigR\x06config\x12\x18\n" +
@@ -2446,7 +2707,12 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\astalled\x18\v \x01(\tR\astalled\x12\x16\n" +
 	"\x06paused\x18\f \x01(\bR\x06paused\x12\x1c\n" +
 	"\tscheduled\x18\r \x01(\x04R\tscheduled\x12\x1c\n" +
-	"\tcancelled\x18\x0e \x01(\x04R\tcancelled\"(\n" +
+	"\tcancelled\x18\x0e \x01(\x04R\tcancelled\x12\x1a\n" +
+	"\bretrying\x18\x0f \x01(\rR\bretrying\x12\x1c\n" +
+	"\testimated\x18\x10 \x01(\bR\testimated\x12#\n" +
+	"\routcomes_from\x18\x11 \x01(\x04R\foutcomesFrom\x12\x12\n" +
+	"\x04rows\x18\x12 \x01(\rR\x04rows\x12\x1b\n" +
+	"\trow_limit\x18\x13 \x01(\rR\browLimit\"(\n" +
 	"\x12DeleteQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x15\n" +
 	"\x13DeleteQueueResponse\"\x91\x01\n" +
@@ -2476,22 +2742,24 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\x06worker\x18\x05 \x01(\tR\x06worker\x129\n" +
 	"\n" +
 	"start_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x127\n" +
-	"\tnext_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\bnextTime\"\xb4\x01\n" +
+	"\tnext_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\bnextTime\"\xcc\x01\n" +
 	"\x0fListJobsRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12(\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x12.synod.v1.JobStateR\x05state\x12\x14\n" +
 	"\x05after\x18\x03 \x01(\x04R\x05after\x12\x14\n" +
 	"\x05limit\x18\x04 \x01(\rR\x05limit\x127\n" +
-	"\vconsistency\x18\x05 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"M\n" +
+	"\vconsistency\x18\x05 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\x12\x16\n" +
+	"\x06stream\x18\x06 \x01(\tR\x06stream\"M\n" +
 	"\x10ListJobsResponse\x12%\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x11.synod.v1.JobInfoR\x04jobs\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x04R\x04next\"r\n" +
 	"\rGetJobRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x127\n" +
-	"\vconsistency\x18\x03 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"5\n" +
+	"\vconsistency\x18\x03 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"e\n" +
 	"\x0eGetJobResponse\x12#\n" +
-	"\x03job\x18\x01 \x01(\v2\x11.synod.v1.JobInfoR\x03job\";\n" +
+	"\x03job\x18\x01 \x01(\v2\x11.synod.v1.JobInfoR\x03job\x12.\n" +
+	"\aoutcome\x18\x02 \x01(\x0e2\x14.synod.v1.JobOutcomeR\aoutcome\";\n" +
 	"\vJobsRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aindexes\x18\x02 \x03(\x04R\aindexes\"$\n" +
@@ -2508,7 +2776,14 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\x10JOB_STATE_LEASED\x10\x03\x12\x16\n" +
 	"\x12JOB_STATE_RETRYING\x10\x04\x12\x15\n" +
 	"\x11JOB_STATE_BLOCKED\x10\x05\x12\x12\n" +
-	"\x0eJOB_STATE_DEAD\x10\x062\xb1\a\n" +
+	"\x0eJOB_STATE_DEAD\x10\x06*\x89\x01\n" +
+	"\n" +
+	"JobOutcome\x12\x1b\n" +
+	"\x17JOB_OUTCOME_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10JOB_OUTCOME_DONE\x10\x01\x12\x14\n" +
+	"\x10JOB_OUTCOME_DEAD\x10\x02\x12\x19\n" +
+	"\x15JOB_OUTCOME_CANCELLED\x10\x03\x12\x17\n" +
+	"\x13JOB_OUTCOME_UNKNOWN\x10\x042\xb1\a\n" +
 	"\x06Queues\x12E\n" +
 	"\x06Create\x12\x1c.synod.v1.CreateQueueRequest\x1a\x1d.synod.v1.CreateQueueResponse\x12E\n" +
 	"\x06Update\x12\x1c.synod.v1.UpdateQueueRequest\x1a\x1d.synod.v1.UpdateQueueResponse\x128\n" +
@@ -2537,124 +2812,129 @@ func file_synod_v1_queues_proto_rawDescGZIP() []byte {
 	return file_synod_v1_queues_proto_rawDescData
 }
 
-var file_synod_v1_queues_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_synod_v1_queues_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_synod_v1_queues_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_synod_v1_queues_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_synod_v1_queues_proto_goTypes = []any{
 	(OnDeadLetter)(0),               // 0: synod.v1.OnDeadLetter
 	(JobState)(0),                   // 1: synod.v1.JobState
-	(*QueueConfig)(nil),             // 2: synod.v1.QueueConfig
-	(*CreateQueueRequest)(nil),      // 3: synod.v1.CreateQueueRequest
-	(*CreateQueueResponse)(nil),     // 4: synod.v1.CreateQueueResponse
-	(*UpdateQueueRequest)(nil),      // 5: synod.v1.UpdateQueueRequest
-	(*UpdateQueueResponse)(nil),     // 6: synod.v1.UpdateQueueResponse
-	(*ClaimRequest)(nil),            // 7: synod.v1.ClaimRequest
-	(*ClaimResponse)(nil),           // 8: synod.v1.ClaimResponse
-	(*Job)(nil),                     // 9: synod.v1.Job
-	(*SettleRequest)(nil),           // 10: synod.v1.SettleRequest
-	(*SettleResponse)(nil),          // 11: synod.v1.SettleResponse
-	(*GetQueueRequest)(nil),         // 12: synod.v1.GetQueueRequest
-	(*GetQueueResponse)(nil),        // 13: synod.v1.GetQueueResponse
-	(*ListQueuesRequest)(nil),       // 14: synod.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),      // 15: synod.v1.ListQueuesResponse
-	(*Queue)(nil),                   // 16: synod.v1.Queue
-	(*DeleteQueueRequest)(nil),      // 17: synod.v1.DeleteQueueRequest
-	(*DeleteQueueResponse)(nil),     // 18: synod.v1.DeleteQueueResponse
-	(*ListDeadLettersRequest)(nil),  // 19: synod.v1.ListDeadLettersRequest
-	(*ListDeadLettersResponse)(nil), // 20: synod.v1.ListDeadLettersResponse
-	(*DeadLetter)(nil),              // 21: synod.v1.DeadLetter
-	(*DeadLettersRequest)(nil),      // 22: synod.v1.DeadLettersRequest
-	(*DeadLettersResponse)(nil),     // 23: synod.v1.DeadLettersResponse
-	(*JobInfo)(nil),                 // 24: synod.v1.JobInfo
-	(*ListJobsRequest)(nil),         // 25: synod.v1.ListJobsRequest
-	(*ListJobsResponse)(nil),        // 26: synod.v1.ListJobsResponse
-	(*GetJobRequest)(nil),           // 27: synod.v1.GetJobRequest
-	(*GetJobResponse)(nil),          // 28: synod.v1.GetJobResponse
-	(*JobsRequest)(nil),             // 29: synod.v1.JobsRequest
-	(*JobsResponse)(nil),            // 30: synod.v1.JobsResponse
-	(*SettleRequest_Ack)(nil),       // 31: synod.v1.SettleRequest.Ack
-	(*SettleRequest_Retry)(nil),     // 32: synod.v1.SettleRequest.Retry
-	(*SettleRequest_Release)(nil),   // 33: synod.v1.SettleRequest.Release
-	(*SettleRequest_Extend)(nil),    // 34: synod.v1.SettleRequest.Extend
-	(*SettleRequest_Reject)(nil),    // 35: synod.v1.SettleRequest.Reject
-	(*Query)(nil),                   // 36: synod.v1.Query
-	(*durationpb.Duration)(nil),     // 37: google.protobuf.Duration
-	(*Entry)(nil),                   // 38: synod.v1.Entry
-	(*Consistency)(nil),             // 39: synod.v1.Consistency
-	(*timestamppb.Timestamp)(nil),   // 40: google.protobuf.Timestamp
+	(JobOutcome)(0),                 // 2: synod.v1.JobOutcome
+	(*QueueConfig)(nil),             // 3: synod.v1.QueueConfig
+	(*CreateQueueRequest)(nil),      // 4: synod.v1.CreateQueueRequest
+	(*CreateQueueResponse)(nil),     // 5: synod.v1.CreateQueueResponse
+	(*UpdateQueueRequest)(nil),      // 6: synod.v1.UpdateQueueRequest
+	(*UpdateQueueResponse)(nil),     // 7: synod.v1.UpdateQueueResponse
+	(*ClaimRequest)(nil),            // 8: synod.v1.ClaimRequest
+	(*ClaimSource)(nil),             // 9: synod.v1.ClaimSource
+	(*ClaimResponse)(nil),           // 10: synod.v1.ClaimResponse
+	(*Job)(nil),                     // 11: synod.v1.Job
+	(*SettleRequest)(nil),           // 12: synod.v1.SettleRequest
+	(*SettleResponse)(nil),          // 13: synod.v1.SettleResponse
+	(*GetQueueRequest)(nil),         // 14: synod.v1.GetQueueRequest
+	(*GetQueueResponse)(nil),        // 15: synod.v1.GetQueueResponse
+	(*ListQueuesRequest)(nil),       // 16: synod.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),      // 17: synod.v1.ListQueuesResponse
+	(*Queue)(nil),                   // 18: synod.v1.Queue
+	(*DeleteQueueRequest)(nil),      // 19: synod.v1.DeleteQueueRequest
+	(*DeleteQueueResponse)(nil),     // 20: synod.v1.DeleteQueueResponse
+	(*ListDeadLettersRequest)(nil),  // 21: synod.v1.ListDeadLettersRequest
+	(*ListDeadLettersResponse)(nil), // 22: synod.v1.ListDeadLettersResponse
+	(*DeadLetter)(nil),              // 23: synod.v1.DeadLetter
+	(*DeadLettersRequest)(nil),      // 24: synod.v1.DeadLettersRequest
+	(*DeadLettersResponse)(nil),     // 25: synod.v1.DeadLettersResponse
+	(*JobInfo)(nil),                 // 26: synod.v1.JobInfo
+	(*ListJobsRequest)(nil),         // 27: synod.v1.ListJobsRequest
+	(*ListJobsResponse)(nil),        // 28: synod.v1.ListJobsResponse
+	(*GetJobRequest)(nil),           // 29: synod.v1.GetJobRequest
+	(*GetJobResponse)(nil),          // 30: synod.v1.GetJobResponse
+	(*JobsRequest)(nil),             // 31: synod.v1.JobsRequest
+	(*JobsResponse)(nil),            // 32: synod.v1.JobsResponse
+	(*SettleRequest_Ack)(nil),       // 33: synod.v1.SettleRequest.Ack
+	(*SettleRequest_Retry)(nil),     // 34: synod.v1.SettleRequest.Retry
+	(*SettleRequest_Release)(nil),   // 35: synod.v1.SettleRequest.Release
+	(*SettleRequest_Extend)(nil),    // 36: synod.v1.SettleRequest.Extend
+	(*SettleRequest_Reject)(nil),    // 37: synod.v1.SettleRequest.Reject
+	(*Query)(nil),                   // 38: synod.v1.Query
+	(*durationpb.Duration)(nil),     // 39: google.protobuf.Duration
+	(*Entry)(nil),                   // 40: synod.v1.Entry
+	(*Consistency)(nil),             // 41: synod.v1.Consistency
+	(*timestamppb.Timestamp)(nil),   // 42: google.protobuf.Timestamp
 }
 var file_synod_v1_queues_proto_depIdxs = []int32{
-	36, // 0: synod.v1.QueueConfig.query:type_name -> synod.v1.Query
-	37, // 1: synod.v1.QueueConfig.lease:type_name -> google.protobuf.Duration
-	37, // 2: synod.v1.QueueConfig.backoff:type_name -> google.protobuf.Duration
-	37, // 3: synod.v1.QueueConfig.max_backoff:type_name -> google.protobuf.Duration
-	37, // 4: synod.v1.QueueConfig.timeout:type_name -> google.protobuf.Duration
+	38, // 0: synod.v1.QueueConfig.query:type_name -> synod.v1.Query
+	39, // 1: synod.v1.QueueConfig.lease:type_name -> google.protobuf.Duration
+	39, // 2: synod.v1.QueueConfig.backoff:type_name -> google.protobuf.Duration
+	39, // 3: synod.v1.QueueConfig.max_backoff:type_name -> google.protobuf.Duration
+	39, // 4: synod.v1.QueueConfig.timeout:type_name -> google.protobuf.Duration
 	0,  // 5: synod.v1.QueueConfig.on_dead_letter:type_name -> synod.v1.OnDeadLetter
-	2,  // 6: synod.v1.CreateQueueRequest.config:type_name -> synod.v1.QueueConfig
-	2,  // 7: synod.v1.UpdateQueueRequest.config:type_name -> synod.v1.QueueConfig
-	37, // 8: synod.v1.ClaimRequest.wait:type_name -> google.protobuf.Duration
-	9,  // 9: synod.v1.ClaimResponse.jobs:type_name -> synod.v1.Job
-	37, // 10: synod.v1.ClaimResponse.lease:type_name -> google.protobuf.Duration
-	37, // 11: synod.v1.ClaimResponse.waited:type_name -> google.protobuf.Duration
-	37, // 12: synod.v1.ClaimResponse.timeout:type_name -> google.protobuf.Duration
-	38, // 13: synod.v1.Job.entry:type_name -> synod.v1.Entry
-	31, // 14: synod.v1.SettleRequest.ack:type_name -> synod.v1.SettleRequest.Ack
-	32, // 15: synod.v1.SettleRequest.retry:type_name -> synod.v1.SettleRequest.Retry
-	34, // 16: synod.v1.SettleRequest.extend:type_name -> synod.v1.SettleRequest.Extend
-	35, // 17: synod.v1.SettleRequest.dead_letter:type_name -> synod.v1.SettleRequest.Reject
-	33, // 18: synod.v1.SettleRequest.release:type_name -> synod.v1.SettleRequest.Release
-	39, // 19: synod.v1.GetQueueRequest.consistency:type_name -> synod.v1.Consistency
-	16, // 20: synod.v1.GetQueueResponse.queue:type_name -> synod.v1.Queue
-	39, // 21: synod.v1.ListQueuesRequest.consistency:type_name -> synod.v1.Consistency
-	16, // 22: synod.v1.ListQueuesResponse.queues:type_name -> synod.v1.Queue
-	2,  // 23: synod.v1.Queue.config:type_name -> synod.v1.QueueConfig
-	40, // 24: synod.v1.Queue.oldest_time:type_name -> google.protobuf.Timestamp
-	39, // 25: synod.v1.ListDeadLettersRequest.consistency:type_name -> synod.v1.Consistency
-	21, // 26: synod.v1.ListDeadLettersResponse.dead_letters:type_name -> synod.v1.DeadLetter
-	38, // 27: synod.v1.DeadLetter.entry:type_name -> synod.v1.Entry
-	38, // 28: synod.v1.JobInfo.entry:type_name -> synod.v1.Entry
-	1,  // 29: synod.v1.JobInfo.state:type_name -> synod.v1.JobState
-	40, // 30: synod.v1.JobInfo.start_time:type_name -> google.protobuf.Timestamp
-	40, // 31: synod.v1.JobInfo.next_time:type_name -> google.protobuf.Timestamp
-	1,  // 32: synod.v1.ListJobsRequest.state:type_name -> synod.v1.JobState
-	39, // 33: synod.v1.ListJobsRequest.consistency:type_name -> synod.v1.Consistency
-	24, // 34: synod.v1.ListJobsResponse.jobs:type_name -> synod.v1.JobInfo
-	39, // 35: synod.v1.GetJobRequest.consistency:type_name -> synod.v1.Consistency
-	24, // 36: synod.v1.GetJobResponse.job:type_name -> synod.v1.JobInfo
-	37, // 37: synod.v1.SettleRequest.Retry.delay:type_name -> google.protobuf.Duration
-	37, // 38: synod.v1.SettleRequest.Extend.lease:type_name -> google.protobuf.Duration
-	3,  // 39: synod.v1.Queues.Create:input_type -> synod.v1.CreateQueueRequest
-	5,  // 40: synod.v1.Queues.Update:input_type -> synod.v1.UpdateQueueRequest
-	7,  // 41: synod.v1.Queues.Claim:input_type -> synod.v1.ClaimRequest
-	10, // 42: synod.v1.Queues.Settle:input_type -> synod.v1.SettleRequest
-	12, // 43: synod.v1.Queues.Get:input_type -> synod.v1.GetQueueRequest
-	14, // 44: synod.v1.Queues.List:input_type -> synod.v1.ListQueuesRequest
-	17, // 45: synod.v1.Queues.Delete:input_type -> synod.v1.DeleteQueueRequest
-	19, // 46: synod.v1.Queues.ListDeadLetters:input_type -> synod.v1.ListDeadLettersRequest
-	22, // 47: synod.v1.Queues.Requeue:input_type -> synod.v1.DeadLettersRequest
-	22, // 48: synod.v1.Queues.Discard:input_type -> synod.v1.DeadLettersRequest
-	25, // 49: synod.v1.Queues.ListJobs:input_type -> synod.v1.ListJobsRequest
-	27, // 50: synod.v1.Queues.GetJob:input_type -> synod.v1.GetJobRequest
-	29, // 51: synod.v1.Queues.Cancel:input_type -> synod.v1.JobsRequest
-	29, // 52: synod.v1.Queues.RetryNow:input_type -> synod.v1.JobsRequest
-	4,  // 53: synod.v1.Queues.Create:output_type -> synod.v1.CreateQueueResponse
-	6,  // 54: synod.v1.Queues.Update:output_type -> synod.v1.UpdateQueueResponse
-	8,  // 55: synod.v1.Queues.Claim:output_type -> synod.v1.ClaimResponse
-	11, // 56: synod.v1.Queues.Settle:output_type -> synod.v1.SettleResponse
-	13, // 57: synod.v1.Queues.Get:output_type -> synod.v1.GetQueueResponse
-	15, // 58: synod.v1.Queues.List:output_type -> synod.v1.ListQueuesResponse
-	18, // 59: synod.v1.Queues.Delete:output_type -> synod.v1.DeleteQueueResponse
-	20, // 60: synod.v1.Queues.ListDeadLetters:output_type -> synod.v1.ListDeadLettersResponse
-	23, // 61: synod.v1.Queues.Requeue:output_type -> synod.v1.DeadLettersResponse
-	23, // 62: synod.v1.Queues.Discard:output_type -> synod.v1.DeadLettersResponse
-	26, // 63: synod.v1.Queues.ListJobs:output_type -> synod.v1.ListJobsResponse
-	28, // 64: synod.v1.Queues.GetJob:output_type -> synod.v1.GetJobResponse
-	30, // 65: synod.v1.Queues.Cancel:output_type -> synod.v1.JobsResponse
-	30, // 66: synod.v1.Queues.RetryNow:output_type -> synod.v1.JobsResponse
-	53, // [53:67] is the sub-list for method output_type
-	39, // [39:53] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	3,  // 6: synod.v1.CreateQueueRequest.config:type_name -> synod.v1.QueueConfig
+	3,  // 7: synod.v1.UpdateQueueRequest.config:type_name -> synod.v1.QueueConfig
+	39, // 8: synod.v1.ClaimRequest.wait:type_name -> google.protobuf.Duration
+	9,  // 9: synod.v1.ClaimRequest.queues:type_name -> synod.v1.ClaimSource
+	11, // 10: synod.v1.ClaimResponse.jobs:type_name -> synod.v1.Job
+	39, // 11: synod.v1.ClaimResponse.lease:type_name -> google.protobuf.Duration
+	39, // 12: synod.v1.ClaimResponse.waited:type_name -> google.protobuf.Duration
+	39, // 13: synod.v1.ClaimResponse.timeout:type_name -> google.protobuf.Duration
+	40, // 14: synod.v1.Job.entry:type_name -> synod.v1.Entry
+	33, // 15: synod.v1.SettleRequest.ack:type_name -> synod.v1.SettleRequest.Ack
+	34, // 16: synod.v1.SettleRequest.retry:type_name -> synod.v1.SettleRequest.Retry
+	36, // 17: synod.v1.SettleRequest.extend:type_name -> synod.v1.SettleRequest.Extend
+	37, // 18: synod.v1.SettleRequest.dead_letter:type_name -> synod.v1.SettleRequest.Reject
+	35, // 19: synod.v1.SettleRequest.release:type_name -> synod.v1.SettleRequest.Release
+	41, // 20: synod.v1.GetQueueRequest.consistency:type_name -> synod.v1.Consistency
+	18, // 21: synod.v1.GetQueueResponse.queue:type_name -> synod.v1.Queue
+	41, // 22: synod.v1.ListQueuesRequest.consistency:type_name -> synod.v1.Consistency
+	18, // 23: synod.v1.ListQueuesResponse.queues:type_name -> synod.v1.Queue
+	3,  // 24: synod.v1.Queue.config:type_name -> synod.v1.QueueConfig
+	42, // 25: synod.v1.Queue.oldest_time:type_name -> google.protobuf.Timestamp
+	41, // 26: synod.v1.ListDeadLettersRequest.consistency:type_name -> synod.v1.Consistency
+	23, // 27: synod.v1.ListDeadLettersResponse.dead_letters:type_name -> synod.v1.DeadLetter
+	40, // 28: synod.v1.DeadLetter.entry:type_name -> synod.v1.Entry
+	40, // 29: synod.v1.JobInfo.entry:type_name -> synod.v1.Entry
+	1,  // 30: synod.v1.JobInfo.state:type_name -> synod.v1.JobState
+	42, // 31: synod.v1.JobInfo.start_time:type_name -> google.protobuf.Timestamp
+	42, // 32: synod.v1.JobInfo.next_time:type_name -> google.protobuf.Timestamp
+	1,  // 33: synod.v1.ListJobsRequest.state:type_name -> synod.v1.JobState
+	41, // 34: synod.v1.ListJobsRequest.consistency:type_name -> synod.v1.Consistency
+	26, // 35: synod.v1.ListJobsResponse.jobs:type_name -> synod.v1.JobInfo
+	41, // 36: synod.v1.GetJobRequest.consistency:type_name -> synod.v1.Consistency
+	26, // 37: synod.v1.GetJobResponse.job:type_name -> synod.v1.JobInfo
+	2,  // 38: synod.v1.GetJobResponse.outcome:type_name -> synod.v1.JobOutcome
+	39, // 39: synod.v1.SettleRequest.Retry.delay:type_name -> google.protobuf.Duration
+	39, // 40: synod.v1.SettleRequest.Release.delay:type_name -> google.protobuf.Duration
+	39, // 41: synod.v1.SettleRequest.Extend.lease:type_name -> google.protobuf.Duration
+	4,  // 42: synod.v1.Queues.Create:input_type -> synod.v1.CreateQueueRequest
+	6,  // 43: synod.v1.Queues.Update:input_type -> synod.v1.UpdateQueueRequest
+	8,  // 44: synod.v1.Queues.Claim:input_type -> synod.v1.ClaimRequest
+	12, // 45: synod.v1.Queues.Settle:input_type -> synod.v1.SettleRequest
+	14, // 46: synod.v1.Queues.Get:input_type -> synod.v1.GetQueueRequest
+	16, // 47: synod.v1.Queues.List:input_type -> synod.v1.ListQueuesRequest
+	19, // 48: synod.v1.Queues.Delete:input_type -> synod.v1.DeleteQueueRequest
+	21, // 49: synod.v1.Queues.ListDeadLetters:input_type -> synod.v1.ListDeadLettersRequest
+	24, // 50: synod.v1.Queues.Requeue:input_type -> synod.v1.DeadLettersRequest
+	24, // 51: synod.v1.Queues.Discard:input_type -> synod.v1.DeadLettersRequest
+	27, // 52: synod.v1.Queues.ListJobs:input_type -> synod.v1.ListJobsRequest
+	29, // 53: synod.v1.Queues.GetJob:input_type -> synod.v1.GetJobRequest
+	31, // 54: synod.v1.Queues.Cancel:input_type -> synod.v1.JobsRequest
+	31, // 55: synod.v1.Queues.RetryNow:input_type -> synod.v1.JobsRequest
+	5,  // 56: synod.v1.Queues.Create:output_type -> synod.v1.CreateQueueResponse
+	7,  // 57: synod.v1.Queues.Update:output_type -> synod.v1.UpdateQueueResponse
+	10, // 58: synod.v1.Queues.Claim:output_type -> synod.v1.ClaimResponse
+	13, // 59: synod.v1.Queues.Settle:output_type -> synod.v1.SettleResponse
+	15, // 60: synod.v1.Queues.Get:output_type -> synod.v1.GetQueueResponse
+	17, // 61: synod.v1.Queues.List:output_type -> synod.v1.ListQueuesResponse
+	20, // 62: synod.v1.Queues.Delete:output_type -> synod.v1.DeleteQueueResponse
+	22, // 63: synod.v1.Queues.ListDeadLetters:output_type -> synod.v1.ListDeadLettersResponse
+	25, // 64: synod.v1.Queues.Requeue:output_type -> synod.v1.DeadLettersResponse
+	25, // 65: synod.v1.Queues.Discard:output_type -> synod.v1.DeadLettersResponse
+	28, // 66: synod.v1.Queues.ListJobs:output_type -> synod.v1.ListJobsResponse
+	30, // 67: synod.v1.Queues.GetJob:output_type -> synod.v1.GetJobResponse
+	32, // 68: synod.v1.Queues.Cancel:output_type -> synod.v1.JobsResponse
+	32, // 69: synod.v1.Queues.RetryNow:output_type -> synod.v1.JobsResponse
+	56, // [56:70] is the sub-list for method output_type
+	42, // [42:56] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_queues_proto_init() }
@@ -2666,7 +2946,7 @@ func file_synod_v1_queues_proto_init() {
 	file_synod_v1_queues_proto_msgTypes[0].OneofWrappers = []any{}
 	file_synod_v1_queues_proto_msgTypes[1].OneofWrappers = []any{}
 	file_synod_v1_queues_proto_msgTypes[3].OneofWrappers = []any{}
-	file_synod_v1_queues_proto_msgTypes[8].OneofWrappers = []any{
+	file_synod_v1_queues_proto_msgTypes[9].OneofWrappers = []any{
 		(*SettleRequest_Ack_)(nil),
 		(*SettleRequest_Retry_)(nil),
 		(*SettleRequest_Extend_)(nil),
@@ -2678,8 +2958,8 @@ func file_synod_v1_queues_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_synod_v1_queues_proto_rawDesc), len(file_synod_v1_queues_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   34,
+			NumEnums:      3,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -47,9 +47,9 @@ type QueuesClient interface {
 	// Creates a queue, or sets the given options of the one with this name. It never changes a query: it fails with
 	// QUEUE_EXISTS unless the query is one of the queue's last eight, and `order_by` is the same.
 	Create(ctx context.Context, in *CreateQueueRequest, opts ...grpc.CallOption) (*CreateQueueResponse, error)
-	// Changes the given options or the query of a queue, or pauses or resumes it. Fails with UNKNOWN_QUEUE if there is none.
+	// Changes the given options, the query or the position of a queue, or pauses or resumes it. Fails with UNKNOWN_QUEUE if there is none.
 	Update(ctx context.Context, in *UpdateQueueRequest, opts ...grpc.CallOption) (*UpdateQueueResponse, error)
-	// Leases the oldest available jobs, and waits for one if there is none.
+	// Leases the next available jobs, and waits for one if there is none.
 	Claim(ctx context.Context, in *ClaimRequest, opts ...grpc.CallOption) (*ClaimResponse, error)
 	// Acknowledges, retries, extends, releases or dead-letters claimed jobs.
 	Settle(ctx context.Context, in *SettleRequest, opts ...grpc.CallOption) (*SettleResponse, error)
@@ -67,7 +67,7 @@ type QueuesClient interface {
 	Discard(ctx context.Context, in *DeadLettersRequest, opts ...grpc.CallOption) (*DeadLettersResponse, error)
 	// Returns a page of a queue's unfinished jobs and dead letters, by index.
 	ListJobs(ctx context.Context, in *ListJobsRequest, opts ...grpc.CallOption) (*ListJobsResponse, error)
-	// Returns one unfinished job or dead letter.
+	// Returns the state of one job, or how it has ended.
 	GetJob(ctx context.Context, in *GetJobRequest, opts ...grpc.CallOption) (*GetJobResponse, error)
 	// Cancels unfinished jobs and dead letters. The receipt of a running job is lost, which its worker learns at its next
 	// extension; the job's group waits until that worker settles or releases it, or its lease ends.
@@ -234,9 +234,9 @@ type QueuesServer interface {
 	// Creates a queue, or sets the given options of the one with this name. It never changes a query: it fails with
 	// QUEUE_EXISTS unless the query is one of the queue's last eight, and `order_by` is the same.
 	Create(context.Context, *CreateQueueRequest) (*CreateQueueResponse, error)
-	// Changes the given options or the query of a queue, or pauses or resumes it. Fails with UNKNOWN_QUEUE if there is none.
+	// Changes the given options, the query or the position of a queue, or pauses or resumes it. Fails with UNKNOWN_QUEUE if there is none.
 	Update(context.Context, *UpdateQueueRequest) (*UpdateQueueResponse, error)
-	// Leases the oldest available jobs, and waits for one if there is none.
+	// Leases the next available jobs, and waits for one if there is none.
 	Claim(context.Context, *ClaimRequest) (*ClaimResponse, error)
 	// Acknowledges, retries, extends, releases or dead-letters claimed jobs.
 	Settle(context.Context, *SettleRequest) (*SettleResponse, error)
@@ -254,7 +254,7 @@ type QueuesServer interface {
 	Discard(context.Context, *DeadLettersRequest) (*DeadLettersResponse, error)
 	// Returns a page of a queue's unfinished jobs and dead letters, by index.
 	ListJobs(context.Context, *ListJobsRequest) (*ListJobsResponse, error)
-	// Returns one unfinished job or dead letter.
+	// Returns the state of one job, or how it has ended.
 	GetJob(context.Context, *GetJobRequest) (*GetJobResponse, error)
 	// Cancels unfinished jobs and dead letters. The receipt of a running job is lost, which its worker learns at its next
 	// extension; the job's group waits until that worker settles or releases it, or its lease ends.

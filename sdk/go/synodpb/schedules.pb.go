@@ -93,9 +93,12 @@ type ScheduleConfig struct {
 	// name, and `tick`, with its time in RFC 3339 and UTC. Required.
 	Entry *NewEntry `protobuf:"bytes,3,opt,name=entry,proto3" json:"entry,omitempty"`
 	// The policy for missed ticks.
-	Missed        MissedTicks `protobuf:"varint,4,opt,name=missed,proto3,enum=synod.v1.MissedTicks" json:"missed,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Missed MissedTicks `protobuf:"varint,4,opt,name=missed,proto3,enum=synod.v1.MissedTicks" json:"missed,omitempty"`
+	// The name of an existing queue. A tick is skipped while the previous tick's entry is an unfinished job there; a dead
+	// letter counts as finished. If empty, no tick is skipped. Feature: "job-policies".
+	SkipIfUnfinishedIn string `protobuf:"bytes,5,opt,name=skip_if_unfinished_in,json=skipIfUnfinishedIn,proto3" json:"skip_if_unfinished_in,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ScheduleConfig) Reset() {
@@ -154,6 +157,13 @@ func (x *ScheduleConfig) GetMissed() MissedTicks {
 		return x.Missed
 	}
 	return MissedTicks_MISSED_TICKS_UNSPECIFIED
+}
+
+func (x *ScheduleConfig) GetSkipIfUnfinishedIn() string {
+	if x != nil {
+		return x.SkipIfUnfinishedIn
+	}
+	return ""
 }
 
 // A schedule and its state.
@@ -628,12 +638,13 @@ var File_synod_v1_schedules_proto protoreflect.FileDescriptor
 
 const file_synod_v1_schedules_proto_rawDesc = "" +
 	"\n" +
-	"\x18synod/v1/schedules.proto\x12\bsynod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12synod/v1/log.proto\"\x9a\x01\n" +
+	"\x18synod/v1/schedules.proto\x12\bsynod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12synod/v1/log.proto\"\xcd\x01\n" +
 	"\x0eScheduleConfig\x12\x12\n" +
 	"\x04cron\x18\x01 \x01(\tR\x04cron\x12\x1b\n" +
 	"\ttime_zone\x18\x02 \x01(\tR\btimeZone\x12(\n" +
 	"\x05entry\x18\x03 \x01(\v2\x12.synod.v1.NewEntryR\x05entry\x12-\n" +
-	"\x06missed\x18\x04 \x01(\x0e2\x15.synod.v1.MissedTicksR\x06missed\"\xe1\x01\n" +
+	"\x06missed\x18\x04 \x01(\x0e2\x15.synod.v1.MissedTicksR\x06missed\x121\n" +
+	"\x15skip_if_unfinished_in\x18\x05 \x01(\tR\x12skipIfUnfinishedIn\"\xe1\x01\n" +
 	"\bSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x120\n" +
 	"\x06config\x18\x02 \x01(\v2\x18.synod.v1.ScheduleConfigR\x06config\x127\n" +

@@ -134,12 +134,14 @@ class Condition(_message.Message):
     def __init__(self, fail_if: _Optional[_Union[Query, _Mapping]] = ..., after: _Optional[int] = ..., retained_only: bool = ..., exact: bool = ...) -> None: ...
 
 class Acknowledgement(_message.Message):
-    __slots__ = ("queue", "receipts")
+    __slots__ = ("queue", "receipts", "keep_leases")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     RECEIPTS_FIELD_NUMBER: _ClassVar[int]
+    KEEP_LEASES_FIELD_NUMBER: _ClassVar[int]
     queue: str
     receipts: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, queue: _Optional[str] = ..., receipts: _Optional[_Iterable[str]] = ...) -> None: ...
+    keep_leases: bool
+    def __init__(self, queue: _Optional[str] = ..., receipts: _Optional[_Iterable[str]] = ..., keep_leases: bool = ...) -> None: ...
 
 class Cancellation(_message.Message):
     __slots__ = ("queue", "indexes")
@@ -184,6 +186,22 @@ class AppendResponse(_message.Message):
     last_index: int
     duplicate: bool
     def __init__(self, first_index: _Optional[int] = ..., last_index: _Optional[int] = ..., duplicate: bool = ...) -> None: ...
+
+class LookupKeyRequest(_message.Message):
+    __slots__ = ("key", "stream", "consistency")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    STREAM_FIELD_NUMBER: _ClassVar[int]
+    CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    key: IdempotencyKey
+    stream: str
+    consistency: Consistency
+    def __init__(self, key: _Optional[_Union[IdempotencyKey, _Mapping]] = ..., stream: _Optional[str] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ...) -> None: ...
+
+class LookupKeyResponse(_message.Message):
+    __slots__ = ("appended",)
+    APPENDED_FIELD_NUMBER: _ClassVar[int]
+    appended: AppendResponse
+    def __init__(self, appended: _Optional[_Union[AppendResponse, _Mapping]] = ...) -> None: ...
 
 class OpenSessionRequest(_message.Message):
     __slots__ = ()

@@ -27,6 +27,14 @@ class JobState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     JOB_STATE_RETRYING: _ClassVar[JobState]
     JOB_STATE_BLOCKED: _ClassVar[JobState]
     JOB_STATE_DEAD: _ClassVar[JobState]
+
+class JobOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    JOB_OUTCOME_UNSPECIFIED: _ClassVar[JobOutcome]
+    JOB_OUTCOME_DONE: _ClassVar[JobOutcome]
+    JOB_OUTCOME_DEAD: _ClassVar[JobOutcome]
+    JOB_OUTCOME_CANCELLED: _ClassVar[JobOutcome]
+    JOB_OUTCOME_UNKNOWN: _ClassVar[JobOutcome]
 ON_DEAD_LETTER_UNSPECIFIED: OnDeadLetter
 ON_DEAD_LETTER_CONTINUE: OnDeadLetter
 ON_DEAD_LETTER_BLOCK: OnDeadLetter
@@ -37,9 +45,14 @@ JOB_STATE_LEASED: JobState
 JOB_STATE_RETRYING: JobState
 JOB_STATE_BLOCKED: JobState
 JOB_STATE_DEAD: JobState
+JOB_OUTCOME_UNSPECIFIED: JobOutcome
+JOB_OUTCOME_DONE: JobOutcome
+JOB_OUTCOME_DEAD: JobOutcome
+JOB_OUTCOME_CANCELLED: JobOutcome
+JOB_OUTCOME_UNKNOWN: JobOutcome
 
 class QueueConfig(_message.Message):
-    __slots__ = ("query", "lease", "max_attempts", "backoff", "max_backoff", "order_by", "max_in_flight", "max_dead_letters", "timeout", "max_leased", "rate", "on_dead_letter", "run_redacted")
+    __slots__ = ("query", "lease", "max_attempts", "backoff", "max_backoff", "order_by", "max_in_flight", "max_dead_letters", "timeout", "max_leased", "rate", "on_dead_letter", "run_redacted", "max_per_group", "dead_letter_type")
     QUERY_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
     MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
@@ -53,6 +66,8 @@ class QueueConfig(_message.Message):
     RATE_FIELD_NUMBER: _ClassVar[int]
     ON_DEAD_LETTER_FIELD_NUMBER: _ClassVar[int]
     RUN_REDACTED_FIELD_NUMBER: _ClassVar[int]
+    MAX_PER_GROUP_FIELD_NUMBER: _ClassVar[int]
+    DEAD_LETTER_TYPE_FIELD_NUMBER: _ClassVar[int]
     query: _log_pb2.Query
     lease: _duration_pb2.Duration
     max_attempts: int
@@ -66,7 +81,9 @@ class QueueConfig(_message.Message):
     rate: float
     on_dead_letter: OnDeadLetter
     run_redacted: bool
-    def __init__(self, query: _Optional[_Union[_log_pb2.Query, _Mapping]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_attempts: _Optional[int] = ..., backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., order_by: _Optional[str] = ..., max_in_flight: _Optional[int] = ..., max_dead_letters: _Optional[int] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_leased: _Optional[int] = ..., rate: _Optional[float] = ..., on_dead_letter: _Optional[_Union[OnDeadLetter, str]] = ..., run_redacted: bool = ...) -> None: ...
+    max_per_group: int
+    dead_letter_type: str
+    def __init__(self, query: _Optional[_Union[_log_pb2.Query, _Mapping]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_attempts: _Optional[int] = ..., backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., order_by: _Optional[str] = ..., max_in_flight: _Optional[int] = ..., max_dead_letters: _Optional[int] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_leased: _Optional[int] = ..., rate: _Optional[float] = ..., on_dead_letter: _Optional[_Union[OnDeadLetter, str]] = ..., run_redacted: bool = ..., max_per_group: _Optional[int] = ..., dead_letter_type: _Optional[str] = ...) -> None: ...
 
 class CreateQueueRequest(_message.Message):
     __slots__ = ("name", "config", "after")
@@ -85,42 +102,58 @@ class CreateQueueResponse(_message.Message):
     def __init__(self, created: bool = ...) -> None: ...
 
 class UpdateQueueRequest(_message.Message):
-    __slots__ = ("name", "config", "paused")
+    __slots__ = ("name", "config", "paused", "after", "skip_expired")
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONFIG_FIELD_NUMBER: _ClassVar[int]
     PAUSED_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    SKIP_EXPIRED_FIELD_NUMBER: _ClassVar[int]
     name: str
     config: QueueConfig
     paused: bool
-    def __init__(self, name: _Optional[str] = ..., config: _Optional[_Union[QueueConfig, _Mapping]] = ..., paused: bool = ...) -> None: ...
+    after: int
+    skip_expired: bool
+    def __init__(self, name: _Optional[str] = ..., config: _Optional[_Union[QueueConfig, _Mapping]] = ..., paused: bool = ..., after: _Optional[int] = ..., skip_expired: bool = ...) -> None: ...
 
 class UpdateQueueResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
 class ClaimRequest(_message.Message):
-    __slots__ = ("name", "max", "wait", "worker")
+    __slots__ = ("name", "max", "wait", "worker", "queues")
     NAME_FIELD_NUMBER: _ClassVar[int]
     MAX_FIELD_NUMBER: _ClassVar[int]
     WAIT_FIELD_NUMBER: _ClassVar[int]
     WORKER_FIELD_NUMBER: _ClassVar[int]
+    QUEUES_FIELD_NUMBER: _ClassVar[int]
     name: str
     max: int
     wait: _duration_pb2.Duration
     worker: str
-    def __init__(self, name: _Optional[str] = ..., max: _Optional[int] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., worker: _Optional[str] = ...) -> None: ...
+    queues: _containers.RepeatedCompositeFieldContainer[ClaimSource]
+    def __init__(self, name: _Optional[str] = ..., max: _Optional[int] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., worker: _Optional[str] = ..., queues: _Optional[_Iterable[_Union[ClaimSource, _Mapping]]] = ...) -> None: ...
+
+class ClaimSource(_message.Message):
+    __slots__ = ("name", "weight")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    WEIGHT_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    weight: int
+    def __init__(self, name: _Optional[str] = ..., weight: _Optional[int] = ...) -> None: ...
 
 class ClaimResponse(_message.Message):
-    __slots__ = ("jobs", "lease", "waited", "timeout")
+    __slots__ = ("jobs", "lease", "waited", "timeout", "queue")
     JOBS_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
     WAITED_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
     jobs: _containers.RepeatedCompositeFieldContainer[Job]
     lease: _duration_pb2.Duration
     waited: _duration_pb2.Duration
     timeout: _duration_pb2.Duration
-    def __init__(self, jobs: _Optional[_Iterable[_Union[Job, _Mapping]]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., waited: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    queue: str
+    def __init__(self, jobs: _Optional[_Iterable[_Union[Job, _Mapping]]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., waited: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., queue: _Optional[str] = ...) -> None: ...
 
 class Job(_message.Message):
     __slots__ = ("entry", "attempt", "receipt", "stream_ended")
@@ -147,8 +180,10 @@ class SettleRequest(_message.Message):
         error: str
         def __init__(self, delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., error: _Optional[str] = ...) -> None: ...
     class Release(_message.Message):
-        __slots__ = ()
-        def __init__(self) -> None: ...
+        __slots__ = ("delay",)
+        DELAY_FIELD_NUMBER: _ClassVar[int]
+        delay: _duration_pb2.Duration
+        def __init__(self, delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
     class Extend(_message.Message):
         __slots__ = ("lease",)
         LEASE_FIELD_NUMBER: _ClassVar[int]
@@ -208,7 +243,7 @@ class ListQueuesResponse(_message.Message):
     def __init__(self, queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ...) -> None: ...
 
 class Queue(_message.Message):
-    __slots__ = ("name", "config", "backlog", "leased", "delayed", "dead_letters", "acknowledged", "scanned", "oldest_index", "oldest_time", "stalled", "paused", "scheduled", "cancelled")
+    __slots__ = ("name", "config", "backlog", "leased", "delayed", "dead_letters", "acknowledged", "scanned", "oldest_index", "oldest_time", "stalled", "paused", "scheduled", "cancelled", "retrying", "estimated", "outcomes_from", "rows", "row_limit")
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONFIG_FIELD_NUMBER: _ClassVar[int]
     BACKLOG_FIELD_NUMBER: _ClassVar[int]
@@ -223,6 +258,11 @@ class Queue(_message.Message):
     PAUSED_FIELD_NUMBER: _ClassVar[int]
     SCHEDULED_FIELD_NUMBER: _ClassVar[int]
     CANCELLED_FIELD_NUMBER: _ClassVar[int]
+    RETRYING_FIELD_NUMBER: _ClassVar[int]
+    ESTIMATED_FIELD_NUMBER: _ClassVar[int]
+    OUTCOMES_FROM_FIELD_NUMBER: _ClassVar[int]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    ROW_LIMIT_FIELD_NUMBER: _ClassVar[int]
     name: str
     config: QueueConfig
     backlog: int
@@ -237,7 +277,12 @@ class Queue(_message.Message):
     paused: bool
     scheduled: int
     cancelled: int
-    def __init__(self, name: _Optional[str] = ..., config: _Optional[_Union[QueueConfig, _Mapping]] = ..., backlog: _Optional[int] = ..., leased: _Optional[int] = ..., delayed: _Optional[int] = ..., dead_letters: _Optional[int] = ..., acknowledged: _Optional[int] = ..., scanned: _Optional[int] = ..., oldest_index: _Optional[int] = ..., oldest_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., stalled: _Optional[str] = ..., paused: bool = ..., scheduled: _Optional[int] = ..., cancelled: _Optional[int] = ...) -> None: ...
+    retrying: int
+    estimated: bool
+    outcomes_from: int
+    rows: int
+    row_limit: int
+    def __init__(self, name: _Optional[str] = ..., config: _Optional[_Union[QueueConfig, _Mapping]] = ..., backlog: _Optional[int] = ..., leased: _Optional[int] = ..., delayed: _Optional[int] = ..., dead_letters: _Optional[int] = ..., acknowledged: _Optional[int] = ..., scanned: _Optional[int] = ..., oldest_index: _Optional[int] = ..., oldest_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., stalled: _Optional[str] = ..., paused: bool = ..., scheduled: _Optional[int] = ..., cancelled: _Optional[int] = ..., retrying: _Optional[int] = ..., estimated: bool = ..., outcomes_from: _Optional[int] = ..., rows: _Optional[int] = ..., row_limit: _Optional[int] = ...) -> None: ...
 
 class DeleteQueueRequest(_message.Message):
     __slots__ = ("name",)
@@ -312,18 +357,20 @@ class JobInfo(_message.Message):
     def __init__(self, entry: _Optional[_Union[_log_pb2.Entry, _Mapping]] = ..., state: _Optional[_Union[JobState, str]] = ..., attempts: _Optional[int] = ..., error: _Optional[str] = ..., worker: _Optional[str] = ..., start_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., next_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class ListJobsRequest(_message.Message):
-    __slots__ = ("name", "state", "after", "limit", "consistency")
+    __slots__ = ("name", "state", "after", "limit", "consistency", "stream")
     NAME_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    STREAM_FIELD_NUMBER: _ClassVar[int]
     name: str
     state: JobState
     after: int
     limit: int
     consistency: _log_pb2.Consistency
-    def __init__(self, name: _Optional[str] = ..., state: _Optional[_Union[JobState, str]] = ..., after: _Optional[int] = ..., limit: _Optional[int] = ..., consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ...) -> None: ...
+    stream: str
+    def __init__(self, name: _Optional[str] = ..., state: _Optional[_Union[JobState, str]] = ..., after: _Optional[int] = ..., limit: _Optional[int] = ..., consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ..., stream: _Optional[str] = ...) -> None: ...
 
 class ListJobsResponse(_message.Message):
     __slots__ = ("jobs", "next")
@@ -344,10 +391,12 @@ class GetJobRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., index: _Optional[int] = ..., consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ...) -> None: ...
 
 class GetJobResponse(_message.Message):
-    __slots__ = ("job",)
+    __slots__ = ("job", "outcome")
     JOB_FIELD_NUMBER: _ClassVar[int]
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
     job: JobInfo
-    def __init__(self, job: _Optional[_Union[JobInfo, _Mapping]] = ...) -> None: ...
+    outcome: JobOutcome
+    def __init__(self, job: _Optional[_Union[JobInfo, _Mapping]] = ..., outcome: _Optional[_Union[JobOutcome, str]] = ...) -> None: ...
 
 class JobsRequest(_message.Message):
     __slots__ = ("name", "indexes")

@@ -26,35 +26,35 @@ from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__
 from synod.v1 import log_pb2 as synod_dot_v1_dot_log__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18synod/v1/schedules.proto\x12\x08synod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12synod/v1/log.proto\"{\n\x0eScheduleConfig\x12\x0c\n\x04\x63ron\x18\x01 \x01(\t\x12\x11\n\ttime_zone\x18\x02 \x01(\t\x12!\n\x05\x65ntry\x18\x03 \x01(\x0b\x32\x12.synod.v1.NewEntry\x12%\n\x06missed\x18\x04 \x01(\x0e\x32\x15.synod.v1.MissedTicks\"\xb4\x01\n\x08Schedule\x12\x0c\n\x04name\x18\x01 \x01(\t\x12(\n\x06\x63onfig\x18\x02 \x01(\x0b\x32\x18.synod.v1.ScheduleConfig\x12-\n\tnext_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12-\n\tlast_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x12\n\nlast_index\x18\x05 \x01(\x04\"L\n\x12PutScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12(\n\x06\x63onfig\x18\x02 \x01(\x0b\x32\x18.synod.v1.ScheduleConfig\"U\n\x13PutScheduleResponse\x12\x0f\n\x07\x63reated\x18\x01 \x01(\x08\x12-\n\tnext_time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"N\n\x12GetScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12*\n\x0b\x63onsistency\x18\x02 \x01(\x0b\x32\x15.synod.v1.Consistency\";\n\x13GetScheduleResponse\x12$\n\x08schedule\x18\x01 \x01(\x0b\x32\x12.synod.v1.Schedule\"B\n\x14ListSchedulesRequest\x12*\n\x0b\x63onsistency\x18\x01 \x01(\x0b\x32\x15.synod.v1.Consistency\">\n\x15ListSchedulesResponse\x12%\n\tschedules\x18\x01 \x03(\x0b\x32\x12.synod.v1.Schedule\"%\n\x15\x44\x65leteScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x18\n\x16\x44\x65leteScheduleResponse*o\n\x0bMissedTicks\x12\x1c\n\x18MISSED_TICKS_UNSPECIFIED\x10\x00\x12\x15\n\x11MISSED_TICKS_SKIP\x10\x01\x12\x15\n\x11MISSED_TICKS_ONCE\x10\x02\x12\x14\n\x10MISSED_TICKS_ALL\x10\x03\x32\xa9\x02\n\tSchedules\x12\x42\n\x03Put\x12\x1c.synod.v1.PutScheduleRequest\x1a\x1d.synod.v1.PutScheduleResponse\x12\x42\n\x03Get\x12\x1c.synod.v1.GetScheduleRequest\x1a\x1d.synod.v1.GetScheduleResponse\x12G\n\x04List\x12\x1e.synod.v1.ListSchedulesRequest\x1a\x1f.synod.v1.ListSchedulesResponse\x12K\n\x06\x44\x65lete\x12\x1f.synod.v1.DeleteScheduleRequest\x1a .synod.v1.DeleteScheduleResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18synod/v1/schedules.proto\x12\x08synod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12synod/v1/log.proto\"\x9a\x01\n\x0eScheduleConfig\x12\x0c\n\x04\x63ron\x18\x01 \x01(\t\x12\x11\n\ttime_zone\x18\x02 \x01(\t\x12!\n\x05\x65ntry\x18\x03 \x01(\x0b\x32\x12.synod.v1.NewEntry\x12%\n\x06missed\x18\x04 \x01(\x0e\x32\x15.synod.v1.MissedTicks\x12\x1d\n\x15skip_if_unfinished_in\x18\x05 \x01(\t\"\xb4\x01\n\x08Schedule\x12\x0c\n\x04name\x18\x01 \x01(\t\x12(\n\x06\x63onfig\x18\x02 \x01(\x0b\x32\x18.synod.v1.ScheduleConfig\x12-\n\tnext_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12-\n\tlast_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x12\n\nlast_index\x18\x05 \x01(\x04\"L\n\x12PutScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12(\n\x06\x63onfig\x18\x02 \x01(\x0b\x32\x18.synod.v1.ScheduleConfig\"U\n\x13PutScheduleResponse\x12\x0f\n\x07\x63reated\x18\x01 \x01(\x08\x12-\n\tnext_time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"N\n\x12GetScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12*\n\x0b\x63onsistency\x18\x02 \x01(\x0b\x32\x15.synod.v1.Consistency\";\n\x13GetScheduleResponse\x12$\n\x08schedule\x18\x01 \x01(\x0b\x32\x12.synod.v1.Schedule\"B\n\x14ListSchedulesRequest\x12*\n\x0b\x63onsistency\x18\x01 \x01(\x0b\x32\x15.synod.v1.Consistency\">\n\x15ListSchedulesResponse\x12%\n\tschedules\x18\x01 \x03(\x0b\x32\x12.synod.v1.Schedule\"%\n\x15\x44\x65leteScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x18\n\x16\x44\x65leteScheduleResponse*o\n\x0bMissedTicks\x12\x1c\n\x18MISSED_TICKS_UNSPECIFIED\x10\x00\x12\x15\n\x11MISSED_TICKS_SKIP\x10\x01\x12\x15\n\x11MISSED_TICKS_ONCE\x10\x02\x12\x14\n\x10MISSED_TICKS_ALL\x10\x03\x32\xa9\x02\n\tSchedules\x12\x42\n\x03Put\x12\x1c.synod.v1.PutScheduleRequest\x1a\x1d.synod.v1.PutScheduleResponse\x12\x42\n\x03Get\x12\x1c.synod.v1.GetScheduleRequest\x1a\x1d.synod.v1.GetScheduleResponse\x12G\n\x04List\x12\x1e.synod.v1.ListSchedulesRequest\x1a\x1f.synod.v1.ListSchedulesResponse\x12K\n\x06\x44\x65lete\x12\x1f.synod.v1.DeleteScheduleRequest\x1a .synod.v1.DeleteScheduleResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'synod.v1.schedules_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_MISSEDTICKS']._serialized_start=902
-  _globals['_MISSEDTICKS']._serialized_end=1013
-  _globals['_SCHEDULECONFIG']._serialized_start=91
-  _globals['_SCHEDULECONFIG']._serialized_end=214
-  _globals['_SCHEDULE']._serialized_start=217
-  _globals['_SCHEDULE']._serialized_end=397
-  _globals['_PUTSCHEDULEREQUEST']._serialized_start=399
-  _globals['_PUTSCHEDULEREQUEST']._serialized_end=475
-  _globals['_PUTSCHEDULERESPONSE']._serialized_start=477
-  _globals['_PUTSCHEDULERESPONSE']._serialized_end=562
-  _globals['_GETSCHEDULEREQUEST']._serialized_start=564
-  _globals['_GETSCHEDULEREQUEST']._serialized_end=642
-  _globals['_GETSCHEDULERESPONSE']._serialized_start=644
-  _globals['_GETSCHEDULERESPONSE']._serialized_end=703
-  _globals['_LISTSCHEDULESREQUEST']._serialized_start=705
-  _globals['_LISTSCHEDULESREQUEST']._serialized_end=771
-  _globals['_LISTSCHEDULESRESPONSE']._serialized_start=773
-  _globals['_LISTSCHEDULESRESPONSE']._serialized_end=835
-  _globals['_DELETESCHEDULEREQUEST']._serialized_start=837
-  _globals['_DELETESCHEDULEREQUEST']._serialized_end=874
-  _globals['_DELETESCHEDULERESPONSE']._serialized_start=876
-  _globals['_DELETESCHEDULERESPONSE']._serialized_end=900
-  _globals['_SCHEDULES']._serialized_start=1016
-  _globals['_SCHEDULES']._serialized_end=1313
+  _globals['_MISSEDTICKS']._serialized_start=934
+  _globals['_MISSEDTICKS']._serialized_end=1045
+  _globals['_SCHEDULECONFIG']._serialized_start=92
+  _globals['_SCHEDULECONFIG']._serialized_end=246
+  _globals['_SCHEDULE']._serialized_start=249
+  _globals['_SCHEDULE']._serialized_end=429
+  _globals['_PUTSCHEDULEREQUEST']._serialized_start=431
+  _globals['_PUTSCHEDULEREQUEST']._serialized_end=507
+  _globals['_PUTSCHEDULERESPONSE']._serialized_start=509
+  _globals['_PUTSCHEDULERESPONSE']._serialized_end=594
+  _globals['_GETSCHEDULEREQUEST']._serialized_start=596
+  _globals['_GETSCHEDULEREQUEST']._serialized_end=674
+  _globals['_GETSCHEDULERESPONSE']._serialized_start=676
+  _globals['_GETSCHEDULERESPONSE']._serialized_end=735
+  _globals['_LISTSCHEDULESREQUEST']._serialized_start=737
+  _globals['_LISTSCHEDULESREQUEST']._serialized_end=803
+  _globals['_LISTSCHEDULESRESPONSE']._serialized_start=805
+  _globals['_LISTSCHEDULESRESPONSE']._serialized_end=867
+  _globals['_DELETESCHEDULEREQUEST']._serialized_start=869
+  _globals['_DELETESCHEDULEREQUEST']._serialized_end=906
+  _globals['_DELETESCHEDULERESPONSE']._serialized_start=908
+  _globals['_DELETESCHEDULERESPONSE']._serialized_end=932
+  _globals['_SCHEDULES']._serialized_start=1048
+  _globals['_SCHEDULES']._serialized_end=1345
 # @@protoc_insertion_point(module_scope)

@@ -23,16 +23,18 @@ MISSED_TICKS_ONCE: MissedTicks
 MISSED_TICKS_ALL: MissedTicks
 
 class ScheduleConfig(_message.Message):
-    __slots__ = ("cron", "time_zone", "entry", "missed")
+    __slots__ = ("cron", "time_zone", "entry", "missed", "skip_if_unfinished_in")
     CRON_FIELD_NUMBER: _ClassVar[int]
     TIME_ZONE_FIELD_NUMBER: _ClassVar[int]
     ENTRY_FIELD_NUMBER: _ClassVar[int]
     MISSED_FIELD_NUMBER: _ClassVar[int]
+    SKIP_IF_UNFINISHED_IN_FIELD_NUMBER: _ClassVar[int]
     cron: str
     time_zone: str
     entry: _log_pb2.NewEntry
     missed: MissedTicks
-    def __init__(self, cron: _Optional[str] = ..., time_zone: _Optional[str] = ..., entry: _Optional[_Union[_log_pb2.NewEntry, _Mapping]] = ..., missed: _Optional[_Union[MissedTicks, str]] = ...) -> None: ...
+    skip_if_unfinished_in: str
+    def __init__(self, cron: _Optional[str] = ..., time_zone: _Optional[str] = ..., entry: _Optional[_Union[_log_pb2.NewEntry, _Mapping]] = ..., missed: _Optional[_Union[MissedTicks, str]] = ..., skip_if_unfinished_in: _Optional[str] = ...) -> None: ...
 
 class Schedule(_message.Message):
     __slots__ = ("name", "config", "next_time", "last_time", "last_index")
