@@ -34,7 +34,7 @@ type Snapshot[S any] struct {
 
 // Decision is the result of [Aggregate.Decide].
 type Decision[S any] struct {
-	// Snapshot is the state on which the decision was made, without the new entries.
+	// Snapshot is the state on which the decision was made, without the new entries. For a duplicate, it may be any later state.
 	Snapshot Snapshot[S]
 	// Appended is zero if the decision had no entries.
 	Appended Appended
@@ -100,8 +100,44 @@ func (a Aggregate[S]) evolveAll(result Snapshot[S], found matches) (_ Snapshot[S
 // Decide appends the entries that decide returns for the stream's current state, or returns its error. If another writer
 // comes first, it decides again until the timeout, so decide must have no side effects. The snapshot is as in
 // [Aggregate.Fold], and the options are those of an append without a condition.
+//
+// [WithKey] names the command. If an append has used the key, decide is not called, and the result has that append's indexes
+// as a duplicate.
 func (a Aggregate[S]) Decide(
 	ctx context.Context, stream *Stream, snapshot *Snapshot[S], decide func(S) ([]NewEntry, error), options ...AppendOption,
+) (Decision[S], error) {
+	if decide == nil {
+		return Decision[S]{}, nilArgument("decide")
+	}
+	return a.DecideChange(ctx, stream, snapshot, func(state S) (Change, error) {
+		entries, err := decide(state)
+		return Change{Entries: entries}, err
+	}, options...)
+}
+
+// Change is the entries of a decision, with the options of their append that depend on the state, such as [WithCancel],
+// [WithAck] or [WithLock]. They are added to those of the call, and need at least one entry.
+type Change struct {
+	Entries []NewEntry
+	Options []AppendOption
+}
+
+func (c Change) validate() error {
+	var set appendOptions
+	switch err := applyOptions(&set, c.Options); {
+	case err != nil:
+		return err
+	case set.version != nil || len(set.conditions) > 0 || set.key != nil || set.mintedAt != nil:
+		return invalid("a Change takes no WithCondition, WithExpectedVersion, WithKey or WithMintedAt")
+	case len(c.Options) > 0 && len(c.Entries) == 0:
+		return invalid("a Change with Options needs at least one entry")
+	}
+	return nil
+}
+
+// DecideChange is [Aggregate.Decide] with a function that returns a [Change].
+func (a Aggregate[S]) DecideChange(
+	ctx context.Context, stream *Stream, snapshot *Snapshot[S], decide func(S) (Change, error), options ...AppendOption,
 ) (Decision[S], error) {
 	var set appendOptions
 	switch err := cmp.Or(validContext(ctx), applyOptions(&set, options)); {
@@ -121,15 +157,42 @@ func (a Aggregate[S]) Decide(
 		if err != nil {
 			return Decision[S]{}, err
 		}
-		entries, err := decide(current.State)
-		if err != nil || len(entries) == 0 {
+		if first, err := stream.firstResult(ctx, &set, current.Through); err != nil || first.Duplicate {
+			return Decision[S]{current, first}, err
+		}
+		change, err := decide(current.State)
+		if err == nil {
+			err = change.validate()
+		}
+		if err != nil || len(change.Entries) == 0 {
 			return Decision[S]{Snapshot: current}, err
 		}
-		appended, err := stream.AppendMany(ctx, entries, append(slices.Clip(options), WithExpectedVersion(current.Version))...)
-		isConflict := errors.Is(err, ErrConditionFailed) || errors.Is(err, ErrCompacted) && errors.Is(err, ErrNotAppended)
+		merged := append(slices.Concat(options, change.Options), WithExpectedVersion(current.Version))
+		appended, err := stream.AppendMany(ctx, change.Entries, merged...)
+		// With ErrKeyReused, a concurrent attempt of this command came first. The next lookup finds it.
+		isConflict := errors.Is(err, ErrConditionFailed) || errors.Is(err, ErrKeyReused) ||
+			errors.Is(err, ErrCompacted) && errors.Is(err, ErrNotAppended)
 		if !isConflict || !sleep(retries, delays.after(0)) {
 			return Decision[S]{current, appended}, err
 		}
 		snapshot = &current
 	}
+}
+
+// firstResult returns the append that has used the command's key, or zero. The lookup includes the index through of the
+// load, so the command is never decided on a state that has its own entries.
+func (s *Stream) firstResult(ctx context.Context, set *appendOptions, through uint64) (Appended, error) {
+	if set.key == nil {
+		return Appended{}, nil
+	}
+	if err := s.client.requireFeature(ctx, "key-lookup"); err != nil {
+		return Appended{}, err
+	}
+	s.client.NotBefore(through)
+	key := &synodpb.IdempotencyKey{Key: []byte(*set.key), MintedAt: set.mintedAt}
+	request := &synodpb.LookupKeyRequest{Key: key, Stream: s.tag, Consistency: s.client.wire(Sequential)}
+	response, err := retry(ctx, s.client, s.client.log.LookupKey, request)
+	first := response.GetAppended()
+	s.client.NotBefore(first.GetLastIndex())
+	return Appended{FirstIndex: first.GetFirstIndex(), LastIndex: first.GetLastIndex(), Duplicate: first != nil}, err
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -56,6 +57,8 @@ type appendOptions struct {
 	version       *uint64
 	jobs          []Job
 	hasAck        bool
+	leases        []Job
+	hasLease      bool
 	delay         time.Duration
 	dueTime       *time.Time
 	locks         []*HeldLock
@@ -86,6 +89,12 @@ func WithCondition(condition Condition) AppendOption {
 func WithAck(jobs ...Job) AppendOption {
 	jobs = slices.Clone(jobs)
 	return func(a *appendOptions) { a.jobs, a.hasAck = append(a.jobs, jobs...), true }
+}
+
+// WithLease is like [WithAck], but the jobs stay leased: for the progress of a running job. It excludes WithAck.
+func WithLease(jobs ...Job) AppendOption {
+	jobs = slices.Clone(jobs)
+	return func(a *appendOptions) { a.leases, a.hasLease = append(a.leases, jobs...), true }
 }
 
 // WithDelay is the Delay of every entry of the append that has neither a delay nor a due time: see [NewEntry].
@@ -198,6 +207,8 @@ type Pending struct {
 	deadline time.Time
 	// sequence is its number in the session, 0 while it has none. The appender's lock guards it.
 	sequence uint64
+	// isRetrieved: Wait has returned the outcome.
+	isRetrieved atomic.Bool
 }
 
 // Done returns a channel that is closed when the append has ended.
@@ -206,6 +217,7 @@ func (p *Pending) Done() <-chan struct{} { return p.done }
 // Wait returns the outcome of the append.
 func (p *Pending) Wait() (Appended, error) {
 	<-p.done
+	p.isRetrieved.Store(true)
 	return p.appended, p.err
 }
 

@@ -89,15 +89,24 @@ func (a *appendOptions) encodeCondition() (*synodpb.Condition, *Error) {
 }
 
 func (a *appendOptions) encodeAck() (*synodpb.Acknowledgement, *Error) {
-	if !a.hasAck {
+	option, jobs := "WithAck", a.jobs
+	switch {
+	case !a.hasAck && !a.hasLease:
 		return nil, nil
+	case a.hasAck && a.hasLease:
+		return nil, invalid("WithAck and WithLease exclude each other")
+	case slices.ContainsFunc(a.leases, func(job Job) bool { return job.lacksPolicies }):
+		// An older member would finish the jobs.
+		return nil, missingFeature(jobPolicies)
+	case a.hasLease:
+		option, jobs = "WithLease", a.leases
 	}
-	if len(a.jobs) == 0 || len(a.jobs) > requestJobs ||
-		slices.ContainsFunc(a.jobs, func(job Job) bool { return job.Queue != a.jobs[0].Queue }) {
-		return nil, invalid("WithAck must have 1 to %d jobs, all of one queue", requestJobs)
+	if len(jobs) == 0 || len(jobs) > requestJobs ||
+		slices.ContainsFunc(jobs, func(job Job) bool { return job.Queue != jobs[0].Queue }) {
+		return nil, invalid("%s must have 1 to %d jobs, all of one queue", option, requestJobs)
 	}
-	receipts, err := receiptsOf(a.jobs)
-	ack := &synodpb.Acknowledgement{Queue: a.jobs[0].Queue, Receipts: receipts}
+	receipts, err := receiptsOf(jobs)
+	ack := &synodpb.Acknowledgement{Queue: jobs[0].Queue, Receipts: receipts, KeepLeases: a.hasLease}
 	return ack, cmp.Or(err, validText("the queue of a job", ack.Queue))
 }
 

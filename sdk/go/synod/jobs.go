@@ -51,6 +51,8 @@ func jobInfoOf(wire *synodpb.JobInfo) JobInfo {
 // ListJobsOptions select the jobs of [Queue.Jobs]. The zero value selects all.
 type ListJobsOptions struct {
 	State JobState
+	// Stream selects the jobs with this tag.
+	Stream string
 	// After is the index after which the list begins.
 	After uint64
 	// Limit is the maximum number of jobs; 0 for all. A shorter list is complete.
@@ -65,10 +67,13 @@ func (q *Queue) Jobs(ctx context.Context, options ListJobsOptions) ([]JobInfo, e
 		return nil, invalid("State must be a JobState constant, not %q", options.State)
 	}
 	request := &synodpb.ListJobsRequest{Name: q.name, State: state, After: options.After, Consistency: q.client.wire(options.Consistency)}
+	request.Stream = options.Stream
+	misuse := cmp.Or(options.Consistency.validate(), validText("Stream", options.Stream))
+	misuse = q.client.checkPolicies(ctx, misuse, options.Stream != "")
 	var jobs []JobInfo
 	for wanted := cmp.Or(options.Limit, math.MaxUint64); ; {
 		request.Limit = uint32(min(wanted-uint64(len(jobs)), requestJobs))
-		page, err := queueRequest(ctx, q, options.Consistency.validate(), q.client.queues.ListJobs, request)
+		page, err := queueRequest(ctx, q, misuse, q.client.queues.ListJobs, request)
 		if err != nil {
 			return nil, err
 		}
@@ -89,6 +94,34 @@ func (q *Queue) Job(ctx context.Context, index uint64, consistency Consistency) 
 		return nil, err
 	}
 	return new(jobInfoOf(response.GetJob())), nil
+}
+
+// JobOutcome says how a job has ended.
+type JobOutcome string
+
+// The outcomes of a job.
+const (
+	JobOutcomeDone      JobOutcome = "done"      // a worker has acknowledged it
+	JobOutcomeDead      JobOutcome = "dead"      // it is a dead letter, or was discarded as one
+	JobOutcomeCancelled JobOutcome = "cancelled" // by a request, or by the deletion of its stream
+	JobOutcomeUnknown   JobOutcome = "unknown"   // it is before the queue's OutcomesFrom, or its entry is gone
+)
+
+// Outcome returns how the job at an index has ended; "" if it is unfinished, or if the entry is no job of this queue.
+func (q *Queue) Outcome(ctx context.Context, index uint64, consistency Consistency) (JobOutcome, error) {
+	request := &synodpb.GetJobRequest{Name: q.name, Index: index, Consistency: q.client.wire(consistency)}
+	response, err := queueRequest(ctx, q, q.client.checkPolicies(ctx, consistency.validate(), true), q.client.queues.GetJob, request)
+	switch response.GetOutcome() {
+	case synodpb.JobOutcome_JOB_OUTCOME_UNSPECIFIED:
+		return "", err
+	case synodpb.JobOutcome_JOB_OUTCOME_DONE:
+		return JobOutcomeDone, nil
+	case synodpb.JobOutcome_JOB_OUTCOME_DEAD:
+		return JobOutcomeDead, nil
+	case synodpb.JobOutcome_JOB_OUTCOME_CANCELLED:
+		return JobOutcomeCancelled, nil
+	}
+	return JobOutcomeUnknown, nil
 }
 
 type jobsRPC = func(context.Context, *synodpb.JobsRequest, ...grpc.CallOption) (*synodpb.JobsResponse, error)

@@ -48,11 +48,18 @@ type QueueConfig struct {
 	MaxAttempts uint32
 	// The delay after a failed attempt doubles from Backoff to MaxBackoff; by default from 1 s to 10 minutes.
 	Backoff, MaxBackoff time.Duration
-	// OrderBy is a tag prefix. Jobs with the same tag of this prefix are leased one at a time, oldest first. It cannot be
-	// changed.
+	// OrderBy is a tag prefix. Jobs with the same tag of this prefix are a group, and groups take turns. Only an update with
+	// [AfterIndex] can change it.
 	OrderBy string
-	// MaxInFlight and MaxDeadLetters are how many of each the queue tracks; by default 1,000. They can only be raised.
-	MaxInFlight, MaxDeadLetters uint32
+	// MaxPerGroup is how many jobs of one group are leased or retrying at once; by default 1. Only with 1 do they run in order.
+	MaxPerGroup uint32
+	// DeadLetterType is the type of the entry that the log appends to a job's streams when it becomes a dead letter. A pointer
+	// to "", the default, appends none.
+	DeadLetterType *string
+	// MaxInFlight is how many jobs are leased or prefetched at once; by default 1,000.
+	MaxInFlight uint32
+	// With MaxDeadLetters the queue takes no new jobs; by default 65,536.
+	MaxDeadLetters uint32
 	// JobTimeout is the longest run of one attempt: 1 s to 30 days; by default 1 hour.
 	JobTimeout time.Duration
 	// MaxLeased limits the jobs that all workers together have at once. A pointer to 0, the default, is no limit.
@@ -74,24 +81,29 @@ const (
 	DeadLetterBlock = OnDeadLetter(synodpb.OnDeadLetter_ON_DEAD_LETTER_BLOCK)
 )
 
+func (c QueueConfig) hasPolicies() bool { return c.MaxPerGroup > 0 || c.DeadLetterType != nil }
+
 func (c QueueConfig) encode(withQuery bool) (wire *synodpb.QueueConfig, misuse *Error) {
 	wire = &synodpb.QueueConfig{
 		Lease: optionalDuration(c.Lease), MaxAttempts: c.MaxAttempts, Timeout: optionalDuration(c.JobTimeout),
 		Backoff: optionalDuration(c.Backoff), MaxBackoff: optionalDuration(c.MaxBackoff),
 		OrderBy: c.OrderBy, MaxInFlight: c.MaxInFlight, MaxDeadLetters: c.MaxDeadLetters,
 		MaxLeased: c.MaxLeased, Rate: c.Rate, OnDeadLetter: synodpb.OnDeadLetter(c.OnDeadLetter), RunRedacted: c.RunRedacted,
+		MaxPerGroup: c.MaxPerGroup, DeadLetterType: c.DeadLetterType,
 	}
 	if withQuery {
 		wire.Query, misuse = c.Query.encode("Query")
 	}
-	return wire, cmp.Or(misuse, validText("OrderBy", c.OrderBy), validDuration("Lease", c.Lease),
+	return wire, cmp.Or(misuse, validText("OrderBy", c.OrderBy), validText("DeadLetterType", wire.GetDeadLetterType()),
+		validDuration("Lease", c.Lease),
 		validDuration("Backoff", c.Backoff), validDuration("MaxBackoff", c.MaxBackoff), validDuration("JobTimeout", c.JobTimeout))
 }
 
 // CreateOption changes how a queue is created.
 type CreateOption func(*synodpb.CreateQueueRequest)
 
-// AfterIndex makes only the entries after an index jobs; by default all that the log has. An update ignores it.
+// AfterIndex makes only the entries after an index jobs; by default all that the log has. Creating a queue that exists
+// ignores it.
 func AfterIndex(index uint64) CreateOption {
 	return func(r *synodpb.CreateQueueRequest) { r.After = &index }
 }
@@ -116,14 +128,29 @@ func optionalDuration(span time.Duration) *durationpb.Duration {
 func (q *Queue) Create(ctx context.Context, config QueueConfig, options ...CreateOption) (created bool, err error) {
 	wire, misuse := config.encode(true)
 	request := &synodpb.CreateQueueRequest{Name: q.name, Config: wire}
-	response, err := queueRequest(ctx, q, cmp.Or(misuse, applyOptions(request, options)), q.client.queues.Create, request)
+	misuse = q.client.checkPolicies(ctx, cmp.Or(misuse, applyOptions(request, options)), config.hasPolicies())
+	response, err := queueRequest(ctx, q, misuse, q.client.queues.Create, request)
 	return response.GetCreated(), err
 }
 
 // Update changes the fields that are not zero. A new Query applies to the entries that are appended later.
-func (q *Queue) Update(ctx context.Context, config QueueConfig) error {
+//
+// With [AfterIndex] it seeks: the jobs become the matches after that index, including finished ones. The queue must be paused,
+// and have no leased job.
+func (q *Queue) Update(ctx context.Context, config QueueConfig, options ...CreateOption) error {
 	wire, misuse := config.encode(!config.Query.isZero())
-	_, err := queueRequest(ctx, q, misuse, q.client.queues.Update, &synodpb.UpdateQueueRequest{Name: q.name, Config: wire})
+	var position synodpb.CreateQueueRequest
+	misuse = cmp.Or(misuse, applyOptions(&position, options))
+	misuse = q.client.checkPolicies(ctx, misuse, config.hasPolicies() || position.After != nil)
+	request := &synodpb.UpdateQueueRequest{Name: q.name, Config: wire, After: position.After}
+	_, err := queueRequest(ctx, q, misuse, q.client.queues.Update, request)
+	return err
+}
+
+// SkipExpired lets a queue that has exceeded its grant's retention hold continue with the jobs that are left.
+func (q *Queue) SkipExpired(ctx context.Context) error {
+	request := &synodpb.UpdateQueueRequest{Name: q.name, SkipExpired: true}
+	_, err := queueRequest(ctx, q, q.client.checkPolicies(ctx, nil, true), q.client.queues.Update, request)
 	return err
 }
 
@@ -156,18 +183,8 @@ type Job struct {
 	// acks is set for the jobs of a worker, and so is leasedAt, the earliest start of the first lease.
 	acks     *ackingAppends
 	leasedAt time.Time
-}
-
-func (q *Queue) jobsOf(response *synodpb.ClaimResponse) []Job {
-	var jobs []Job
-	for _, wire := range response.GetJobs() {
-		q.client.NotBefore(wire.GetEntry().GetIndex())
-		jobs = append(jobs, Job{
-			Entry: entryOf(wire.GetEntry()), Queue: q.name, Attempt: wire.GetAttempt(), Receipt: wire.GetReceipt(),
-			Lease: response.GetLease().AsDuration(), Timeout: response.GetTimeout().AsDuration(), StreamEnded: wire.GetStreamEnded(),
-		})
-	}
-	return jobs
+	// lacksPolicies: its member lacks jobPolicies. An append cannot ask for that without losing its place in the order.
+	lacksPolicies bool
 }
 
 func receiptsOf(jobs []Job) (receipts []string, err *Error) {
@@ -177,27 +194,11 @@ func receiptsOf(jobs []Job) (receipts []string, err *Error) {
 	return receipts, err
 }
 
-// Claim leases up to limit jobs (1 to 1,000), oldest first. If there is none it waits for up to wait, though not beyond
+// Claim leases up to limit jobs (1 to 1,000). If there is none it waits for up to wait, though not beyond
 // the context's deadline, and then returns none. If a response is lost, its jobs are delivered again when their leases
 // expire. Most programs use [Queue.Work] instead.
 func (q *Queue) Claim(ctx context.Context, limit int, wait time.Duration) ([]Job, error) {
-	if limit < 1 || limit > requestJobs {
-		return nil, invalid("limit must be 1 to %d, not %d", requestJobs, limit)
-	}
-	if err := cmp.Or(validContext(ctx), validDuration("wait", wait)); err != nil {
-		return nil, err
-	}
-	if deadline, ok := ctx.Deadline(); ok {
-		wait = min(wait, time.Until(deadline)/10*9)
-	}
-	for end := time.Now().Add(wait); ; {
-		round := max(min(time.Until(end), claimRound, q.client.timeout/2), 0)
-		request := &synodpb.ClaimRequest{Name: q.name, Max: uint32(limit), Wait: durationpb.New(round), Worker: workerName()}
-		response, err := queueRequest(ctx, q, nil, q.client.queues.Claim, request)
-		if err != nil || len(response.GetJobs()) > 0 || !time.Now().Before(end) {
-			return q.jobsOf(response), err
-		}
-	}
+	return q.client.QueueSet(q.name).Claim(ctx, limit, wait)
 }
 
 func (q *Queue) settle(ctx context.Context, request *synodpb.SettleRequest, misuse *Error, jobs []Job) ([]string, error) {
@@ -246,6 +247,11 @@ func (q *Queue) Release(ctx context.Context, jobs ...Job) (lost []string, err er
 	return q.settle(ctx, release(), nil, jobs)
 }
 
+// Snooze is like [Queue.Release], but the jobs are available again only after a delay of up to 24 h.
+func (q *Queue) Snooze(ctx context.Context, delay time.Duration, jobs ...Job) (lost []string, err error) {
+	return q.settle(ctx, releaseAfter(delay), q.client.checkPolicies(ctx, validDuration("delay", delay), true), jobs)
+}
+
 // DeadLetter turns jobs into dead letters, with the first 256 bytes of cause.
 func (q *Queue) DeadLetter(ctx context.Context, cause string, jobs ...Job) (lost []string, err error) {
 	action := &synodpb.SettleRequest_DeadLetter{DeadLetter: &synodpb.SettleRequest_Reject{Error: errorText(cause)}}
@@ -257,11 +263,11 @@ type QueueInfo struct {
 	Name string
 	// Config has every default filled in.
 	Config QueueConfig
-	// Backlog is the number of unfinished jobs, with leased and delayed ones, without dead letters and scheduled jobs.
+	// Backlog is the number of unfinished jobs, with leased and retrying ones, without dead letters and scheduled jobs.
 	// It is counted up to about 1,000,000.
 	Backlog uint64
-	// Leased, Delayed and DeadLetters are the numbers of jobs that workers have, that wait for a retry, and that failed.
-	Leased, Delayed, DeadLetters uint32
+	// Leased, Retrying and DeadLetters are the numbers of jobs that workers have, that wait for a retry, and that failed.
+	Leased, Retrying, DeadLetters uint32
 	// Acknowledged is the number of jobs that were acknowledged since the queue was created.
 	Acknowledged uint64
 	// Scanned is the index up to which every matching entry is tracked or finished.
@@ -276,12 +282,21 @@ type QueueInfo struct {
 	Scheduled uint64
 	// Cancelled is the number of jobs that were cancelled since the queue was created.
 	Cancelled uint64
+	// Estimated: Backlog and Scheduled are estimates.
+	Estimated bool
+	// OutcomesFrom is the index before which the outcomes of jobs are unknown.
+	OutcomesFrom uint64
+	// Rows is the number of rows of replicated state that it uses. At RowLimit it takes no new jobs.
+	Rows, RowLimit uint32
 }
 
 func queueInfoOf(wire *synodpb.Queue) QueueInfo {
 	config := wire.GetConfig()
 	return QueueInfo{
-		Name: wire.GetName(), Backlog: wire.GetBacklog(), Leased: wire.GetLeased(), Delayed: wire.GetDelayed(),
+		Name: wire.GetName(), Backlog: wire.GetBacklog(), Leased: wire.GetLeased(),
+		// Members of every version set the field's former name.
+		Retrying:  wire.GetDelayed(),
+		Estimated: wire.GetEstimated(), OutcomesFrom: wire.GetOutcomesFrom(), Rows: wire.GetRows(), RowLimit: wire.GetRowLimit(),
 		DeadLetters: wire.GetDeadLetters(), Acknowledged: wire.GetAcknowledged(), Scanned: wire.GetScanned(),
 		OldestIndex: wire.GetOldestIndex(), OldestTime: timeOf(wire.GetOldestTime()), Stalled: wire.GetStalled(),
 		Paused: wire.GetPaused(), Scheduled: wire.GetScheduled(), Cancelled: wire.GetCancelled(),
@@ -291,6 +306,7 @@ func queueInfoOf(wire *synodpb.Queue) QueueInfo {
 			OrderBy: config.GetOrderBy(), MaxInFlight: config.GetMaxInFlight(), MaxDeadLetters: config.GetMaxDeadLetters(),
 			JobTimeout: config.GetTimeout().AsDuration(), MaxLeased: new(config.GetMaxLeased()), Rate: new(config.GetRate()),
 			OnDeadLetter: OnDeadLetter(config.GetOnDeadLetter()), RunRedacted: new(config.GetRunRedacted()),
+			MaxPerGroup: max(config.GetMaxPerGroup(), 1), DeadLetterType: new(config.GetDeadLetterType()),
 		},
 	}
 }

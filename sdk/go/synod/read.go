@@ -6,6 +6,7 @@ import (
 	"iter"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -93,6 +94,21 @@ type Entry struct {
 
 // Text returns the payload as a string. It does not check that it is UTF-8.
 func (e Entry) Text() string { return string(e.Payload) }
+
+// TagOf returns its tag of a category: "order:17" for "order"; "" if it has none. Of several, it is the first in sorted order.
+func (e Entry) TagOf(category string) string {
+	for _, tag := range e.Tags {
+		if name, _, hasCategory := strings.Cut(tag, ":"); hasCategory && name == category {
+			return tag
+		}
+	}
+	return ""
+}
+
+// IDOf is like [Entry.TagOf], without the category: "17" for "order".
+func (e Entry) IDOf(category string) string {
+	return strings.TrimPrefix(e.TagOf(category), category+":")
+}
 
 func entryOf(wire *synodpb.Entry) Entry {
 	return Entry{

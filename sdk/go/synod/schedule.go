@@ -41,6 +41,8 @@ type ScheduleConfig struct {
 	// Entry has at most 8 KiB. Each tick adds the headers "schedule" and "tick".
 	Entry  NewEntry
 	Missed MissedTicks
+	// SkipIfUnfinishedIn names an existing queue. A tick is skipped while the previous one is an unfinished job there.
+	SkipIfUnfinishedIn string
 }
 
 // ScheduleInfo is a schedule and its state.
@@ -58,7 +60,8 @@ func scheduleInfoOf(wire *synodpb.Schedule) ScheduleInfo {
 		Name: wire.GetName(), NextTime: timeOf(wire.GetNextTime()), LastTime: timeOf(wire.GetLastTime()), LastIndex: wire.GetLastIndex(),
 		Config: ScheduleConfig{
 			Cron: config.GetCron(), TimeZone: config.GetTimeZone(), Missed: MissedTicks(config.GetMissed()),
-			Entry: NewEntry{Payload: entry.GetPayload(), Headers: entry.GetHeaders(), Type: entry.GetType(), Tags: entry.GetTags()},
+			Entry:              NewEntry{Payload: entry.GetPayload(), Headers: entry.GetHeaders(), Type: entry.GetType(), Tags: entry.GetTags()},
+			SkipIfUnfinishedIn: config.GetSkipIfUnfinishedIn(),
 		},
 	}
 }
@@ -68,9 +71,11 @@ func scheduleInfoOf(wire *synodpb.Schedule) ScheduleInfo {
 func (s *Schedule) Put(ctx context.Context, config ScheduleConfig) (created bool, err error) {
 	wire := &synodpb.ScheduleConfig{
 		Cron: config.Cron, TimeZone: config.TimeZone, Missed: synodpb.MissedTicks(config.Missed), Entry: &synodpb.NewEntry{},
+		SkipIfUnfinishedIn: config.SkipIfUnfinishedIn,
 	}
 	misuse := cmp.Or(s.validate(), validText("Cron", config.Cron), validText("TimeZone", config.TimeZone),
-		new(appendOptions).copyEntry(wire.Entry, config.Entry))
+		new(appendOptions).copyEntry(wire.Entry, config.Entry), validText("SkipIfUnfinishedIn", config.SkipIfUnfinishedIn))
+	misuse = s.client.checkPolicies(ctx, misuse, config.SkipIfUnfinishedIn != "")
 	response, err := retryIfValid(ctx, s.client, misuse, s.client.schedules.Put, &synodpb.PutScheduleRequest{Name: s.name, Config: wire})
 	return response.GetCreated(), err
 }

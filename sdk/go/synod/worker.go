@@ -52,6 +52,23 @@ func Permanent(err error) error {
 	return permanentError{err}
 }
 
+type snoozeError struct{ delay time.Duration }
+
+func (e snoozeError) Error() string { return fmt.Sprintf("the job is snoozed for %v", e.delay) }
+
+// Snooze returns an error with which a [Handler] has its job run again after a delay, as for a Retry-After. That uses no
+// attempt. The delay is clamped to the range from 0 to 24 h.
+func Snooze(delay time.Duration) error { return snoozeError{min(max(delay, 0), 24*time.Hour)} }
+
+func (e snoozeError) request(job Job) *synodpb.SettleRequest {
+	if !job.lacksPolicies {
+		return releaseAfter(e.delay)
+	}
+	// An older member would release the job at once.
+	failure := &synodpb.SettleRequest_Retry{Delay: durationpb.New(e.delay), Error: missingFeature(jobPolicies).Error()}
+	return &synodpb.SettleRequest{Action: &synodpb.SettleRequest_Retry_{Retry: failure}}
+}
+
 // WorkOption changes how [Queue.Work] runs.
 type WorkOption func(*worker)
 
@@ -59,7 +76,7 @@ type WorkOption func(*worker)
 func WithConcurrency(handlers int) WorkOption { return func(w *worker) { w.concurrency = handlers } }
 
 type worker struct {
-	queue       *Queue
+	queues      *QueueSet
 	handler     Handler
 	concurrency int
 	// running has a token for each job in progress.
@@ -76,8 +93,13 @@ type worker struct {
 // waits for a cluster that is unavailable, and returns other errors, such as [ErrUnknownQueue]. Failed attempts are
 // logged with log/slog.
 func (q *Queue) Work(ctx context.Context, handler Handler, options ...WorkOption) error {
-	w := &worker{queue: q, handler: handler, concurrency: 1}
-	if err := cmp.Or(validContext(ctx), validText("the name of the queue", q.name), applyOptions(w, options)); err != nil {
+	return q.client.QueueSet(q.name).Work(ctx, handler, options...)
+}
+
+// Work is like [Queue.Work]. The queues share the worker's concurrency.
+func (s *QueueSet) Work(ctx context.Context, handler Handler, options ...WorkOption) error {
+	w := &worker{queues: s, handler: handler, concurrency: 1}
+	if err := cmp.Or(validContext(ctx), s.validate(), applyOptions(w, options)); err != nil {
 		return err
 	}
 	if handler == nil {
@@ -108,14 +130,14 @@ func (q *Queue) Work(ctx context.Context, handler Handler, options ...WorkOption
 
 // claim returns as many jobs as can start now; none if ctx has ended or a claim has failed permanently.
 func (w *worker) claim(ctx context.Context) ([]Job, error) {
-	client, delays, isFailing := w.queue.client, newBackoff(), false
+	client, delays, isFailing := w.queues.client, newBackoff(), false
 	// Only this goroutine adds tokens, so the slot that this waits for stays free.
 	w.running <- struct{}{}
 	<-w.running
 	for ctx.Err() == nil {
 		free := min(w.concurrency-len(w.running), requestJobs)
 		attempt, cancel := context.WithTimeout(client.ctx, workerTimeout)
-		request := &synodpb.ClaimRequest{Name: w.queue.name, Max: uint32(free), Wait: durationpb.New(workerWait), Worker: workerName()}
+		request := w.queues.claimRequest(free, workerWait)
 		sentAt := time.Now()
 		response, err := client.queues.Claim(attempt, request)
 		cancel()
@@ -123,7 +145,7 @@ func (w *worker) claim(ctx context.Context) ([]Job, error) {
 		case client.ctx.Err() != nil:
 			return nil, closed()
 		case len(response.GetJobs()) > 0:
-			jobs := w.queue.jobsOf(response)
+			jobs := w.queues.jobsOf(response)
 			for at := range jobs {
 				jobs[at].leasedAt = sentAt.Add(response.GetWaited().AsDuration())
 			}
@@ -134,10 +156,11 @@ func (w *worker) claim(ctx context.Context) ([]Job, error) {
 		}
 		failure := failed(err)
 		if failure.final() {
-			return nil, failure
+			// An older member rejects a claim on several queues without saying why.
+			return nil, cmp.Or(client.checkPolicies(ctx, nil, len(w.queues.names) > 1), failure)
 		}
 		if !isFailing {
-			slog.Warn("synod: cannot claim jobs, retrying", "queue", w.queue.name, "error", failure)
+			slog.Warn("synod: cannot claim jobs, retrying", "queue", strings.Join(w.queues.names, ", "), "error", failure)
 		}
 		isFailing = true
 		sleep(client.ctx, delays.after(failure.RetryAfter))
@@ -150,8 +173,11 @@ func (w *worker) claim(ctx context.Context) ([]Job, error) {
 func leaseDeadline(job Job, leasedAt time.Time) time.Time { return leasedAt.Add(job.Lease / 10 * 9) }
 
 // release gives a job back without using an attempt.
-func release() *synodpb.SettleRequest {
-	return &synodpb.SettleRequest{Action: &synodpb.SettleRequest_Release_{Release: &synodpb.SettleRequest_Release{}}}
+func release() *synodpb.SettleRequest { return releaseAfter(0) }
+
+func releaseAfter(delay time.Duration) *synodpb.SettleRequest {
+	action := &synodpb.SettleRequest_Release{Delay: optionalDuration(delay)}
+	return &synodpb.SettleRequest{Action: &synodpb.SettleRequest_Release_{Release: action}}
 }
 
 // process runs a job and settles it. The context ends when the worker stops.
@@ -166,7 +192,7 @@ func (w *worker) process(working context.Context, job Job) {
 	}
 	// A receipt outlives its lease, so this is retried until the worker stops.
 	for delays := newBackoff(); request != nil && !job.acks.hasAcked(); time.Sleep(delays.after(0)) {
-		_, err := w.queue.settle(ctx, request, nil, []Job{job})
+		_, err := w.queues.client.Queue(job.Queue).settle(ctx, request, nil, []Job{job})
 		if err == nil {
 			return
 		}
@@ -198,6 +224,9 @@ func (w *worker) run(ctx context.Context, job Job, log *slog.Logger) *synodpb.Se
 	}
 	if failure == nil {
 		return &synodpb.SettleRequest{Action: &synodpb.SettleRequest_Ack_{Ack: &synodpb.SettleRequest_Ack{}}}
+	}
+	if snooze, ok := errors.AsType[snoozeError](failure); ok {
+		return snooze.request(job)
 	}
 	log.Warn("synod: the job failed", "error", failure)
 	text := errorText(failure.Error())
@@ -258,7 +287,7 @@ func (w *worker) extend(ctx context.Context, job Job, deadline time.Time) (time.
 	defer cancel()
 	for delays := newBackoff(); !job.acks.hasAcked(); {
 		sentAt := time.Now()
-		lost, err := w.queue.Extend(ctx, job.Lease, job)
+		lost, err := w.queues.client.Queue(job.Queue).Extend(ctx, job.Lease, job)
 		if err == nil && len(lost) == 0 {
 			return sentAt, nil
 		}
@@ -289,12 +318,12 @@ func (a *ackingAppends) add(pending *Pending) {
 	a.appends = append(a.appends, pending)
 }
 
-// wait waits for those that the handler has left in flight, so that a job is not acknowledged without its result.
+// wait waits for those whose outcome the handler has not seen, so that a job is not acknowledged without its result.
 func (a *ackingAppends) wait() (err error) {
 	a.mu.Lock()
-	inFlight := slices.DeleteFunc(slices.Clone(a.appends), (*Pending).ended)
+	unseen := slices.DeleteFunc(slices.Clone(a.appends), func(pending *Pending) bool { return pending.isRetrieved.Load() })
 	a.mu.Unlock()
-	for _, pending := range inFlight {
+	for _, pending := range unseen {
 		_, failure := pending.Wait()
 		err = cmp.Or(err, failure)
 	}

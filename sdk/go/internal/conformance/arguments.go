@@ -152,6 +152,9 @@ func entryJSON(entry synod.Entry) object {
 	if len(entry.Tags) > 0 {
 		fields["tags"] = entry.Tags
 	}
+	if tag := entry.TagOf("order"); tag != "" {
+		fields["order_tag"], fields["order_id"] = tag, entry.IDOf("order")
+	}
 	if entry.Grant != "" {
 		fields["grant"] = entry.Grant
 	}

@@ -19,6 +19,7 @@ import (
 func (a *adapter) table() map[string]func(call) later {
 	return map[string]func(call) later{
 		"append":             a.appendEntries,
+		"decide":             unordered(a.decide),
 		"delete":             unordered(deleteStream),
 		"streams":            unordered(streams),
 		"types":              unordered(types),
@@ -45,11 +46,13 @@ func (a *adapter) table() map[string]func(call) later {
 		"consumer_get":       unordered(consumerGet),
 		"consumers":          unordered(consumers),
 		"queue_create":       unordered(queueCreate),
-		"queue_update":       unordered(func(c call) (any, error) { return object{}, c.queue().Update(c.ctx, c.queueConfig()) }),
+		"queue_update":       unordered(func(c call) (any, error) { return object{}, c.queue().Update(c.ctx, c.queueConfig(), c.position()...) }),
 		"queue_pause":        unordered(func(c call) (any, error) { return object{}, c.queue().Pause(c.ctx) }),
 		"queue_resume":       unordered(func(c call) (any, error) { return object{}, c.queue().Resume(c.ctx) }),
 		"queue_jobs":         unordered(queueJobs),
 		"queue_job":          unordered(queueJob),
+		"queue_outcome":      unordered(queueOutcome),
+		"queue_skip_expired": unordered(func(c call) (any, error) { return object{}, c.queue().SkipExpired(c.ctx) }),
 		"queue_cancel":       unordered(func(c call) (any, error) { return c.withIndexes(c.queue().Cancel) }),
 		"queue_retry_now":    unordered(func(c call) (any, error) { return c.withIndexes(c.queue().RetryNow) }),
 		"queue_claim":        unordered(a.queueClaim),
@@ -102,7 +105,7 @@ func (c call) source() source {
 	return c.client
 }
 
-func (a *adapter) appendEntries(c call) later {
+func (a *adapter) appendOptions(c call) []synod.AppendOption {
 	options := a.guards(c)
 	if c.Key != nil {
 		options = append(options, synod.WithKey(*c.Key))
@@ -128,10 +131,17 @@ func (a *adapter) appendEntries(c call) later {
 	if c.Cancel != nil {
 		options = append(options, synod.WithCancel(c.Cancel.Queue, c.Cancel.Indexes...))
 	}
+	if c.Lease != nil {
+		options = append(options, synod.WithLease(a.claimedJobs(c.Lease)...))
+	}
 	if c.Ack != nil {
 		options = append(options, synod.WithAck(a.claimedJobs(c.Ack)...))
 	}
-	entries := c.newEntries()
+	return options
+}
+
+func (a *adapter) appendEntries(c call) later {
+	entries, options := c.newEntries(), a.appendOptions(c)
 	pending := c.source().Submit(c.ctx, entries, options...)
 	for _, entry := range entries {
 		clear(entry.Payload)

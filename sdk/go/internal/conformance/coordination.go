@@ -158,6 +158,7 @@ var missedTicks = map[string]synod.MissedTicks{"skip": synod.MissedSkip, "once":
 
 func schedulePut(c call) (any, error) {
 	config := synod.ScheduleConfig{Cron: c.Cron, TimeZone: c.TimeZone, Entry: c.newEntries()[0], Missed: missedTicks[c.Missed]}
+	config.SkipIfUnfinishedIn = c.SkipIfUnfinishedIn
 	created, err := c.client.Schedule(c.Name).Put(c.ctx, config)
 	return object{"created": created}, err
 }
@@ -166,6 +167,7 @@ func scheduleJSON(info synod.ScheduleInfo) object {
 	return object{
 		"name": info.Name, "cron": info.Config.Cron, "time_zone": info.Config.TimeZone, "missed": nameOf(missedTicks, info.Config.Missed),
 		"text": string(info.Config.Entry.Payload), "next_ms": timeJSON(info.NextTime), "last_index": info.LastIndex,
+		"skip_if_unfinished_in": info.Config.SkipIfUnfinishedIn,
 	}
 }
 

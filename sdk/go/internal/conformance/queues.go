@@ -38,6 +38,13 @@ type queueArguments struct {
 	JobState       synod.JobState  `json:"job_state"`
 	DueMs          *int64          `json:"due_ms"`
 	Cancel         *cancellation   `json:"cancel"`
+
+	MaxPerGroup        uint32            `json:"max_per_group"`
+	DeadLetterType     *string           `json:"dead_letter_type"`
+	Lease              []string          `json:"lease"`
+	Queues             []string          `json:"queues"`
+	Weights            map[string]uint32 `json:"weights"`
+	SkipIfUnfinishedIn string            `json:"skip_if_unfinished_in"`
 }
 
 type cancellation struct {
@@ -49,12 +56,31 @@ var onDeadLetter = map[string]synod.OnDeadLetter{"continue": synod.DeadLetterCon
 
 func (c call) queue() *synod.Queue { return c.client.Queue(c.Name) }
 
-func queueCreate(c call) (any, error) {
-	var options []synod.CreateOption
+// claimSource is what a queue and a set of queues have in common.
+type claimSource interface {
+	Claim(context.Context, int, time.Duration) ([]synod.Job, error)
+	Work(context.Context, synod.Handler, ...synod.WorkOption) error
+}
+
+func (c call) claimSource() claimSource {
+	switch {
+	case c.Queues != nil:
+		return c.client.QueueSet(c.Queues...)
+	case c.Weights != nil:
+		return c.client.WeightedQueueSet(c.Weights)
+	}
+	return c.queue()
+}
+
+func (c call) position() (options []synod.CreateOption) {
 	if c.After != nil {
 		options = append(options, synod.AfterIndex(*c.After))
 	}
-	created, err := c.queue().Create(c.ctx, c.queueConfig(), options...)
+	return options
+}
+
+func queueCreate(c call) (any, error) {
+	created, err := c.queue().Create(c.ctx, c.queueConfig(), c.position()...)
 	return object{"created": created}, err
 }
 
@@ -64,7 +90,7 @@ func (c call) queueConfig() synod.QueueConfig {
 		Backoff: milliseconds(c.BackoffMs), MaxBackoff: milliseconds(c.MaxBackoffMs),
 		MaxInFlight: c.MaxInFlight, MaxDeadLetters: c.MaxDeadLetters,
 		JobTimeout: milliseconds(c.JobTimeoutMs), MaxLeased: c.MaxLeased, Rate: c.Rate, OnDeadLetter: onDeadLetter[c.OnDeadLetter],
-		RunRedacted: c.RunRedacted,
+		RunRedacted: c.RunRedacted, MaxPerGroup: c.MaxPerGroup, DeadLetterType: c.DeadLetterType,
 	}
 }
 
@@ -76,8 +102,17 @@ func jobInfoJSON(job synod.JobInfo) object {
 }
 
 func queueJobs(c call) (any, error) {
-	jobs, err := c.queue().Jobs(c.ctx, synod.ListJobsOptions{State: c.JobState, After: orZero(c.After), Limit: orZero(c.Limit)})
+	options := synod.ListJobsOptions{State: c.JobState, Stream: orZero(c.Stream).tag, After: orZero(c.After), Limit: orZero(c.Limit)}
+	jobs, err := c.queue().Jobs(c.ctx, options)
 	return object{"jobs": listJSON(jobs, jobInfoJSON)}, err
+}
+
+func queueOutcome(c call) (any, error) {
+	outcome, err := c.queue().Outcome(c.ctx, c.index(), c.Consistency.of())
+	if outcome == "" {
+		return object{}, err
+	}
+	return object{"outcome": outcome}, nil
 }
 
 func queueJob(c call) (any, error) {
@@ -93,12 +128,12 @@ func (a *adapter) queueClaim(c call) (any, error) {
 	if c.Max != nil {
 		limit = *c.Max
 	}
-	jobs, err := c.queue().Claim(c.ctx, limit, milliseconds(c.WaitMs))
+	jobs, err := c.claimSource().Claim(c.ctx, limit, milliseconds(c.WaitMs))
 	return object{"jobs": listJSON(jobs, func(job synod.Job) object {
 		a.jobs.Store(job.Receipt, job)
 		return object{
 			"entry": entryJSON(job.Entry), "attempt": job.Attempt, "receipt": job.Receipt, "lease_ms": job.Lease.Milliseconds(),
-			"stream_ended": job.StreamEnded,
+			"stream_ended": job.StreamEnded, "queue": job.Queue,
 		}
 	})}, err
 }
@@ -127,6 +162,8 @@ func queueSettle(c call) (any, error) {
 		lost, err = c.queue().Retry(c.ctx, c.Error, jobs...)
 	case c.Action == "release":
 		lost, err = c.queue().Release(c.ctx, jobs...)
+	case c.Action == "snooze":
+		lost, err = c.queue().Snooze(c.ctx, milliseconds(orZero(c.DelayMs)), jobs...)
 	case c.Action == "extend":
 		lost, err = c.queue().Extend(c.ctx, milliseconds(c.LeaseMs), jobs...)
 	case c.Action == "dead_letter":
@@ -137,7 +174,9 @@ func queueSettle(c call) (any, error) {
 
 func queueJSON(info synod.QueueInfo) object {
 	return object{
-		"name": info.Name, "backlog": info.Backlog, "leased": info.Leased, "delayed": info.Delayed,
+		"name": info.Name, "backlog": info.Backlog, "leased": info.Leased, "retrying": info.Retrying,
+		"estimated": info.Estimated, "outcomes_from": info.OutcomesFrom, "rows": info.Rows, "row_limit": info.RowLimit,
+		"max_in_flight": info.Config.MaxInFlight, "max_per_group": info.Config.MaxPerGroup, "dead_letter_type": info.Config.DeadLetterType,
 		"dead_letters": info.DeadLetters, "acknowledged": info.Acknowledged, "oldest_index": info.OldestIndex,
 		"stalled": info.Stalled, "lease_ms": info.Config.Lease.Milliseconds(), "max_attempts": info.Config.MaxAttempts,
 		"order_by": info.Config.OrderBy, "paused": info.Paused, "scheduled": info.Scheduled, "cancelled": info.Cancelled,
@@ -203,7 +242,7 @@ func (a *adapter) startWorker(c call) *testWorker {
 	a.worker.Store(worker)
 	go func() {
 		defer close(worker.done)
-		worker.err = c.queue().Work(ctx, worker.handle, options...)
+		worker.err = c.claimSource().Work(ctx, worker.handle, options...)
 	}()
 	return worker
 }
@@ -243,8 +282,16 @@ func (w *testWorker) handle(ctx context.Context, job synod.Job) error {
 	switch {
 	case uint64(job.Attempt) < failUntil:
 		return fmt.Errorf("attempt %d failed", job.Attempt)
+	case headers["snooze-ms"] != "":
+		delay, _ := strconv.ParseInt(headers["snooze-ms"], 10, 64)
+		return synod.Snooze(milliseconds(delay))
+	case headers["progress"] != "":
+		_, err := w.client.Append(ctx, nil, synod.WithTags(headers["progress"]), synod.WithLease(job))
+		return err
 	case headers["permanent"] != "":
 		return synod.Permanent(errors.New(headers["permanent"]))
+	case headers["unawaited"] != "":
+		w.client.Stream(headers["unawaited"]).Submit(ctx, []synod.NewEntry{{}}, synod.WithExpectedVersion(0), synod.WithAck(job))
 	case headers["result"] != "":
 		_, err := w.client.Append(ctx, job.Entry.Payload, synod.WithTags(headers["result"]), synod.WithAck(job))
 		return err

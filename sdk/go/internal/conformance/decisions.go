@@ -1,0 +1,31 @@
+package main
+
+import (
+	"errors"
+
+	"synod.dev/sdk/go/synod"
+)
+
+var (
+	counter = synod.Aggregate[uint64]{Evolve: func(count uint64, _ synod.Entry) (uint64, error) { return count + 1, nil }}
+	errFull = errors.New("full")
+)
+
+// decide gives the key to the call, and has the decision return the other options.
+func (a *adapter) decide(c call) (any, error) {
+	var keyOnly call
+	keyOnly.Key, keyOnly.MintedAt, c.Key, c.MintedAt = c.Key, c.MintedAt, nil, nil
+	decision, err := counter.DecideChange(c.ctx, c.client.Stream(c.Stream.tag), nil, func(count uint64) (synod.Change, error) {
+		if c.Limit != nil && count >= *c.Limit {
+			return synod.Change{}, errFull
+		}
+		return synod.Change{Entries: c.newEntries(), Options: a.appendOptions(c)}, nil
+	}, a.appendOptions(keyOnly)...)
+	switch done := decision.Appended; {
+	case errors.Is(err, errFull):
+		return object{"rejected": true}, nil
+	case done.FirstIndex > 0:
+		return object{"first_index": done.FirstIndex, "last_index": done.LastIndex, "duplicate": done.Duplicate}, err
+	}
+	return object{}, err
+}
