@@ -17,6 +17,7 @@ import { Lock, type LockInfo, listLocks } from "./lock.js";
 import { type ApplyBatch, type Position, type ProjectOptions, project } from "./projection.js";
 import type { Query } from "./query.js";
 import { listQueues, Queue, type QueueInfo } from "./queues/queue.js";
+import { QueueSet } from "./queues/set.js";
 import { type ReadOptions, read } from "./read.js";
 import { type RoleWatch, watchRole } from "./role.js";
 import { listSchedules, Schedule, type ScheduleInfo } from "./schedule.js";
@@ -191,6 +192,14 @@ export class Client implements AsyncDisposable {
   /** The work queue with this name. It sends no request: see `Queue.create`. */
   queue(name: string): Queue {
     return new Queue(this.#requests, name);
+  }
+
+  /**
+   * 1 to 32 queues for one worker. In an array, a queue supplies jobs only while those before it have none available. With an
+   * object, the queues that have jobs are chosen in proportion to their weights, so that none starves.
+   */
+  queueSet(queues: readonly string[] | Readonly<Record<string, number>>): QueueSet {
+    return new QueueSet(this.#requests, queues);
   }
 
   /** All queues and their states, ordered by name. */

@@ -74,6 +74,16 @@ export class Entry {
   get text(): string {
     return this.payload.toString();
   }
+
+  /** Its tag of a category: "order:17" for "order". Of several, it is the first in sorted order. */
+  tagOf(category: string): string | undefined {
+    return this.tags.find((tag) => tag.startsWith(category) && tag.indexOf(":") === category.length);
+  }
+
+  /** Like `tagOf`, without the category: "17" for "order". */
+  idOf(category: string): string | undefined {
+    return this.tagOf(category)?.slice(category.length + 1);
+  }
 }
 
 /** An entry of a response. It bypasses the constructor, which would copy the payload. */

@@ -1,11 +1,13 @@
 /** Streams: the entries with one tag. */
 import {
   type Aggregate,
+  type Change,
   type DecideOptions,
   type Decision,
   type FoldOptions,
   initialState,
   type Snapshot,
+  validateChange,
   validateSnapshot,
 } from "./aggregate.js";
 import type { AppendResult } from "./append/job.js";
@@ -14,12 +16,15 @@ import type { Batcher } from "./batcher.js";
 import { REQUEST_OPTIONS, type RequestOptions } from "./context.js";
 import type { Entry, NewEntry } from "./entry.js";
 import { NotAppendedError, outOfDateError } from "./errors.js";
+import { requireFeature } from "./features.js";
 import { type LoadOptions, type Matches, StateReader } from "./load.js";
 import { type Query, type QueryItem, rejectWildcard } from "./query.js";
 import type { ReadOptions } from "./read.js";
 import type { Start, SubscribeOptions, Subscription } from "./subscription.js";
 import * as validate from "./validate.js";
 import { now, sleep } from "./wait.js";
+import { toNumber } from "./wire/codec.js";
+import type * as wire from "./wire/messages.js";
 
 /** The options of an append to a stream. */
 export interface StreamAppendOptions extends AppendOptions {
@@ -56,6 +61,9 @@ interface Log {
 
 /** The backoff after a conflict, in milliseconds. */
 const [MIN_CONFLICT_DELAY, MAX_CONFLICT_DELAY] = [2, 200];
+
+/** With `KEY_REUSED`, a concurrent attempt of the command came first. The next lookup finds it. */
+const CONFLICTS = ["CONDITION_FAILED", "COMPACTED", "KEY_REUSED"];
 
 const STREAM_APPEND_OPTIONS = { ...APPEND_OPTIONS, expected: validate.integer };
 
@@ -128,32 +136,51 @@ export class EventStream {
   /**
    * Appends the entries that `decide` returns for the stream's current state; it throws to reject the command. If another writer
    * comes first, it decides again, so `decide` must have no side effects. After the timeout that is a ConditionFailedError.
+   * For options that depend on the state, it returns a `Change`.
+   *
+   * A `key` names the command. If an append has used it, `decide` is not called, and the result has that append's indexes as a
+   * duplicate.
    */
   async decide<S>(
     aggregate: Aggregate<S>,
-    decide: (state: S) => readonly NewEntry[],
+    decide: (state: S) => readonly NewEntry[] | Change,
     options?: DecideOptions<S>,
   ): Promise<Decision<S>> {
     validate.synchronousFunction(decide, "decide");
     rejectUndefined(options);
     let { snapshot, ...append } = validate.options(options, { ...APPEND_OPTIONS, snapshot: validateSnapshot<S> });
     if (append.condition) throw new TypeError("decide sets the condition itself: remove the option condition");
-    const { timeout = this.#log.timeout, signal } = append;
+    const { timeout = this.#log.timeout, signal, key, mintedAt = null } = append;
     const deadline = now() + timeout;
     const reloadIfExpired = snapshot === undefined;
     for (let delay = MIN_CONFLICT_DELAY; ; delay = Math.min(delay * 2, MAX_CONFLICT_DELAY)) {
       snapshot = await this.#fold(aggregate, { snapshot, timeout, signal }, reloadIfExpired);
-      const entries = decide(snapshot.state);
-      if (!Array.isArray(entries)) throw validate.wrongType("the result of decide", "an array of entries", entries);
+      const first = key && (await this.#firstResult({ key, mintedAt }, snapshot.through ?? 0, { timeout, signal }));
+      if (first) return { snapshot, appended: first };
+      const { entries, ...decided } = validateChange(decide(snapshot.state), append);
       if (entries.length === 0) return { snapshot, appended: undefined };
       try {
-        return { snapshot, appended: await this.appendMany(entries, { ...append, expected: snapshot.version }) };
+        return { snapshot, appended: await this.appendMany(entries, { ...append, ...decided, expected: snapshot.version }) };
       } catch (error) {
-        const isConflict = error instanceof NotAppendedError && ["CONDITION_FAILED", "COMPACTED"].includes(error.reason);
+        const isConflict = error instanceof NotAppendedError && CONFLICTS.includes(error.reason);
         if (!isConflict || now() >= deadline) throw error;
       }
       await sleep(delay * (1 + Math.random() / 2), [signal]);
     }
+  }
+
+  /**
+   * The append that has used a command's key. The lookup includes the index `through` of the load, so the command is never decided
+   * on a state that has its own entries.
+   */
+  async #firstResult(key: wire.IdempotencyKey, through: number, options: RequestOptions): Promise<AppendResult | undefined> {
+    const { channel } = this.#batcher;
+    await requireFeature(channel, "key-lookup", options);
+    const request = { key, stream: this.tag, consistency: { sequential: { atLeast: through } } };
+    const { appended } = await channel.request("Log/LookupKey", request, options);
+    if (!appended) return undefined;
+    channel.context.observeIndex(toNumber(appended.lastIndex));
+    return { firstIndex: toNumber(appended.firstIndex), lastIndex: toNumber(appended.lastIndex), duplicate: true };
   }
 
   /**

@@ -7,7 +7,7 @@
  *     await log.close();
  */
 
-export type { Aggregate, DecideOptions, Decision, FoldOptions, Snapshot } from "./aggregate.js";
+export type { Aggregate, Change, DecideOptions, Decision, FoldOptions, Snapshot } from "./aggregate.js";
 export type { AppendResult } from "./append/job.js";
 export type { AppendOptions } from "./append/request.js";
 export type { Checkpoint, CheckpointDownload, Checkpoints } from "./checkpoints.js";
@@ -34,9 +34,8 @@ export type { LoadOptions, Matches } from "./load.js";
 export type { AcquireOptions, HeldLock, Lock, LockInfo, LockWatch } from "./lock.js";
 export type { ApplyBatch, Position, ProjectOptions } from "./projection.js";
 export { type Condition, lastIndexIs, type Query, type QueryItem } from "./query.js";
-export type { Cancellation, Job, JobInfo, JobState } from "./queues/job.js";
+export { type Cancellation, type Job, type JobInfo, type JobOutcome, type JobState, Snooze } from "./queues/job.js";
 export type {
-  ClaimOptions,
   CreateQueueOptions,
   DeadLetter,
   ListJobsOptions,
@@ -45,8 +44,8 @@ export type {
   QueueInfo,
   Receipts,
   UpdateQueueOptions,
-  WorkOptions,
 } from "./queues/queue.js";
+export type { ClaimOptions, QueueSet, WorkOptions } from "./queues/set.js";
 export type { Handler } from "./queues/worker.js";
 export type { ModeOptions, ReadOptions } from "./read.js";
 export type { Leadership, RoleWatch } from "./role.js";

@@ -2,6 +2,7 @@
 import type { Channel } from "./connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions, REQUEST_OPTIONS, type RequestOptions } from "./context.js";
 import { decodeEntry, type Entry, encodeEntry, type NewEntry, validateEntry } from "./entry.js";
+import { JOB_POLICIES, requireFeature } from "./features.js";
 import * as validate from "./validate.js";
 import { toDate, toNumber } from "./wire/codec.js";
 import type * as wire from "./wire/messages.js";
@@ -18,9 +19,16 @@ export interface ScheduleOptions extends RequestOptions {
   timeZone?: string | undefined;
   /** By default "once". */
   missed?: MissedTicks | undefined;
+  /** The name of an existing queue. A tick is skipped while the previous one is an unfinished job there. */
+  skipIfUnfinishedIn?: string | undefined;
 }
 
-const PUT_OPTIONS = { ...REQUEST_OPTIONS, timeZone: validate.string, missed: validate.enumeration(MISSED_TICKS) };
+const PUT_OPTIONS = {
+  ...REQUEST_OPTIONS,
+  timeZone: validate.string,
+  missed: validate.enumeration(MISSED_TICKS),
+  skipIfUnfinishedIn: validate.string,
+};
 
 /** A schedule and its state. */
 export interface ScheduleInfo {
@@ -29,6 +37,7 @@ export interface ScheduleInfo {
   timeZone: string;
   entry: Pick<Entry, "payload" | "headers" | "type" | "tags">;
   missed: MissedTicks;
+  skipIfUnfinishedIn: string;
   /** The time of the next tick, if there will be one. */
   nextTime: Date | undefined;
   /** The time of the last tick, if there was one. */
@@ -60,6 +69,7 @@ export class Schedule {
   async put(cron: string, entry: NewEntry, options?: ScheduleOptions): Promise<boolean> {
     const { timeout, signal, ...rest } = validate.options(options, PUT_OPTIONS);
     const config = { cron: validate.string(cron, "cron"), entry: encodeEntry(validateEntry(entry, "entry")), ...rest };
+    if (config.skipIfUnfinishedIn) await requireFeature(this.#channel, JOB_POLICIES, { timeout, signal });
     return (await this.#channel.request("Schedules/Put", { name: this.name, config }, { timeout, signal })).created ?? false;
   }
 
@@ -90,6 +100,7 @@ function decodeSchedule({ name, config, nextTime, lastTime, lastIndex }: wire.Sc
     timeZone: config?.timeZone ?? "",
     entry: { payload, headers, type, tags },
     missed: MISSED_TICKS[config?.missed ?? 0] ?? "once",
+    skipIfUnfinishedIn: config?.skipIfUnfinishedIn ?? "",
     nextTime: nextTime ? toDate(nextTime) : undefined,
     lastTime: lastTime ? toDate(lastTime) : undefined,
     lastIndex: toNumber(lastIndex),

@@ -37,6 +37,15 @@ export function integer(value: unknown, name: string, min = 0): number {
 
 export const positiveInteger: Validator<number> = (value, name) => integer(value, name, 1);
 
+/** An integer from `min` to `max`. */
+export function countUpTo(max: number, min = 1): Validator<number> {
+  return (value, name) => {
+    const count = integer(value, name, min);
+    if (count > max) throw new RangeError(`${name} must be at most ${max}, not ${count}`);
+    return count;
+  };
+}
+
 /** Milliseconds, from 0. */
 export function duration(value: unknown, name: string): number {
   if (typeof value !== "number") throw wrongType(name, "a number of milliseconds", value);

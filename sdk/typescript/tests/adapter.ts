@@ -19,8 +19,10 @@ import {
   OutcomeUnknownError,
   PermanentError,
   type QueueInfo,
+  type QueueSet,
   type Row,
   type ScheduleInfo,
+  Snooze,
   type Start,
   type Subscription,
   SynodError,
@@ -53,6 +55,9 @@ class TestStore extends Store {
   }
 }
 
+const claimSource = (log: Client, { name, queues, weights }: Record<string, Unchecked>): QueueSet =>
+  name === undefined ? log.queueSet(queues ?? weights) : log.queue(name);
+
 /** A worker whose handler does what the headers of its jobs say. */
 class TestWorker {
   readonly state = { started: 0, finished: 0, max_running: 0, lost: 0 };
@@ -61,9 +66,9 @@ class TestWorker {
 
   constructor(
     readonly log: Client,
-    { name, concurrency }: Record<string, Unchecked>,
+    { concurrency, ...args }: Record<string, Unchecked>,
   ) {
-    this.done = log.queue(name).work((job) => this.#count(job), { concurrency, signal: this.stop.signal });
+    this.done = claimSource(log, args).work((job) => this.#count(job), { concurrency, signal: this.stop.signal });
     // A later call reports the error.
     this.done.catch(() => undefined);
   }
@@ -81,10 +86,18 @@ class TestWorker {
   }
 
   async #handle(job: Job): Promise<void> {
-    const { "sleep-ms": delay = 0, "fail-until": failUntil = 0, permanent, result } = job.entry.headers;
+    const { "sleep-ms": delay = 0, "fail-until": failUntil = 0, permanent, result, unawaited } = job.entry.headers;
     await sleep(Number(delay), undefined, { signal: job.signal });
     if (job.attempt < Number(failUntil)) throw new Error(`attempt ${job.attempt} failed`);
+    const { "snooze-ms": snooze, progress } = job.entry.headers;
+    if (snooze) throw new Snooze(Number(snooze));
+    if (progress) await this.log.append("", { tags: [progress], lease: job });
     if (permanent) throw new PermanentError(permanent);
+    if (unawaited)
+      this.log
+        .stream(unawaited)
+        .append("", { expected: 0, ack: job })
+        .catch(() => undefined);
     if (result) await this.log.append(job.entry.payload, { tags: [result], ack: job });
   }
 }
@@ -135,7 +148,7 @@ function formatBytes(payload: Buffer): { text?: string; base64?: string } {
   return Buffer.from(text).equals(payload) ? { text } : { base64: payload.toString("base64") };
 }
 
-const formatEntry = ({ index, payload, headers, type, tags, grant, tombstone, redacted, time, dueTime }: Entry): object => ({
+const formatFields = ({ index, payload, headers, type, tags, grant, tombstone, redacted, time, dueTime }: Entry): object => ({
   index,
   tombstone,
   redacted,
@@ -147,6 +160,11 @@ const formatEntry = ({ index, payload, headers, type, tags, grant, tombstone, re
   time,
   due_ms: dueTime?.getTime(),
 });
+const formatEntry = (entry: Entry): object => ({
+  ...formatFields(entry),
+  order_tag: entry.tagOf("order"),
+  order_id: entry.idOf("order"),
+});
 const formatQueue = ({ config, deadLetters, oldestIndex, ...state }: QueueInfo): object => ({
   ...state,
   dead_letters: deadLetters,
@@ -157,6 +175,11 @@ const formatQueue = ({ config, deadLetters, oldestIndex, ...state }: QueueInfo):
   job_timeout_ms: config.jobTimeout,
   max_leased: config.maxLeased,
   rate: config.rate,
+  max_in_flight: config.maxInFlight,
+  max_per_group: config.maxPerGroup,
+  dead_letter_type: config.deadLetterType,
+  outcomes_from: state.outcomesFrom,
+  row_limit: state.rowLimit,
   on_dead_letter: config.onDeadLetter,
   run_redacted: config.runRedacted,
 });
@@ -172,6 +195,7 @@ const formatSchedule = ({ entry, timeZone, nextTime, lastIndex, ...rest }: Sched
   ...rest,
   text: entry.payload.toString(),
   time_zone: timeZone,
+  skip_if_unfinished_in: rest.skipIfUnfinishedIn,
   next_ms: nextTime?.getTime(),
   last_index: lastIndex,
 });
@@ -213,15 +237,19 @@ const queueOptions = (args: Record<string, Unchecked>): object => ({
   maxDeadLetters: args["max_dead_letters"],
   maxLeased: args["max_leased"],
   rate: args["rate"],
+  maxPerGroup: args["max_per_group"],
+  deadLetterType: args["dead_letter_type"],
+  after: args["after"],
   orderBy: args["order_by"],
   onDeadLetter: args["on_dead_letter"],
   runRedacted: args["run_redacted"],
 });
 
-/** The expected version and the lock of a write. */
-const guards = ({ expected, lock }: Record<string, Unchecked>): object => ({
+/** The expected version, the lock and the leases of a write. */
+const guards = ({ expected, lock, lease }: Record<string, Unchecked>): object => ({
   ...(expected !== undefined && { expected: expected ?? undefined }),
   ...(lock !== undefined && { lock: locks.get(lock) }),
+  ...(lease && { lease: lease.map((receipt: string) => jobs.get(receipt)) }),
 });
 
 async function nextOf(watch: string): Promise<object> {
@@ -248,6 +276,24 @@ const handlers: Record<string, Handler> = {
     overwrite([list, options.key, options.condition, cancel]);
     const { firstIndex, lastIndex, duplicate } = await result;
     return { first_index: firstIndex, count: lastIndex - firstIndex + 1, duplicate };
+  },
+  /** The call gets only the key, and the decision returns the other options. */
+  async decide({ stream, entries, limit = Infinity, key, minted_at, ack, cancel, ...args }, log, common) {
+    const change: Unchecked = { entries: entries.map(toNewEntry), ...guards(args), ...(cancel && { cancel }) };
+    if (ack) change.ack = ack.map((receipt: string) => jobs.get(receipt));
+    const full = new Error("full");
+    const unlessFull = (count: number): Unchecked => {
+      if (count >= limit) throw full;
+      return change;
+    };
+    const counter = { initial: 0, evolve: (count: number) => count + 1 };
+    try {
+      const { appended } = await log.stream(stream).decide(counter, unlessFull, { ...common, key, mintedAt: minted_at });
+      return { first_index: appended?.firstIndex, last_index: appended?.lastIndex, duplicate: appended?.duplicate };
+    } catch (error) {
+      if (error === full) return { rejected: true };
+      throw error;
+    }
   },
   async read({ from, limit, reverse, stream, query, retained_only, raw }, log, options) {
     const entries: object[] = [];
@@ -329,20 +375,23 @@ const handlers: Record<string, Handler> = {
   queue_update: ({ name, query, ...args }, log, options) => log.queue(name).update({ ...options, ...queueOptions(args), query }),
   queue_pause: ({ name }, log, options) => log.queue(name).pause(options),
   queue_resume: ({ name }, log, options) => log.queue(name).resume(options),
-  queue_jobs: async ({ name, job_state, after, limit }, log, options) => ({
-    jobs: (await log.queue(name).jobs({ ...options, state: job_state, after, limit })).map(formatJob),
+  queue_jobs: async ({ name, job_state, stream, after, limit }, log, options) => ({
+    jobs: (await log.queue(name).jobs({ ...options, state: job_state, stream, after, limit })).map(formatJob),
   }),
   async queue_job({ name, index }, log, options) {
     const job = await log.queue(name).job(index, options);
     return { job: job && formatJob(job) };
   },
+  queue_outcome: async ({ name, index }, log, options) => ({ outcome: await log.queue(name).outcome(index, options) }),
+  queue_skip_expired: ({ name }, log, options) => log.queue(name).skipExpired(options),
   queue_cancel: async ({ name, indexes }, log, options) => ({ count: await log.queue(name).cancel(indexes, options) }),
   queue_retry_now: async ({ name, indexes }, log, options) => ({ count: await log.queue(name).retryNow(indexes, options) }),
-  async queue_claim({ name, max, wait_ms }, log, options) {
-    const claimed = await log.queue(name).claim({ ...options, max, wait: wait_ms });
+  async queue_claim({ max, wait_ms, ...args }, log, options) {
+    const claimed = await claimSource(log, args).claim({ ...options, max, wait: wait_ms });
     for (const job of claimed) jobs.set(job.receipt, job);
     return {
-      jobs: claimed.map(({ entry, attempt, receipt, lease, streamEnded }) => ({
+      jobs: claimed.map(({ entry, attempt, receipt, lease, streamEnded, queue }) => ({
+        queue,
         stream_ended: streamEnded,
         entry: formatEntry(entry),
         attempt,
@@ -355,6 +404,7 @@ const handlers: Record<string, Handler> = {
     const queue = log.queue(name);
     if (action === "ack") return { lost: await queue.ack(receipts, options) };
     if (action === "release") return { lost: await queue.release(receipts, options) };
+    if (action === "snooze") return { lost: await queue.snooze(receipts, delay_ms, options) };
     if (action === "retry") return { lost: await queue.retry(receipts, { ...options, delay: delay_ms, error }) };
     if (action === "extend") return { lost: await queue.extend(receipts, { ...options, lease: lease_ms }) };
     return { lost: await queue.deadLetter(receipts, { ...options, error }) };
@@ -418,8 +468,10 @@ const handlers: Record<string, Handler> = {
   },
   watch_next: ({ watch }) => nextOf(watch),
   watch_close: ({ watch }) => existing(watches.get(watch), "watch").feed.close(),
-  schedule_put: async ({ name, cron, entries, time_zone, missed }, log, options) => ({
-    created: await log.schedule(name).put(cron, toNewEntry(entries[0]), { ...options, timeZone: time_zone, missed }),
+  schedule_put: async ({ name, cron, entries, time_zone, missed, skip_if_unfinished_in }, log, options) => ({
+    created: await log
+      .schedule(name)
+      .put(cron, toNewEntry(entries[0]), { ...options, timeZone: time_zone, missed, skipIfUnfinishedIn: skip_if_unfinished_in }),
   }),
   schedule_get: async ({ name }, log, options) => formatSchedule(await log.schedule(name).get(options)),
   schedule_delete: ({ name }, log, options) => log.schedule(name).delete(options),

@@ -3,6 +3,7 @@ import type { Channel } from "../connect.js";
 import type { Context } from "../context.js";
 import type { OwnedEntry } from "../entry.js";
 import { closedError, localError, type SynodError } from "../errors.js";
+import { JOB_POLICIES, missingFeature } from "../features.js";
 import { Notifier, now, onAbort, sleep, timer } from "../wait.js";
 import type { AppendRequest } from "../wire/messages.js";
 import { MAX_BATCH_BYTES } from "./batch.js";
@@ -46,24 +47,28 @@ export class Appender {
   /** Validates the options and queues the append before it returns: that fixes the order. */
   async append(entries: OwnedEntry[], options: unknown): Promise<AppendResult> {
     const checked = validateAppendOptions(options);
-    const { timeout = this.#context.timeout, signal, key, ack = [] } = checked;
+    const { timeout = this.#context.timeout, signal, ack = [] } = checked;
     signal?.throwIfAborted();
     if (this.#context.isClosing) throw toAppendError({ kind: "notAppended", error: closedError("client") });
+    if (checked.lease?.some((job) => !job.hasPolicies)) {
+      // An older member would finish the jobs.
+      throw toAppendError({ kind: "notAppended", error: missingFeature(JOB_POLICIES) });
+    }
     const { request, size, excess } = encodeAppend(entries, checked);
     if (excess) throw toAppendError({ kind: "notAppended", error: localError("REQUEST_TOO_LARGE", `the append has ${excess}`) });
 
-    const operation = { request, size, deadline: now() + timeout, signal };
+    const result = this.#send({ request, size, deadline: now() + timeout, signal });
+    for (const job of ack) job.trackAck(result);
+    return await result;
+  }
+
+  async #send(operation: Operation): Promise<AppendResult> {
     this.#pending += 1;
-    for (const job of ack) job.countAck(1);
     try {
-      const completion = await (key ? this.#appendWithKey(operation) : this.#appendInSession(operation));
+      const completion = await (operation.request.key ? this.#appendWithKey(operation) : this.#appendInSession(operation));
       if (!("appended" in completion)) throw toAppendError(completion);
       this.#context.observeIndex(completion.appended.lastIndex);
-      for (const job of ack) job.confirmAck();
       return completion.appended;
-    } catch (error) {
-      for (const job of ack) job.countAck(-1);
-      throw error;
     } finally {
       this.#pending -= 1;
       if (this.#pending === 0) this.#idle.notify();

@@ -28,6 +28,8 @@ export interface AppendOptions extends RequestOptions, Due {
    * `LEASE_LOST` unless every receipt is valid. `undefined` is an error.
    */
   ack?: Job | readonly Job[];
+  /** Like `ack`, but the jobs stay leased: for the progress of a running job. It excludes `ack`. */
+  lease?: Job | readonly Job[];
   /** Cancel these jobs together with the append: both happen, or neither. `undefined` is an error. */
   cancel?: Cancellation;
   /** Append only while this acquisition holds its lock; otherwise fail with `LOCK_LOST`. `undefined` is an error. */
@@ -53,6 +55,7 @@ export const APPEND_OPTIONS = {
   table: validate.string,
   condition: validateCondition,
   ack: validateAck,
+  lease: validateAck,
   cancel: validateCancellation,
   lock: validateHeldLock,
   ...DUE,
@@ -66,7 +69,7 @@ type OwnedOptions = validate.Fields<typeof APPEND_OPTIONS>;
 /** Rejects a guard that is present but undefined, as after a misspelt property: the append would be unconditional. */
 export function rejectUndefined(options: unknown): void {
   if (!validate.isRecord(options)) return;
-  for (const name of ["condition", "expected", "ack", "cancel", "lock"]) {
+  for (const name of ["condition", "expected", "ack", "lease", "cancel", "lock"]) {
     if (name in options && options[name] === undefined) throw new TypeError(`${name} is undefined: omit it, or give it a value`);
   }
 }
@@ -75,6 +78,7 @@ export function validateAppendOptions(value: unknown): OwnedOptions {
   rejectUndefined(value);
   const options = validate.options(value, APPEND_OPTIONS);
   if (options.mintedAt !== undefined && options.key === undefined) throw new TypeError("mintedAt needs the option key");
+  if (options.ack && options.lease) throw new TypeError("ack and lease exclude each other");
   return options;
 }
 
@@ -126,9 +130,10 @@ export function encodeAppend(entries: OwnedEntry[], options: OwnedOptions): Enco
     request.condition = { ...condition, failIf: encodeQuery(condition.failIf) };
     if (condition.failIf !== "all") total.size += sizeOf(condition.failIf.flatMap((item) => [...item.types, ...item.tags]));
   }
-  if (ack) {
-    const receipts = ack.map(({ receipt }) => receipt);
-    request.ack = { queue: ack[0]?.queue ?? "", receipts };
+  const jobs = ack ?? options.lease;
+  if (jobs) {
+    const receipts = jobs.map(({ receipt }) => receipt);
+    request.ack = { queue: jobs[0]?.queue ?? "", receipts, keepLeases: !ack };
     total.size += sizeOf(receipts);
   }
   if (cancel) {

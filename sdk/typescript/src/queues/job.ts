@@ -28,20 +28,27 @@ export class Job {
   readonly lease: number;
   /** The queue's `jobTimeout`: no extension lasts beyond it. */
   readonly timeout: number;
+  /**
+   * Whether its member has the feature `job-policies`. An append cannot ask for that without losing its place in the order.
+   * @internal
+   */
+  readonly hasPolicies: boolean;
   readonly #lost = new AbortController();
-  /** The appends with this job as `ack` that have succeeded or are in flight. */
-  #acks = 0;
+  /** The appends with this job as `ack` that are in flight. */
+  readonly #pendingAcks = new Set<Promise<unknown>>();
   #isAcked = false;
 
   /** @internal */
-  constructor(queue: string, { entry, attempt, receipt, streamEnded }: wire.Job, lease: number, timeout: number) {
-    this.queue = queue;
+  constructor(queue: string, { entry, attempt, receipt, streamEnded }: wire.Job, claim: wire.ClaimResponse) {
+    // Only a member with that feature names the queue, and the others serve only a single one.
+    this.hasPolicies = Boolean(claim.queue);
+    this.queue = claim.queue || queue;
     this.entry = decodeEntry(entry ?? {});
     this.attempt = attempt ?? 0;
     this.streamEnded = streamEnded ?? false;
     this.receipt = receipt ?? "";
-    this.lease = lease;
-    this.timeout = timeout;
+    this.lease = toMilliseconds(claim.lease ?? {});
+    this.timeout = toMilliseconds(claim.timeout ?? {});
   }
 
   /** `Queue.work` aborts it when the job is cancelled or times out, or its lease is lost or about to expire. The handler must stop. */
@@ -55,13 +62,25 @@ export class Job {
   }
 
   /** @internal */
-  countAck(change: 1 | -1): void {
-    this.#acks += change;
+  trackAck(append: Promise<unknown>): void {
+    const end = (hasSucceeded: boolean): void => {
+      this.#isAcked ||= hasSucceeded;
+      this.#pendingAcks.delete(append);
+    };
+    this.#pendingAcks.add(append);
+    append.then(
+      () => end(true),
+      () => end(false),
+    );
   }
 
-  /** @internal */
-  confirmAck(): void {
-    this.#isAcked = true;
+  /**
+   * Waits for the appends in flight that acknowledge it, and returns their errors unless one has succeeded.
+   * @internal
+   */
+  async waitForAcks(): Promise<unknown[]> {
+    const results = await Promise.allSettled(this.#pendingAcks);
+    return this.#isAcked ? [] : results.flatMap((result) => (result.status === "rejected" ? [result.reason] : []));
   }
 
   /** @internal */
@@ -71,12 +90,12 @@ export class Job {
 
   /** @internal */
   get mayBeAcked(): boolean {
-    return this.#acks > 0;
+    return this.#isAcked || this.#pendingAcks.size > 0;
   }
 }
 
-export function decodeJobs(context: Context, queue: string, { jobs, lease, timeout }: wire.ClaimResponse): Job[] {
-  const result = (jobs ?? []).map((job) => new Job(queue, job, toMilliseconds(lease ?? {}), toMilliseconds(timeout ?? {})));
+export function decodeJobs(context: Context, queue: string, claim: wire.ClaimResponse): Job[] {
+  const result = (claim.jobs ?? []).map((job) => new Job(queue, job, claim));
   for (const { entry } of result) context.observeIndex(entry.index);
   return result;
 }
@@ -116,6 +135,24 @@ export type JobState = "available" | "scheduled" | "leased" | "retrying" | "bloc
 
 /** By their numbers in `synod.v1.JobState`. */
 export const JOB_STATES = [undefined, "available", "scheduled", "leased", "retrying", "blocked", "dead"] as const;
+
+/** How a job has ended. It is "unknown" before the queue's `outcomesFrom`, or if the entry is gone. */
+export type JobOutcome = "done" | "dead" | "cancelled" | "unknown";
+
+/** By their numbers in `synod.v1.JobOutcome`. */
+export const JOB_OUTCOMES = [undefined, "done", "dead", "cancelled", "unknown"] as const;
+
+/** Throw it in the handler of a job that should run again after a delay, as for a Retry-After. That uses no attempt. */
+export class Snooze extends Error {
+  override readonly name = "Snooze";
+  /** Milliseconds, clamped to the range from 0 to 24 hours. */
+  readonly delay: number;
+
+  constructor(delay: number) {
+    super(`the job is snoozed for ${delay} ms`);
+    this.delay = validate.duration(Math.min(Math.max(validate.number(delay, "delay"), 0), 24 * 3_600_000), "delay");
+  }
+}
 
 /** An unfinished job or a dead letter. */
 export interface JobInfo {

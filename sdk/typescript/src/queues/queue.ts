@@ -2,27 +2,24 @@
 import type { Channel } from "../connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions, REQUEST_OPTIONS, type RequestOptions } from "../context.js";
 import { decodeEntry, type Entry } from "../entry.js";
+import { JOB_POLICIES, requireFeature } from "../features.js";
 import { decodeQuery, encodeQuery, type Query, validateQuery } from "../query.js";
 import * as validate from "../validate.js";
-import { now } from "../wait.js";
 import { fromMilliseconds, toDate, toMilliseconds, toNumber } from "../wire/codec.js";
 import type * as wire from "../wire/messages.js";
 import {
   decodeJobInfo,
-  decodeJobs,
+  JOB_OUTCOMES,
   JOB_STATES,
   Job,
   type JobInfo,
+  type JobOutcome,
   type JobState,
   MAX_JOBS,
   shortenError,
   validateIndexes,
-  WORKER_NAME,
 } from "./job.js";
-import { type Handler, Worker } from "./worker.js";
-
-/** How long one request waits for a job; well below the timeout of an attempt. */
-const WAIT_ROUND = 5_000;
+import { QueueSet } from "./set.js";
 
 /** The configuration of a queue. Durations are milliseconds. */
 export interface QueueConfig {
@@ -36,11 +33,15 @@ export interface QueueConfig {
   backoff: number;
   /** The longest such delay; by default 10 minutes. */
   maxBackoff: number;
-  /** A tag prefix. Jobs with the same tag of this prefix are leased one at a time, oldest first. It cannot be changed. */
+  /** A tag prefix. Jobs with the same tag of this prefix are a group, and groups take turns. Only a seek can change it. */
   orderBy: string;
-  /** How many unfinished jobs the queue tracks at once; by default 1,000. It can only be raised. */
+  /** How many jobs of one group are leased or retrying at once; by default 1. Only with 1 do they run in order. */
+  maxPerGroup: number;
+  /** The type of the entry that the log appends to a job's streams when it becomes a dead letter; by default "", for none. */
+  deadLetterType: string;
+  /** How many jobs are leased or prefetched at once; by default 1,000. */
   maxInFlight: number;
-  /** With this many dead letters the queue takes no new jobs; by default 1,000. It can only be raised. */
+  /** With this many dead letters the queue takes no new jobs; by default 65,536. */
   maxDeadLetters: number;
   /** The longest run of one attempt: 1 s to 30 days; by default 1 hour. */
   jobTimeout: number;
@@ -58,11 +59,14 @@ export interface QueueConfig {
 const ON_DEAD_LETTER = [undefined, "continue", "block"] as const;
 
 /** The options of `Queue.update`. Those that are omitted keep their values. */
-export type UpdateQueueOptions = RequestOptions & { [K in keyof QueueConfig]?: QueueConfig[K] | undefined };
+export type UpdateQueueOptions = RequestOptions & { [K in keyof QueueConfig]?: QueueConfig[K] | undefined } & {
+  /** Seeks: the jobs become the matches after this index, including finished ones. The queue must be paused, with no leased job. */
+  after?: number | undefined;
+};
 
 /** The options of `Queue.create`. */
-export type CreateQueueOptions = Omit<UpdateQueueOptions, "query"> & {
-  /** Only entries after this index are jobs; by default all that the log has. An update ignores it. */
+export type CreateQueueOptions = Omit<UpdateQueueOptions, "query" | "after"> & {
+  /** Only entries after this index are jobs; by default all that the log has. It is ignored if the queue exists. */
   after?: number | undefined;
 };
 
@@ -74,8 +78,8 @@ export interface QueueInfo {
   backlog: number;
   /** The number of jobs that workers have. */
   leased: number;
-  /** The number of jobs that wait for a retry. */
-  delayed: number;
+  /** The number of jobs that wait for a retry, or are snoozed. */
+  retrying: number;
   deadLetters: number;
   /** The number of jobs that were acknowledged since the queue was created. */
   acknowledged: number;
@@ -92,12 +96,22 @@ export interface QueueInfo {
   scheduled: number;
   /** The number of jobs that were cancelled since the queue was created. */
   cancelled: number;
+  /** Whether `backlog` and `scheduled` are estimates. */
+  estimated: boolean;
+  /** The outcomes of the jobs before this index are unknown. */
+  outcomesFrom: number;
+  /** The number of rows of replicated state that it uses. */
+  rows: number;
+  /** At this number of rows it takes no new jobs. It depends on what other queues use. */
+  rowLimit: number;
 }
 
 /** The options of `Queue.jobs`. The timeout applies to each page. */
 export interface ListJobsOptions extends ConsistencyOptions {
   /** List only the jobs in this state. */
   state?: JobState | undefined;
+  /** List only the jobs with this tag. */
+  stream?: string | undefined;
   /** List the jobs after this index. */
   after?: number | undefined;
   /** The maximum number of jobs; by default all. A shorter list is complete. */
@@ -113,34 +127,10 @@ export interface DeadLetter {
   error: string;
 }
 
-/** The options of `Queue.work`. */
-export interface WorkOptions {
-  /** How many handlers run at once; by default 1. */
-  concurrency?: number | undefined;
-  /** Stops the worker: it starts no more jobs, and resolves when the running handlers have finished. */
-  signal?: AbortSignal | undefined;
-}
-
-/** The options of `Queue.claim`. The timeout includes the wait; by default it is `wait` plus the client's. */
-export interface ClaimOptions extends RequestOptions {
-  /** The maximum number of jobs, up to 1,000; by default 1. */
-  max?: number | undefined;
-  /** Milliseconds to wait if there is no job; by default 0. */
-  wait?: number | undefined;
-}
-
 /** Jobs to settle, or their receipts: one, or up to 1,000. */
 export type Receipts = Job | string | readonly (Job | string)[];
 
-function countUpTo(max: number, min = 1): validate.Validator<number> {
-  return (value, name) => {
-    const count = validate.integer(value, name, min);
-    if (count > max) throw new RangeError(`${name} must be at most ${max}, not ${count}`);
-    return count;
-  };
-}
-
-const count = countUpTo(2 ** 32 - 1);
+const count = validate.countUpTo(2 ** 32 - 1);
 const duration: validate.Validator<wire.Duration> = (value, name) => fromMilliseconds(validate.positiveDuration(value, name));
 const delay: validate.Validator<wire.Duration> = (value, name) => fromMilliseconds(validate.duration(value, name));
 const error: validate.Validator<string> = (value, name) => shortenError(validate.string(value, name));
@@ -157,38 +147,40 @@ const CONFIG_OPTIONS = {
   backoff: duration,
   maxBackoff: duration,
   orderBy: validate.string,
+  maxPerGroup: count,
+  deadLetterType: validate.string,
   maxInFlight: count,
   maxDeadLetters: count,
   jobTimeout: longDuration,
-  maxLeased: countUpTo(2 ** 32 - 1, 0),
+  maxLeased: validate.countUpTo(2 ** 32 - 1, 0),
   rate: validate.number,
   onDeadLetter: validate.enumeration(ON_DEAD_LETTER),
   runRedacted: validate.boolean,
 };
 const CREATE_OPTIONS = { ...CONFIG_OPTIONS, after: validate.integer };
-const UPDATE_OPTIONS = { ...CONFIG_OPTIONS, query: validateQuery };
+const UPDATE_OPTIONS = { ...CREATE_OPTIONS, query: validateQuery };
 const LIST_OPTIONS = {
   ...CONSISTENCY_OPTIONS,
   state: validate.enumeration(JOB_STATES),
+  stream: validate.string,
   after: validate.integer,
   limit: validate.integer,
 };
-const CLAIM_OPTIONS = { ...REQUEST_OPTIONS, max: countUpTo(MAX_JOBS), wait: validate.duration };
-const WORK_OPTIONS = { concurrency: validate.positiveInteger, signal: validate.abortSignal };
 
 /**
  * A work queue. Each entry that matches its query is a job, which is delivered at least once. The log is not trimmed past an
  * unfinished job or a dead letter. If the queue does not exist, requests fail with `UNKNOWN_QUEUE`.
  */
-export class Queue {
+export class Queue extends QueueSet {
   /** 1 to 253 bytes. */
   readonly name: string;
   readonly #channel: Channel;
 
   /** @internal */
   constructor(channel: Channel, name: string) {
+    super(channel, [validate.string(name, "name")]);
     this.#channel = channel;
-    this.name = validate.string(name, "name");
+    this.name = name;
   }
 
   /**
@@ -198,15 +190,28 @@ export class Queue {
   async create(query: Query, options?: CreateQueueOptions): Promise<boolean> {
     const { timeout, signal, after = null, jobTimeout = null, ...rest } = validate.options(options, CREATE_OPTIONS);
     const config = { query: encodeQuery(validateQuery(query, "query")), timeout: jobTimeout, ...rest };
+    if (hasPolicies(config)) await this.#requirePolicies({ timeout, signal });
     const request = { name: this.name, config, after };
     return (await this.#channel.request("Queues/Create", request, { timeout, signal })).created ?? false;
   }
 
   /** Changes the given options. A new `query` applies to the entries that are appended later. */
   async update(options: UpdateQueueOptions): Promise<void> {
-    const { timeout, signal, query, jobTimeout = null, ...rest } = validate.options(options, UPDATE_OPTIONS);
+    const { timeout, signal, after = null, query, jobTimeout = null, ...rest } = validate.options(options, UPDATE_OPTIONS);
     const config = { query: query ? encodeQuery(query) : null, timeout: jobTimeout, ...rest };
-    await this.#channel.request("Queues/Update", { name: this.name, config }, { timeout, signal });
+    if (hasPolicies(config) || after !== null) await this.#requirePolicies({ timeout, signal });
+    await this.#channel.request("Queues/Update", { name: this.name, config, after }, { timeout, signal });
+  }
+
+  /** Lets a queue that has exceeded its grant's retention hold continue with the jobs that are left. */
+  async skipExpired(options?: RequestOptions): Promise<void> {
+    const checked = validate.options(options, REQUEST_OPTIONS);
+    await this.#requirePolicies(checked);
+    await this.#channel.request("Queues/Update", { name: this.name, skipExpired: true }, checked);
+  }
+
+  #requirePolicies(options: RequestOptions): Promise<void> {
+    return requireFeature(this.#channel, JOB_POLICIES, options);
   }
 
   /** Stops the delivery of jobs to all workers. Running jobs can finish. */
@@ -217,38 +222,6 @@ export class Queue {
   /** Undoes `pause`. */
   async resume(options?: RequestOptions): Promise<void> {
     await this.#channel.request("Queues/Update", { name: this.name, paused: false }, validate.options(options, REQUEST_OPTIONS));
-  }
-
-  /**
-   * Calls `handler` for each job, and extends the leases meanwhile; the handler must therefore not block the event loop.
-   *
-   * A job is acknowledged when the handler returns or resolves. After a PermanentError it becomes a dead letter; after any other
-   * error it is retried, and the process emits a warning. To have a result in the log exactly once, append it with `ack: job`.
-   * If the error is that of an append which the log could not take, as on a full disk, the job has not used an attempt.
-   *
-   * It waits for a cluster that is unavailable, and rejects with other errors, such as `UNKNOWN_QUEUE`.
-   */
-  async work(handler: Handler, options?: WorkOptions): Promise<void> {
-    if (typeof handler !== "function") throw validate.wrongType("handler", "a function", handler);
-    const { concurrency = 1, signal } = validate.options(options, WORK_OPTIONS);
-    await new Worker(this.#channel, this.name, handler, signal).run(concurrency);
-  }
-
-  /** Leases jobs, oldest first; none if the wait has passed. If a response is lost, its jobs return when their leases expire. */
-  async claim(options?: ClaimOptions): Promise<Job[]> {
-    const { context } = this.#channel;
-    const { max = 1, wait = 0, timeout = wait + context.timeout, signal } = validate.options(options, CLAIM_OPTIONS);
-    const [end, deadline] = [now() + Math.min(wait, 0.9 * timeout), now() + timeout];
-    for (;;) {
-      const request = {
-        name: this.name,
-        max,
-        wait: fromMilliseconds(Math.max(Math.min(end - now(), WAIT_ROUND), 0)),
-        worker: WORKER_NAME,
-      };
-      const response = await this.#channel.request("Queues/Claim", request, { timeout: deadline - now(), signal });
-      if (response.jobs?.length || now() >= end) return decodeJobs(context, this.name, response);
-    }
   }
 
   /**
@@ -282,6 +255,15 @@ export class Queue {
     return this.#settle(jobs, { release: {} }, validate.options(options, REQUEST_OPTIONS));
   }
 
+  /** Like `release`, but the jobs are available again only after so many milliseconds, up to 24 hours. */
+  async snooze(jobs: Receipts, milliseconds: number, options?: RequestOptions): Promise<string[]> {
+    return this.#settle(
+      jobs,
+      { release: { delay: delay(milliseconds, "the delay") } },
+      validate.options(options, REQUEST_OPTIONS),
+    );
+  }
+
   /** Turns jobs into dead letters, with the first 256 bytes of `error`. */
   async deadLetter(jobs: Receipts, options?: RequestOptions & { error?: string | undefined }): Promise<string[]> {
     const { timeout, signal, ...deadLetter } = validate.options(options, { ...REQUEST_OPTIONS, error });
@@ -291,6 +273,7 @@ export class Queue {
   async #settle(jobs: Receipts, action: wire.SettleRequest, options: RequestOptions): Promise<string[]> {
     const receipts = validate.array(Array.isArray(jobs) ? jobs : [jobs], "jobs", receipt);
     if (receipts.length === 0) return [];
+    if (action.release?.delay) await this.#requirePolicies(options);
     return (await this.#channel.request("Queues/Settle", { name: this.name, receipts, ...action }, options)).lost ?? [];
   }
 
@@ -308,8 +291,24 @@ export class Queue {
 
   /** Unfinished jobs and dead letters, by index. A long list is not one view of the queue. */
   async jobs(options?: ListJobsOptions): Promise<JobInfo[]> {
-    const { state = 0, after = 0, limit = Infinity, consistency, ...rest } = validate.options(options, LIST_OPTIONS);
-    const request = { name: this.name, state, after, limit, consistency: this.#channel.context.encodeConsistency(consistency) };
+    const {
+      state = 0,
+      stream = null,
+      after = 0,
+      limit = Infinity,
+      consistency,
+      ...rest
+    } = validate.options(options, LIST_OPTIONS);
+    if (stream === "") throw new RangeError("stream must not be empty");
+    if (stream) await this.#requirePolicies(rest);
+    const request = {
+      name: this.name,
+      state,
+      stream,
+      after,
+      limit,
+      consistency: this.#channel.context.encodeConsistency(consistency),
+    };
     const jobs: JobInfo[] = [];
     while (jobs.length < limit) {
       request.limit = Math.min(limit - jobs.length, MAX_JOBS);
@@ -331,6 +330,19 @@ export class Queue {
     };
     const { job } = await this.#channel.request("Queues/GetJob", request, rest);
     return job ? decodeJobInfo(job) : undefined;
+  }
+
+  /** How the job at an index has ended; undefined if it is unfinished, or if the entry is no job of this queue. */
+  async outcome(index: number, options?: ConsistencyOptions): Promise<JobOutcome | undefined> {
+    const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
+    const request = {
+      name: this.name,
+      index: validate.integer(index, "index"),
+      consistency: this.#channel.context.encodeConsistency(consistency),
+    };
+    await this.#requirePolicies(rest);
+    const { outcome } = await this.#channel.request("Queues/GetJob", request, rest);
+    return outcome ? (JOB_OUTCOMES[outcome] ?? "unknown") : undefined;
   }
 
   /**
@@ -396,6 +408,10 @@ export async function listQueues(channel: Channel, options: unknown): Promise<Qu
   return ((await channel.request("Queues/List", request, rest)).queues ?? []).map(decodeQueue);
 }
 
+function hasPolicies({ maxPerGroup, deadLetterType }: wire.QueueConfig): boolean {
+  return maxPerGroup !== undefined || deadLetterType !== undefined;
+}
+
 function decodeQueue(queue: wire.Queue): QueueInfo {
   const config = queue.config ?? {};
   return {
@@ -407,6 +423,8 @@ function decodeQueue(queue: wire.Queue): QueueInfo {
       backoff: toMilliseconds(config.backoff ?? {}),
       maxBackoff: toMilliseconds(config.maxBackoff ?? {}),
       orderBy: config.orderBy ?? "",
+      maxPerGroup: config.maxPerGroup || 1,
+      deadLetterType: config.deadLetterType ?? "",
       maxInFlight: config.maxInFlight ?? 0,
       maxDeadLetters: config.maxDeadLetters ?? 0,
       jobTimeout: toMilliseconds(config.timeout ?? {}),
@@ -417,7 +435,12 @@ function decodeQueue(queue: wire.Queue): QueueInfo {
     },
     backlog: toNumber(queue.backlog),
     leased: queue.leased ?? 0,
-    delayed: queue.delayed ?? 0,
+    // Members of every version set the field's former name.
+    retrying: queue.delayed ?? 0,
+    estimated: queue.estimated ?? false,
+    outcomesFrom: toNumber(queue.outcomesFrom),
+    rows: queue.rows ?? 0,
+    rowLimit: queue.rowLimit ?? 0,
     deadLetters: queue.deadLetters ?? 0,
     acknowledged: toNumber(queue.acknowledged),
     scanned: toNumber(queue.scanned),

@@ -10,11 +10,13 @@ import {
   transportError,
   warn,
 } from "../errors.js";
+import { JOB_POLICIES, missingFeature } from "../features.js";
 import { retry } from "../retry.js";
 import { Notifier, now, sleep } from "../wait.js";
 import { fromMilliseconds, toMilliseconds } from "../wire/codec.js";
 import type { SettleRequest } from "../wire/messages.js";
-import { decodeJobs, type Job, MAX_JOBS, shortenError, WORKER_NAME } from "./job.js";
+import { decodeJobs, type Job, MAX_JOBS, Snooze, shortenError } from "./job.js";
+import type { ClaimSources } from "./sources.js";
 
 /** How long a claim waits. A cancelled claim could waste an attempt of a job, so a worker that stops waits for it. */
 const CLAIM_WAIT = 1_000;
@@ -33,16 +35,16 @@ export type Handler = (job: Job) => unknown;
 /** One run of `Queue.work`. */
 export class Worker {
   readonly #channel: Channel;
-  readonly #queue: string;
+  readonly #sources: ClaimSources;
   readonly #handler: Handler;
   readonly #finished = new Notifier();
   readonly #stop: AbortSignal | undefined;
   #hasEnded = false;
   #running = 0;
 
-  constructor(channel: Channel, queue: string, handler: Handler, stop: AbortSignal | undefined) {
+  constructor(channel: Channel, sources: ClaimSources, handler: Handler, stop: AbortSignal | undefined) {
     this.#channel = channel;
-    this.#queue = queue;
+    this.#sources = sources;
     this.#handler = handler;
     this.#stop = stop;
   }
@@ -58,6 +60,10 @@ export class Worker {
         if (this.#running >= concurrency) await this.#finished.wait([]);
         else await this.#claim(concurrency - this.#running);
       }
+    } catch (error) {
+      // An older member rejects a claim on several queues without saying why.
+      await this.#sources.requireSupport(this.#channel, {});
+      throw error;
     } finally {
       this.#hasEnded = true;
       while (this.#running > 0) await this.#finished.wait([]);
@@ -67,11 +73,11 @@ export class Worker {
   /** Starts the jobs of one claim, which is retried without a limit. */
   async #claim(free: number): Promise<void> {
     const { context } = this.#channel;
-    const request = { name: this.#queue, max: Math.min(free, MAX_JOBS), wait: fromMilliseconds(CLAIM_WAIT), worker: WORKER_NAME };
+    const request = this.#sources.request(Math.min(free, MAX_JOBS), CLAIM_WAIT);
     let hasWarned = false;
     const shouldRetry = (error: SynodError): boolean => {
       if (!isReconnectable(error)) return false;
-      if (!hasWarned) warn(`cannot claim jobs of the queue ${this.#queue}, retrying: ${error.message}`);
+      if (!hasWarned) warn(`cannot claim jobs of the queue ${this.#sources.names}, retrying: ${error.message}`);
       hasWarned = true;
       return true;
     };
@@ -81,7 +87,7 @@ export class Worker {
       const sentAt = now();
       const { response } = await this.#channel.unary("Queues/Claim", request, CLAIM_TIMEOUT);
       const leasedAt = sentAt + toMilliseconds(response.waited ?? {});
-      for (const job of decodeJobs(context, this.#queue, response)) void this.#process(job, leasedAt);
+      for (const job of decodeJobs(context, this.#sources.names, response)) void this.#process(job, leasedAt);
     });
   }
 
@@ -91,7 +97,7 @@ export class Worker {
     const isLate = now() >= leasedAt + job.lease * USABLE_LEASE;
     if (isLate) warn(`${describe(job)} arrived too late for its lease`);
     const action = isLate || this.#isStopping ? RELEASE : await this.#runLeased(job, leasedAt);
-    if (action && !job.mayBeAcked) await this.#settle(job, action);
+    if (action && !job.isAcked) await this.#settle(job, action);
     this.#running -= 1;
     this.#finished.notify();
   }
@@ -118,8 +124,13 @@ export class Worker {
   async #handle(job: Job): Promise<SettleRequest> {
     try {
       await this.#handler.call(undefined, job);
+      // The handler may not have awaited the append of its result. The job must not be acknowledged without it.
+      const errors = await job.waitForAcks();
+      if (errors.length > 0) throw errors[0];
       return { ack: {} };
     } catch (thrown) {
+      await job.waitForAcks();
+      if (thrown instanceof Snooze) return snooze(job, thrown);
       const message = String(messageOf(thrown));
       if (!job.signal.aborted) warn(`attempt ${job.attempt} of ${describe(job)} failed: ${message}`);
       const failure = { error: shortenError(message) };
@@ -157,7 +168,7 @@ export class Worker {
 
   /** Resolves to the earliest start of the new lease; to undefined if the receipt is no longer valid. */
   async #extend(job: Job, timeout: number, done: AbortSignal): Promise<number | undefined> {
-    const request = { name: this.#queue, receipts: [job.receipt], extend: { lease: fromMilliseconds(job.lease) } };
+    const request = { name: job.queue, receipts: [job.receipt], extend: { lease: fromMilliseconds(job.lease) } };
     const sentAt = now();
     if (!(await this.#channel.unary("Queues/Settle", request, timeout, done)).response.lost?.length) return sentAt;
     if (job.mayBeAcked && !job.isAcked) throw transportError("an append that is still in flight may have used the receipt");
@@ -166,7 +177,7 @@ export class Worker {
 
   /** Retries until the worker stops: a receipt outlives its lease. */
   async #settle(job: Job, action: SettleRequest): Promise<void> {
-    const request = { name: this.#queue, receipts: [job.receipt], ...action };
+    const request = { name: job.queue, receipts: [job.receipt], ...action };
     const shouldRetry = (error: SynodError): boolean => isReconnectable(error) && !this.#isStopping;
     try {
       await retry({ deadline: Infinity, signals: [this.#channel.context.closed], shouldRetry }, () =>
@@ -176,6 +187,12 @@ export class Worker {
       warn(`cannot settle ${describe(job)}, so it may be delivered again: ${messageOf(error)}`);
     }
   }
+}
+
+function snooze(job: Job, thrown: Snooze): SettleRequest {
+  const delay = fromMilliseconds(thrown.delay);
+  // An older member would release the job at once.
+  return job.hasPolicies ? { release: { delay } } : { retry: { delay, error: missingFeature(JOB_POLICIES).message } };
 }
 
 function describe({ entry, queue }: Job): string {

@@ -1,0 +1,37 @@
+/** The queues from which a worker claims jobs. */
+import type { Channel } from "../connect.js";
+import type { RequestOptions } from "../context.js";
+import { JOB_POLICIES, requireFeature } from "../features.js";
+import * as validate from "../validate.js";
+import { fromMilliseconds } from "../wire/codec.js";
+import type * as wire from "../wire/messages.js";
+import { WORKER_NAME } from "./job.js";
+
+const MAX_QUEUES = 32;
+const validateWeight = validate.countUpTo(2 ** 32 - 1);
+
+/** A validated copy of names in the order of their priority, or of weights by name. */
+export class ClaimSources {
+  readonly names: string;
+  readonly #queues: wire.ClaimSource[];
+
+  constructor(given: unknown) {
+    const weights = validate.isRecord(given) ? given : undefined;
+    const names = validate.array(weights ? Object.keys(weights) : given, "queues", validate.string);
+    if (new Set(names).size !== names.length || names.length === 0 || names.length > MAX_QUEUES) {
+      throw new RangeError(`queues must have 1 to ${MAX_QUEUES} different names`);
+    }
+    this.#queues = names.map((name) => ({ name, weight: weights ? validateWeight(weights[name], `the weight of ${name}`) : 0 }));
+    this.names = names.join(", ");
+  }
+
+  request(max: number, wait: number): wire.ClaimRequest {
+    const source = this.#queues.length === 1 ? { name: this.names } : { queues: this.#queues };
+    return { ...source, max, wait: fromMilliseconds(wait), worker: WORKER_NAME };
+  }
+
+  /** Fails if the member is too old for these claims. */
+  async requireSupport(channel: Channel, options: RequestOptions): Promise<void> {
+    if (this.#queues.length > 1) await requireFeature(channel, JOB_POLICIES, options);
+  }
+}
