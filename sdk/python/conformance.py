@@ -17,6 +17,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from dataclasses import asdict
 from datetime import datetime, timezone
 from itertools import count
 
@@ -113,6 +114,7 @@ def entry_json(entry: synod.Entry) -> dict:
     time = entry.time and entry.time.astimezone(timezone.utc).isoformat().replace("+00:00", "Z")
     labels = {"headers": entry.headers or None, "type": entry.type or None, "tags": entry.tags or None}
     labels |= {"tombstone": entry.tombstone, "redacted": entry.redacted, "due_ms": time_json(entry.due_time)}
+    labels |= {"order_tag": entry.tag_of("order"), "order_id": entry.id_of("order")}
     return {"index": entry.index, **payload_json(entry.payload), **labels, "grant": entry.grant or None, "time": time}
 
 
@@ -134,6 +136,7 @@ def job_json(job: synod.Job) -> dict:
     lease = round(job.lease * 1000)
     return {
         "entry": entry_json(job.entry),
+        "queue": job.queue,
         "attempt": job.attempt,
         "receipt": job.receipt,
         "lease_ms": lease,
@@ -152,6 +155,9 @@ def queue_json(queue: synod.QueueInfo) -> dict:
         "job_timeout_ms": round(config.job_timeout * 1000),
         "max_leased": config.max_leased,
         "rate": config.rate,
+        "max_in_flight": config.max_in_flight,
+        "max_per_group": config.max_per_group,
+        "dead_letter_type": config.dead_letter_type,
         "on_dead_letter": config.on_dead_letter,
         "run_redacted": config.run_redacted,
     }
@@ -172,14 +178,19 @@ def row_json(row: synod.Row) -> dict:
 
 
 def schedule_json(schedule: synod.ScheduleInfo) -> dict:
-    fields = {name: getattr(schedule, name) for name in ("name", "cron", "time_zone", "missed", "last_index")}
+    fields = {
+        name: getattr(schedule, name)
+        for name in ("name", "cron", "time_zone", "missed", "last_index", "skip_if_unfinished_in")
+    }
     return {**fields, "text": schedule.entry.payload.decode(), "next_ms": time_json(schedule.next_time)}
 
 
 def queue_options(args: dict) -> dict:
     durations = ("lease_ms", "backoff_ms", "max_backoff_ms", "job_timeout_ms")
-    limits = ("max_attempts", "max_in_flight", "max_dead_letters", "max_leased", "rate")
-    return options(args, "query", "order_by", "on_dead_letter", "run_redacted", "after", *durations, *limits)
+    limits = ("max_attempts", "max_in_flight", "max_dead_letters", "max_leased", "max_per_group", "rate")
+    return options(
+        args, "query", "order_by", "on_dead_letter", "dead_letter_type", "run_redacted", "after", *durations, *limits
+    )
 
 
 def consumer_json(consumer: synod.Consumer) -> dict:
@@ -221,6 +232,11 @@ def source(log, args: dict):
     return log.stream(args["stream"]) if "stream" in args else log
 
 
+def claim_source(log, args: dict):
+    """The queue or the set of queues that the call names."""
+    return log.queue(args["name"]) if "name" in args else log.queue_set(args.get("queues", args.get("weights")))
+
+
 def uses_aio(args: dict) -> bool:
     return USES_AIO or "cancel_after_ms" in args
 
@@ -258,7 +274,7 @@ class TestWorker:
         self.state = {"started": 0, "finished": 0, "max_running": 0, "lost": 0}
         self.stop = asyncio.Event() if USES_AIO else threading.Event()
         queue, handler = (log, self._handle_async) if USES_AIO else (log._blocking, self._handle)
-        work = queue.queue(args["name"]).work
+        work = claim_source(queue, args).work
         self.task = asyncio.create_task(invoke({}, work, handler, stop=self.stop, **options(args, "concurrency")))
 
     @contextmanager
@@ -278,6 +294,8 @@ class TestWorker:
     def _fail_if_asked(self, job: synod.Job):
         if job.lease_lost.is_set() or job.attempt < int(job.entry.headers.get("fail-until", 0)):
             raise RuntimeError(f"attempt {job.attempt} failed")
+        if "snooze-ms" in job.entry.headers:
+            raise synod.Snooze(int(job.entry.headers["snooze-ms"]) / 1000)
         if "permanent" in job.entry.headers:
             raise synod.PermanentError(job.entry.headers["permanent"])
 
@@ -285,15 +303,23 @@ class TestWorker:
         with self._counted(job) as seconds:
             job.lease_lost.wait(seconds)
             self._fail_if_asked(job)
+            if tag := job.entry.headers.get("progress"):
+                self._log._blocking.append("", tags=[tag], lease=job)
             if tag := job.entry.headers.get("result"):
                 self._log._blocking.append(job.entry.payload, tags=[tag], ack=job)
+            if tag := job.entry.headers.get("unawaited"):
+                self._log._blocking.stream(tag).submit([""], expected=0, ack=job)
 
     async def _handle_async(self, job: synod.Job):
         with self._counted(job) as seconds:
             await asyncio.sleep(seconds)
             self._fail_if_asked(job)
+            if tag := job.entry.headers.get("progress"):
+                await self._log.append("", tags=[tag], lease=job)
             if tag := job.entry.headers.get("result"):
                 await self._log.append(job.entry.payload, tags=[tag], ack=job)
+            if tag := job.entry.headers.get("unawaited"):
+                self._log._blocking.stream(tag).submit([""], expected=0, ack=job)
 
 
 class Adapter:
@@ -345,8 +371,7 @@ class Adapter:
     async def events(self, _args):
         return list(self._events)
 
-    async def append(self, args):
-        entries, log = [new_entry(entry) for entry in args["entries"]], self._clients[args.get("client")]
+    def _append_options(self, args):
         given = options(args, "key", "minted_at", "fence", "condition", "delay_ms") | self._guards(args)
         if "last_index_is" in args:
             given["condition"] = synod.Condition.last_index_is(args["last_index_is"])
@@ -354,8 +379,30 @@ class Adapter:
             given["at"] = datetime.fromtimestamp(args["due_ms"] / 1000, timezone.utc)
         if "cancel" in args:
             given["cancel"] = synod.Cancellation(**args["cancel"])
-        if "ack" in args:
-            given["ack"] = [self._jobs[receipt] for receipt in args["ack"]]
+        for name in args.keys() & {"ack", "lease"}:
+            given[name] = [self._jobs[receipt] for receipt in args[name]]
+        return given
+
+    async def decide(self, args):
+        """The call gets only the key, and the decision returns the other options."""
+        given = self._append_options(args)
+        key = {name: given.pop(name) for name in ("key", "minted_at") if name in given}
+
+        def unless_full(count):
+            if "limit" in args and count >= args["limit"]:
+                raise OverflowError
+            return synod.Change([new_entry(entry) for entry in args["entries"]], **given)
+
+        counter, stream = synod.Aggregate(0, lambda count, _: count + 1), source(self._log(args), args)
+        try:
+            done = (await invoke(args, stream.decide, counter, unless_full, **key)).appended
+        except OverflowError:
+            return {"rejected": True}
+        return asdict(done) if done else {}
+
+    async def append(self, args):
+        entries, log = [new_entry(entry) for entry in args["entries"]], self._clients[args.get("client")]
+        given = self._append_options(args)
         if USES_AIO:
             result = source(log, args).append_many(entries, **given)
         else:
@@ -484,12 +531,21 @@ class Adapter:
         return {}
 
     async def queue_jobs(self, args):
-        jobs = await invoke(args, self._queue(args).jobs, args.get("job_state"), **options(args, "after", "limit"))
+        jobs = await invoke(
+            args, self._queue(args).jobs, args.get("job_state"), **options(args, "stream", "after", "limit")
+        )
         return {"jobs": [job_info_json(job) for job in jobs]}
 
     async def queue_job(self, args):
         job = await invoke(args, self._queue(args).job, **options(args, "index"))
         return {"job": job and job_info_json(job)}
+
+    async def queue_outcome(self, args):
+        return {"outcome": await invoke(args, self._queue(args).outcome, **options(args, "index"))}
+
+    async def queue_skip_expired(self, args):
+        await invoke(args, self._queue(args).skip_expired, **options(args))
+        return {}
 
     async def queue_cancel(self, args):
         return {"count": await invoke(args, self._queue(args).cancel, **options(args, "indexes"))}
@@ -498,7 +554,7 @@ class Adapter:
         return {"count": await invoke(args, self._queue(args).retry_now, **options(args, "indexes"))}
 
     async def queue_claim(self, args):
-        jobs = await invoke(args, self._queue(args).claim, **options(args, "max", "wait_ms"))
+        jobs = await invoke(args, claim_source(self._log(args), args).claim, **options(args, "max", "wait_ms"))
         self._jobs.update((job.receipt, job) for job in jobs)
         return {"jobs": [job_json(job) for job in jobs]}
 
@@ -610,7 +666,8 @@ class Adapter:
         return {"rows": [row_json(row) for row in rows]}
 
     async def schedule_put(self, args):
-        put, given = self._log(args).schedule(args["name"]).put, options(args, "cron", "time_zone", "missed")
+        put = self._log(args).schedule(args["name"]).put
+        given = options(args, "cron", "time_zone", "missed", "skip_if_unfinished_in")
         return {"created": await invoke(args, put, entry=new_entry(args["entries"][0]), **given)}
 
     async def schedule_get(self, args):

@@ -8,7 +8,7 @@
 `synod.aio` has the same for asyncio, `synod.machine` replicated state machines, and `synod.testing` clusters for tests.
 """
 
-from synod._aggregate import Aggregate, Decision, Snapshot
+from synod._aggregate import Aggregate, Change, Decision, Snapshot
 from synod._append_request import AppendOptions, Cancellation, NewEntry, StreamAppendOptions
 from synod._checkpoints import Checkpoint, Checkpoints
 from synod._client import Bounds, Client, EventStream, History, Status
@@ -21,14 +21,16 @@ from synod._errors import (
     OutcomeUnknownError,
     PermanentError,
     Reason,
+    Snooze,
     SynodError,
 )
-from synod._job import Job, JobInfo, JobState
+from synod._job import Job, JobInfo, JobOutcome, JobState
 from synod._listing import StreamInfo
 from synod._locks import HeldLock, Lock, LockInfo, LockToken
 from synod._ordered import Appended
 from synod._projection import Position
 from synod._query import Condition, Query
+from synod._queue_set import QueueSet
 from synod._queues import DeadLetter, Queue, QueueConfig, QueueInfo, QueueOptions
 from synod._reads import Consistency, Entry, Matches, StaleBounded, Tombstone
 from synod._role import Leadership
@@ -44,6 +46,7 @@ __all__ = [
     "Appended",
     "Bounds",
     "Cancellation",
+    "Change",
     "Checkpoint",
     "Checkpoints",
     "Client",
@@ -62,6 +65,7 @@ __all__ = [
     "History",
     "Job",
     "JobInfo",
+    "JobOutcome",
     "JobState",
     "Last",
     "Leadership",
@@ -80,12 +84,14 @@ __all__ = [
     "QueueConfig",
     "QueueInfo",
     "QueueOptions",
+    "QueueSet",
     "Reason",
     "Registered",
     "Row",
     "Schedule",
     "ScheduleInfo",
     "Snapshot",
+    "Snooze",
     "StaleBounded",
     "Start",
     "Status",

@@ -8,16 +8,20 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from functools import reduce
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from synod import _validate
 from synod._append_request import AppendOptions, AppendRequest, Payload
+from synod._connection import Connection
 from synod._errors import CompactedError, NotAppendedError, Reason
 from synod._ordered import Appended
 from synod._reads import Entry
 from synod._retry import Backoff
 from synod._state import Loaded, StateReader, check_start
 from synod.v1 import log_pb2
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 S = TypeVar("S")
 
@@ -65,10 +69,26 @@ class Snapshot(Generic[S]):
 class Decision(Generic[S]):
     """The result of `EventStream.decide`."""
 
-    #: The state on which the decision was made, without the new entries.
+    #: The state on which the decision was made, without the new entries. For a duplicate, it may be any later state.
     snapshot: Snapshot[S]
     #: None if the decision had no entries.
     appended: Appended | None
+
+
+class Change:
+    """The entries of a decision, with the options of their append that depend on the state, such as `cancel`, `ack` or
+    `lock`. The key and the timeout belong to the call of `decide`."""
+
+    def __init__(self, entries: Sequence[Payload], **options: Unpack[AppendOptions]) -> None:
+        if not isinstance(entries, (list, tuple)):
+            raise _validate.wrong_type("the result of decide", "a list of entries, or a Change with one", entries)
+        for name in options:
+            if name in ("condition", "expected", "key", "minted_at", "timeout"):
+                raise TypeError(f"a change has no option {name!r}")
+            if not entries:
+                raise ValueError(f"a change with {name} needs at least one entry")
+        self.entries: Sequence[Payload] = entries
+        self.options = options
 
 
 def check_synchronous(name: str, function: Any) -> None:
@@ -112,24 +132,43 @@ def _advance(aggregate: Aggregate[S], old: Snapshot[S], loaded: Loaded) -> Snaps
 
 
 class Attempts(Generic[S]):
-    """The part of `decide` that has no I/O."""
+    """The part of `decide` that the blocking API and asyncio share."""
 
-    def __init__(self, decide: Callable[[S], Sequence[Payload]], options: AppendOptions, timeout: float) -> None:
+    def __init__(
+        self, decide: Callable[[S], Sequence[Payload] | Change], options: AppendOptions, timeout: float
+    ) -> None:
         check_synchronous("decide", decide)
         if "condition" in options or "expected" in options:
             raise ValueError("decide sets the condition itself: remove condition and expected")
         # The options are validated even if nothing will be appended.
-        AppendRequest("decide", [b""], options)
+        self.key = AppendRequest("decide", [b""], options).key
+        self._options = options
         self._decide, self._deadline, self._backoff = decide, time.monotonic() + timeout, Backoff(0.002, 0.2)
 
-    def entries(self, state: S) -> Sequence[Payload]:
-        if not isinstance(entries := self._decide(state), (list, tuple)):
-            raise _validate.wrong_type("the result of decide", "a list of entries", entries)
-        return entries
+    def first_result(self, connection: Connection, tag: str, through: int) -> Appended | None:
+        """The append that has used the command's key. The lookup includes the index `through` of the load, so the command
+        is never decided on a state that has its own entries."""
+        timeout = self._options.get("timeout")
+        connection.require_feature("key-lookup", timeout)
+        request = log_pb2.LookupKeyRequest(key=self.key, stream=tag, consistency={"sequential": {"at_least": through}})
+        response = connection.request(connection.log.LookupKey, request, timeout)
+        if not response.HasField("appended"):
+            return None
+        connection.observe(response.appended.last_index)
+        return Appended(response.appended.first_index, response.appended.last_index, duplicate=True)
+
+    def decide(self, state: S) -> tuple[Sequence[Payload], AppendOptions]:
+        """The entries for a state, and all options of their append."""
+        result = self._decide(state)
+        change = result if isinstance(result, Change) else Change(result)
+        for name in change.options.keys() & self._options.keys():
+            raise ValueError(f"{name} is set both in the call and in the change")
+        return change.entries, {**self._options, **change.options}
 
     def delay(self, error: NotAppendedError) -> float:
         """The seconds until the next attempt. Raises the error if there is to be none."""
-        is_conflict = error.reason in (Reason.CONDITION_FAILED, Reason.COMPACTED)
+        # With KEY_REUSED, a concurrent attempt of this command came first. The next lookup finds it.
+        is_conflict = error.reason in (Reason.CONDITION_FAILED, Reason.COMPACTED, Reason.KEY_REUSED)
         if not is_conflict or time.monotonic() >= self._deadline:
             raise error
         return self._backoff.next()

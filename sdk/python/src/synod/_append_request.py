@@ -8,8 +8,8 @@ from datetime import datetime, timedelta
 from typing import Any, Literal, NamedTuple, TypedDict, cast
 
 from synod import _validate
-from synod._errors import NotAppendedError, Reason
-from synod._job import MAX_JOBS, Job
+from synod._errors import NotAppendedError, Reason, missing_feature
+from synod._job import JOB_POLICIES, MAX_JOBS, Job
 from synod._locks import LockToken
 from synod._query import Condition, Query, encode_condition
 from synod.v1 import log_pb2
@@ -74,6 +74,8 @@ class AppendOptions(TypedDict, total=False):
     #: Acknowledge these jobs, 1 to 1,000 of one queue, together with the append: both happen, or neither. It fails with
     #: LEASE_LOST unless every receipt is valid.
     ack: Job | Sequence[Job]
+    #: Like `ack`, but the jobs stay leased: for the progress of a running job. It excludes `ack`.
+    lease: Job | Sequence[Job]
     #: Cancel these jobs together with the append: both happen, or neither.
     cancel: Cancellation
     #: Append only while this acquisition holds its lock; otherwise fail with LOCK_LOST. None is an error.
@@ -147,8 +149,10 @@ class AppendRequest:
             self.fields["lock"] = _lock(options["lock"])
         if "cancel" in options:
             self.fields["cancel"] = _cancellation(options["cancel"])
+        if "lease" in options:
+            self.fields["ack"] = _required_leases(options)
         self.key = _key(options)
-        self.jobs = _jobs(options["ack"]) if "ack" in options else []
+        self.jobs = _jobs("ack", options["ack"]) if "ack" in options else []
         condition = encode_condition(options["condition"]) if "condition" in options else None
         copies = _copies(entries, options)
         self._count = len(copies)
@@ -194,13 +198,23 @@ def _key(options: AppendOptions) -> log_pb2.IdempotencyKey | None:
     return None
 
 
-def _jobs(ack: Job | Sequence[Job]) -> list[Job]:
-    jobs = list(ack) if isinstance(ack, Sequence) else [ack]
+def _jobs(name: str, given: Job | Sequence[Job]) -> list[Job]:
+    jobs = list(given) if isinstance(given, Sequence) else [given]
     if not all(isinstance(job, Job) for job in jobs):
-        raise _validate.wrong_type("ack", "a Job or a list of them", ack)
+        raise _validate.wrong_type(name, "a Job or a list of them", given)
     if not 1 <= len(jobs) <= MAX_JOBS or len({job.queue for job in jobs}) > 1:
-        raise ValueError(f"ack must have 1 to {MAX_JOBS} jobs, all of one queue")
+        raise ValueError(f"{name} must have 1 to {MAX_JOBS} jobs, all of one queue")
     return jobs
+
+
+def _required_leases(options: AppendOptions) -> log_pb2.Acknowledgement:
+    if "ack" in options:
+        raise ValueError("ack and lease exclude each other")
+    jobs = _jobs("lease", options["lease"])
+    if not all(job._has_policies for job in jobs):
+        # An older member would finish the jobs.
+        raise NotAppendedError(Reason.INVALID, missing_feature(JOB_POLICIES))
+    return log_pb2.Acknowledgement(queue=jobs[0].queue, receipts=[job.receipt for job in jobs], keep_leases=True)
 
 
 def _lock(lock: LockToken) -> log_pb2.LockToken:

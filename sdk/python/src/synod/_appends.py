@@ -53,10 +53,25 @@ _Requests = SimpleQueue[log_pb2.AppendStreamRequest | None]
 class AppendFuture(Future[Appended]):
     """A future whose callbacks may block: they do not run on the thread that reads the responses."""
 
+    #: Whether the application has seen its error, if it has one.
+    is_error_retrieved = False
+
     def __init__(self, callbacks: CallbackQueue) -> None:
         super().__init__()
         self._callbacks = callbacks
         self.add_inline_callback(_notify_if_cancelled)
+
+    def result(self, timeout: float | None = None) -> Appended:
+        try:
+            return super().result(timeout)
+        except SynodError:
+            self.is_error_retrieved = True
+            raise
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        error = super().exception(timeout)
+        self.is_error_retrieved = True
+        return error
 
     def add_inline_callback(self, fn: Callable[[Future[Appended]], object]) -> None:
         """Adds a callback that never blocks."""

@@ -6,7 +6,7 @@ import inspect
 import os
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import closing
 from dataclasses import dataclass
@@ -14,7 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from synod import _reads, _subscription, _validate
-from synod._aggregate import Aggregate, Attempts, Decision, S, Snapshot, check_synchronous, fold
+from synod._aggregate import Aggregate, Attempts, Change, Decision, S, Snapshot, check_synchronous, fold
 from synod._append_request import AppendOptions, AppendRequest, Payload, StreamAppendOptions, stream_options, tombstone
 from synod._appends import Appender, AppendFuture
 from synod._batcher import Batcher
@@ -28,6 +28,7 @@ from synod._locks import Lock, LockInfo, list_locks
 from synod._ordered import Appended
 from synod._projection import Position, Projection, validate_position
 from synod._query import Query
+from synod._queue_set import QueueSet
 from synod._queues import Queue, QueueInfo, list_queues
 from synod._reads import Consistency, Entry, Matches
 from synod._role import Leadership, role_changes
@@ -130,7 +131,7 @@ class Client:
 
     def append_many(self, entries: Sequence[Payload], **options: Unpack[AppendOptions]) -> Appended:
         """Appends entries at consecutive indexes, all or none: at most 4,096, and 1 MiB together. `AppendOptions`
-        describes the options: type, tags, delay, at, condition, ack, cancel, lock, key, minted_at, fence, timeout.
+        describes the options: type, tags, delay, at, condition, ack, lease, cancel, lock, key, minted_at, fence, timeout.
 
         Raises NotAppendedError (or its subclass ConditionFailedError) if nothing was appended, and
         OutcomeUnknownError if that is not known."""
@@ -221,6 +222,11 @@ class Client:
     def queue(self, name: str) -> Queue:
         """The work queue with this name. It sends no request: see `Queue.create`."""
         return Queue(self._connection, name)
+
+    def queue_set(self, queues: Sequence[str] | Mapping[str, int]) -> QueueSet:
+        """1 to 32 queues for one worker. In a list, a queue supplies jobs only while those before it have none available.
+        With a dict, the queues that have jobs are chosen in proportion to their weights, so that none starves."""
+        return QueueSet(self._connection, queues)
 
     def queues(self, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> Sequence[QueueInfo]:
         """All queues and their states, by name."""
@@ -441,22 +447,29 @@ class EventStream:
     def decide(
         self,
         aggregate: Aggregate[S],
-        decide: Callable[[S], Sequence[Payload]],
+        decide: Callable[[S], Sequence[Payload] | Change],
         *,
         snapshot: Snapshot[S] | None = None,
         **options: Unpack[AppendOptions],
     ) -> Decision[S]:
         """Appends the entries that `decide` returns for the stream's current state; it raises to reject the command. If
         another writer comes first, it decides again, so `decide` must have no side effects. After the timeout that is a
-        ConditionFailedError. `snapshot` is as in `fold`, and the options are those of an append without a condition."""
+        ConditionFailedError. `snapshot` is as in `fold`, and the options are those of an append without a condition.
+        For options that depend on the state, `decide` returns a `Change`.
+
+        A `key` names the command. If an append has used it, `decide` is not called, and the result has that append's
+        indexes as a duplicate."""
         attempts = Attempts(decide, options, self._client._connection.timeout(options.get("timeout")))
         reload_if_expired = snapshot is None
         while True:
             snapshot = self._fold(aggregate, snapshot, options.get("timeout"), reload_if_expired)
-            if not (entries := attempts.entries(snapshot.state)):
+            if attempts.key and (first := attempts.first_result(self._client._connection, self.tag, snapshot.through)):
+                return Decision(snapshot, first)
+            entries, merged = attempts.decide(snapshot.state)
+            if not entries:
                 return Decision(snapshot, None)
             try:
-                return Decision(snapshot, self.append_many(entries, expected=snapshot.version, **options))
+                return Decision(snapshot, self.append_many(entries, expected=snapshot.version, **merged))
             except NotAppendedError as error:
                 time.sleep(attempts.delay(error))
 

@@ -15,7 +15,7 @@ import grpc
 
 from synod import _validate
 from synod._endpoint import Target
-from synod._errors import UNAVAILABLE, AttemptError, Reason, SynodError, closed, from_grpc, transport
+from synod._errors import UNAVAILABLE, AttemptError, Reason, SynodError, closed, from_grpc, missing_feature, transport
 from synod._retry import Backoff
 from synod._threads import CallbackQueue, Scope, Workers, current_scope
 from synod.v1 import (
@@ -281,8 +281,7 @@ class Connection:
             info = self.request(self.cluster.ServerInfo, cluster_pb2.ServerInfoRequest(), timeout)
             self.features.update(info.features)
         if feature not in self.features:
-            advice = "upgrade the log, or use the SDK of its version"
-            raise SynodError(Reason.INVALID, f"the member lacks the feature {feature}: {advice}")
+            raise SynodError(Reason.INVALID, missing_feature(feature))
 
     def status(self, scope: Scope, timeout: float) -> tuple[Any, str | None]:
         """One attempt to get the member's status and log id."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 import re
+from datetime import timedelta
 from typing import Any
 
 import grpc
@@ -178,6 +179,23 @@ class CompactedError(SynodError):
 
 class PermanentError(Exception):
     """Raise it in the handler of a job that cannot succeed. The job becomes a dead letter at once."""
+
+
+class Snooze(Exception):
+    """Raise it in the handler of a job that should run again after `delay`, as for a Retry-After. That uses no attempt.
+    The delay is seconds or a timedelta, and is clamped to the range from 0 to 24 hours."""
+
+    def __init__(self, delay: float | timedelta) -> None:
+        super().__init__(delay)
+        seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
+        if not isinstance(seconds, (int, float)):
+            raise TypeError(f"delay must be a number of seconds or a timedelta, not {type(delay).__name__}")
+        self.delay = timedelta(seconds=min(max(seconds, 0), 24 * 3_600))
+
+
+def missing_feature(feature: str) -> str:
+    """The message for a member that is too old."""
+    return f"the member lacks the feature {feature}: upgrade the log, or use the SDK of its version"
 
 
 class AttemptError(Exception):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 import threading
-from concurrent.futures import Future
+from concurrent.futures import CancelledError, Future
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal
@@ -17,6 +17,18 @@ from synod.v1 import queues_pb2
 MAX_JOBS = 1_000
 #: What a list of jobs shows as their worker: the host's name, which in a pod is the pod's.
 WORKER_NAME = socket.gethostname().encode("ascii", "replace")[:64].decode()
+
+#: The feature of group limits, snooze, outcomes, seeks and claims on several queues.
+JOB_POLICIES = "job-policies"
+
+#: How a job has ended. It is "unknown" before the queue's `outcomes_from`, or if the entry is gone.
+JobOutcome = Literal["done", "dead", "cancelled", "unknown"]
+JOB_OUTCOMES: dict[int, JobOutcome | None] = {
+    queues_pb2.JOB_OUTCOME_UNSPECIFIED: None,
+    queues_pb2.JOB_OUTCOME_DONE: "done",
+    queues_pb2.JOB_OUTCOME_DEAD: "dead",
+    queues_pb2.JOB_OUTCOME_CANCELLED: "cancelled",
+}
 
 #: What a job waits for: a claim, its due time, its worker, the end of its backoff, its group, or a requeue.
 JobState = Literal["available", "scheduled", "leased", "retrying", "blocked", "dead"]
@@ -50,24 +62,50 @@ class Job:
     #: `Queue.work` sets it when the job is cancelled or times out, or its lease is lost or about to expire. The handler
     #: must then stop, because another worker may get the job.
     lease_lost: threading.Event = field(default_factory=threading.Event, repr=False)
-    #: The appends that have it as `ack`.
-    _appends: list[Future[Any]] = field(default_factory=list, repr=False)
+    #: Whether its member has JOB_POLICIES. An append cannot ask for that without losing its place in the order.
+    _has_policies: bool = field(default=True, kw_only=True, repr=False)
+    #: The AppendFutures that have it as `ack`.
+    _appends: list[Any] = field(default_factory=list, repr=False)
 
     def _is_acked(self) -> bool:
         """Whether an append that acknowledges it has succeeded."""
-        return any(sent.done() and not (sent.cancelled() or sent.exception()) for sent in self._appends)
+        return any(sent.done() and _error_of(sent) is None for sent in self._appends)
 
     def _may_be_acked(self) -> bool:
         """Whether an append that acknowledges it has succeeded, or is in flight."""
-        return any(not sent.done() or not (sent.cancelled() or sent.exception()) for sent in self._appends)
+        return any(not sent.done() or _error_of(sent) is None for sent in self._appends)
+
+    def _wait_for_acks(self) -> BaseException | None:
+        """Waits for the appends that acknowledge it. Returns an error of theirs that the handler has not seen."""
+        unseen = [sent for sent in self._appends if not sent.is_error_retrieved and not sent.cancelled()]
+        errors = [error for sent in unseen if (error := _error_of(sent)) is not None]
+        return errors[0] if errors and not self._is_acked() else None
+
+
+def _error_of(append: Future[Any]) -> BaseException | None:
+    """Waits for an append, without counting as the application's look at its error."""
+    try:
+        return Future.exception(append)
+    except CancelledError as error:
+        return error
 
 
 def decode_jobs(connection: Connection, queue: str, response: queues_pb2.ClaimResponse) -> list[Job]:
     """The jobs of a response."""
     lease, timeout = (span.ToTimedelta().total_seconds() for span in (response.lease, response.timeout))
     connection.observe(max((job.entry.index for job in response.jobs), default=0))
+    # Only a member with JOB_POLICIES names the queue, and the others serve only a single one.
     return [
-        Job(queue, decode_entry(job.entry), job.attempt, job.receipt, lease, timeout, stream_ended=job.stream_ended)
+        Job(
+            response.queue or queue,
+            decode_entry(job.entry),
+            job.attempt,
+            job.receipt,
+            lease,
+            timeout,
+            stream_ended=job.stream_ended,
+            _has_policies=bool(response.queue),
+        )
         for job in response.jobs
     ]
 

@@ -2,28 +2,33 @@
 
 from __future__ import annotations
 
-import inspect
-import threading
-import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
 from synod import _validate
 from synod._connection import Connection
-from synod._job import JOB_STATES, MAX_JOBS, WORKER_NAME, Job, JobInfo, JobState, decode_job_info, decode_jobs
+from synod._job import (
+    JOB_OUTCOMES,
+    JOB_POLICIES,
+    JOB_STATES,
+    MAX_JOBS,
+    Job,
+    JobInfo,
+    JobOutcome,
+    JobState,
+    decode_job_info,
+)
 from synod._query import Query, decode_query, encode_query
+from synod._queue_set import QueueSet
 from synod._reads import Consistency, Entry, consistency_of, decode_entry, decode_time
-from synod._signals import stop_on_signal
-from synod._worker import ERROR_LENGTH, Worker
+from synod._worker import ERROR_LENGTH
 from synod.v1 import log_pb2, queues_pb2
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-#: Seconds that one request waits for a job; well below the timeout of an attempt.
-_WAIT_ROUND = 5.0
 _MAX_UINT32 = (1 << 32) - 1
 
 #: Jobs to settle, or their receipts: one, or up to 1,000.
@@ -48,14 +53,20 @@ class QueueOptions(TypedDict, total=False):
     #: The delay after a failed attempt doubles from one to the other; by default 1 s and 10 minutes.
     backoff: float | timedelta | None
     max_backoff: float | timedelta | None
-    #: A tag prefix. Jobs with the same tag of this prefix are leased one at a time, oldest first. It cannot be changed.
+    #: A tag prefix. Jobs with the same tag of this prefix are a group, and groups take turns. Only an update with
+    #: `after` can change it.
     order_by: str | None
-    #: Whether such a group continues after a dead letter, the default, or waits for it.
+    #: How many jobs of one group are leased or retrying at once; by default 1. Only with 1 do they run in order.
+    max_per_group: int | None
+    #: The type of the entry that the log appends to a job's streams when it becomes a dead letter; "" for none.
+    dead_letter_type: str | None
+    #: Whether a group continues after a dead letter, the default, or waits for it.
     on_dead_letter: OnDeadLetter | None
     #: Whether a job runs, without its payload, after an erasure has redacted its entry. By default it is cancelled.
     run_redacted: bool | None
-    #: How many of each the queue tracks; by default 1,000. They can only be raised.
+    #: How many jobs are leased or prefetched at once; by default 1,000.
     max_in_flight: int | None
+    #: With this many dead letters the queue takes no new jobs; by default 65,536.
     max_dead_letters: int | None
     #: How many jobs all workers together have at once, and get per second. 0, the default, is no limit.
     max_leased: int | None
@@ -79,6 +90,8 @@ class QueueConfig:
     rate: float
     on_dead_letter: OnDeadLetter
     run_redacted: bool
+    max_per_group: int
+    dead_letter_type: str
 
 
 @dataclass(frozen=True)
@@ -87,13 +100,13 @@ class QueueInfo:
 
     name: str
     config: QueueConfig
-    #: The number of unfinished jobs, with leased and delayed ones, without dead letters and scheduled jobs;
+    #: The number of unfinished jobs, with leased and retrying ones, without dead letters and scheduled jobs;
     #: counted up to about 1,000,000.
     backlog: int
     #: The number of jobs that workers have.
     leased: int
-    #: The number of jobs that wait for a retry.
-    delayed: int
+    #: The number of jobs that wait for a retry, or are snoozed.
+    retrying: int
     #: The number of dead letters.
     dead_letters: int
     #: The number of jobs that were acknowledged since the queue was created.
@@ -110,6 +123,13 @@ class QueueInfo:
     scheduled: int
     #: The number of jobs that were cancelled since the queue was created.
     cancelled: int
+    #: Whether `backlog` and `scheduled` are estimates.
+    estimated: bool
+    #: The outcomes of the jobs before this index are unknown.
+    outcomes_from: int
+    #: The rows of replicated state that it uses, and the number at which it takes no new jobs.
+    rows: int
+    row_limit: int
 
 
 @dataclass(frozen=True)
@@ -123,16 +143,16 @@ class DeadLetter:
     error: str
 
 
-class Queue:
+class Queue(QueueSet):
     """A work queue. Each entry that matches its query is a job, which is delivered at least once. The log is not trimmed
     past an unfinished job or a dead letter. Durations are seconds. If the queue does not exist, requests fail with
     UNKNOWN_QUEUE."""
 
     def __init__(self, connection: Connection, name: str) -> None:
-        self._connection = connection
+        super().__init__(connection, [name])
         self._service = connection.queues
         #: 1 to 253 bytes.
-        self.name = _validate.text("name", name)
+        self.name = name
 
     def create(
         self, query: Query, *, after: int | None = None, timeout: float | None = None, **options: Unpack[QueueOptions]
@@ -143,14 +163,32 @@ class Queue:
         Fails with QUEUE_EXISTS if the queue has another `order_by`, or if `query` is none of its last eight."""
         config = _config(encode_query("query", query), options)
         after = _validate.optional_integer("after", after)
+        if _has_policies(config):
+            self._connection.require_feature(JOB_POLICIES, timeout)
         request = queues_pb2.CreateQueueRequest(name=self.name, config=config, after=after)
         return bool(self._connection.request(self._service.Create, request, timeout).created)
 
     def update(
-        self, query: Query | None = None, *, timeout: float | None = None, **options: Unpack[QueueOptions]
+        self,
+        query: Query | None = None,
+        *,
+        after: int | None = None,
+        timeout: float | None = None,
+        **options: Unpack[QueueOptions],
     ) -> None:
-        """Changes the given `QueueOptions`. A new `query` applies to the entries that are appended later."""
-        self._update(timeout, config=_config(None if query is None else encode_query("query", query), options))
+        """Changes the given `QueueOptions`. A new `query` applies to the entries that are appended later.
+
+        `after` seeks: the jobs become the matches after that index, including finished ones. The queue must be paused,
+        and have no leased job."""
+        config = _config(None if query is None else encode_query("query", query), options)
+        if _validate.optional_integer("after", after) is not None or _has_policies(config):
+            self._connection.require_feature(JOB_POLICIES, timeout)
+        self._update(timeout, config=config, after=after)
+
+    def skip_expired(self, *, timeout: float | None = None) -> None:
+        """Lets a queue that has exceeded its grant's retention hold continue with the jobs that are left."""
+        self._connection.require_feature(JOB_POLICIES, timeout)
+        self._update(timeout, skip_expired=True)
 
     def pause(self, *, timeout: float | None = None) -> None:
         """Stops the delivery of jobs to all workers. Running jobs can finish."""
@@ -162,50 +200,6 @@ class Queue:
 
     def _update(self, timeout: float | None, **change: Any) -> None:
         self._connection.request(self._service.Update, queues_pb2.UpdateQueueRequest(name=self.name, **change), timeout)
-
-    def work(
-        self, handler: Callable[[Job], object], *, concurrency: int = 1, stop: threading.Event | None = None
-    ) -> None:
-        """Calls `handler` for each job, on up to `concurrency` threads, and extends the leases meanwhile.
-
-        A job is acknowledged when the handler returns. If it raises PermanentError the job becomes a dead letter; after
-        any other exception it is retried. To have a result in the log exactly once, append it with `ack=job`. If the
-        exception is that of an append which the log could not take, as on a full disk, the job has not used an attempt.
-
-        It returns when `stop` is set and the running handlers have finished. Without `stop`, on the main thread, SIGTERM
-        and SIGINT do that. It waits for a cluster that is unavailable, and raises other errors, such as UNKNOWN_QUEUE."""
-        if not callable(handler) or inspect.iscoroutinefunction(handler):
-            raise TypeError("handler must be a function, and not async: use synod.aio for that")
-        if stop is not None and not isinstance(stop, threading.Event):
-            raise _validate.wrong_type("stop", "a threading.Event", stop)
-
-        def handle(job: Job) -> None:
-            result = handler(job)
-            if inspect.isawaitable(result) or inspect.isgenerator(result):
-                raise TypeError("the handler returned before it did its work: it must be synchronous")
-
-        worker = Worker(self._connection, self.name, handle, concurrency)
-        if stop is not None:
-            return worker.run(stop.is_set)
-        with stop_on_signal() as should_stop:
-            return worker.run(should_stop)
-
-    def claim(self, max: int = 1, *, wait: float = 0, timeout: float | None = None) -> Sequence[Job]:
-        """Leases up to `max` jobs (1 to 1,000), oldest first. If there is none it waits for up to `wait`, and then returns
-        an empty list. `timeout` includes the wait; by default it is `wait` plus the client's.
-
-        If a response is lost, its jobs are delivered again when their leases expire."""
-        count, wait = _validate.integer("max", max, 1, MAX_JOBS), _validate.seconds("wait", wait, allow_zero=True)
-        timeout = self._connection.timeout(timeout) + (wait if timeout is None else 0)
-        start, wait = time.monotonic(), min(wait, 0.9 * timeout)
-        elapsed = 0.0
-        while True:
-            left = timedelta(seconds=min(wait - elapsed, _WAIT_ROUND))
-            request = queues_pb2.ClaimRequest(name=self.name, max=count, wait=left, worker=WORKER_NAME)
-            response = self._connection.request(self._service.Claim, request, timeout - elapsed)
-            elapsed = time.monotonic() - start
-            if response.jobs or elapsed >= wait:
-                return decode_jobs(self._connection, self.name, response)
 
     def ack(self, jobs: Receipts, *, timeout: float | None = None) -> Sequence[str]:
         """Finishes jobs. Like `retry`, `extend` and `dead_letter`, it returns the receipts that had no effect: their jobs
@@ -229,6 +223,12 @@ class Queue:
     def release(self, jobs: Receipts, *, timeout: float | None = None) -> Sequence[str]:
         """Makes jobs available again at once, without using an attempt."""
         return self._settle(jobs, timeout, release={})
+
+    def snooze(self, jobs: Receipts, delay: float | timedelta, *, timeout: float | None = None) -> Sequence[str]:
+        """Like `release`, but the jobs are available again only after `delay`, up to 24 hours."""
+        seconds = _validate.seconds("delay", _validate.total_seconds(delay), allow_zero=True)
+        self._connection.require_feature(JOB_POLICIES, timeout)
+        return self._settle(jobs, timeout, release={"delay": timedelta(seconds=seconds)})
 
     def dead_letter(self, jobs: Receipts, *, error: str = "", timeout: float | None = None) -> Sequence[str]:
         """Turns jobs into dead letters, with the first 256 bytes of `error`."""
@@ -255,13 +255,14 @@ class Queue:
         self,
         state: JobState | None = None,
         *,
+        stream: str | None = None,
         after: int = 0,
         limit: int | None = None,
         consistency: Consistency = "linearizable",
         timeout: float | None = None,
     ) -> Sequence[JobInfo]:
-        """The unfinished jobs and dead letters after the index `after`, by index: all, or those in a `state`. `timeout`
-        applies to each page, and a long list is not one view of the queue."""
+        """The unfinished jobs and dead letters after the index `after`, by index: all, or those in a `state` or a
+        `stream`. `timeout` applies to each page, and a long list is not one view of the queue."""
         request = queues_pb2.ListJobsRequest(
             name=self.name,
             state=_validate.choice("state", state, JOB_STATES),
@@ -269,6 +270,11 @@ class Queue:
             consistency=consistency_of(consistency, self._connection),
         )
         _validate.optional_integer("limit", limit)
+        if stream is not None:
+            if not _validate.text("stream", stream):
+                raise ValueError("stream must not be empty")
+            self._connection.require_feature(JOB_POLICIES, timeout)
+            request.stream = stream
         jobs: list[JobInfo] = []
         while limit is None or len(jobs) < limit:
             request.limit = MAX_JOBS if limit is None else min(limit - len(jobs), MAX_JOBS)
@@ -287,6 +293,15 @@ class Queue:
         request = queues_pb2.GetJobRequest(name=self.name, index=_validate.integer("index", index), consistency=fresh)
         response = self._connection.request(self._service.GetJob, request, timeout)
         return decode_job_info(response.job) if response.HasField("job") else None
+
+    def outcome(
+        self, index: int, *, consistency: Consistency = "linearizable", timeout: float | None = None
+    ) -> JobOutcome | None:
+        """How the job at an index has ended; None if it is unfinished, or if the entry is no job of this queue."""
+        fresh = consistency_of(consistency, self._connection)
+        request = queues_pb2.GetJobRequest(name=self.name, index=_validate.integer("index", index), consistency=fresh)
+        self._connection.require_feature(JOB_POLICIES, timeout)
+        return JOB_OUTCOMES.get(self._connection.request(self._service.GetJob, request, timeout).outcome, "unknown")
 
     def cancel(self, indexes: Collection[int], *, timeout: float | None = None) -> int:
         """Cancels the unfinished jobs and dead letters at these indexes (at most 1,000). A running job loses its lease,
@@ -358,10 +373,17 @@ def _config(query: log_pb2.Query | None, options: QueueOptions) -> queues_pb2.Qu
         max_dead_letters=_count("max_dead_letters", options.get("max_dead_letters")),
         max_leased=_count("max_leased", options.get("max_leased"), minimum=0),
         rate=rate,
+        max_per_group=_count("max_per_group", options.get("max_per_group")),
     )
     if (run_redacted := options.get("run_redacted")) is not None:
         config.run_redacted = _validate.flag("run_redacted", run_redacted)
+    if (dead_letter_type := options.get("dead_letter_type")) is not None:
+        config.dead_letter_type = _validate.text("dead_letter_type", dead_letter_type)
     return config
+
+
+def _has_policies(config: queues_pb2.QueueConfig) -> bool:
+    return config.max_per_group > 0 or config.HasField("dead_letter_type")
 
 
 def _count(name: str, value: int | None, minimum: int = 1) -> int | None:
@@ -385,6 +407,8 @@ def _info(wire: queues_pb2.Queue) -> QueueInfo:
         job_timeout=wire.config.timeout.ToTimedelta().total_seconds(),
         max_leased=wire.config.max_leased,
         rate=wire.config.rate,
+        max_per_group=wire.config.max_per_group or 1,
+        dead_letter_type=wire.config.dead_letter_type,
         run_redacted=wire.config.run_redacted,
         on_dead_letter=_ON_DEAD_LETTER[wire.config.on_dead_letter],
     )
@@ -393,7 +417,12 @@ def _info(wire: queues_pb2.Queue) -> QueueInfo:
         config=config,
         backlog=wire.backlog,
         leased=wire.leased,
-        delayed=wire.delayed,
+        # Members of every version set the field's former name.
+        retrying=wire.delayed,
+        estimated=wire.estimated,
+        outcomes_from=wire.outcomes_from,
+        rows=wire.rows,
+        row_limit=wire.row_limit,
         dead_letters=wire.dead_letters,
         acknowledged=wire.acknowledged,
         scanned=wire.scanned,

@@ -78,6 +78,15 @@ class Entry:
         """The payload as UTF-8. Raises UnicodeDecodeError, a ValueError, if it is not."""
         return self.payload.decode()
 
+    def tag_of(self, category: str) -> str | None:
+        """Its tag of a category: "order:17" for "order". Of several, it is the first in sorted order."""
+        return next((tag for tag in self.tags if tag.partition(":")[:2] == (category, ":")), None)
+
+    def id_of(self, category: str) -> str | None:
+        """Like `tag_of`, without the category: "17" for "order"."""
+        tag = self.tag_of(category)
+        return None if tag is None else tag.partition(":")[2]
+
 
 class Matches(NamedTuple):
     """The result of `Client.load`."""

@@ -9,6 +9,7 @@ from typing import Literal
 from synod import _validate
 from synod._append_request import NewEntry, Payload, encode_entry
 from synod._connection import Connection
+from synod._job import JOB_POLICIES
 from synod._reads import Consistency, consistency_of, optional_time
 from synod.v1 import schedules_pb2
 
@@ -30,6 +31,7 @@ class ScheduleInfo:
     time_zone: str
     entry: NewEntry
     missed: MissedTicks
+    skip_if_unfinished_in: str
     #: The times of the next and the last tick; None if there is none.
     next_time: datetime | None
     last_time: datetime | None
@@ -54,6 +56,7 @@ class Schedule:
         *,
         time_zone: str = "UTC",
         missed: MissedTicks = "once",
+        skip_if_unfinished_in: str = "",
         timeout: float | None = None,
     ) -> bool:
         """Creates or replaces the schedule. Returns whether this request created it.
@@ -61,6 +64,7 @@ class Schedule:
         - `cron`: five fields, as in "30 2 * * MON-FRI", or six with the second first.
         - `entry`: at most 8 KiB. Each tick adds the headers "schedule" and "tick".
         - `time_zone`: an IANA name, such as "Europe/Berlin".
+        - `skip_if_unfinished_in`: an existing queue. A tick is skipped while the previous one is an unfinished job there.
 
         An invalid expression or time zone fails with INVALID."""
         config = schedules_pb2.ScheduleConfig(
@@ -68,7 +72,10 @@ class Schedule:
             time_zone=_validate.text("time_zone", time_zone),
             entry=encode_entry(entry),
             missed=_validate.choice("missed", missed, _MISSED),
+            skip_if_unfinished_in=_validate.text("skip_if_unfinished_in", skip_if_unfinished_in),
         )
+        if skip_if_unfinished_in:
+            self._connection.require_feature(JOB_POLICIES, timeout)
         request = schedules_pb2.PutScheduleRequest(name=self.name, config=config)
         return bool(self._connection.request(self._service.Put, request, timeout).created)
 
@@ -97,6 +104,7 @@ def _info(wire: schedules_pb2.Schedule) -> ScheduleInfo:
         time_zone=wire.config.time_zone,
         entry=NewEntry(entry.payload, dict(entry.headers), type=entry.type, tags=tuple(entry.tags)),
         missed=_MISSED[wire.config.missed],
+        skip_if_unfinished_in=wire.config.skip_if_unfinished_in,
         next_time=optional_time(wire, "next_time"),
         last_time=optional_time(wire, "last_time"),
         last_index=wire.last_index,

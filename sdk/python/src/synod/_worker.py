@@ -10,9 +10,19 @@ from functools import partial
 from typing import Any
 
 from synod import _validate
+from synod._claims import ClaimSources
 from synod._connection import Connection
-from synod._errors import AttemptError, NotAppendedError, OutcomeUnknownError, PermanentError, SynodError, is_final
-from synod._job import MAX_JOBS, WORKER_NAME, Job, decode_jobs
+from synod._errors import (
+    AttemptError,
+    NotAppendedError,
+    OutcomeUnknownError,
+    PermanentError,
+    Snooze,
+    SynodError,
+    is_final,
+    missing_feature,
+)
+from synod._job import JOB_POLICIES, MAX_JOBS, Job, decode_jobs
 from synod._retry import Backoff
 from synod._threads import logger
 from synod.v1 import queues_pb2
@@ -39,12 +49,12 @@ class Worker:
     def __init__(
         self,
         connection: Connection,
-        queue: str,
+        sources: ClaimSources,
         handler: Callable[[Job], object],
         concurrency: int,
         on_lost: Callable[[Job], object] = lambda _: None,
     ) -> None:
-        self._connection, self._queue, self._handler, self._on_lost = connection, queue, handler, on_lost
+        self._connection, self._sources, self._handler, self._on_lost = connection, sources, handler, on_lost
         self._concurrency = _validate.integer("concurrency", concurrency, 1)
         self._running = 0
         self._finished = threading.Condition()
@@ -68,23 +78,25 @@ class Worker:
                 free = min(self._concurrency - self._running, MAX_JOBS)
             if self._should_stop():
                 return
-            request = queues_pb2.ClaimRequest(
-                name=self._queue, max=free, wait=timedelta(seconds=_CLAIM_WAIT), worker=WORKER_NAME
-            )
+            request = self._sources.request(free, _CLAIM_WAIT)
             sent_at = time.monotonic()
             try:
                 response = connection.attempt(scope, connection.queues.Claim, request, _CLAIM_TIMEOUT)[0]
             except AttemptError as failed:
                 if failed.is_final:
+                    # An older member rejects a claim on several queues without saying why.
+                    self._sources.require_support(connection, None)
                     raise failed.error() from None
                 if not is_failing:
-                    logger.warning("cannot claim jobs of the queue %s, retrying: %s", self._queue, failed.error())
+                    logger.warning(
+                        "cannot claim jobs of the queue %s, retrying: %s", self._sources.names, failed.error()
+                    )
                 is_failing = True
                 scope.sleep(backoff.next(failed.retry_after))
                 continue
             backoff, is_failing = Backoff(), False
             leased_at = sent_at + response.waited.ToTimedelta().total_seconds()
-            for job in decode_jobs(connection, self._queue, response):
+            for job in decode_jobs(connection, self._sources.names, response):
                 with self._finished:
                     connection.workers.run(partial(self._process, job, leased_at))
                     self._running += 1
@@ -93,9 +105,9 @@ class Worker:
         """`leased_at` is the earliest start of the job's lease."""
         try:
             if is_late := time.monotonic() >= leased_at + job.lease * _USABLE_LEASE:
-                logger.warning("job %d in the queue %s arrived too late for its lease", job.entry.index, self._queue)
+                logger.warning("job %d in the queue %s arrived too late for its lease", job.entry.index, job.queue)
             action = _RELEASE if is_late or self._should_stop() else self._run_leased(job, leased_at)
-            if action and not job._may_be_acked():
+            if action and not job._is_acked():
                 self._settle(job, action)
         finally:
             with self._finished:
@@ -112,7 +124,7 @@ class Worker:
             if not done.is_set() and not job._is_acked():
                 job.lease_lost.set()
                 self._on_lost(job)
-                logger.warning("job %d in the queue %s has lost its lease", job.entry.index, self._queue)
+                logger.warning("job %d in the queue %s has lost its lease", job.entry.index, job.queue)
 
         self._connection.workers.run(keep_lease)
         try:
@@ -125,11 +137,22 @@ class Worker:
     def _handle(self, job: Job) -> _Action:
         """Runs the handler, and returns how to settle the job."""
         try:
-            self._handler(job)
+            try:
+                self._handler(job)
+            finally:
+                unseen_error = job._wait_for_acks()
+            # The handler has not waited for the append of its result. The job must not be acknowledged without it.
+            if unseen_error is not None:
+                raise unseen_error
+        except Snooze as snooze:
+            if job._has_policies:
+                return {"release": {"delay": snooze.delay}}
+            # An older member would release the job at once.
+            return {"retry": {"delay": snooze.delay, "error": missing_feature(JOB_POLICIES)}}
         except BaseException as error:
             if not job.lease_lost.is_set():
                 text = "attempt %d of job %d in the queue %s failed"
-                logger.warning(text, job.attempt, job.entry.index, self._queue, exc_info=True)
+                logger.warning(text, job.attempt, job.entry.index, job.queue, exc_info=True)
             if not isinstance(error, PermanentError) and any(map(_is_outage, (error, error.__cause__))):
                 time.sleep(_OUTAGE_PAUSE)
                 return _RELEASE
@@ -173,13 +196,13 @@ class Worker:
             except SynodError as error:
                 if is_final(error) or self._should_stop():
                     text = "cannot settle job %d in the queue %s, so it may be delivered again: %s"
-                    logger.warning(text, job.entry.index, self._queue, error)
+                    logger.warning(text, job.entry.index, job.queue, error)
                     return
             time.sleep(backoff.next())
 
     def _send(self, job: Job, action: _Action, timeout: float | None) -> bool:
         """Returns whether the receipt was valid."""
-        request = queues_pb2.SettleRequest(name=self._queue, receipts=[job.receipt], **action)
+        request = queues_pb2.SettleRequest(name=job.queue, receipts=[job.receipt], **action)
         return not self._connection.request(self._connection.queues.Settle, request, timeout).lost
 
 

@@ -17,14 +17,14 @@ import inspect
 import os
 import threading
 from collections import deque
-from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import closing, suppress
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, Generic, ParamSpec, TypeVar
 
 from synod import _reads, _subscription, _validate
-from synod._aggregate import Aggregate, Attempts, Decision, Snapshot
+from synod._aggregate import Aggregate, Attempts, Change, Decision, Snapshot
 from synod._aio_subscription import Channels, TaskSubscription
 from synod._append_request import AppendOptions, Payload, StreamAppendOptions, stream_options, tombstone
 from synod._appends import AppendFuture
@@ -39,6 +39,7 @@ from synod._locks import HeldLock, Lock, LockInfo, LockToken
 from synod._ordered import Appended
 from synod._projection import Position
 from synod._query import Query
+from synod._queue_set import QueueSet
 from synod._queues import Queue
 from synod._reads import Consistency, Entry
 from synod._role import Leadership, role_changes
@@ -54,6 +55,7 @@ if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
 
 M = TypeVar("M", bound=Machine)
+Q = TypeVar("Q", bound=QueueSet)
 S = TypeVar("S")
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -288,7 +290,7 @@ class AsyncEventStream(_Wrapper[EventStream]):
     async def decide(
         self,
         aggregate: Aggregate[S],
-        decide: Callable[[S], Sequence[Payload]],
+        decide: Callable[[S], Sequence[Payload] | Change],
         *,
         snapshot: Snapshot[S] | None = None,
         **options: Unpack[AppendOptions],
@@ -301,10 +303,14 @@ class AsyncEventStream(_Wrapper[EventStream]):
                 self._blocking._fold, aggregate, snapshot, options.get("timeout"), reload_if_expired
             )
             snapshot = await _in_thread(self._connection, fold)
-            if not (entries := attempts.entries(snapshot.state)):
+            lookup = functools.partial(attempts.first_result, self._connection, self.tag, snapshot.through)
+            if attempts.key and (first := await _in_thread(self._connection, lookup)):
+                return Decision(snapshot, first)
+            entries, merged = attempts.decide(snapshot.state)
+            if not entries:
                 return Decision(snapshot, None)
             try:
-                return Decision(snapshot, await self.append_many(entries, expected=snapshot.version, **options))
+                return Decision(snapshot, await self.append_many(entries, expected=snapshot.version, **merged))
             except NotAppendedError as error:
                 await asyncio.sleep(attempts.delay(error))
 
@@ -331,33 +337,12 @@ class AsyncEventStream(_Wrapper[EventStream]):
         return await self._client.subscribe(start, query=self.query, **options)
 
 
-class AsyncQueue(_Wrapper[Queue]):
-    """See `synod.Queue`."""
+class AsyncQueueSet(_Wrapper[Q]):
+    """See `synod.QueueSet`."""
 
-    @property
-    def name(self) -> str:
-        """The queue's name."""
-        return self._blocking.name
-
-    create = _awaited(Queue.create)
-    claim = _awaited(Queue.claim)
-    ack = _awaited(Queue.ack)
-    retry = _awaited(Queue.retry)
-    extend = _awaited(Queue.extend)
-    dead_letter = _awaited(Queue.dead_letter)
-    get = _awaited(Queue.get)
-    delete = _awaited(Queue.delete)
-    dead_letters = _awaited(Queue.dead_letters)
-    requeue = _awaited(Queue.requeue)
-    discard = _awaited(Queue.discard)
-    release = _awaited(Queue.release)
-    update = _awaited(Queue.update)
-    pause = _awaited(Queue.pause)
-    resume = _awaited(Queue.resume)
-    jobs = _awaited(Queue.jobs)
-    job = _awaited(Queue.job)
-    cancel = _awaited(Queue.cancel)
-    retry_now = _awaited(Queue.retry_now)
+    async def claim(self, max: int = 1, *, wait: float = 0, timeout: float | None = None) -> Sequence[Job]:
+        """See `synod.QueueSet.claim`."""
+        return await _in_thread(self._connection, lambda: self._blocking.claim(max, wait=wait, timeout=timeout))
 
     async def work(
         self, handler: Callable[[Job], Awaitable[object]], *, concurrency: int = 1, stop: asyncio.Event | None = None
@@ -371,7 +356,7 @@ class AsyncQueue(_Wrapper[Queue]):
         if stop is not None and not isinstance(stop, asyncio.Event):
             raise _validate.wrong_type("stop", "an asyncio.Event", stop)
         handlers, is_cancelled = _Handlers(handler), False
-        worker = Worker(self._connection, self.name, handlers.run, concurrency, handlers.cancel)
+        worker = Worker(self._connection, self._blocking._sources, handlers.run, concurrency, handlers.cancel)
         running = functools.partial(worker.run, lambda: is_cancelled or (stop is not None and stop.is_set()))
         task = asyncio.ensure_future(_in_thread(self._connection, running))
         try:
@@ -380,6 +365,37 @@ class AsyncQueue(_Wrapper[Queue]):
             is_cancelled = True
             await asyncio.wait([task])
             raise
+
+
+class AsyncQueue(AsyncQueueSet[Queue]):
+    """See `synod.Queue`."""
+
+    @property
+    def name(self) -> str:
+        """The queue's name."""
+        return self._blocking.name
+
+    create = _awaited(Queue.create)
+    ack = _awaited(Queue.ack)
+    retry = _awaited(Queue.retry)
+    extend = _awaited(Queue.extend)
+    dead_letter = _awaited(Queue.dead_letter)
+    get = _awaited(Queue.get)
+    delete = _awaited(Queue.delete)
+    dead_letters = _awaited(Queue.dead_letters)
+    requeue = _awaited(Queue.requeue)
+    discard = _awaited(Queue.discard)
+    release = _awaited(Queue.release)
+    snooze = _awaited(Queue.snooze)
+    outcome = _awaited(Queue.outcome)
+    skip_expired = _awaited(Queue.skip_expired)
+    update = _awaited(Queue.update)
+    pause = _awaited(Queue.pause)
+    resume = _awaited(Queue.resume)
+    jobs = _awaited(Queue.jobs)
+    job = _awaited(Queue.job)
+    cancel = _awaited(Queue.cancel)
+    retry_now = _awaited(Queue.retry_now)
 
 
 class _Handlers:
@@ -579,6 +595,10 @@ class AsyncClient(_Wrapper[Client]):
     def queue(self, name: str) -> AsyncQueue:
         """See `synod.Client.queue`."""
         return AsyncQueue(self._blocking.queue(name), self._connection)
+
+    def queue_set(self, queues: Sequence[str] | Mapping[str, int]) -> AsyncQueueSet[QueueSet]:
+        """See `synod.Client.queue_set`."""
+        return AsyncQueueSet(self._blocking.queue_set(queues), self._connection)
 
     def schedule(self, name: str) -> AsyncSchedule:
         """See `synod.Client.schedule`."""

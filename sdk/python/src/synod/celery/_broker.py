@@ -1,0 +1,150 @@
+"""How queues, exchanges and bindings are stored in the log. With the namespace `celery`:
+
+| Celery                             | the log                                                          |
+|------------------------------------|------------------------------------------------------------------|
+| a message                          | an entry of the type `celery.message`, whose due time is its ETA |
+| a queue, for each step of priority | the queue `celery/NAME/STEP` of the tag `celery:queue/NAME/STEP` |
+| an exchange                        | the tag `celery:exchange/NAME`, to which temporary queues listen |
+| its bindings of durable queues     | the stream `celery.bindings:NAME`                                |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime, timezone
+from typing import Any
+from urllib.parse import quote
+from uuid import uuid4
+
+from kombu.utils import json
+
+from synod._errors import Reason, SynodError
+from synod.celery._http import HttpClient
+
+#: A message as kombu's virtual transports have it: its body, headers and properties.
+RawMessage = dict[str, Any]
+#: A routing key, the pattern for it in a topic exchange, and a queue.
+Binding = tuple[str, str | None, str]
+
+#: Maximum number of jobs in a request. Their receipts must fit into a URL.
+MAX_JOBS = 100
+#: Celery has its own time limits and retries, so the log's apply only to a task that keeps crashing its workers.
+_QUEUE_OPTIONS = {"job_timeout_ms": 30 * 86_400_000, "max_attempts": 1_000, "max_backoff_ms": 10_000}
+
+
+def queue_path(name: str) -> str:
+    """The path of one of the log's queues."""
+    return f"queues/{quote(name, safe='')}"
+
+
+def decode_message(entry: dict[str, Any]) -> RawMessage | None:
+    """The message in an entry; None for a tombstone, or for what another program has appended."""
+    try:
+        message: RawMessage = json.loads(entry["text"])
+        return message if "routing_key" in message["properties"]["delivery_info"] else None
+    except (ValueError, KeyError, TypeError):
+        return None
+
+
+def _due_time(message: RawMessage) -> datetime | None:
+    """A future ETA. The worker interprets one without a time zone itself, and holds the task until then."""
+    try:
+        eta = datetime.fromisoformat(message["headers"]["eta"])
+    except (ValueError, KeyError, TypeError):
+        return None
+    return eta.astimezone(timezone.utc) if eta.tzinfo and eta > datetime.now(timezone.utc) else None
+
+
+class Broker:
+    """The requests of one namespace."""
+
+    def __init__(self, http: HttpClient, namespace: str, steps: Sequence[int], lease: float) -> None:
+        self.http, self.namespace, self.steps, self._lease = http, namespace, sorted(steps), lease
+
+    def queue_name(self, queue: str, step: int) -> str:
+        return f"{self.namespace}/{queue}/{step}"
+
+    def queue_tag(self, queue: str, priority: int) -> str:
+        step = max((step for step in self.steps if step <= priority), default=self.steps[0])
+        return f"{self.namespace}:queue/{queue}/{step}"
+
+    def exchange_tag(self, exchange: str) -> str:
+        return f"{self.namespace}:exchange/{exchange}"
+
+    def tail(self) -> int:
+        return int(self.http.request("GET", "tail")["last_index"])
+
+    def publish(self, message: RawMessage, tags: Sequence[str]) -> None:
+        """Appends a message once, also if the request has to be retried."""
+        parameters: dict[str, Any] = {"type": f"{self.namespace}.message", "tag": tags}
+        if (due := _due_time(message)) is not None:
+            parameters["due_time"] = due.isoformat()
+        self.http.request("POST", "entries", json.dumps(message).encode(), uuid4().hex, **parameters)
+
+    def read(self, tags: Sequence[str], after: int) -> Iterator[dict[str, Any]]:
+        """The retained entries that have any of these tags."""
+        start = after + 1
+        while True:
+            page = self.http.request("GET", "entries", **selection(tags, start))
+            yield from page["entries"]
+            if (start := page["next"]) > page["last_index"]:
+                return
+
+    def _backlog(self, queue: str, step: int) -> int | None:
+        """The number of messages that wait for a worker; None if the queue does not exist."""
+        try:
+            status = self.http.request("GET", queue_path(self.queue_name(queue, step)))
+        except SynodError as error:
+            if error.reason is Reason.UNKNOWN_QUEUE:
+                return None
+            raise
+        return int(status["backlog"] - status["leased"])
+
+    def has_queue(self, queue: str) -> bool:
+        return self._backlog(queue, self.steps[0]) is not None
+
+    def size(self, queue: str) -> int:
+        return sum(self._backlog(queue, step) or 0 for step in self.steps)
+
+    def create_queue(self, queue: str) -> None:
+        """Creates what is missing. A queue that exists keeps the options that an administrator has given it."""
+        options: dict[str, Any] = {"lease_ms": round(self._lease * 1_000), **_QUEUE_OPTIONS}
+        for step in self.steps:
+            if self._backlog(queue, step) is None:
+                path = queue_path(self.queue_name(queue, step))
+                self.http.request("PUT", path, tag=self.queue_tag(queue, step), **options)
+
+    def purge(self, queue: str) -> int:
+        """Cancels the messages so far that no worker has, delayed ones included, and returns their number."""
+        count, end = 0, self.tail()
+        for step in self.steps:
+            path = queue_path(self.queue_name(queue, step))
+            after = end if self._backlog(queue, step) is None else 0
+            while after < end:
+                page = self.http.request("GET", f"{path}/jobs", after=after, limit=MAX_JOBS)
+                if waiting := [job["entry"]["index"] for job in page["jobs"] if job["state"] != "leased"]:
+                    count += self.http.request("POST", f"{path}/cancel", index=waiting)["count"]
+                after = page.get("next", end)
+        return count
+
+    def bindings(self, exchange: str) -> set[Binding]:
+        """The bindings that any process has declared."""
+        is_bound: dict[Binding, bool] = {}
+        for entry in self.read([self._bindings_tag(exchange)], 0):
+            if not entry.get("tombstone"):
+                change = json.loads(entry["text"])
+                is_bound[tuple(change["binding"])] = change["bound"]
+        return {binding for binding in is_bound if is_bound[binding]}
+
+    def set_binding(self, exchange: str, binding: Binding, is_bound: bool) -> None:
+        if (binding in self.bindings(exchange)) != is_bound:
+            change = json.dumps({"binding": binding, "bound": is_bound}).encode()
+            self.http.request("POST", "entries", change, uuid4().hex, tag=self._bindings_tag(exchange))
+
+    def _bindings_tag(self, exchange: str) -> str:
+        return f"{self.namespace}.bindings:{exchange}"
+
+
+def selection(tags: Sequence[str], start: int) -> dict[str, Any]:
+    """The parameters of a read or a subscription of the retained entries that have any of these tags."""
+    return {"from": start, "query": json.dumps([{"streams": [tag]} for tag in tags]), "retained_only": "true"}

@@ -1,0 +1,214 @@
+"""A channel of kombu: declarations, routing and acknowledgements.
+
+A durable queue consists of the log's queues. A temporary one (exclusive, or deleted automatically) is only a position in
+this process, from which it subscribes, so a worker that dies leaves nothing behind.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from queue import Empty
+from typing import Any
+
+from kombu.transport import virtual
+
+from synod.celery._broker import Binding, Broker, RawMessage, decode_message
+from synod.celery._consumer import Consumer
+from synod.celery._leases import Action
+from synod.celery._listener import Listener
+
+
+class Channel(virtual.Channel):
+    """Only the thread that uses the connection calls its methods."""
+
+    supports_fanout = True
+    #: Unacknowledged messages are still jobs, and must not be published again.
+    do_restore = False
+
+    def __init__(self, connection: Any, **options: Any) -> None:
+        super().__init__(connection, **options)
+        self._broker: Broker = connection.broker
+        self._positions: dict[str, int] = connection.positions
+        self._temporary: set[str] = connection.temporary_queues
+        self._process = os.getpid()
+        self._consumer: Consumer | None = None
+        self._listeners: dict[str, Listener] = {}
+        self._no_ack: dict[str, bool] = {}
+
+    def _new_queue(self, queue: str, auto_delete: bool = False, exclusive: bool = False, **_: Any) -> None:
+        if auto_delete or exclusive or queue in self._temporary:
+            self._temporary.add(queue)
+            self._position(queue)
+        else:
+            self._broker.create_queue(queue)
+
+    def _position(self, queue: str) -> int:
+        """The index up to which a temporary queue has delivered. A new one starts at the end of the log."""
+        position = self._positions.get(queue)
+        return self._positions.setdefault(queue, self._broker.tail()) if position is None else position
+
+    def _has_queue(self, queue: str, **_: Any) -> bool:
+        return queue in self._temporary or self._broker.has_queue(queue)
+
+    def _size(self, queue: str) -> int:
+        return 0 if queue in self._temporary else self._broker.size(queue)
+
+    def _purge(self, queue: str) -> int:
+        if queue not in self._temporary:
+            return self._broker.purge(queue)
+        self._positions[queue] = self._broker.tail()
+        return 0
+
+    def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any) -> None:
+        if if_empty and self._size(queue):
+            return
+        for exchange, routing_key, arguments in list(self.state.queue_bindings(queue)):
+            self.queue_unbind(queue, exchange, routing_key, arguments)
+        if queue in self._temporary:
+            self._positions.pop(queue, None)
+        else:
+            # The log's queues stay: if they were created again, they would repeat the finished tasks.
+            self._broker.purge(queue)
+
+    def _queue_bind(self, exchange: str, routing_key: str, pattern: str | None, queue: str) -> None:
+        if queue not in self._temporary:
+            self._broker.set_binding(exchange, (routing_key, pattern, queue), True)
+        elif queue in self._listeners:
+            self._listen(queue)
+
+    def queue_unbind(self, queue: str, exchange: str, routing_key: str = "", arguments: Any = None, **_: Any) -> None:
+        super().queue_unbind(queue, exchange, routing_key, arguments)
+        if queue not in self._temporary:
+            binding = self.typeof(exchange).prepare_bind(queue, exchange, routing_key, arguments)
+            self._broker.set_binding(exchange, binding, False)
+
+    def basic_publish(self, message: RawMessage, exchange: str, routing_key: str, **_: Any) -> None:
+        self._inplace_augment_message(message, exchange, routing_key)
+        queues = self._durable_queues(exchange, routing_key) if exchange else {routing_key}
+        tags = [self._broker.queue_tag(queue, self._get_message_priority(message)) for queue in queues]
+        if exchange:
+            tags.append(self._broker.exchange_tag(exchange))
+        self._broker.publish(message, tags)
+
+    def _durable_queues(self, exchange: str, routing_key: str) -> set[str]:
+        declared = self.state.exchanges.get(exchange, {})
+        bindings: set[Binding] = set(declared.get("table", ())) | self._broker.bindings(exchange)
+        # A producer need not have declared the exchange. Only the bindings of a topic exchange have patterns.
+        kind = self.typeof(exchange, "topic" if any(pattern for _, pattern, _ in bindings) else "direct")
+        return set(kind.lookup(bindings, exchange, routing_key, None)) - self._temporary
+
+    def basic_consume(
+        self, queue: str, no_ack: bool, callback: Callable[[Any], None], consumer_tag: str, **options: Any
+    ) -> None:
+        super().basic_consume(queue, no_ack, callback, consumer_tag, **options)
+        self._no_ack[queue] = no_ack
+        if queue in self._temporary:
+            self._listen(queue)
+        else:
+            self._update_consumer()
+
+    def basic_cancel(self, consumer_tag: str) -> None:
+        queue = self._tag_to_queue.get(consumer_tag)
+        super().basic_cancel(consumer_tag)
+        if queue in self._listeners:
+            self._listeners.pop(queue).close()
+            self._positions.pop(queue, None)
+        elif self._consumer is not None:
+            self._update_consumer()
+
+    def _started_consumer(self) -> Consumer:
+        if self._consumer is None:
+            self._consumer = Consumer(self._broker, self.qos.prefetch_count, self.connection.wake)
+        return self._consumer
+
+    def _update_consumer(self) -> None:
+        self._started_consumer().set_queues(sorted(set(self._active_queues) - self._temporary))
+
+    def _listen(self, queue: str) -> None:
+        if queue in self._listeners:
+            self._listeners[queue].close()
+        after = self._position(queue)
+        self._listeners[queue] = Listener(self._broker.http, self._tags(queue), after, self.connection.wake)
+
+    def _tags(self, queue: str) -> list[str]:
+        """The tags of the messages that a temporary queue may get."""
+        exchanges = {self._broker.exchange_tag(binding.exchange) for binding in self.state.queue_bindings(queue)}
+        return [*exchanges, *(self._broker.queue_tag(queue, step) for step in self._broker.steps)]
+
+    def _receive(self, queue: str, entry: dict[str, Any]) -> RawMessage | None:
+        """Moves a temporary queue past an entry, and returns the message if it is routed to that queue."""
+        if entry["index"] <= self._positions.get(queue, 0):
+            return None
+        self._positions[queue] = entry["index"]
+        if (message := decode_message(entry)) is None:
+            return None
+        route = message["properties"]["delivery_info"]
+        route["temporary_queue"] = queue
+        return message if queue in self._lookup(route["exchange"], route["routing_key"]) else None
+
+    def deliver_next(self) -> bool:
+        """Passes one message to its consumer. Returns False if none has arrived."""
+        for queue, listener in self._listeners.items():
+            while (entry := listener.take()) is not None:
+                if (message := self._receive(queue, entry)) is not None:
+                    self.connection._deliver(message, queue)
+                    return True
+        if self._consumer is None or (taken := self._consumer.take()) is None:
+            return False
+        queue, message = taken
+        if self._no_ack[queue]:
+            self._settle(message["properties"]["delivery_tag"], "ack")
+        self.connection._deliver(message, queue)
+        return True
+
+    def _get(self, queue: str, timeout: float | None = None) -> RawMessage:
+        if queue in self._temporary:
+            for entry in self._broker.read(self._tags(queue), self._position(queue)):
+                if (message := self._receive(queue, entry)) is not None:
+                    return message
+        elif claimed := self._started_consumer().claim([queue], 1, 0):
+            return claimed[0][1]
+        raise Empty
+
+    def basic_get(self, queue: str, no_ack: bool = False, **options: Any) -> Any:
+        message = super().basic_get(queue, no_ack, **options)
+        if message is not None and no_ack:
+            self._settle(message.delivery_tag, "ack")
+        return message
+
+    def basic_qos(self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False) -> None:
+        super().basic_qos(prefetch_size, prefetch_count, apply_global)
+        if self._consumer is not None:
+            self._consumer.set_prefetch(prefetch_count)
+
+    def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
+        self._settle(delivery_tag, "ack")
+        super().basic_ack(delivery_tag)
+
+    def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
+        if not requeue:
+            self._settle(delivery_tag, "ack")
+        super().basic_reject(delivery_tag, requeue)
+
+    def _restore(self, message: Any) -> None:
+        """Requeues a message. For a temporary queue that means to publish it again, to that queue alone."""
+        if (queue := message.delivery_info.get("temporary_queue")) is None:
+            self._settle(message.delivery_tag, "retry")
+            return
+        again = message.serializable()
+        again["properties"]["delivery_info"].update(exchange="", routing_key=queue, redelivered=True)
+        self._broker.publish(again, [self._broker.queue_tag(queue, 0)])
+
+    def _settle(self, delivery_tag: str, action: Action) -> None:
+        if self._consumer is not None:
+            self._consumer.settle(delivery_tag, action)
+
+    def close(self) -> None:
+        if self._process != os.getpid():
+            # The leases, threads and subscriptions belong to the parent process.
+            self._consumer, self._listeners = None, {}
+        super().close()
+        if self._consumer is not None:
+            self._consumer.close()
+            self._consumer = None

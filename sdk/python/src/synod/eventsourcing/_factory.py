@@ -1,0 +1,58 @@
+"""The factory that the library finds in the module."""
+
+from __future__ import annotations
+
+from eventsourcing.dcb.persistence import DCBInfrastructureFactory
+from eventsourcing.persistence import InfrastructureFactory
+from eventsourcing.utils import Environment, EnvType, resolve_topic
+
+from synod import Client, Endpoint
+from synod.eventsourcing._dcb import SynodDCBRecorder
+from synod.eventsourcing._recorders import (
+    SynodAggregateRecorder,
+    SynodApplicationRecorder,
+    SynodProcessRecorder,
+    SynodSnapshotRecorder,
+    SynodTrackingRecorder,
+)
+
+
+class SynodFactory(InfrastructureFactory[SynodTrackingRecorder], DCBInfrastructureFactory[SynodTrackingRecorder]):
+    """The recorders of one application, which share a client. Its name, in lower case, is the category of its streams."""
+
+    def __init__(self, env: Environment | EnvType | None) -> None:
+        super().__init__(env)
+        self.category = self.env.name.lower() or "events"
+        url = self.env.get("SYNOD_ENDPOINT")
+        if url and not url.startswith("unix:"):
+            files = (self.env.get(name) or None for name in ("SYNOD_TOKEN_FILE", "SYNOD_CA_FILE"))
+            self.client = Client(endpoint=Endpoint(url, *files))
+        else:
+            self.client = Client(self.env.get("SYNOD_SOCKET") or url or None)
+
+    def aggregate_recorder(self, purpose: str = "events") -> SynodAggregateRecorder:
+        kind = SynodSnapshotRecorder if purpose == "snapshots" else SynodAggregateRecorder
+        return kind(self.client, self.category if purpose == "events" else f"{self.category}.{purpose}")
+
+    def application_recorder(self) -> SynodApplicationRecorder:
+        return SynodApplicationRecorder(self.client, self.category)
+
+    def tracking_recorder(
+        self, tracking_recorder_class: type[SynodTrackingRecorder] | None = None
+    ) -> SynodTrackingRecorder:
+        topic = self.env.get(self.TRACKING_RECORDER_TOPIC)
+        kind: type[SynodTrackingRecorder] = tracking_recorder_class or (
+            resolve_topic(topic) if topic else SynodTrackingRecorder
+        )
+        if not issubclass(kind, SynodTrackingRecorder):
+            raise TypeError(f"the tracking recorder must be a subclass of SynodTrackingRecorder, not {kind.__name__}")
+        return kind(self.client, self.category)
+
+    def process_recorder(self) -> SynodProcessRecorder:
+        return SynodProcessRecorder(self.client, self.category)
+
+    def dcb_recorder(self) -> SynodDCBRecorder:
+        return SynodDCBRecorder(self.client, f"{self.category}.dcb")
+
+    def close(self) -> None:
+        self.client.close()
