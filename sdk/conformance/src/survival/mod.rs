@@ -55,7 +55,9 @@ impl Survivor {
             self.call("subscribe_open", json!({"query": [{"types": ["round"]}]}))?["stream"].take();
         self.call("machine_start", json!({"name": self.name, "checkpoint_every": 20}))?;
         // One handler stays free, so that a claim is waiting too.
-        self.call("worker_start", json!({"name": self.name, "concurrency": 2}))?;
+        let idle = format!("idle queue of {}", self.name);
+        self.call("queue_create", json!({"name": idle, "query": [{"types": ["never"]}]}))?;
+        self.call("worker_start", json!({"queues": [idle, self.name], "concurrency": 2}))?;
         self.wait_for_lock()?;
         self.token = self.receive(self.lock_waiter)?["token"].take();
         self.call("lock_watch", json!({"name": self.name, "watch": "lock"}))?;
@@ -96,7 +98,21 @@ impl Survivor {
         let jobs =
             claimed["jobs"].as_array().filter(|jobs| !jobs.is_empty()).context("no tick is delivered")?;
         ensure!(jobs.iter().all(|job| job["entry"]["index"] != last), "a cancelled tick is delivered");
+        let outcome = self.call("queue_outcome", json!({"name": name, "index": last}))?;
+        ensure!(outcome["outcome"] == "cancelled", "a cancelled tick has {outcome}");
+        self.check_lease(&jobs[0])?;
         self.call("queue_pause", json!({"name": name})).map(drop)
+    }
+
+    /// An append that requires a tick's lease leaves its receipt valid, and a snooze then makes the tick wait.
+    fn check_lease(&mut self, job: &Value) -> anyhow::Result<()> {
+        let (name, receipts) = (self.tick_queue(), [&job["receipt"]]);
+        self.call("append", json!({"entries": [command("progress", 0)], "lease": receipts}))?;
+        let snooze = json!({"name": name, "receipts": receipts, "action": "snooze", "delay_ms": 3_600_000});
+        self.call("queue_settle", snooze)?;
+        let found = self.call("queue_job", json!({"name": name, "index": job["entry"]["index"]}))?;
+        ensure!(found["job"]["state"] == "retrying", "a snoozed tick is {found}");
+        Ok(())
     }
 
     fn wait_for_lock(&mut self) -> anyhow::Result<()> {
