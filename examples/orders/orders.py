@@ -52,12 +52,12 @@ async def cancel_if_unpaid(job):
     def decide(orders):
         return [new_event("cancelled", order)] if orders.get(order["id"], {}).get("state") == "placed" else []
 
-    await log.stream(job.entry.tags[0]).decide(ORDERS, decide, ack=job)
+    await log.stream(job.entry.tag_of("customer")).decide(ORDERS, decide, ack=job)
 
 
 async def send_webhook(job):
     event = job.entry
-    body = {"customer": event.tags[0].removeprefix("customer:"), "type": event.type, **json.loads(event.payload)}
+    body = {"customer": event.id_of("customer"), "type": event.type, **json.loads(event.payload)}
     key = f"{await log.log_id()}-{event.index}"  # A job can run twice.
     (await http.post(WEBHOOK_URL, json=body, headers={"Idempotency-Key": key})).raise_for_status()
 
@@ -68,7 +68,7 @@ def update_read_model(events, position):
             if event.tombstone:
                 db.execute("DELETE FROM orders WHERE stream = ?", event.tags)
             else:
-                row = {**json.loads(event.payload), "stream": event.tags[0], "state": event.type}
+                row = {**json.loads(event.payload), "stream": event.tag_of("customer"), "state": event.type}
                 db.execute("REPLACE INTO orders VALUES (:stream, :id, :item, :state)", row)
         db.execute("REPLACE INTO position VALUES (1, ?, ?)", position)
 

@@ -8,7 +8,10 @@ const log = new Client();
 const job = log.stream(`job:${name}`);
 // With the name as its idempotency key, a second submission is the same job.
 const { lastIndex } = await job.append(await buffer(process.stdin), { type: "submitted", key: name });
-for await (const result of await job.subscribe(lastIndex + 1)) {
+// Other queues may append their own results to the stream.
+const query = { tags: [job.tag], types: ["compressed", "compression-failed"] };
+for await (const result of await log.subscribe(lastIndex + 1, { query })) {
+  if (result.type !== "compressed") throw new Error("the job is dead, or was deleted");
   process.stdout.write(result.payload);
   break;
 }

@@ -7,9 +7,10 @@ const [log, stop] = [new Client(), new AbortController()];
 process.once("SIGTERM", () => stop.abort());
 
 async function compress(job: Job): Promise<void> {
-  await log.append(await promisify(gzip)(job.entry.payload), { type: "compressed", tags: job.entry.tags, ack: job });
+  const tag = job.entry.tagOf("job");
+  await log.append(await promisify(gzip)(job.entry.payload), { type: "compressed", tags: tag ? [tag] : [], ack: job });
 }
 
-await log.queue("compress").create({ types: ["submitted"] }, { lease: 5_000 });
+await log.queue("compress").create({ types: ["submitted"] }, { lease: 5_000, deadLetterType: "compression-failed" });
 await log.queue("compress").work(compress, { concurrency: 8, signal: stop.signal });
 await log.close();

@@ -10,7 +10,11 @@ struct Seat {
 
 impl Aggregate for Seat {
     fn evolve(&mut self, event: &Entry) {
-        self.is_held = event.event_type.as_deref() == Some("held");
+        match event.event_type.as_deref() {
+            Some("held") => self.is_held = true,
+            Some("released") => self.is_held = false,
+            _ => {}
+        }
     }
 }
 
@@ -18,8 +22,9 @@ impl Aggregate for Seat {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let log = Client::connect_from_env()?;
     if let Some(person) = std::env::args().nth(1) {
-        let held = NewEntry::new(person).event_type("held").delay(Duration::from_secs(15 * 60));
-        let hold = |seat: &Seat| if seat.is_held { Err("taken") } else { Ok(vec![held.clone()]) };
+        let timer = NewEntry::new("").event_type("hold-due").delay(Duration::from_secs(15 * 60));
+        let entries = vec![NewEntry::new(person).event_type("held"), timer];
+        let hold = |seat: &Seat| if seat.is_held { Err("taken") } else { Ok(entries.clone()) };
         match log.stream("seat:7").decide(hold).await {
             Ok(_) => println!("held"),
             Err(error) => println!("{error}"),
@@ -27,10 +32,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         return Ok(());
     }
     let queue = log.queue("holds");
-    queue.create(Query::types(["held"])).await?;
+    queue.create(Query::types(["hold-due"])).await?;
     let worker = queue.work(move |job| {
-        let seat = log.stream(&job.entry.tags[0]);
+        let log = log.clone();
         async move {
+            let seat = log.stream(job.entry.tag_of("seat").ok_or("the timer has no seat")?);
             let released = NewEntry::new("expired").event_type("released");
             seat.append_with(vec![released], None, AppendOptions::default().with_ack(&job)).await?;
             Ok(())

@@ -172,6 +172,12 @@ fn idempotency() {
 
 #[test]
 #[ignore = "suite: interop"]
+fn job_recipes() {
+    works("docs/guides/job-recipes.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
 fn event_sourcing() {
     works("docs/guides/event-sourcing.md");
 }

@@ -53,6 +53,7 @@ pub(crate) const PAGES: &[&str] = &[
     "docs/guides/tables.md",
     "docs/guides/recipes.md",
     "docs/guides/idempotency.md",
+    "docs/guides/job-recipes.md",
     "docs/guides/retention.md",
     "docs/guides/delete.md",
     "docs/guides/analytics.md",
