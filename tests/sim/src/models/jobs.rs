@@ -457,7 +457,8 @@ impl QueueModel {
             "no group exceeds its limit",
             "{job:?} beside {rivals}"
         );
-        ensure!(self.running.len() < self.config.max_in_flight as usize, "`max_in_flight` holds", "{job:?}");
+        let in_flight = self.running.keys().filter(|other| self.jobs.contains_key(&other.index)).count();
+        ensure!(in_flight < self.config.max_in_flight as usize, "`max_in_flight` holds", "{job:?}");
         ensure!(
             attempt <= job.attempts + 1 && now >= job.not_before,
             "a snooze lasts, and uses no attempt",
