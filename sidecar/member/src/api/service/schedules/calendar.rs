@@ -3,27 +3,23 @@
 
 use crate::api::entry_json::format_time;
 use crate::api::failure::{self, Result};
-use croner::parser::{CronParser, FixedTimeRule, Year};
-use croner::{
-    CivilDate, CivilDateTime, CivilTime, Cron, CronDateTime, CronError, JobType, Resolution, Weekday,
-};
-use jiff::Timestamp;
-use jiff::civil::DateTime;
-use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
-use std::cell::Cell;
-use std::cmp::Ordering;
+use croner::parser::{CronParser, Year};
+use croner::{Cron, Weekday};
+use jiff::civil::{Date, DateTime};
+use jiff::tz::{AmbiguousOffset, TimeZone};
+use jiff::{SignedDuration, Timestamp};
 use synod_log::resolver::Calendar;
 use synod_log::{Time, limits};
 
 /// How far the next tick is searched for. The 29th of February may be this far away.
-const HORIZON_YEARS: i32 = 8;
-/// The most local times that one search examines. The costliest valid search steps through two repeated hours, second by second.
-const SEARCH_STEPS: u32 = 8_192;
+const HORIZON_YEARS: i16 = 8;
+const SECOND: SignedDuration = SignedDuration::from_secs(1);
 const MICROS: u64 = 1_000_000;
 
 pub(super) struct CronCalendar {
     cron: Cron,
     zone: TimeZone,
+    is_interval: bool,
 }
 
 impl CronCalendar {
@@ -31,8 +27,8 @@ impl CronCalendar {
         if cron.len() > limits::CRON_BYTES || !cron.bytes().all(|byte| matches!(byte, b' '..=b'~' | b'\t')) {
             return Err(failure::invalid("`cron` is one line of at most 255 ASCII characters"));
         }
-        let parser =
-            CronParser::builder().year(Year::Disallowed).fixed_time_rule(FixedTimeRule::NoWildcard).build();
+        let is_interval = is_interval(cron);
+        let parser = CronParser::builder().year(Year::Disallowed).build();
         let cron = parser.parse(cron).map_err(|error| {
             failure::invalid(format!(
                 "`cron` {cron:?} is not a cron expression, such as \"30 2 * * *\": {error}"
@@ -44,136 +40,109 @@ impl CronCalendar {
                 "`time_zone` {time_zone:?} is unknown: give an IANA name, such as \"Europe/Berlin\""
             ))
         })?;
-        Ok(CronCalendar { cron, zone })
+        Ok(CronCalendar { cron, zone, is_interval })
     }
 
-    /// Whether any date matches. Croner looks for a matching day up to the year 5000, in a loop that cannot be
-    /// interrupted. That loop is short if there is such a day, because each date falls on each weekday within 40 years.
-    fn is_satisfiable(&self) -> bool {
+    fn matches_date(&self, date: Date) -> bool {
+        let weekday = Weekday::from_days_from_sunday(date.weekday().to_sunday_zero_offset() as u32);
+        let (month, day) = (date.month() as u32, date.day() as u32);
+        self.cron.pattern.day_match(date.year().into(), month, day, weekday).unwrap_or(false)
+    }
+
+    /// The first match on the day of `from` that is not before it, if that day matches.
+    fn first_time_of_day(&self, from: DateTime) -> Option<DateTime> {
         let pattern = &self.cron.pattern;
-        let has_day = |year: i32, month: u32| {
-            let mut weekdays = (0..7).map(Weekday::from_days_from_sunday);
-            weekdays.any(|weekday| {
-                (1..=31).any(|day| pattern.day_match(year, month, day, weekday).unwrap_or(false))
-            })
-        };
-        let (common_year, leap_year) = (2023, 2024);
-        let mut months = pattern.months.values().into_iter().map(u32::from);
-        months.any(|month| has_day(common_year, month) || month == 2 && has_day(leap_year, month))
-    }
-
-    fn begin_search(&self, after: Timestamp) -> Search<'_> {
-        Search {
-            zone: &self.zone,
-            last_year: i32::from(self.zone.to_datetime(after).year()) + HORIZON_YEARS,
-            steps_left: Cell::new(SEARCH_STEPS),
-            stops_at_gaps: self.cron.determine_job_type() == JobType::IntervalWildcard,
-            has_reached_gap: Cell::new(false),
-        }
-    }
-
-    fn find_tick(&self, after: Timestamp, search: &Search<'_>) -> Option<Timestamp> {
-        if !self.is_satisfiable() {
-            return None;
-        }
-        let mut start = after;
-        loop {
-            let is_inclusive = start > after;
-            match self.cron.find_next_occurrence(&ZonedTime { instant: start, search }, is_inclusive) {
-                Ok(tick) => return Some(tick.instant),
-                // There is no tick before the gap, and so none before the next change of the offset.
-                Err(_) if search.has_reached_gap.take() => {
-                    start = self.zone.following(start).next()?.timestamp()
+        let (minutes, seconds) = (pattern.minutes.values(), pattern.seconds.values());
+        let earliest = [from.hour(), from.minute(), from.second()].map(|part| part as u16);
+        for hour in pattern.hours.values().into_iter().filter(|hour| *hour >= earliest[0]) {
+            for &minute in minutes.iter().filter(|minute| [hour, **minute, 59] >= earliest) {
+                if let Some(&second) = seconds.iter().find(|second| [hour, minute, **second] >= earliest) {
+                    let time = jiff::civil::Time::new(hour as i8, minute as i8, second as i8, 0).ok()?;
+                    return Some(from.date().to_datetime(time));
                 }
-                Err(_) => return None,
+            }
+        }
+        None
+    }
+
+    /// The first matching local time from `from` on, whether or not the zone's clocks ever show it. The expression is a client's
+    /// input, so the work is bounded: one step for each day up to `last_year`.
+    fn first_local_match(&self, mut from: DateTime, last_year: i16) -> Option<DateTime> {
+        while from.year() <= last_year {
+            if !self.cron.pattern.month_match(from.month() as u32).unwrap_or(false) {
+                from = from.last_of_month();
+            } else if self.matches_date(from.date())
+                && let Some(found) = self.first_time_of_day(from)
+            {
+                return Some(found);
+            }
+            from = from.tomorrow().ok()?.start_of_day();
+        }
+        None
+    }
+
+    fn next_transition(&self, after: Timestamp) -> Option<Timestamp> {
+        Some(self.zone.following(after).next()?.timestamp())
+    }
+
+    /// An interval ticks whenever the clock shows a match. Each period with one offset is searched by itself.
+    fn next_interval_tick(&self, after: Timestamp, last_year: i16) -> Option<Timestamp> {
+        let mut start = after.checked_add(SECOND).ok()?;
+        loop {
+            let offset = self.zone.to_offset(start);
+            let tick =
+                offset.to_timestamp(self.first_local_match(offset.to_datetime(start), last_year)?).ok()?;
+            match self.next_transition(start) {
+                Some(transition) if transition <= tick => start = transition,
+                _ => return Some(tick),
             }
         }
     }
+
+    /// A fixed time ticks when the clock first reaches or passes it.
+    fn next_fixed_tick(&self, now: Timestamp, last_year: i16) -> Option<Timestamp> {
+        let mut from = self.zone.to_datetime(now).checked_add(SECOND).ok()?;
+        loop {
+            let local = self.first_local_match(from, last_year)?;
+            match self.zone.to_ambiguous_timestamp(local).offset() {
+                AmbiguousOffset::Unambiguous { offset } => return offset.to_timestamp(local).ok(),
+                // With the later offset, a skipped time is an instant shortly before the clock jumps.
+                AmbiguousOffset::Gap { after, .. } => {
+                    return self.next_transition(after.to_timestamp(local).ok()?);
+                }
+                AmbiguousOffset::Fold { before, .. } => {
+                    let first = before.to_timestamp(local).ok()?;
+                    if first > now {
+                        return Some(first);
+                    }
+                    // The clock was set back, and the times that it repeats have had their ticks.
+                    from = before.to_datetime(self.next_transition(first)?);
+                }
+            }
+        }
+    }
+}
+
+/// Whether the second, the minute or the hour of an expression begins with a wildcard.
+fn is_interval(cron: &str) -> bool {
+    let mut time_fields = cron.split_whitespace().rev().skip(3);
+    cron.trim().eq_ignore_ascii_case("@hourly") || time_fields.any(|field| field.starts_with(['*', '?']))
 }
 
 impl Calendar for CronCalendar {
     fn next_after(&self, time: Time) -> Option<Time> {
         let instant = Timestamp::from_second((time.0 / MICROS).cast_signed()).ok()?;
-        let next = self.find_tick(instant, &self.begin_search(instant))?;
+        let last_year = self.zone.to_datetime(instant).year() + HORIZON_YEARS;
+        let next = if self.is_interval {
+            self.next_interval_tick(instant, last_year)?
+        } else {
+            self.next_fixed_tick(instant, last_year)?
+        };
         Some(Time(u64::try_from(next.as_second()).ok()? * MICROS)).filter(|next| *next > time)
     }
 
     fn format(&self, time: Time) -> String {
         format_time(time).unwrap_or_default()
-    }
-}
-
-/// The bounds of one search. Its expression is a client's input, and it runs on the threads that serve all clients.
-struct Search<'a> {
-    zone: &'a TimeZone,
-    last_year: i32,
-    steps_left: Cell<u32>,
-    /// An interval has no tick in a gap, but Croner would try each of its seconds.
-    stops_at_gaps: bool,
-    has_reached_gap: Cell<bool>,
-}
-
-/// Croner's own adapter is for another major version of jiff, and has no horizon.
-#[derive(Clone, Copy)]
-struct ZonedTime<'a> {
-    instant: Timestamp,
-    search: &'a Search<'a>,
-}
-
-impl CronDateTime for ZonedTime<'_> {
-    fn to_civil(&self) -> CivilDateTime {
-        let local = self.search.zone.to_datetime(self.instant);
-        let [month, day, hour, minute, second] =
-            [local.month(), local.day(), local.hour(), local.minute(), local.second()]
-                .map(|part| part as u32);
-        CivilDateTime::new(
-            CivilDate::from_parts_unchecked(local.year().into(), month, day),
-            CivilTime::from_parts_unchecked(hour, minute, second),
-        )
-    }
-
-    fn civil_weekday(&self) -> Weekday {
-        Weekday::from_days_from_sunday(
-            self.search.zone.to_datetime(self.instant).weekday().to_sunday_zero_offset() as u32,
-        )
-    }
-
-    fn resolve_civil(&self, civil: CivilDateTime) -> Result<Resolution<Self>, CronError> {
-        let steps_left = self.search.steps_left.get();
-        if steps_left == 0 || civil.year() > self.search.last_year {
-            return Err(CronError::TimeSearchLimitExceeded);
-        }
-        self.search.steps_left.set(steps_left - 1);
-        let [month, day, hour, minute, second] =
-            [civil.month(), civil.day(), civil.hour(), civil.minute(), civil.second()].map(|part| part as i8);
-        let local = DateTime::new(civil.year() as i16, month, day, hour, minute, second, 0)
-            .map_err(|_| CronError::InvalidDate)?;
-        let at = |offset: Offset| {
-            offset
-                .to_timestamp(local)
-                .map(|instant| ZonedTime { instant, ..*self })
-                .map_err(|_| CronError::InvalidTime)
-        };
-        Ok(match self.search.zone.to_ambiguous_timestamp(local).offset() {
-            AmbiguousOffset::Unambiguous { offset } => Resolution::Single(at(offset)?),
-            AmbiguousOffset::Fold { before, after } => Resolution::Ambiguous(at(before)?, at(after)?),
-            AmbiguousOffset::Gap { .. } if self.search.stops_at_gaps => {
-                self.search.has_reached_gap.set(true);
-                return Err(CronError::InvalidTime);
-            }
-            AmbiguousOffset::Gap { .. } => Resolution::Gap,
-        })
-    }
-
-    fn checked_add_seconds(&self, seconds: i64) -> Option<Self> {
-        Some(ZonedTime {
-            instant: Timestamp::from_second(self.instant.as_second().checked_add(seconds)?).ok()?,
-            ..*self
-        })
-    }
-
-    fn cmp_instant(&self, other: &Self) -> Ordering {
-        self.instant.cmp(&other.instant)
     }
 }
 
@@ -223,32 +192,55 @@ mod tests {
     }
 
     #[test]
-    fn expression_without_a_tick_is_rejected_within_few_steps() {
-        for cron in ["0 0 31 * +1#1", "0 0 30 2 *", "0 0 LW * +0", "0 0 1 * +5L"] {
-            assert!(!CronCalendar::parse(cron, "UTC").unwrap().is_satisfiable(), "{cron}");
+    fn expression_without_a_tick_has_none() {
+        // The last one is every second of the hour that spring skips.
+        for cron in ["0 0 31 * +1#1", "0 0 30 2 *", "0 0 LW * +0", "0 0 1 * +5L", "* * 2 * 3 0L"] {
+            assert!(ticks(cron, "2026-01-01T00:00:00Z").is_empty(), "{cron}");
         }
-        // Every second of the hour that spring skips.
-        let calendar = CronCalendar::parse("* * 2 * 3 0L", "Europe/Berlin").unwrap();
-        let after = "2026-01-01T00:00:00Z".parse().unwrap();
-        let search = calendar.begin_search(after);
-        assert_eq!(calendar.find_tick(after, &search), None);
-        assert!(SEARCH_STEPS - search.steps_left.get() < 200);
+    }
+
+    #[test]
+    fn range_with_a_step_is_a_list_of_fixed_times() {
+        for day in ["2026-03-29T00:00:00Z", "2026-10-24T23:00:00Z"] {
+            assert_eq!(ticks("0 2-14/12 * * *", day), ticks("0 2,14 * * *", day));
+        }
+    }
+
+    #[test]
+    fn gap_that_ends_on_the_next_day_keeps_its_tick() {
+        let calendar = CronCalendar::parse("30 23 * * SAT", "America/Nuuk").unwrap();
+        assert_eq!(
+            calendar.next_after(read_time("2026-03-27T00:00:00Z").unwrap()),
+            read_time("2026-03-29T01:00:00Z")
+        );
     }
 
     proptest! {
+        /// The model is a daemon that looks at the clock every quarter of an hour.
         #[test]
-        fn bounds_lose_no_tick(
-            cron in r"(0|0|0-59|\*/20) (\*|30|0-59) (\*|0|2|1-2|23) (\*|\*|29|L) (\*|2|3|3,10|4,9) (\*|0L|0#4|\+0|\+6L)",
-            zone in "Europe/Berlin|Antarctica/Troll|America/Nuuk|Australia/Lord_Howe|America/Santiago",
+        fn ticks_around_a_transition_are_those_of_a_polling_daemon(
+            cron in r"(0|30|15,45|\*/15) (\*|\*/2|0|2|1-3|2-14/12|23) \* \* (\*|SAT|SUN)",
+            zone in "Europe/Berlin|Antarctica/Troll|America/Nuuk|Australia/Lord_Howe|America/Santiago|Pacific/Chatham",
             transition in 0..10_usize,
-            offset in -8_000..8_000_i64,
         ) {
             let calendar = CronCalendar::parse(&cron, &zone).unwrap();
             let change = calendar.zone.following("2026-01-01T00:00:00Z".parse().unwrap()).nth(transition).unwrap();
-            let instant = Timestamp::from_second(change.timestamp().as_second() + offset).unwrap();
-            let unbounded = Search { steps_left: Cell::new(u32::MAX), stops_at_gaps: false, ..calendar.begin_search(instant) };
-            if let Ok(expected) = calendar.cron.find_next_occurrence(&ZonedTime { instant, search: &unbounded }, false) {
-                prop_assert_eq!(calendar.find_tick(instant, &calendar.begin_search(instant)), Some(expected.instant));
+            let (step, pattern) = (SignedDuration::from_mins(15), &calendar.cron.pattern);
+            let matches = |local: DateTime| {
+                calendar.matches_date(local.date())
+                    && pattern.hour_match(local.hour() as u32).unwrap()
+                    && pattern.minute_match(local.minute() as u32).unwrap()
+            };
+            let time = |instant: Timestamp| Time(instant.as_microsecond() as u64);
+            let mut reached = calendar.zone.to_datetime(change.timestamp() - step * 21);
+            for now in (-20..20).map(|steps| change.timestamp() + step * steps) {
+                let (local, mut has_passed_a_match) = (calendar.zone.to_datetime(now), false);
+                while reached < local {
+                    reached += step;
+                    has_passed_a_match |= matches(reached);
+                }
+                let is_due = if calendar.is_interval { matches(local) } else { has_passed_a_match };
+                prop_assert_eq!(calendar.next_after(time(now - step)).unwrap() == time(now), is_due, "{}", now);
             }
         }
 
