@@ -1,4 +1,4 @@
-// Changes to the log. A dev cluster makes them; any other page offers the command to copy.
+// Changes to the log. A dev cluster makes them, and a server that allows actions; any other page offers the command to copy.
 
 import { postToMember } from "./api.js";
 import { cluster } from "./cluster.js";
@@ -6,6 +6,7 @@ import { element, notice, render } from "./dom.js";
 import { printable } from "./format.js";
 
 export const isDev = () => cluster.members.some((member) => member.faults);
+const canAct = () => isDev() || Boolean(cluster.actor);
 
 /** Quotes a word for bash and zsh. Names are untrusted, so what is invisible, or an escape in some shell, is written as bytes. */
 function quote(word) {
@@ -35,26 +36,46 @@ function offerCommand(title, subcommand, logId, operands) {
 /** By subcommand of `synod queue`. */
 const QUEUE_ACTIONS = {
   retry: { label: "Retry", path: "retry-now" },
-  cancel: { label: "Cancel", path: "cancel" },
+  cancel: { label: "Cancel", path: "cancel", isFinal: true },
+  requeue: { label: "Retry", path: "requeue", all: true },
+  discard: { label: "Discard", path: "discard", all: true, isFinal: true },
   pause: { label: "Pause", path: "update", paused: true },
   resume: { label: "Resume", path: "update", paused: false },
 };
 
-/** A button that acts on a queue, or on its job at `index`, but only in the log `logId`: after a restore, the same index is another job. */
+/** Asks before an action on many jobs. */
+function confirmAction(title, question, label, act) {
+  const onclick = () => {
+    dialog.close();
+    act();
+  };
+  const dialog = showDialog(title, element("p.question", {}, question), element("button.primary", { onclick }, label));
+}
+
+/**
+ * A button that acts on a queue, on its job at `index`, or on a list of them. It acts only in the log `logId`: after a restore, the
+ * same index is another job.
+ */
 export function queueButton(action, { logId, queue, index }, onChange) {
-  const { label, path, paused } = QUEUE_ACTIONS[action];
-  const title = `${label} ${index ? `job ${index}` : "the queue"}`;
-  async function onclick() {
+  const { label, path, paused, all, isFinal } = QUEUE_ACTIONS[action];
+  const isBulk = all || Array.isArray(index);
+  let subject = index ? `job ${index}` : "the queue";
+  if (isBulk) subject = all ? "all dead letters" : `the ${index.length} on this page`;
+  const title = `${label} ${subject}`;
+  async function act() {
     try {
       if (!cluster.reference) throw new Error("No member responds.");
-      if (!isDev()) return offerCommand(title, ["queue", action], logId, index ? [queue, index] : [queue]);
-      await postToMember(cluster.reference.source, logId, `queues/${encodeURIComponent(queue)}/${path}`, { index, paused });
+      if (!canAct()) return offerCommand(title, ["queue", action, ...(all ? ["--all"] : [])], logId, [queue, index ?? []].flat());
+      await postToMember(cluster.reference.source, logId, `queues/${encodeURIComponent(queue)}/${path}`, { index, paused, all });
       onChange();
     } catch (error) {
       showDialog(title, notice(error.message));
     }
   }
-  return element(`button.${action === "cancel" ? "danger" : ""}`, { onclick, "aria-label": title }, isDev() ? label : `${label}…`);
+  const question = `These jobs of the queue "${printable(queue)}" will ${isFinal ? "never run. This cannot be undone" : "run again"}.`;
+  const onclick = isBulk && canAct() ? () => confirmAction(title, question, label, act) : act;
+  const text = isBulk ? `${title}…` : `${label}${canAct() ? "" : "…"}`;
+  return element(`button.${isFinal ? "danger" : ""}`, { onclick, "aria-label": title }, text);
 }
 
 export function showAppendForm() {

@@ -35,7 +35,7 @@ export const getCluster = () => request("GET", "/api/cluster");
 
 export const injectFault = (member, fault) => request("POST", `/api/members/${member}/faults/${fault}`);
 
-/** Only the server of a dev cluster has these routes. A member of another log than `logId` rejects the request. */
+/** Only a server that allows actions has these routes. A member of another log than `logId` rejects the request. */
 export const postToMember = (member, logId, path, parameters, body) =>
   request("POST", url(`/api/members/${member}/v1/${path}`, parameters), { body: JSON.stringify(body), logId });
 

@@ -16,10 +16,13 @@ import { entries } from "./entries.js";
 import { count } from "./format.js";
 import { overview } from "./overview.js";
 import { queues } from "./queues.js";
+import { search } from "./search.js";
 import { streams } from "./streams.js";
+import { tables } from "./tables.js";
 
 const VIEWS = {
   "/": overview, "/entries": entries, "/streams": streams, "/consumers": consumers, "/queues": queues, "/schedules": schedules, "/locks": locks,
+  "/tables": tables, "/search": search,
 };
 const POLL_MS = 1_000;
 /** A member counts the backlog of each queue for each request. */
@@ -57,7 +60,7 @@ async function refreshCluster() {
   await refresh();
   const [text, tone] = health();
   render(document.querySelector("#health"), element(`span.badge.dot.${tone}`, {}, text));
-  render(document.querySelector("#title"), cluster.title);
+  render(document.querySelector("#title"), cluster.title, cluster.actor && element("span.note", {}, `acts as ${cluster.actor}`));
   document.querySelector("#append").hidden = !isDev();
   const advice = cluster.error?.status === 401
     ? "This page needs the token of this session. Open the whole address that the command printed in the terminal."
@@ -107,6 +110,10 @@ await refreshCluster();
 addEventListener("click", followLink);
 addEventListener("popstate", route);
 document.querySelector("#append").onclick = showAppendForm;
+document.querySelector("#search").onsubmit = (event) => {
+  event.preventDefault();
+  navigate(url("/search", { q: event.target.elements.q.value.trim() }));
+};
 route();
 watchDeadLetters();
 for (;;) {

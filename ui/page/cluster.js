@@ -14,6 +14,8 @@ const APPEND_SERIES = /^synod_request_seconds_(sum|count|bucket)\{(?:le="([^"]+)
 
 export const cluster = {
   title: "",
+  /** The user as whom the page may act, outside a dev cluster. */
+  actor: null,
   /** Why the server cannot be asked. */
   error: null,
   members: [],
@@ -82,7 +84,7 @@ export async function refresh() {
   const logId = reference?.status.cluster_id ?? previous.logId;
   const indexes = responding.filter((member) => member.status.cluster_id === logId).map((member) => member.lastIndex);
   const lastIndex = Math.max(...indexes, logId === previous.logId ? previous.lastIndex : 0);
-  Object.assign(cluster, { title: report.title, error: null, members, leader, reference, logId, lastIndex });
+  Object.assign(cluster, { title: report.title, actor: report.actor, error: null, members, leader, reference, logId, lastIndex });
   for (const member of members.filter((member) => member.status?.cluster_id)) {
     // Without the leader's last index, a member would only be compared with itself.
     member.lag = leader && !leader.source ? null : Math.max(0, lastIndex - member.lastIndex);

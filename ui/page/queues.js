@@ -29,7 +29,7 @@ export function queues(root) {
     details.hidden = !queue;
     if (!queue) return;
     const previous = history.at(-1);
-    const point = { time: Date.now() / 1000, acknowledged: queue.acknowledged, jobs: { Backlog: queue.backlog, "In flight": queue.leased, Delayed: queue.delayed } };
+    const point = { time: Date.now() / 1000, acknowledged: queue.acknowledged, jobs: { Backlog: queue.backlog, Leased: queue.leased, Retrying: queue.retrying } };
     addPoint(history, point);
     render(tiles, keyNumbers(queue, previous && Math.max(0, point.acknowledged - previous.acknowledged) / (point.time - previous.time)));
     chart.draw(history, "jobs", Object.keys(point.jobs), { seconds: 60 });
@@ -56,6 +56,8 @@ export function queues(root) {
   };
 }
 
+const estimate = (queue, field) => `${queue.estimated ? "~" : ""}${count(queue[field])}`;
+
 const oldestAge = ({ oldest_time: time }) => duration(time ? Math.max(0, Date.now() - Date.parse(time)) / 1000 : null);
 
 function listPanel(queues, selected, logId) {
@@ -63,11 +65,11 @@ function listPanel(queues, selected, logId) {
     element("td.name", {}, element("a", { href: url("/queues", { name: queue.name }) }, element("strong", {}, printable(queue.name))),
       queue.paused && [" ", badge("paused", "warning")],
       queue.stalled && [" ", badge("stalled", "bad"), element("span.note", {}, printable(queue.stalled))]),
-    [queue.backlog, queue.leased, queue.delayed, queue.scheduled].map((jobs) => element("td.number", {}, count(jobs))),
+    [estimate(queue, "backlog"), count(queue.leased), count(queue.retrying), estimate(queue, "scheduled")].map((jobs) => element("td.number", {}, jobs)),
     element("td.number", {}, queue.dead_letters ? badge(count(queue.dead_letters), "bad") : "0"),
     element("td.number", {}, oldestAge(queue)),
     element("td.number", {}, queueButton(queue.paused ? "resume" : "pause", { logId, queue: queue.name }, reload)));
-  const columns = ["Name", ...["Backlog", "In flight", "Delayed", "Scheduled", "Dead letters", "Oldest job", "Actions"].map((column) => `${column}.number`)];
+  const columns = ["Name", ...["Backlog", "Leased", "Retrying", "Scheduled", "Dead letters", "Oldest job", "Actions"].map((column) => `${column}.number`)];
   return panel("Queues", null, queues.length ? table("queues", columns, queues.map(row))
     : emptyState("There are no queues", "Create one with ", element("code", {}, "synod queue create NAME --type TYPE"),
       ". On a client port, only those that your grant covers are listed."));
@@ -77,9 +79,9 @@ function keyNumbers(queue, rate) {
   const oldest = queue.oldest_index > 0
     && element("a", { href: url("/entries", { ...filterOf(queue), at: queue.oldest_index, entry: queue.oldest_index }) }, `entry ${count(queue.oldest_index)}`);
   return [
-    tile("Backlog", count(queue.backlog), "unfinished jobs"),
-    tile("In flight", count(queue.leased), "leased to workers"),
-    tile("Delayed", count(queue.delayed), "waiting for a retry"),
+    tile("Backlog", estimate(queue, "backlog"), "unfinished jobs"),
+    tile("Leased", count(queue.leased), "running at workers"),
+    tile("Retrying", count(queue.retrying), "in backoff, or snoozed"),
     tile("Oldest job", oldestAge(queue), oldest),
     tile("Acknowledged", count(queue.acknowledged), rate === undefined ? null : `${compact(rate)} per second`),
     tile("Dead letters", count(queue.dead_letters), `at most ${count(queue.max_dead_letters)}`, queue.dead_letters ? "bad" : ""),
@@ -101,7 +103,8 @@ function settingsPanel(queue) {
     ["Attempts", count(queue.max_attempts)],
     ["Redacted jobs", queue.run_redacted ? "run without their payload" : "are cancelled"],
     ["Backoff", `${duration(queue.backoff_ms / 1000)} to ${duration(queue.max_backoff_ms / 1000)}`],
-    ["Ordered by", queue.order_by ? printable(queue.order_by) : "Nothing"],
+    ["Groups", queue.order_by ? printable(`by ${queue.order_by}, ${count(queue.max_per_group)} at a time in each`) : "None"],
+    queue.dead_letter_type && ["A dead job appends", element("span.chip.accent", {}, printable(queue.dead_letter_type))],
     ["In flight", `at most ${count(queue.max_in_flight)}`],
   ]));
 }

@@ -3,8 +3,8 @@
 /// The page, at the path of each view.
 pub(crate) const PAGE: &str = include_str!("../page/index.html");
 /// The paths of the views.
-pub(crate) const VIEWS: [&str; 7] =
-    ["/", "/entries", "/streams", "/consumers", "/queues", "/schedules", "/locks"];
+pub(crate) const VIEWS: [&str; 9] =
+    ["/", "/entries", "/streams", "/consumers", "/queues", "/schedules", "/locks", "/tables", "/search"];
 
 macro_rules! embed {
     ($($name:literal),* $(,)?) => { &[$(($name, include_str!(concat!("../page/", $name)))),*] };
@@ -28,8 +28,10 @@ const FILES: &[(&str, &str)] = embed![
     "overview.js",
     "payload.js",
     "queues.js",
+    "search.js",
     "streams.js",
     "style.css",
+    "tables.js",
     "vendor/LICENSE",
     "vendor/uPlot.iife.min.js",
     "vendor/uPlot.min.css",

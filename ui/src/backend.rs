@@ -54,6 +54,12 @@ pub trait Backend: Send + Sync {
         None
     }
 
+    /// Returns the person for whom the page may change jobs and queues, as the members' audit logs will name them; `None`
+    /// unless they have asked for that.
+    fn actor(&self) -> Option<&str> {
+        None
+    }
+
     /// Returns the current members. It is called for each request of the page, so it must not wait for the network.
     async fn members(&self) -> Vec<Member>;
 

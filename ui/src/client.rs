@@ -96,7 +96,11 @@ impl Client {
             Some(Write { body, log_id }) => (Method::POST, body, log_id),
             None => (Method::GET, Bytes::new(), None),
         };
+        let actor = self.backend.actor().filter(|_| method == Method::POST);
         let mut request = Request::builder().method(method).uri(path).header(header::HOST, "synod");
+        if let Some(actor) = actor {
+            request = request.header("synod-on-behalf-of", actor.as_bytes());
+        }
         if !body.is_empty() {
             request = request.header(header::CONTENT_TYPE, "application/json");
         }

@@ -7,7 +7,7 @@
 //! | `GET /api/cluster` | the newest status and metrics of each member |
 //! | `GET /api/members/NAME/v1/...` | that member's response, for the paths that the page reads |
 //! | `POST /api/members/NAME/faults/FAULT` | injects a fault; the route exists only for a dev cluster |
-//! | `POST /api/members/NAME/v1/...` | appends, retries, cancels or pauses; the same (docs: decisions/0177) |
+//! | `POST /api/members/NAME/v1/...` | retries, cancels or pauses, for a dev cluster or an actor; appends, for a dev cluster (docs: decisions/0232) |
 #![forbid(unsafe_code)]
 
 mod access;
@@ -52,17 +52,20 @@ impl Server {
         format!("http://{}/#token={}", self.address, self.token.as_str())
     }
 
-    /// Prints the address for a read-only server. It is one write, so a reader may close the pipe once it has the address.
+    /// Prints the address, and as whom the page acts. It is one write, so a reader may close the pipe once it has the address.
     ///
     /// # Errors
     /// If standard output cannot be written.
-    pub fn print_url(&self) -> io::Result<()> {
-        let text = format!("The web UI is at:\n  {}\nIt is read-only. Ctrl-C ends it.\n", self.url());
+    pub fn print_url(&self, actor: Option<&str>) -> io::Result<()> {
+        let mode = actor.map_or("is read-only".to_owned(), |actor| {
+            format!("can retry and cancel jobs and pause queues, as {actor}")
+        });
+        let text = format!("The web UI is at:\n  {}\nIt {mode}. Ctrl-C ends it.\n", self.url());
         io::stdout().write_all(text.as_bytes())
     }
 
-    /// Serves until the future is dropped. Members get requests only while a page is open. Without `faults`, no request
-    /// changes anything.
+    /// Serves until the future is dropped. Members get requests only while a page is open. Without `faults` or a
+    /// [`Backend::actor`], no request changes anything.
     ///
     /// # Errors
     /// If the listener fails permanently.

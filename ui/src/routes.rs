@@ -17,7 +17,7 @@ use serde_json::json;
 use std::sync::Arc;
 
 /// The routes of a member's API that the page reads.
-const MEMBER_ROUTES: [&str; 9] = [
+const MEMBER_ROUTES: [&str; 11] = [
     "/v1/entries",
     "/v1/tail",
     "/v1/streams",
@@ -25,17 +25,25 @@ const MEMBER_ROUTES: [&str; 9] = [
     "/v1/consumers",
     "/v1/queues",
     "/v1/queues/{queue}/jobs",
+    "/v1/queues/{queue}/job",
+    "/v1/tables/{table}",
     "/v1/schedules",
     "/v1/locks",
 ];
-/// Those that it may also post to in a dev cluster. No other request reaches a member.
-const DEV_ROUTES: [&str; 4] =
-    ["/v1/entries", "/v1/queues/{queue}/retry-now", "/v1/queues/{queue}/cancel", "/v1/queues/{queue}/update"];
+/// Those that it may post to if actions are allowed. A member records each in its audit log.
+const ACTION_ROUTES: [&str; 5] = [
+    "/v1/queues/{queue}/retry-now",
+    "/v1/queues/{queue}/cancel",
+    "/v1/queues/{queue}/requeue",
+    "/v1/queues/{queue}/discard",
+    "/v1/queues/{queue}/update",
+];
 const MEMBERS_PREFIX: &str = "/api/members/";
 const JSON: [(axum::http::HeaderName, &str); 1] = [(CONTENT_TYPE, "application/json")];
 
 struct Context {
     title: String,
+    actor: Option<String>,
     sampler: Sampler,
 }
 
@@ -44,7 +52,9 @@ pub(crate) fn router(
     backend: Arc<dyn Backend>,
     faults: Option<Arc<dyn FaultInjector>>,
 ) -> Router {
-    let context = Arc::new(Context { title: backend.title(), sampler: Sampler::new(backend) });
+    let actor = backend.actor().map(str::to_owned);
+    let allows_actions = actor.is_some() || faults.is_some();
+    let context = Arc::new(Context { actor, title: backend.title(), sampler: Sampler::new(backend) });
     let mut router = Router::new().route("/api/cluster", get(cluster)).route("/assets/{*name}", get(asset));
     for view in assets::VIEWS {
         router = router.route(view, get(Html(assets::PAGE)));
@@ -54,7 +64,10 @@ pub(crate) fn router(
     }
     if let Some(faults) = faults {
         router = router.route("/api/members/{member}/faults/{fault}", post(inject_fault).with_state(faults));
-        for route in DEV_ROUTES {
+        router = router.route("/api/members/{member}/v1/entries", post(forward_post));
+    }
+    if allows_actions {
+        for route in ACTION_ROUTES {
             router = router.route(&format!("{MEMBERS_PREFIX}{{member}}{route}"), post(forward_post));
         }
     }
@@ -92,7 +105,8 @@ async fn asset(Path(name): Path<String>) -> Response {
 
 async fn cluster(State(context): State<Arc<Context>>) -> Response {
     let members = context.sampler.report().await;
-    (JSON, json!({ "title": context.title, "members": members }).to_string()).into_response()
+    (JSON, json!({ "title": context.title, "actor": context.actor, "members": members }).to_string())
+        .into_response()
 }
 
 async fn forward_get(State(context): State<Arc<Context>>, uri: Uri) -> Response {
@@ -107,6 +121,10 @@ async fn forward_post(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
+    // An update can also replace a queue's query or position, which the page never does.
+    if uri.path().ends_with("/update") && !matches!(uri.query(), Some("paused=true" | "paused=false")) {
+        return problem(StatusCode::FORBIDDEN, "the page may only pause and resume a queue");
+    }
     forward(&context, &uri, Some(Write { body, log_id: headers.get(LOG_ID_HEADER).cloned() })).await
 }
 

@@ -14,9 +14,14 @@ import {
 const tileValue = (label) => `[data-tile="${label}"] .value`;
 const memberState = (name) => `[data-member="${name}"] .state .dot`;
 const click = (page, name, role = "link") => page.getByRole(role, { name, exact: true }).click();
+/** The status of a POST to the first member, with the page's token. */
+async function post(url, path) {
+  const headers = { authorization: `Bearer ${url.split("#token=")[1]}` };
+  return (await fetch(new URL(`/api/members/dev-0/v1/${path}`, url), { method: "POST", headers })).status;
+}
 const POSITIVE = /^[0-9.,]*[1-9]/;
 
-/** Registers two consumers, a schedule, a lock, and a queue with three dead letters, one delayed job and four in flight. */
+/** Registers two consumers, a schedule, a lock, and a queue with three dead letters, one retrying job and four leased ones. */
 async function addWorkers(dev, { consumer = "billing", queue = "fulfilment", error = "the warehouse responded with 503" } = {}) {
   const path = `/v1/queues/${encodeURIComponent(queue)}`;
   await dev.call("PUT", `/v1/consumers/${encodeURIComponent(consumer)}?index=150`);
@@ -255,6 +260,12 @@ test("hostile payloads and names are shown as text", async (t) => {
   await click(page, "Queues");
   await expectText(page, ".jobs td.error", markup);
   await assertNoMarkup();
+  await submit(page, "Search", "1");
+  await expectText(page, ".job .error", markup);
+  await assertNoMarkup();
+  await submit(page, "Search", markup);
+  await expectText(page, ".found .chip.accent", markup);
+  await assertNoMarkup();
   for (const view of ["Schedules", "Locks"]) {
     await click(page, view);
     await expectText(page, `.${view.toLowerCase()} .name`, name);
@@ -278,6 +289,8 @@ test("every view works in a narrow window and in dark mode", async (t) => {
     consumers: ["/consumers", ".consumers tbody tr", /^billing150250Never$/],
     schedules: ["/schedules", ".schedules tbody tr", /^fulfilment0 0 1 1 \*Europe\/BerlinreportonceNever\d{4}-12-31 23:00:00$/],
     locks: ["/locks", ".locks tbody tr", /^fulfilmentpod-1.*10 min0$/],
+    search: ["/search?q=order-1000", ".job .error", /503/],
+    tables: ["/tables?name=none", ".empty strong", /No rows/],
     queues: ["/queues?name=fulfilment", ".jobs td.error", "the warehouse responded with 503"],
   };
   for (const [name, [path, selector, expected]] of Object.entries(views)) {
@@ -289,7 +302,7 @@ test("every view works in a narrow window and in dark mode", async (t) => {
       await assertFitsWindow(page);
     }
   }
-  const numbers = { Backlog: "95", "In flight": "4", Delayed: "1", Acknowledged: "2", "Dead letters": "3" };
+  const numbers = { Backlog: "95", Leased: "4", Retrying: "1", Acknowledged: "2", "Dead letters": "3" };
   for (const [label, value] of Object.entries(numbers)) await expectText(page, tileValue(label), value);
   const brightness = () => page.evaluate(() => Number(/\d+/.exec(getComputedStyle(document.body).backgroundColor)));
   assert.ok((await brightness()) < 50);
@@ -354,9 +367,9 @@ test("a read-only page offers commands that work, whatever the name of the queue
   for (const queue of ["--a '; exit 1; $(false) `false`", "b\\'\u202e"]) {
     await addWorkers(dev, { queue });
     const state = () => dev.call("GET", `/v1/queues/${encodeURIComponent(queue)}`);
-    await page.goto(new URL(`/queues?name=${encodeURIComponent(queue)}`, url).href);
-    for (const [action, field, expected] of [["Retry job 1", "dead_letters", 2], ["Cancel job 5", "cancelled", 1], ["Pause the queue", "paused", true]]) {
-      await page.locator(".jobs, tr.selected").getByRole("button", { name: action, exact: true }).click();
+    await page.goto(new URL(`/queues?state=dead&name=${encodeURIComponent(queue)}`, url).href);
+    for (const [action, field, expected] of [["Retry job 1", "dead_letters", 2], ["Cancel job 5", "cancelled", 1], ["Pause the queue", "paused", true], ["Retry all dead letters", "dead_letters", 0]]) {
+      await page.locator(".jobs, .bulk, tr.selected").getByRole("button", { name: action, exact: true }).click();
       await click(page, "Copy", "button");
       await expectText(page, "dialog button", "Copied");
       if (field === "cancelled") await screenshot(page, "command");
@@ -452,6 +465,7 @@ test("kubectl synod ui reuses its connections, and shows why a pod is unreachabl
   await click(page, "Queues");
   await click(page, "Pause the queue", "button");
   await expectText(page, "dialog pre", /^kubectl exec dev-\d -c synod -- synod queue pause --log-id=\S+ -- mail$/);
+  assert.equal(await post(url, "queues/mail/update?paused=true"), 404);
 });
 
 test("an entry of a remote client names its grant", async (t) => {
@@ -460,4 +474,88 @@ test("an entry of a remote client names its grant", async (t) => {
   execFileSync(SYNOD, ["append", "--endpoint", `http://${address}`, "remote"]);
   const page = await open(t, dev.url.replace("/#", "/entries?entry=1#"));
   await expectText(page, ".details", /Appended by\s*Grant anonymous/);
+});
+
+test("the search shows what happened to an order", async (t) => {
+  const dev = await startDev(t, 1);
+  for (const queue of ["charge?type=placed", "ship?type=paid", "mail?category=order"]) await dev.call("PUT", `/v1/queues/${queue}`);
+  const event = (type, order) => ({ type, tags: [`order:${order}`, "customer:4"], text: JSON.stringify({ order, total: 25 }) });
+  await dev.append([event("placed", 39), event("paid", 39), { ...event("reminder", 39), delay_ms: 3_600_000 }]);
+  await dev.append(descending(70, 41).map((order) => event("placed", order)));
+  for (const [queue, settle] of [["charge", "ack?"], ["ship", "dead-letters?error=no+such+address&"], ["mail", "retry?delay_ms=600000&error=SMTP+451&"]]) {
+    const { jobs } = await dev.call("POST", `/v1/queues/${queue}/claim`);
+    await dev.call("POST", `/v1/queues/${queue}/${settle}receipt=${jobs[0].receipt}`);
+  }
+  await dev.call("POST", "/v1/queues/mail/cancel?index=2");
+  const page = await open(t, dev.url);
+  const expectStates = (expected) => until(() => page.locator(".job .badge").allTextContents(), (shown) => shown.join(" ") === expected);
+  await expectText(page, "#health", "Healthy");
+  await submit(page, "Search", "order:39");
+  await expectIndexes(page, [1, 2, 3]);
+  await expectStates("done retrying cancelled dead scheduled");
+  await expectText(page, '[data-queue="ship"]', /1 attempt.*no such address/);
+  await screenshot(page, "search");
+  await submit(page, "Search", "2");
+  await expectStates("cancelled dead");
+  await click(page, "Retry job 2", "button");
+  await expectStates("cancelled available");
+  await click(page, "customer:4");
+  await expectIndexes(page, descending(33, 9).reverse());
+  await click(page, "Older");
+  await expectIndexes(page, descending(8, 1).reverse());
+  await submit(page, "Search", "9,999");
+  await expectText(page, ".empty strong", "There is no such entry");
+});
+
+test("the rows of a table are listed, paged and filtered", async (t) => {
+  const dev = await startDev(t, 1, (dir) => {
+    writeFileSync(join(dir, "rules"), "rules: [{category: config, keepLast: 1}]");
+    return ["--retention", join(dir, "rules")];
+  });
+  const rows = [["database", "old"], ["database", "<b>new</b>"], ...descending(199, 100).map((flag) => [`flag/${flag}`, "on"])];
+  await dev.append(rows.map(([key, text]) => ({ text, tags: [`config:${key}`] })));
+  const page = await open(t, dev.url.replace("/#", "/tables#"));
+  await expectText(page, ".rows tbody tr", /^database<b>new<\/b>2/);
+  await screenshot(page, "tables");
+  await click(page, "Next page");
+  await expectText(page, ".rows .name", "flag/199");
+  await submit(page, "Keys that begin with", "flag/15");
+  await expectText(page, ".rows .name", "flag/150");
+});
+
+test("kubectl synod ui --allow-actions settles dead letters in bulk, as its user and while they may exec", async (t) => {
+  const dev = await startDev(t, 1, () => ["--log", "synod::audit=info"]);
+  await dev.append(shopEntries(0, 400));
+  await dev.call("PUT", "/v1/queues/ship?type=order-placed");
+  async function fail(count) {
+    const { jobs } = await dev.call("POST", `/v1/queues/ship/claim?max=${count}`);
+    await dev.call("POST", `/v1/queues/ship/dead-letters?error=timeout&${jobs.map((job) => `receipt=${job.receipt}`).join("&")}`);
+  }
+  await fail(65);
+  const env = { PATH: `${join(ROOT, "ui/tests")}:${process.env.PATH}`, SYNOD, DEV_DIR: dev.dir, HEALTH_PORT: "1" };
+  const { url } = await serve(t, join(dirname(SYNOD), "kubectl-synod"), ["ui", "shop", "--allow-actions"], env);
+  const page = await open(t, url.replace("/#", "/queues?name=ship&state=dead#"));
+  await expectText(page, "#title", /acts as alice@example.com/);
+  await expectText(page, ".jobs td.labels", "order-placedcustomer-10order-1000");
+  await screenshot(page, "dead-letters");
+  async function settle(action, expected) {
+    await click(page, action, "button");
+    await page.locator("dialog .primary").click();
+    await until(() => dev.call("GET", "/v1/queues/ship"), (queue) => [queue.dead_letters, queue.backlog, queue.cancelled].join() === expected.join());
+  }
+  await settle("Cancel the 20 on this page", [45, 35, 20]);
+  await expectText(page, ".jobs td.index", "81");
+  await settle("Retry the 20 on this page", [25, 55, 20]);
+  await settle("Retry all dead letters", [0, 80, 20]);
+  await fail(30);
+  await settle("Discard all dead letters", [0, 50, 20]);
+  const audited = () => dev.log().split("\n").filter((line) => line.includes("claimed:alice@example.com"));
+  await until(audited, (lines) => lines.map((line) => /Queues\.(\w+)/.exec(line)[1]).join() === "Cancel,RetryNow,Requeue,Discard");
+
+  assert.deepEqual([await post(url, "entries"), await post(url, "queues/ship/update?type=other")], [405, 403]);
+  // The open connections still read, but an action needs the permission now.
+  writeFileSync(join(dev.dir, "revoked"), "");
+  await click(page, "Pause the queue", "button");
+  await expectText(page, "dialog .notice", /pods\/exec/);
+  assert.equal((await dev.call("GET", "/v1/queues/ship")).paused, false);
 });

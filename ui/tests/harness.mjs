@@ -37,14 +37,16 @@ function defer(t, cleanup) {
   cleanups.get(t).unshift(cleanup);
 }
 
-/** Runs a program until the test ends. Returns the `url` that it prints, and `stop`. */
+/** Runs a program until the test ends. Returns the `url` that it prints, its `log` so far, and `stop`. */
 export async function serve(t, program, args, env = {}) {
-  const child = spawn(program, args, { stdio: ["ignore", "pipe", "inherit"], env: { ...process.env, ...env } });
+  const child = spawn(program, args, { stdio: ["ignore", "pipe", "pipe"], env: { ...process.env, ...env } });
+  const chunks = [];
+  child.stderr.on("data", (chunk) => chunks.push(chunk)).pipe(process.stderr);
   const exit = once(child, "exit");
   const stop = async () => child.kill() && (await exit);
   defer(t, stop);
   for await (const line of createInterface({ input: child.stdout })) {
-    if (line.includes("#token=")) return { url: line.trim(), stop };
+    if (line.includes("#token=")) return { url: line.trim(), log: () => chunks.join(""), stop };
   }
   throw new Error(`${program} ended without an address`);
 }

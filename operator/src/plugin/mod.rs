@@ -90,9 +90,9 @@ enum Command {
     Table(MemberCommand),
     /// List what each grant holds in the log, or release it
     Grants(Grants),
-    /// Serve a read-only web UI on this machine: members, charts, entries, consumers and queues
+    /// Serve a web UI on this machine: members, charts, entries, consumers and queues
     ///
-    /// It prints the address to open, and runs until Ctrl-C. Nothing is deployed.
+    /// It prints the address to open, and runs until Ctrl-C. Nothing is deployed. It is read-only without --allow-actions.
     Ui(ui::Ui),
     /// Say what applying a manifest would do, without changing anything
     ///

@@ -30,9 +30,25 @@ pub(super) struct Ui {
     /// The port of 127.0.0.1 to serve the page on [default: a free one]
     #[arg(long)]
     port: Option<u16>,
+
+    /// Let the page retry and cancel jobs, and pause queues
+    ///
+    /// Each action is a new `kubectl exec` with your credentials. The member's audit log records it with your user name.
+    #[arg(long)]
+    allow_actions: bool,
 }
 
 impl Ui {
+    /// The caller's name, as the API server has authenticated it.
+    fn user_name(&self) -> Result<String, PluginError> {
+        let name =
+            self.cluster.kubectl.run(&["auth", "whoami", "-o", "jsonpath={.status.userInfo.username}"])?;
+        if name.trim().is_empty() {
+            return Err(PluginError::Rejected("--allow-actions needs your user name for the audit log, but `kubectl auth whoami` shows none".to_owned()));
+        }
+        Ok(name.trim().to_owned())
+    }
+
     /// Serves until the process is ended.
     pub(super) fn run(&self) -> Result<String, PluginError> {
         let object = self.cluster.object()?;
@@ -41,11 +57,12 @@ impl Ui {
         let backend = Arc::new(PodBackend {
             title: format!("{namespace}/{}", self.cluster.name),
             cluster: self.cluster.clone(),
+            actor: self.allow_actions.then(|| self.user_name()).transpose()?,
             pods: Arc::new(Mutex::new(pods)),
         });
         let serve = async {
             let server = Server::bind(self.port.unwrap_or(0)).await?;
-            server.print_url()?;
+            server.print_url(backend.actor())?;
             server.serve(backend, None).await
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -62,6 +79,7 @@ struct PodList {
 
 struct PodBackend {
     title: String,
+    actor: Option<String>,
     cluster: Cluster,
     pods: Arc<Mutex<PodList>>,
 }
@@ -70,6 +88,10 @@ struct PodBackend {
 impl Backend for PodBackend {
     fn title(&self) -> String {
         self.title.clone()
+    }
+
+    fn actor(&self) -> Option<&str> {
+        self.actor.as_deref()
     }
 
     async fn members(&self) -> Vec<Member> {

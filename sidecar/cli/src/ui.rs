@@ -108,7 +108,7 @@ pub(super) async fn run(Options { socket, port, metrics }: Options) -> anyhow::R
     let serve = async move |title: String, socket: PathBuf| -> anyhow::Result<()> {
         let backend =
             Arc::new(SocketBackend { title, log_id, command, addresses: Addresses { socket, metrics } });
-        server.print_url()?;
+        server.print_url(None)?;
         tokio::select! {
             served = server.serve(backend, None) => Ok(served?),
             signal = stop_signal() => signal,
