@@ -42,6 +42,8 @@ pub(crate) struct Arguments {
     pub(crate) stream: Option<StreamName>,
     #[serde(deserialize_with = "not_null")]
     pub(crate) expected: Option<u64>,
+    pub(crate) versions: std::collections::BTreeMap<String, u64>,
+    pub(crate) require_leader: bool,
     pub(crate) condition: Option<JsonCondition>,
     pub(crate) ack: Option<Vec<String>>,
     pub(crate) query: Option<JsonQuery>,
@@ -112,6 +114,10 @@ impl Arguments {
 
     pub(crate) fn required_query(&self) -> Result<Query, Problem> {
         self.query()?.ok_or_else(|| Problem::usage("a query is required"))
+    }
+
+    pub(crate) fn conditions(&self) -> Vec<Condition> {
+        self.versions.iter().map(|(stream, version)| Condition::version_is(stream, *version)).collect()
     }
 
     pub(crate) fn condition(&self) -> Result<Option<Condition>, Problem> {

@@ -140,11 +140,12 @@ impl Adapter {
             (None, None) => Deduplication::Session,
         };
         let ack = arguments.ack.as_deref().map(|receipts| self.queues.jobs(receipts)).transpose()?;
-        let condition = arguments.condition()?;
+        let (condition, conditions) = (arguments.condition()?, arguments.conditions());
         let cancel =
             arguments.cancel.clone().map(|jobs| Cancellation { queue: jobs.queue, indexes: jobs.indexes });
         let lock = arguments.lock.map(|token| self.coordination.lock_token(token)).transpose()?;
-        let options = AppendOptions { fence, deduplication, timeout: None, condition, ack, cancel, lock };
+        let options =
+            AppendOptions { fence, deduplication, timeout: None, condition, conditions, ack, cancel, lock };
         let (entries, due) = (arguments.entries.iter().map(Payload::entry), arguments.due()?);
         let entries = entries.map(|entry| NewEntry { due: entry.due.or(due), ..entry }).collect();
         let client = self.client(arguments)?;
@@ -199,6 +200,7 @@ impl Adapter {
         let Arguments { retained_only, raw, .. } = *arguments;
         let options = SubscribeOptions {
             until: arguments.until(),
+            require_leader: arguments.require_leader,
             query: query.clone(),
             retained_only,
             raw,
@@ -249,7 +251,9 @@ impl Adapter {
                 }
             }
             "subscribe_through" => {
-                Ok(json!({"through": named()?.lock().await.as_ref().map(Subscription::through)}))
+                let state =
+                    |open: &Subscription| json!({"through": open.through(), "stale": open.is_stale()});
+                Ok(named()?.lock().await.as_ref().map_or(json!({}), state))
             }
             "subscribe_close" => {
                 let streams = match arguments.subscription() {

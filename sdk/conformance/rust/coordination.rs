@@ -10,8 +10,8 @@ use serde_json::{Map, Value, json};
 use std::collections::HashMap;
 use std::time::Duration;
 use synod_client::{
-    Client, LockGuard, LockHolder, LockOptions, LockToken, MissedTicks, RequestError, Row, Schedule,
-    ScheduleConfig, TableEvent,
+    Client, LockEvent, LockGuard, LockHolder, LockOptions, LockState, LockToken, MissedTicks, RequestError,
+    Row, Schedule, ScheduleConfig, TableEvent,
 };
 
 const MISSED_TICKS: [(&str, MissedTicks); 3] =
@@ -69,10 +69,17 @@ impl Coordination {
             }
             "lock_get" => Ok(lock_to_json(lock.get(arguments.consistency.into()).await?)),
             "locks" => {
-                let locks = client.locks(arguments.consistency.into()).await?;
+                let locks = client.locks_with_prefix(&arguments.prefix, arguments.consistency.into()).await?;
                 Ok(json!({"locks": Vec::from_iter(locks.into_iter().map(Some).map(lock_to_json))}))
             }
-            "lock_watch" => self.next(&arguments.watch, lock.watch().map_ok(lock_to_json).boxed()).await,
+            "lock_watch" => self.next(&arguments.watch, lock.watch().map_ok(state_to_json).boxed()).await,
+            "locks_watch" => {
+                let mut tokens = Map::new();
+                let watch = client
+                    .watch_locks(&arguments.prefix)
+                    .map_ok(move |event| apply_to_holders(event, &mut tokens));
+                self.next(&arguments.watch, watch.boxed()).await
+            }
             _ => unknown_call(call),
         }
     }
@@ -154,15 +161,35 @@ fn text(bytes: &[u8]) -> Value {
 }
 
 fn apply(event: TableEvent, values: &mut Map<String, Value>) -> Value {
-    let reset = matches!(event, TableEvent::Snapshot(_));
+    let (reset, stale) = (matches!(event, TableEvent::Snapshot(_)), event == TableEvent::Stale);
     match event {
         TableEvent::Snapshot(rows) => {
             *values = rows.into_iter().map(|row| (row.key, text(&row.value))).collect()
         }
         TableEvent::Put(row) => drop(values.insert(row.key, text(&row.value))),
         TableEvent::Delete { key, .. } => drop(values.remove(&key)),
+        TableEvent::Stale | TableEvent::Resumed => {}
     }
-    json!({"reset": reset, "values": values})
+    json!({"reset": reset, "stale": stale, "values": values})
+}
+
+fn apply_to_holders(event: LockEvent, tokens: &mut Map<String, Value>) -> Value {
+    let (reset, stale) = (matches!(event, LockEvent::Snapshot(_)), event == LockEvent::Stale);
+    match event {
+        LockEvent::Snapshot(held) => {
+            *tokens = held.into_iter().map(|lock| (lock.name, lock.token.into())).collect()
+        }
+        LockEvent::Acquired(lock) => drop(tokens.insert(lock.name, lock.token.into())),
+        LockEvent::Ended(lock) => drop(tokens.remove(&lock.name)),
+        LockEvent::Stale => {}
+    }
+    json!({"reset": reset, "stale": stale, "tokens": tokens})
+}
+
+fn state_to_json(state: LockState) -> Value {
+    let mut json = lock_to_json(state.holder);
+    json["stale"] = state.is_stale.into();
+    json
 }
 
 fn lock_to_json(holder: Option<LockHolder>) -> Value {

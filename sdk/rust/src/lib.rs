@@ -91,6 +91,7 @@ mod error;
 mod events;
 mod features;
 mod listing;
+mod lock_watch;
 mod locks;
 #[cfg(feature = "machine")]
 pub mod machine;
@@ -124,6 +125,7 @@ pub use error::CheckpointError;
 pub use error::{AppendError, ConnectError, RequestError};
 pub use events::{ConnectionEvent, ConnectionEvents};
 pub use listing::{ListOptions, StreamInfo};
+pub use lock_watch::{LockEvent, LockState};
 pub use locks::{Lock, LockGuard, LockHolder, LockOptions};
 pub use projection::{Position, ProjectOptions};
 pub use query::{Condition, Query, QueryItem};

@@ -3,15 +3,12 @@
 use crate::error::status_to_error;
 use crate::retry::{ATTEMPT_TIMEOUT, Backoff, deadline_after, with_retries};
 use crate::transport::Transport;
-use crate::watch::Reconnecting;
 use crate::{Client, Consistency, RequestError};
 use bytes::Bytes;
-use futures::stream::BoxStream;
 use std::time::Duration;
 use synod_proto::v1::locks_client::LocksClient;
 use synod_proto::v1::{
     self, AcquireLockRequest, GetLockRequest, ListLocksRequest, ReleaseLockRequest, RenewLockRequest,
-    WatchLockRequest,
 };
 use synod_proto::{duration, span};
 use tokio::sync::watch;
@@ -49,7 +46,9 @@ pub struct LockHolder {
 }
 
 impl LockHolder {
-    fn from_wire(v1::Lock { name, token, holder, value, ttl, waiters }: v1::Lock) -> Option<LockHolder> {
+    pub(crate) fn from_wire(
+        v1::Lock { name, token, holder, value, ttl, waiters }: v1::Lock,
+    ) -> Option<LockHolder> {
         let ttl = ttl.as_ref().and_then(span).unwrap_or_default();
         (token > 0).then_some(LockHolder { name, token, holder, value, ttl, waiters })
     }
@@ -58,11 +57,11 @@ impl LockHolder {
 /// A named lock. It needs no creation.
 #[derive(Clone, Debug)]
 pub struct Lock {
-    client: Client,
-    name: String,
+    pub(crate) client: Client,
+    pub(crate) name: String,
 }
 
-fn service(client: &Client) -> LocksClient<Transport> {
+pub(crate) fn service(client: &Client) -> LocksClient<Transport> {
     LocksClient::new(client.channels.requests.clone())
 }
 
@@ -77,9 +76,28 @@ impl Client {
     /// # Errors
     /// If no member responds within the timeout.
     pub async fn locks(&self, consistency: Consistency) -> Result<Vec<LockHolder>, RequestError> {
+        self.locks_with_prefix("", consistency).await
+    }
+
+    /// As [`Client::locks`], for the names that begin with `prefix`. Each page of 500 is a read of its own.
+    ///
+    /// # Errors
+    /// Also if the prefix belongs to another grant.
+    pub async fn locks_with_prefix(
+        &self,
+        prefix: &str,
+        consistency: Consistency,
+    ) -> Result<Vec<LockHolder>, RequestError> {
+        if !prefix.is_empty() {
+            crate::features::require(&self.channels.requests, self.timeout, "lock-prefix").await?;
+        }
         let (mut locks, mut after) = (Vec::new(), String::new());
         loop {
-            let request = ListLocksRequest { after, consistency: consistency.to_wire(&self.seen) };
+            let request = ListLocksRequest {
+                after,
+                prefix: prefix.to_owned(),
+                consistency: consistency.to_wire(&self.seen),
+            };
             let page =
                 with_retries(self.timeout, request, |request| async { service(self).list(request).await })
                     .await?;
@@ -171,26 +189,7 @@ impl Lock {
         Ok(with_retries(self.client.timeout, request, send).await?.lock.and_then(LockHolder::from_wire))
     }
 
-    /// Streams the holder, now and after each change; `None` while the lock is free. A slow reader may miss holders. The
-    /// stream reconnects by itself, and ends after a final error.
-    pub fn watch(&self) -> BoxStream<'static, Result<Option<LockHolder>, RequestError>> {
-        let state = (self.clone(), Reconnecting::<v1::WatchLockResponse>::new(), None);
-        Box::pin(futures::stream::try_unfold(state, |(lock, mut messages, reported)| async move {
-            lock.check_name()?;
-            loop {
-                let open = |request| async { service(&lock.client).watch(request).await };
-                let message = messages.message(WatchLockRequest { name: lock.name.clone() }, open).await?;
-                if let Some(now) =
-                    message.and_then(|message| message.lock).filter(|now| Some(now.token) != reported)
-                {
-                    let reported = Some(now.token);
-                    return Ok(Some((LockHolder::from_wire(now), (lock, messages, reported))));
-                }
-            }
-        }))
-    }
-
-    fn check_name(&self) -> Result<(), RequestError> {
+    pub(crate) fn check_name(&self) -> Result<(), RequestError> {
         match self.name.is_empty() {
             true => Err(RequestError::invalid_argument("the name of a lock must not be empty")),
             false => Ok(()),

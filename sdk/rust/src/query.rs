@@ -210,6 +210,11 @@ impl Condition {
         Condition { fail_if, after, retained_only: false, exact: false }
     }
 
+    /// Returns the condition that a stream, or the row `TABLE:KEY`, has this version; 0 if it must not exist.
+    pub fn version_is(stream: &str, version: u64) -> Condition {
+        Condition { exact: true, ..Condition::new(Query::tags([stream]), version) }
+    }
+
     /// Returns the condition that `index` is the last index of the log; 0 for an empty log. If the log is longer, the
     /// conflict is its last index.
     pub fn last_index_is(index: u64) -> Condition {

@@ -8,11 +8,20 @@ use tonic::{Request, Response, Status, Streaming};
 pub(crate) struct Reconnecting<T> {
     stream: Option<Streaming<T>>,
     backoff: Backoff,
+    /// Whether the last attempt has failed.
+    has_failed: bool,
+    is_stale: bool,
 }
 
 impl<T> Reconnecting<T> {
     pub(crate) fn new() -> Reconnecting<T> {
-        Reconnecting { stream: None, backoff: Backoff::default() }
+        Reconnecting { stream: None, backoff: Backoff::default(), has_failed: false, is_stale: false }
+    }
+
+    /// Whether the member has no leader, or the stream could not be opened again. One broken stream is routine, as when a token
+    /// is renewed.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.is_stale
     }
 
     /// The next message; `None` if the stream broke, so that the next call sends its request. Errors are final ones.
@@ -36,6 +45,7 @@ impl<T> Reconnecting<T> {
         let error = match tokio::time::timeout(IDLE_TIMEOUT, receive).await {
             Ok(Ok(Some(message))) => {
                 self.backoff.reset();
+                (self.has_failed, self.is_stale) = (false, false);
                 return Ok(Some(message));
             }
             Ok(Err(status)) => status_to_error(status),
@@ -47,6 +57,8 @@ impl<T> Reconnecting<T> {
         if error.is_final() {
             return Err(error);
         }
+        self.is_stale = self.has_failed || error.reason == Reason::NoLeader;
+        self.has_failed = true;
         tokio::time::sleep(self.backoff.next_delay().max(error.retry_after.unwrap_or_default())).await;
         Ok(None)
     }

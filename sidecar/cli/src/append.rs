@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use synod_client::{
     AppendOptions as ClientAppendOptions, Appended, Cancellation, Client, Condition, Deduplication, Due,
-    IdempotencyKey, LockToken, NewEntry, Query,
+    IdempotencyKey, LockToken, NewEntry,
 };
 use synod_log::limits;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
@@ -37,6 +37,9 @@ pub(super) struct AppendOptions {
     /// none). Lines of standard input are appended until another writer appends to it.
     #[arg(long, value_name = "VERSION")]
     expected: Option<u64>,
+    /// Append only if this stream has this version (0: if it has no entry). May be repeated, for up to 16 conditions in all.
+    #[arg(long, value_name = "TAG=VERSION", value_parser = parse_version, requires = "what")]
+    if_version: Vec<Condition>,
     /// Add a tag to each entry, 1 to 255 bytes. May be given up to 64 times.
     #[arg(long = "tag", value_name = "TAG", value_parser = NonEmptyStringValueParser::new())]
     tags: Vec<String>,
@@ -66,7 +69,7 @@ pub(super) struct AppendOptions {
     /// forgotten it is rejected.
     #[arg(long, value_name = "INDEX", requires = "key")]
     minted_at: Option<u64>,
-    /// Add a header to each entry: a name of a-z, 0-9 and '-', and a value. May be given up to 32 times.
+    /// Add a header to each entry: a name of visible ASCII characters, and a value. May be given up to 32 times.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = parse_header)]
     headers: Vec<(String, String)>,
     /// Timeout of each append, including retries, such as 30s or 5m.
@@ -102,7 +105,7 @@ impl AppendOptions {
 
     fn condition(&self) -> Option<Condition> {
         self.expected.map(|version| match &self.stream {
-            Some(tag) => Condition { exact: true, ..Condition::new(Query::tags([tag]), version) },
+            Some(tag) => Condition::version_is(tag, version),
             None => Condition::last_index_is(version),
         })
     }
@@ -127,6 +130,13 @@ impl AppendOptions {
 fn parse_header(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("a header is given as NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
+}
+
+/// Parses TAG=VERSION, split at the last '='.
+fn parse_version(text: &str) -> Result<Condition, &'static str> {
+    text.rsplit_once('=')
+        .and_then(|(tag, version)| Some(Condition::version_is(tag, version.parse().ok()?)))
+        .ok_or("a version is given as TAG=VERSION, such as account:alice=5")
 }
 
 /// Parses NAME=TOKEN, split at the last '='.
@@ -166,6 +176,7 @@ pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
     let (entries, template) = (options.single_batch()?, options.template()?);
     let how = ClientAppendOptions {
         condition: options.condition(),
+        conditions: options.if_version.clone(),
         lock: options.lock.clone(),
         ..ClientAppendOptions::default()
     };

@@ -177,9 +177,21 @@ fn unreachable_message(path: &Path, advice: &str) -> String {
 /// A member's data directory, which holds its admin socket.
 #[derive(Clone, Debug, Args)]
 pub(super) struct DataDir {
-    /// The member's data directory: its admin socket is there.
-    #[arg(long, env = "SYNOD_DATA_DIR", default_value = "/data", value_name = "DIR", help_heading = CONNECTION)]
+    /// The member's data directory: its admin socket is there. Under `synod dev`, $SYNOD_SOCKET or $SYNOD_DEV_DIR is enough.
+    #[arg(long, env = "SYNOD_DATA_DIR", default_value_os_t = default_data_dir(), value_name = "DIR", help_heading = CONNECTION)]
     pub(super) data_dir: PathBuf,
+}
+
+/// The directory of the dev cluster's member that the other commands would use, or else the one in a pod.
+fn default_data_dir() -> PathBuf {
+    let of_dev_member = match (path_from_env("SYNOD_ENDPOINT"), path_from_env("SYNOD_SOCKET")) {
+        // The other commands may be using another log.
+        (Some(_), _) => None,
+        // `synod dev` puts dev-0.sock beside the directory dev-0.
+        (None, Some(socket)) => Some(synod_client::socket_path(&socket).with_extension("")),
+        (None, None) => path_from_env("SYNOD_DEV_DIR").map(|dir| dir.join("dev-0")),
+    };
+    of_dev_member.filter(|dir| dir.join(ADMIN_SOCKET).exists()).unwrap_or_else(|| "/data".into())
 }
 
 impl DataDir {

@@ -62,7 +62,8 @@ impl Mode {
 
 #[derive(Clone, Debug, Args)]
 struct PrintOptions {
-    /// text: index and entry, with invisible characters escaped. json: an object a line.
+    /// text: index and entry, with invisible characters escaped; with --stream and no --type, an entry's type
+    /// is between them. json: an object a line.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     output: Format,
     /// Print the bytes of each entry as they are and a newline, and nothing else.
@@ -74,10 +75,11 @@ struct PrintOptions {
 }
 
 impl PrintOptions {
-    fn format(&self) -> EntryFormat {
+    fn format(&self, filter: &Filter) -> EntryFormat {
         match self.output {
             _ if self.raw => EntryFormat::Raw,
             Format::Text if self.show_grant => EntryFormat::TextWithGrant,
+            Format::Text if filter.has_whole_streams() => EntryFormat::TextWithType,
             output => EntryFormat::As(output),
         }
     }
@@ -101,6 +103,9 @@ pub(super) struct TailOptions {
     /// Continue with new entries.
     #[arg(short, long)]
     follow: bool,
+    /// Fail if the member is unreachable or cut off from the leader for --timeout, instead of waiting in silence.
+    #[arg(long, requires = "follow")]
+    require_leader: bool,
     /// How fresh the entries must be.
     #[arg(long, value_enum, default_value_t = Freshness::Linearizable)]
     consistency: Freshness,
@@ -122,14 +127,24 @@ pub(super) async fn tail(options: TailOptions) -> anyhow::Result<()> {
     };
     let bounds = client.bounds(consistency).await.map_err(|error| options.member.explain(error))?;
     let last = bounds.last_index;
-    let form = options.print.format();
+    let form = options.print.format(&options.filter);
     let read = options.mode.read_options(options.filter.query());
     let until = if options.follow { Until::Never } else { Until::Index(last) };
+    let require_leader = options.require_leader;
+    let give_up_after = require_leader.then(|| options.member.timeout());
     let subscribe = |start| {
         let ClientReadOptions { query, retained_only, raw, .. } = read.clone();
         client.subscribe_with(
             start,
-            SubscribeOptions { until, query, retained_only, raw, ..SubscribeOptions::default() },
+            SubscribeOptions {
+                until,
+                query,
+                retained_only,
+                raw,
+                require_leader,
+                give_up_after,
+                ..SubscribeOptions::default()
+            },
         )
     };
     if let Some(since) = options.since {
@@ -238,7 +253,7 @@ pub(super) async fn read(options: ReadOptions) -> anyhow::Result<()> {
     if options.to.is_some() && to < from {
         bail!("TO ({to}) is before FROM ({from})");
     }
-    let form = options.print.format();
+    let form = options.print.format(&options.filter);
     let read =
         ClientReadOptions { state: options.state, ..options.mode.read_options(options.filter.query()) };
     print(read_range(&client, from, to, read), form).await
@@ -250,6 +265,7 @@ pub(super) enum EntryFormat {
     Raw,
     As(Format),
     TextWithGrant,
+    TextWithType,
 }
 
 async fn print(
@@ -274,6 +290,12 @@ pub(super) fn write_entry(out: &mut impl Write, entry: &Entry, form: EntryFormat
         EntryFormat::As(Format::Json) => {
             writeln!(out, "{}", escape_output(serde_json::to_string(&entry_json(entry))?))
         }
+        EntryFormat::TextWithType => match &entry.event_type {
+            Some(name) => {
+                writeln!(out, "{}\t{}\t{}", entry.index, escape_bytes(name.as_bytes()), entry_text(entry))
+            }
+            None => write_entry(out, entry, EntryFormat::As(Format::Text)),
+        },
         EntryFormat::TextWithGrant => {
             let grant = entry.grant.as_deref().unwrap_or("(local)");
             writeln!(out, "{}\t{grant}\t{}", entry.index, entry_text(entry))

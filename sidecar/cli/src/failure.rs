@@ -169,6 +169,17 @@ pub(super) fn print_done(line: impl Display) -> anyhow::Result<()> {
     print_line(&line).with_context(|| OutputFailed(line.to_string()))
 }
 
+/// Reports that a watch is cut off, or works again.
+pub(super) fn print_staleness(is_stale: bool) {
+    if is_stale {
+        print_stderr(format_args!(
+            "synod: the member is unreachable or has no leader, so this may be out of date; retrying"
+        ));
+    } else {
+        print_stderr(format_args!("synod: the watch has resumed"));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

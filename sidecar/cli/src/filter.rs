@@ -35,6 +35,11 @@ fn parse_tag(tag: &str) -> Result<String, String> {
 }
 
 impl Filter {
+    /// Whether it selects streams with entries of any type.
+    pub(super) fn has_whole_streams(&self) -> bool {
+        !self.streams.is_empty() && self.types.is_empty()
+    }
+
     /// Returns `None` if no option is given.
     pub(super) fn query(&self) -> Option<Query> {
         let item = |stream: Option<&String>| Query::item(&self.types, self.tags.iter().chain(stream));

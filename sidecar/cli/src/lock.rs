@@ -3,17 +3,19 @@
 use crate::child::Watchdog;
 use crate::connect::with_payload;
 use crate::escape::escape_bytes;
-use crate::failure::{print_line, print_stderr};
+use crate::failure::{print_line, print_staleness, print_stderr};
 use crate::{Format, status, stop_signal, units};
 use anyhow::{Context, bail};
 use clap::Args;
+use futures::TryStreamExt;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 use std::time::Duration;
-use synod_client::{Client, Consistency, LockHolder, LockOptions};
+use synod_client::{Client, Consistency, LockEvent, LockHolder, LockOptions};
 
 #[derive(Clone, Debug, Args)]
 #[group(id = "lock")]
@@ -26,11 +28,18 @@ use synod_client::{Client, Consistency, LockHolder, LockOptions};
 )]
 pub(super) struct Options {
     /// The lock's name. Without a command, print its name, token, number of waiters and value, unless it is free.
+    /// `synod lock list` prints all locks that are held.
     #[arg(required_unless_present = "list")]
     name: Option<String>,
-    /// Print all locks that are held.
+    /// The same as `synod lock list`.
     #[arg(long, conflicts_with_all = ["name", "command"])]
     list: bool,
+    /// List only the locks whose names begin with this.
+    #[arg(long, value_name = "TEXT", conflicts_with = "command")]
+    prefix: Option<String>,
+    /// After the list, print each new holder, and each that ends. A holder that has ended has the token 0.
+    #[arg(long, conflicts_with = "command")]
+    watch: bool,
     /// How long the lock outlasts a crash: 1s to 24h; 15s by default.
     #[arg(long, value_name = "DURATION", value_parser = units::parse_positive, requires = "command")]
     ttl: Option<Duration>,
@@ -58,12 +67,21 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
 }
 
 async fn dispatch(client: &Client, options: &Options) -> anyhow::Result<()> {
-    // An acquisition waits out any outage, so a wrong socket must fail here.
-    let held = match &options.name {
-        Some(name) => Vec::from_iter(client.lock(name).get(Consistency::Linearizable).await?),
-        None => client.locks(Consistency::Linearizable).await?,
+    let is_list = |name: &String| name == "list" && options.command.is_empty();
+    let Some(name) = options.name.as_ref().filter(|name| !is_list(name)) else {
+        return list(client, options).await;
     };
-    let Some((name, (program, arguments))) = options.name.as_ref().zip(options.command.split_first()) else {
+    if options.prefix.is_some() || options.watch {
+        bail!("--prefix and --watch are options of `synod lock list`");
+    }
+    // An acquisition waits out any outage, so a wrong socket must fail here.
+    let held = client.lock(name).get(Consistency::Linearizable).await?;
+    let Some((program, arguments)) = options.command.split_first() else {
+        if held.is_none() {
+            print_stderr(format_args!(
+                "synod: the lock {name} is free; `synod lock list` shows those that are held"
+            ));
+        }
         return held.iter().try_for_each(|lock| print(lock, options.common.output));
     };
     let watchdog = Watchdog::start().context("cannot start the watchdog process")?;
@@ -99,6 +117,58 @@ async fn dispatch(client: &Client, options: &Options) -> anyhow::Result<()> {
         Some(0) => Ok(()),
         code => Err(CommandFailed(code.unwrap_or(1)).into()),
     }
+}
+
+async fn list(client: &Client, options: &Options) -> anyhow::Result<()> {
+    let (prefix, output) = (options.prefix.as_deref().unwrap_or_default(), options.common.output);
+    // Also before a watch, which would wait out a wrong socket as it does any outage.
+    let held = client.locks_with_prefix(prefix, Consistency::Linearizable).await?;
+    if options.watch {
+        return watch(client, prefix, output).await;
+    }
+    if held.is_empty() && output == Format::Text {
+        print_stderr(format_args!("synod: no {}lock is held", if prefix.is_empty() { "" } else { "such " }));
+    }
+    held.iter().try_for_each(|lock| print(lock, output))
+}
+
+async fn watch(client: &Client, prefix: &str, output: Format) -> anyhow::Result<()> {
+    let print_ended = |name: &String| match output {
+        Format::Text => print_line(format_args!("{name}\t0\t0\t")),
+        Format::Json => print_line(json!({"name": name, "token": 0, "ended": true})),
+    };
+    let (mut events, mut tokens, mut is_stale) =
+        (client.watch_locks(prefix), BTreeMap::<String, u64>::new(), false);
+    while let Some(event) = events.try_next().await? {
+        if is_stale != (event == LockEvent::Stale) {
+            is_stale = !is_stale;
+            print_staleness(is_stale);
+        }
+        match event {
+            // Print only how it differs from what was printed before.
+            LockEvent::Snapshot(held) => {
+                let former = std::mem::replace(
+                    &mut tokens,
+                    held.iter().map(|lock| (lock.name.clone(), lock.token)).collect(),
+                );
+                let has_changed = |name: &String| former.get(name) != tokens.get(name);
+                former.keys().filter(|name| has_changed(name)).try_for_each(print_ended)?;
+                held.iter()
+                    .filter(|lock| has_changed(&lock.name))
+                    .try_for_each(|lock| print(lock, output))?;
+            }
+            LockEvent::Acquired(lock) => {
+                print(&lock, output)?;
+                tokens.insert(lock.name, lock.token);
+            }
+            LockEvent::Ended(lock) => {
+                print_ended(&lock.name)?;
+                tokens.remove(&lock.name);
+            }
+            LockEvent::Stale => {}
+        }
+    }
+    Ok(())
 }
 
 fn print(

@@ -33,6 +33,9 @@ pub(super) struct Options {
     /// Continue with the entries that remain, instead of failing where some were removed or lost.
     #[arg(long)]
     retained_only: bool,
+    /// Fail if the member is unreachable or cut off from the leader for --timeout, instead of waiting in silence.
+    #[arg(long)]
+    require_leader: bool,
     /// Advance the consumer as soon as entries are printed. Entries that a pipe has buffered are lost if its reader fails.
     #[arg(long, conflicts_with = "command")]
     auto_advance: bool,
@@ -53,6 +56,16 @@ pub(super) struct Options {
 }
 
 impl Options {
+    fn subscribe_options(&self) -> SubscribeOptions {
+        SubscribeOptions {
+            query: self.filter.query(),
+            retained_only: self.retained_only,
+            require_leader: self.require_leader,
+            give_up_after: self.require_leader.then(|| self.member.timeout()),
+            ..SubscribeOptions::default()
+        }
+    }
+
     /// Prints entries, or runs the command on them.
     async fn deliver(&self, entries: &[Entry], log_id: &str) -> anyhow::Result<()> {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(()) };
@@ -123,10 +136,7 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     let tick = if advances && query.is_some() { refresh.min(SKIP_INTERVAL) } else { refresh };
     // A new consumer starts with the entries that remain, and holds them from then on.
     let start = if registered.created { Start::First } else { Start::Consumer(name.to_owned()) };
-    let subscription = client.subscribe_with(
-        start,
-        SubscribeOptions { query, retained_only: options.retained_only, ..SubscribeOptions::default() },
-    );
+    let subscription = client.subscribe_with(start, options.subscribe_options());
     let mut batches = subscription.await.map_err(explain)?.ready_chunks(size);
     // A signal is handled between two runs of the command, so that none is left behind. Printing can block, and just ends.
     let mut stop =

@@ -3,7 +3,7 @@
 use crate::Format;
 use crate::connect::with_payload;
 use crate::escape::escape_bytes;
-use crate::failure::{print_done, print_line};
+use crate::failure::{print_done, print_line, print_staleness};
 use crate::status::Options;
 use anyhow::Context;
 use clap::{Args, Subcommand};
@@ -133,6 +133,10 @@ fn print_event(event: TableEvent, keys: &mut BTreeSet<String>, output: Format) -
             print_row(&row, output)
         }
         TableEvent::Delete { key, .. } => keys.take(&key).iter().try_for_each(print_deleted),
+        TableEvent::Stale | TableEvent::Resumed => {
+            print_staleness(event == TableEvent::Stale);
+            Ok(())
+        }
     }
 }
 

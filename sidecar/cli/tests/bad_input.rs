@@ -112,8 +112,8 @@ async fn headers_out_of_their_bounds() {
     for (request, reason) in [
         (new(vec![entry(1, &[("", 1)])]), Reason::Invalid),
         (new(vec![entry(1, &[(&longer, 1)])]), Reason::Invalid),
-        (new(vec![entry(1, &[("Content-Type", 1)])]), Reason::Invalid),
-        (new(vec![entry(1, &[("content_type", 1)])]), Reason::Invalid),
+        (new(vec![entry(1, &[("two words", 1)])]), Reason::Invalid),
+        (new(vec![entry(1, &[("line\n", 1)])]), Reason::Invalid),
         (new(vec![entry(1, &[("a", 1_025)])]), Reason::Invalid),
         (new(vec![many(33)]), Reason::Invalid),
         (new(vec![many(32); 257]), Reason::RequestTooLarge),

@@ -28,6 +28,8 @@ pub const REQUEST_TAGS: usize = 8_192;
 pub const QUERY_ITEMS: usize = 128;
 /// Maximum number of types and tags in a query, over all its items.
 pub const QUERY_TERMS: usize = 1_024;
+/// Maximum number of conditions of one append. Together they have at most the items and terms of one query.
+pub const CONDITIONS: usize = 16;
 /// Maximum number of candidates that one page of a filtered read examines.
 pub const PAGE_CANDIDATES: usize = 65_536;
 /// Maximum number of queues.
@@ -57,6 +59,8 @@ pub const SCAN_MATCHES: usize = 4_096;
 pub const JOB_ERROR_BYTES: usize = 256;
 /// Maximum number of holders and waiters of all locks together.
 pub const LOCK_ROWS: usize = 16_384;
+/// Number of arrivals and ends of holders that a member remembers for its watches.
+pub const LOCK_CHANGES: usize = 4_096;
 /// Maximum number of waiters of one lock.
 pub const LOCK_WAITERS: usize = 1_024;
 /// Maximum length of the id of a lock's holder, in bytes.

@@ -193,7 +193,7 @@ fn headers_are_bounded_in_each_field() {
         assert_eq!(one("a".repeat(bytes), String::new()) == Ok(true), good, "a name of {bytes} bytes");
     }
     for (name, good) in
-        [("az-09", true), ("A", false), ("a_b", false), ("a b", false), ("é", false), ("a\n", false)]
+        [("az-09", true), ("$Aa", true), ("a_b", true), ("a b", false), ("é", false), ("a\n", false)]
     {
         assert_eq!(one(name.into(), "v".into()) == Ok(true), good, "{name:?}");
     }

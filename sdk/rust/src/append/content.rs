@@ -25,7 +25,7 @@ const TAGS: usize = 8_192;
 pub struct NewEntry {
     /// The application's data.
     pub payload: Bytes,
-    /// At most 32 headers. A name has 1 to 64 bytes of a-z, 0-9 and '-', and a value has at most 1 KiB. They
+    /// At most 32 headers. A name has 1 to 64 visible ASCII characters, and a value has at most 1 KiB. They
     /// count against the entry's limit of 1 MiB.
     pub headers: BTreeMap<String, String>,
     /// What happened, such as `withdrawn`: at most 255 bytes without control characters.
@@ -126,6 +126,7 @@ pub(crate) struct Content {
     /// The table of the first row among the entries; empty if there is none.
     table: String,
     pub(super) condition: Option<v1::Condition>,
+    pub(super) conditions: Vec<v1::Condition>,
     pub(super) ack: Option<v1::Acknowledgement>,
     pub(super) cancel: Option<v1::Cancellation>,
     pub(super) fence: Option<u64>,
@@ -161,11 +162,21 @@ impl Content {
             entries,
             table: String::new(),
             condition: None,
+            conditions: Vec::new(),
             ack: None,
             cancel: None,
             fence: None,
             lock: None,
         }
+    }
+
+    pub(super) fn set_conditions(&mut self, mut conditions: Vec<v1::Condition>) {
+        if conditions.len() <= 1 {
+            self.condition = conditions.pop();
+            return;
+        }
+        // A member that would ignore the list rejects the empty condition.
+        (self.condition, self.conditions) = (Some(v1::Condition::default()), conditions);
     }
 
     /// Returns the request for one attempt.
@@ -178,6 +189,7 @@ impl Content {
         AppendRequest {
             entries,
             condition,
+            conditions: self.conditions.clone(),
             ack,
             cancel: self.cancel.clone(),
             fence: self.fence,
@@ -218,7 +230,8 @@ impl Content {
             Entries::Payloads(payloads) => payloads.iter().map(|payload| payload.len() + 64).sum(),
             Entries::Full(entries) => entries.iter().map(entry).sum(),
         };
-        let query = self.condition.as_ref().and_then(|condition| condition.fail_if.as_ref());
+        let queries =
+            self.condition.iter().chain(&self.conditions).filter_map(|condition| condition.fail_if.as_ref());
         let terms = |query: &v1::Query| {
             text_bytes(query.items.iter().flat_map(|item| item.types.iter().chain(&item.tags)))
         };
@@ -229,7 +242,7 @@ impl Content {
             + self.table.len()
             + cancel
             + lock
-            + query.map_or(0, terms)
+            + queries.map(terms).sum::<usize>()
             + self.ack.as_ref().map_or(0, receipts)
     }
 }

@@ -111,6 +111,8 @@ pub struct AppendOptions {
     pub deduplication: Deduplication,
     /// Append only if this holds.
     pub condition: Option<Condition>,
+    /// Append only if all of these hold too, such as the versions of several streams: at most 16, with `condition`.
+    pub conditions: Vec<Condition>,
     /// Acknowledge these jobs together with the append: both happen, or neither. They are 1 to 1,000 jobs of one queue. The
     /// append fails with `Reason::LeaseLost` unless every receipt is valid.
     pub ack: Option<Vec<queues::Job>>,
@@ -284,12 +286,15 @@ impl Appender {
         options: AppendOptions,
         default_timeout: Duration,
     ) -> Result<Appended, AppendError> {
-        let AppendOptions { fence, lock, timeout, deduplication, condition, ack, cancel } = options;
+        let AppendOptions { fence, lock, timeout, deduplication, condition, conditions, ack, cancel } =
+            options;
         let deadline = deadline_after(timeout.unwrap_or(default_timeout));
         let ack = ack.map(PendingAck::new);
         let rejected = |error| final_error(error, false);
         let mut content: Content = content.into();
-        content.condition = condition.map(Condition::into_wire).transpose().map_err(rejected)?;
+        let conditions = condition.into_iter().chain(conditions).map(Condition::into_wire);
+        content.set_conditions(conditions.collect::<Result<_, _>>().map_err(rejected)?);
+        let has_several_conditions = !content.conditions.is_empty();
         content.ack = ack.as_ref().map(PendingAck::to_wire).transpose().map_err(rejected)?;
         content.cancel = cancel.map(queues::Cancellation::into_wire).transpose().map_err(rejected)?;
         content.fence = fence;
@@ -323,8 +328,24 @@ impl Appender {
             }
             Err(error) => {
                 ack.into_iter().for_each(|ack| ack.fail(&error));
-                Err(error)
+                Err(if has_several_conditions {
+                    self.explain_conditions(error, deadline).await
+                } else {
+                    error
+                })
             }
+        }
+    }
+
+    /// Names the missing feature if that is why the member has rejected a list of conditions. To ask first would reorder appends.
+    async fn explain_conditions(&self, error: AppendError, deadline: Instant) -> AppendError {
+        if !matches!(&error, AppendError::NotAppended(error) if error.reason == Reason::Invalid) {
+            return error;
+        }
+        let left = deadline.saturating_duration_since(Instant::now());
+        match Box::pin(crate::features::require(&self.requests, left, "conditions")).await {
+            Err(missing) if missing.reason == Reason::Invalid => final_error(missing, false),
+            _ => error,
         }
     }
 

@@ -80,6 +80,9 @@ pub struct SubscribeOptions {
     /// Also returns the [redaction markers](Entry::redaction_marker) of the query's streams, and for an item of only types the
     /// tombstones and markers of all streams. [`Until::Tail`] then waits for the markers of earlier erasures.
     pub notices: bool,
+    /// Treats a member that is cut off from the leader as disconnected: see [`Subscription::is_stale`] and `give_up_after`.
+    /// Otherwise such a member looks like a log without new entries.
+    pub require_leader: bool,
 }
 
 /// Entries from a start on, followed by new ones. If the connection breaks, the subscription resumes after the last returned
@@ -98,6 +101,7 @@ pub struct Subscription {
 #[derive(Debug, Default)]
 struct Progress {
     caught_up: AtomicBool,
+    is_stale: AtomicBool,
     through: AtomicU64,
 }
 
@@ -116,6 +120,11 @@ impl Subscription {
     /// Returns whether every entry that the member had at the start has been returned.
     pub fn caught_up(&self) -> bool {
         self.progress.caught_up.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the subscription is disconnected and trying to resume. It changes during a wait for the next entry.
+    pub fn is_stale(&self) -> bool {
+        self.progress.is_stale.load(Ordering::Relaxed)
     }
 
     /// Returns the index up to which every match has been returned; 0 until that is known. It also advances during a wait for
@@ -171,6 +180,7 @@ impl Subscriber {
     /// Waits before a reconnection, or returns the error if the disconnection has lasted too long.
     async fn back_off(&mut self, error: RequestError) -> Result<(), RequestError> {
         self.stream = None;
+        self.progress.is_stale.store(true, Ordering::Relaxed);
         let wake = Instant::now() + self.backoff.next_delay().max(error.retry_after.unwrap_or_default());
         if let Some(most) = self.give_up_after
             && wake >= *self.give_up_at.get_or_insert_with(|| deadline_after(most))
@@ -209,6 +219,7 @@ impl Subscriber {
         }
         self.backoff.reset();
         self.give_up_at = None;
+        self.progress.is_stale.store(false, Ordering::Relaxed);
         let until = match self.request.end {
             Some(subscribe_request::End::Until(until)) => until,
             _ => u64::MAX,
@@ -325,7 +336,10 @@ async fn first_request(
         Start::Consumer(name) => Wire::Consumer(name),
         Start::Time(time) => Wire::Time(synod_proto::timestamp(micros_since_epoch(time))),
     };
-    let SubscribeOptions { until, retained_only, raw, notices, .. } = *options;
+    let SubscribeOptions { until, retained_only, raw, notices, require_leader, .. } = *options;
+    if require_leader {
+        crate::features::require(&client.channels.requests, client.timeout, "require-leader").await?;
+    }
     if notices {
         state::require_support(&client.channels.requests, client.timeout).await?;
     }
@@ -346,6 +360,7 @@ async fn first_request(
         raw,
         seen,
         notices,
+        require_leader,
         resume_token: String::new(),
     })
 }

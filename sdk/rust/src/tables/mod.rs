@@ -51,6 +51,10 @@ pub enum TableEvent {
         /// The index of its tombstone.
         version: u64,
     },
+    /// The member is unreachable or cut off from the leader, so the copy may be out of date. The watch keeps trying.
+    Stale,
+    /// The watch works again after [`TableEvent::Stale`]. What it has missed follows.
+    Resumed,
 }
 
 /// A table. The row with the key `K` in the table `T` is the last entry of the stream `T:K`.
@@ -168,8 +172,13 @@ impl Table {
     /// a final error.
     pub fn watch(&self, prefix: &str) -> BoxStream<'static, Result<TableEvent, RequestError>> {
         let request = WatchTableRequest { table: self.name.clone(), prefix: prefix.to_owned(), after: None };
-        let watcher =
-            Watcher { table: self.clone(), request, messages: Reconnecting::new(), changes: VecDeque::new() };
+        let watcher = Watcher {
+            table: self.clone(),
+            request,
+            messages: Reconnecting::new(),
+            changes: VecDeque::new(),
+            is_stale: None,
+        };
         Box::pin(futures::stream::try_unfold(watcher, |mut watcher| async move {
             Ok(Some((watcher.next().await?, watcher)))
         }))
@@ -182,6 +191,8 @@ struct Watcher {
     request: WatchTableRequest,
     messages: Reconnecting<WatchTableResponse>,
     changes: VecDeque<v1::Row>,
+    /// What the caller was last told; `None` before the first snapshot.
+    is_stale: Option<bool>,
 }
 
 impl Watcher {
@@ -189,6 +200,12 @@ impl Watcher {
         self.table.check(None).map_err(RequestError::invalid_argument)?;
         let (client, mut snapshot) = (&self.table.client, None::<BTreeMap<String, v1::Row>>);
         loop {
+            let is_stale = self.messages.is_stale();
+            // Returning in the middle of a snapshot would lose its rows.
+            if snapshot.is_none() && self.is_stale == Some(!is_stale) {
+                self.is_stale = Some(is_stale);
+                return Ok(if is_stale { TableEvent::Stale } else { TableEvent::Resumed });
+            }
             match self.changes.pop_front() {
                 Some(v1::Row { key, version, deleted: true, .. }) => {
                     return Ok(TableEvent::Delete { key, version });
@@ -215,6 +232,7 @@ impl Watcher {
                 Err(error) => return Err(error),
             }
             if let Some(rows) = snapshot.take_if(|_| self.request.after.is_some()) {
+                self.is_stale.get_or_insert(false);
                 return Ok(TableEvent::Snapshot(
                     rows.into_values().filter(|row| !row.deleted).map(Row::from_wire).collect(),
                 ));

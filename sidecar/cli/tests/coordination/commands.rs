@@ -39,6 +39,8 @@ async fn command_runs_only_while_it_has_the_lock() {
             .unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let token = lines.next().unwrap().unwrap().parse().unwrap();
+        assert_eq!(run(member, &["lock", "list"], 0), format!("l\t{token}\t0\tme\n"));
+        assert_eq!(run(member, &["lock", "list", "--prefix=m"], 0), "");
         assert_eq!(run(member, &["lock", "l"], 0), format!("l\t{token}\t0\tme\n"));
         assert_eq!(run(member, &["lock", "l", "--wait=0", "--", "echo", "ran"], 1), "");
         run(member, &["append", &format!("--lock=l={token}"), "current"], 0);

@@ -1,6 +1,7 @@
 //! Locks.
 
 use super::*;
+use futures::TryStreamExt;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
@@ -8,7 +9,7 @@ async fn waiters_at_any_member_are_served_in_order() {
     let cluster = Cluster::start_formed(3).await;
     let client = connect(&cluster.members[0]);
     let lock = client.lock("leader");
-    let mut holders = lock.watch();
+    let mut holders = lock.watch().map_ok(|state| state.holder);
     assert_eq!(next(&mut holders).await, None);
     for ttl in [Duration::ZERO, Duration::from_millis(999), Duration::MAX] {
         assert_invalid(lock.acquire(LockOptions { ttl: Some(ttl), ..lasting("") }).await, "`ttl`");

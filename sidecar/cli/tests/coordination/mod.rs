@@ -5,6 +5,7 @@ mod linearizability;
 mod locks;
 mod schedules;
 mod tables;
+mod watches;
 
 use crate::common::{Cluster, TIMEOUT, until};
 use crate::streams::{connect, rejection};

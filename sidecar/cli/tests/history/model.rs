@@ -178,6 +178,7 @@ fn watch(client: &Client, table: &str) -> Arc<Mutex<Versions>> {
                 }
                 TableEvent::Put(row) => drop(copy.insert(row.key, row.version)),
                 TableEvent::Delete { key, .. } => drop(copy.remove(&key)),
+                TableEvent::Stale | TableEvent::Resumed => {}
             }
         }
     });

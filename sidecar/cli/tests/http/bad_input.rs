@@ -91,7 +91,7 @@ const ROWS: &[Row<'static>] = &[
     ),
     (
         "/v1/entries",
-        &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": "", "headers": {"A": ""}}]}"#],
+        &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": "", "headers": {"a b": ""}}]}"#],
         400,
         "INVALID",
     ),
@@ -101,7 +101,6 @@ const ROWS: &[Row<'static>] = &[
         400,
         "INVALID",
     ),
-    ("/v1/entries", &["-d", "x", "-H", "synod-header-a_b: c"], 400, "INVALID"),
     ("/v1/entries", &["-d", "x", "-H", "synod-header-: c"], 400, "INVALID"),
     ("/v1/entries", &["-d", "x", "-H", "synod-header-a: b", "-H", "synod-header-a: b"], 400, "INVALID"),
     ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": null}]}"#], 400, "MALFORMED"),

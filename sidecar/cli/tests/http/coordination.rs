@@ -36,3 +36,39 @@ async fn lock_expires_in_an_idle_log() {
     let next = curl_ok(socket, "/v1/locks/l/acquire?ttl_ms=3600000&wait_ms=300000", &POST).await;
     assert_eq!((&next["acquired"], &next["lock"]["token"]), (&json!(true), &json!(2)));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn holders_with_a_prefix_come_as_events() {
+    let cluster = Cluster::start_formed(1).await;
+    let socket = &cluster.members[0].socket;
+    for name in ["s1", "t1"] {
+        curl_ok(socket, &format!("/v1/locks/{name}/acquire?ttl_ms=3600000"), &POST).await;
+    }
+    assert_eq!(curl_ok(socket, "/v1/locks?prefix=t", &[]).await["locks"][0]["name"], "t1");
+    let mut events = Events::open(socket, "/v1/lock-changes?prefix=s", &[]);
+    for expected in ["restart", "acquired", "complete"] {
+        assert_eq!(events.next().await.unwrap().0, expected);
+    }
+    curl_ok(socket, "/v1/locks/s1/release?token=1", &POST).await;
+    let (event, lock) = loop {
+        if let Some(change) = Some(events.next().await.unwrap()).filter(|(event, _)| event != "complete") {
+            break change;
+        }
+    };
+    assert_eq!((event.as_str(), &lock["name"]), ("ended", &json!("s1")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn two_rows_change_only_at_their_versions() {
+    let cluster = Cluster::start_formed(1).await;
+    let socket = &cluster.members[0].socket;
+    let absent = |stream| json!({"fail_if": [{"streams": [stream]}], "after": 0, "exact": true});
+    let body =
+        json!({"entries": [{"text": "x", "tags": ["t:b"]}], "conditions": [absent("t:a"), absent("t:b")]})
+            .to_string();
+    let arguments = [JSON[0], JSON[1], "-d", &body];
+    curl_ok(socket, "/v1/entries", &arguments).await;
+    assert_eq!(curl(socket, "/v1/entries", &arguments).await.reason().1, "CONDITION_FAILED");
+}

@@ -20,6 +20,7 @@ const OPERATIONS: &[&str] = &[
     "get /v1/entries/stream",
     "get /v1/history",
     "get /v1/info",
+    "get /v1/lock-changes",
     "get /v1/locks",
     "get /v1/locks/{name}",
     "get /v1/locks/{name}/watch",

@@ -47,7 +47,13 @@ async fn all_responses_conform_to_the_schema() {
     tester.arg("--config-file").arg(here.join("schemathesis.toml"));
     tester.arg("run").arg(format!("http://{address}/openapi.json")).args(["--checks", CHECKS]);
     // Streams do not end: events_continue_after_leader_kill, roles_come_as_events and bad_input cover them.
-    for stream in ["/v1/entries/stream", "/v1/role", "/v1/locks/{name}/watch", "/v1/tables/{name}/watch"] {
+    for stream in [
+        "/v1/entries/stream",
+        "/v1/role",
+        "/v1/lock-changes",
+        "/v1/locks/{name}/watch",
+        "/v1/tables/{name}/watch",
+    ] {
         tester.args(["--exclude-path", stream]);
     }
     tester.args(["--phases", "coverage,fuzzing,stateful"]);

@@ -88,7 +88,7 @@ async fn streams_are_appended_read_and_exported() {
         ("read --stream none", ""),
         ("tail -n 2 --stream a", "5001\tline\n5002\tline\n"),
         ("tail -n 0 --stream a", ""),
-        ("tail --stream b", "2\ttwo\n"),
+        ("tail --stream b", "2\topened\ttwo\n"),
         ("tail --since 1h --tag eu", "1\tone\n"),
     ] {
         assert_eq!(run(member, words), printed, "{words}");

@@ -73,7 +73,7 @@ pub enum HeaderError {
     },
     /// The name of a header is invalid.
     #[error(
-        "the name of a header has 1 to {} bytes, each of a-z, 0-9 and '-': {name:?} has not",
+        "the name of a header has 1 to {} visible ASCII characters, without spaces: {name:?} has not",
         limits::HEADER_NAME_BYTES
     )]
     Name {
@@ -231,8 +231,7 @@ impl Entry {
 
 /// Whether `name` is a valid header name.
 fn is_valid_header_name(name: &str) -> bool {
-    (1..=limits::HEADER_NAME_BYTES).contains(&name.len())
-        && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+    (1..=limits::HEADER_NAME_BYTES).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
 fn encode_headers(headers: &BTreeMap<String, String>) -> Bytes {

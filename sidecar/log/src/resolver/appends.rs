@@ -98,20 +98,25 @@ fn may_need_recheck(append: &Append) -> bool {
 
 /// The conflict in a current check because of which no attempt of the append can succeed, so that it need not be proposed.
 fn certain_conflict(append: &Append) -> Option<Index> {
+    append
+        .checked_conditions()
+        .find_map(|checked| lasting_conflict(append, checked.condition, checked.check.conflict?))
+}
+
+fn lasting_conflict(append: &Append, condition: &Condition, conflict: Index) -> Option<Index> {
+    if condition.fail_if.matches_all() {
+        return None;
+    }
     // A session must record the outcome. An attempt with the same key and another condition may have succeeded, and not be
     // applied here yet. Retention may remove the conflict of a `retained_only` condition, and a deletion that of one which
     // expects no entry.
-    let condition = append.searched_condition()?;
     let expects_nothing = condition.after == Index(0);
     inject!(StaleMemberMissesDeletion, expects_nothing = false);
     if append.identity != Identity::None || condition.retained_only || expects_nothing {
         return None;
     }
     // The version may be that of a load after a trim which this member has not applied yet.
-    append
-        .check()
-        .conflict
-        .filter(|conflict| ![Condition::UNKNOWN_VERSION, Condition::UNSEARCHED].contains(conflict))
+    (![Condition::UNKNOWN_VERSION, Condition::UNSEARCHED].contains(&conflict)).then_some(conflict)
 }
 
 /// The response to a write while the log is demoted, so that retries take no space in it. A key must have been searched for.
@@ -143,7 +148,7 @@ impl Attempt {
         inject!(
             RecheckSkipsSearch,
             if self.rechecks > 0 {
-                (search.key, search.condition) = (None, None)
+                (search.key, search.conditions) = (None, Vec::new())
             }
         );
         Some(search)
@@ -157,9 +162,10 @@ impl Attempt {
     ) -> Option<Result<Reply, ApplyError>> {
         let append = self.operation.as_append_mut()?;
         match result {
-            SearchResult::Checked(check, jobs) => {
+            SearchResult::Checked(check, further, jobs) => {
                 self.searches = self.searches.saturating_add(1);
                 append.set_check(check);
+                append.set_further_conflicts(&further);
                 append.preconditions.get_or_insert_default().jobs = jobs;
             }
             // The key of a deleted entry ends with the deduplication window, whether or not a purge has dropped it yet.
@@ -324,7 +330,7 @@ impl Resolver {
         if let Some(preconditions) =
             operation.as_append_mut().and_then(|append| append.preconditions.as_mut())
         {
-            preconditions.names = None;
+            preconditions.clear_names();
         }
         self.proposed.insert(request, attempt);
         Some(Step::Propose { request, operation })

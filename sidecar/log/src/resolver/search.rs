@@ -32,22 +32,28 @@ pub struct Search {
     pub(super) key: Option<Vec<u8>>,
     /// No entry up to this one has the key.
     pub(super) key_clear_through: Index,
-    pub(super) condition: Option<Condition>,
+    pub(super) conditions: Vec<ConditionSearch>,
+    /// The jobs that the append acknowledges.
+    jobs: Vec<Index>,
+}
+
+/// The search for a conflict with one condition.
+#[derive(Debug)]
+pub(super) struct ConditionSearch {
+    condition: Condition,
     /// See [`Preconditions::names`](crate::value::Preconditions::names).
     names: Option<Arc<Query>>,
     /// An earlier search has checked the condition up to this entry.
-    pub(super) condition_clear_through: Index,
+    clear_through: Index,
     /// [`IndexCheck::change_count`] of that search.
     change_count: u64,
-    /// The jobs that the append acknowledges.
-    jobs: Vec<Index>,
 }
 
 /// The result of a [`Search`].
 #[derive(Debug)]
 pub enum SearchResult {
-    /// No retained entry has the key.
-    Checked(IndexCheck, Option<JobCheck>),
+    /// No retained entry has the key. The list has the conflict of each condition after the first.
+    Checked(IndexCheck, Vec<Option<Index>>, Option<JobCheck>),
     /// The entry at `index` has the key's hash.
     KeyFound {
         /// Its index.
@@ -70,18 +76,21 @@ impl Search {
     /// The search that continues the append's check. `collision` is the last entry with the hash of its key, but with
     /// another key.
     pub(super) fn new(request: RequestId, append: &Append, collision: Index) -> Search {
-        let IndexCheck { through, conflict, change_count } = append.check();
+        let IndexCheck { through, change_count, .. } = append.check();
+        let conditions = append.checked_conditions().map(|checked| ConditionSearch {
+            condition: checked.condition.clone(),
+            names: checked.names.cloned(),
+            // An earlier search stopped at its conflict, which may have been trimmed since.
+            clear_through: if checked.check.conflict.is_some() { Index(0) } else { through },
+            change_count,
+        });
         Search {
             request,
             is_expensive: false,
             is_repeated: false,
             key: append.indexed_key().map(|record| record.key.to_vec()),
             key_clear_through: through.max(collision),
-            condition: append.searched_condition().cloned(),
-            names: append.preconditions.as_ref().and_then(|preconditions| preconditions.names.clone()),
-            // An earlier search stopped at its conflict, which may have been trimmed since.
-            condition_clear_through: if conflict.is_some() { Index(0) } else { through },
-            change_count,
+            conditions: conditions.collect(),
             jobs: append.ack().iter().flat_map(|ack| &ack.receipts).map(|receipt| receipt.index).collect(),
         }
     }
@@ -108,23 +117,33 @@ impl Search {
                 FirstMatch::Clear => {}
             }
         }
-        let conflict = match self.find_conflict(source, budget)? {
-            FirstMatch::Found(index) => Some(index),
-            FirstMatch::Clear => None,
-            FirstMatch::Exhausted => return Ok(SearchResult::Exhausted),
-        };
+        let mut conflicts = Vec::with_capacity(self.conditions.len());
+        for condition in &self.conditions {
+            conflicts.push(match condition.find_conflict(source, budget)? {
+                FirstMatch::Found(index) => Some(index),
+                FirstMatch::Clear => None,
+                FirstMatch::Exhausted => return Ok(SearchResult::Exhausted),
+            });
+        }
+        let conflict = if conflicts.is_empty() { None } else { conflicts.remove(0) };
         let check =
             IndexCheck { change_count: source.history().change_count(), through: source.through(), conflict };
-        Ok(SearchResult::Checked(check, self.check_jobs(source)?))
+        Ok(SearchResult::Checked(check, conflicts, self.check_jobs(source)?))
     }
+}
 
-    /// Finds an entry that makes the append's condition fail.
+impl ConditionSearch {
+    /// Finds an entry that makes the condition fail.
     fn find_conflict<S: Source>(&self, source: &S, budget: &mut usize) -> Result<FirstMatch, S::Error> {
-        let Some(condition) = &self.condition else { return Ok(FirstMatch::Clear) };
+        let condition = &self.condition;
+        if condition.fail_if.matches_all() {
+            // Apply decides it by the last index.
+            return Ok(FirstMatch::Clear);
+        }
         // An earlier search counts only if no entry was removed since: a purge may have removed the expected version together with
         // the tombstone that followed it.
         let is_earlier_search_valid = source.history().change_count() == self.change_count;
-        let checked = if is_earlier_search_valid { self.condition_clear_through } else { Index(0) };
+        let checked = if is_earlier_search_valid { self.clear_through } else { Index(0) };
 
         // The client expects no match at all. A deleted stream is new again, so hidden entries and tombstones are no conflict.
         if condition.after == Index(0) {
@@ -216,7 +235,9 @@ impl Search {
         }
         Ok(candidate)
     }
+}
 
+impl Search {
     /// Checks that the entries of the acknowledged jobs are not deleted or redacted, so that no result brings erased data back.
     /// Returns `None` if there is no job, or one is not in this member's log.
     ///

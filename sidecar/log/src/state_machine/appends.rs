@@ -3,7 +3,7 @@
 use super::SystemState;
 use super::grants::Share;
 use super::outcome::{ApplyError, CommandError, QueueReply, Reply};
-use super::preconditions::{Condition, Preconditions, Stub};
+use super::preconditions::{Condition, FurtherCondition, Preconditions, Stub};
 use super::queues::Acknowledgement;
 use super::sessions::{CachedOutcome, Identity, IdentityRejected, Outcome};
 use crate::codec::{DecodeError, Reader, Writer};
@@ -64,6 +64,17 @@ impl Append {
             preconditions.confirms_by_name = hasher == TermHasher::Unkeyed;
             preconditions.names = Some(Arc::new(query));
         }
+        self
+    }
+
+    /// Returns this append with one more condition, which was made of `query`.
+    #[must_use]
+    pub fn and_condition(mut self, condition: Condition, query: Query, hasher: TermHasher) -> Append {
+        if self.condition().is_none() {
+            return self.with_condition(Some(condition)).with_names(query, hasher);
+        }
+        let further = FurtherCondition { condition, names: Some(Arc::new(query)), conflict: None };
+        self.preconditions.get_or_insert_default().further.push(further);
         self
     }
 

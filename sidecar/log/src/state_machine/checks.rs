@@ -8,21 +8,26 @@ use super::SystemState;
 use super::appends::Append;
 use super::conflicts::Undecided;
 use super::outcome::{ApplyError, Reply};
-use super::preconditions::{Condition, IndexCheck};
+use super::preconditions::{CheckedCondition, Condition, IndexCheck};
 use super::sessions::{Identity, IdentityRejected, Outcome};
 use crate::entry::{Entry, KeyRecord};
 use crate::query::{TermHash, TermQuery};
 use crate::types::Index;
+use alloc::vec::Vec;
 
 impl Append {
-    /// The append's condition, if it has one.
+    /// The append's first condition, if it has one.
     pub fn condition(&self) -> Option<&Condition> {
         self.preconditions.as_ref()?.condition.as_ref()
     }
 
-    /// The append's condition, unless the last index alone decides it.
-    pub(crate) fn searched_condition(&self) -> Option<&Condition> {
-        self.condition().filter(|condition| !condition.fail_if.matches_all())
+    /// All its conditions.
+    pub fn conditions(&self) -> impl Iterator<Item = &Condition> {
+        self.checked_conditions().map(|checked| checked.condition)
+    }
+
+    pub(crate) fn checked_conditions(&self) -> impl Iterator<Item = CheckedCondition<'_>> {
+        self.preconditions.iter().flat_map(|preconditions| preconditions.checked_conditions())
     }
 
     fn confirms_by_name(&self) -> bool {
@@ -72,9 +77,21 @@ impl Append {
         preconditions.first_checked.get_or_insert(check.through);
     }
 
+    /// Completes [`Append::set_check`] with the conflicts of the conditions after the first.
+    pub(crate) fn set_further_conflicts(&mut self, conflicts: &[Option<Index>]) {
+        inject!(FurtherConflictLost, return);
+        let further = self.preconditions.iter_mut().flat_map(|preconditions| &mut preconditions.further);
+        for (further, conflict) in further.zip(conflicts) {
+            further.conflict = *conflict;
+        }
+    }
+
     /// Whether the append needs a search of the tag index or the conflict window.
     pub fn needs_check(&self) -> bool {
-        self.searched_condition().is_some() || self.indexed_key().is_some() || self.ack().is_some()
+        // The last index alone decides a condition that every entry matches.
+        self.conditions().any(|condition| !condition.fail_if.matches_all())
+            || self.indexed_key().is_some()
+            || self.ack().is_some()
     }
 
     /// The result of the last search.
@@ -113,9 +130,23 @@ impl SystemState {
         if is_plausible { Ok(check.through.max(empty_through)) } else { Err(Undecided) }
     }
 
-    /// Decides the append's condition: returns its rejection, or `None` if it holds.
+    /// Decides the append's conditions: returns the rejection of the first that fails, or `None` if all hold.
     pub(super) fn decide_condition(&self, append: &Append) -> Result<Option<Outcome>, Undecided> {
-        let Some(condition) = append.condition() else { return Ok(None) };
+        for checked in append.checked_conditions() {
+            if let Some(rejection) = self.decide_one_condition(append, checked)? {
+                return Ok(Some(rejection));
+            }
+            inject!(OnlyFirstCondition, return Ok(None));
+        }
+        Ok(None)
+    }
+
+    fn decide_one_condition(
+        &self,
+        append: &Append,
+        checked: CheckedCondition<'_>,
+    ) -> Result<Option<Outcome>, Undecided> {
+        let condition = checked.condition;
         let (manifest, tail) = (&self.history.manifest, self.last_index);
         if condition.after > tail {
             return Ok(Some(Outcome::BeyondTail { tail }));
@@ -139,7 +170,7 @@ impl SystemState {
         let is_compacted = condition.after <= missing_through
             || self.is_v0_2() && condition.after == manifest.last_expired_by_default;
         let has_version = condition.exact && !is_compacted;
-        if let Some(conflict) = self.find_conflict(append, condition, has_version)? {
+        if let Some(conflict) = self.find_conflict(append, checked, has_version)? {
             return Ok(Some(Outcome::ConditionFailed { conflict }));
         }
         // The client has decided on the log up to `after`. A later match makes that out of date even if it has been removed since.
@@ -175,10 +206,9 @@ impl SystemState {
     fn find_conflict(
         &self,
         append: &Append,
-        condition: &Condition,
+        CheckedCondition { condition, check, .. }: CheckedCondition<'_>,
         has_version: bool,
     ) -> Result<Option<Index>, Undecided> {
-        let check = append.check();
         let searched = self.searched_through(check)?;
         let reads_state = condition.after == Index(0) && !condition.is_on_version();
         // A raised `keepLast` may show entries that the search has passed over.
@@ -319,24 +349,41 @@ impl SystemState {
         {
             preconditions.jobs = None;
         }
-        let is_truncated =
-            || append.condition().is_some_and(|condition| condition.after < self.missing_match(condition));
-        let conflict = match (self.check_key_unused(append), self.decide_condition(append)) {
-            (Err(Undecided), _) | (_, Err(Undecided)) => return false,
-            (_, Ok(Some(Outcome::ConditionFailed { conflict }))) => Some(conflict),
-            // A rule may be added before the append is applied, and then its range must be searched.
-            (_, Ok(Some(Outcome::Compacted { .. }))) if is_truncated() => {
-                let conflict = Some(Condition::UNSEARCHED);
-                inject!(NewRuleSkipsSearch, conflict = None);
-                conflict
-            }
-            (_, Ok(_)) => None,
+        if self.check_key_unused(append).is_err() {
+            return false;
+        }
+        // Also those after a condition that fails here, since that one may hold when the append is applied.
+        let (conflict, further) = {
+            let mut conflicts =
+                append.checked_conditions().map(|checked| self.current_conflict(append, checked));
+            (conflicts.next().unwrap_or(Ok(None)), conflicts.collect::<Result<Vec<_>, _>>())
         };
+        let (Ok(conflict), Ok(further)) = (conflict, further) else { return false };
         append.set_check(IndexCheck {
             change_count: self.history.change_count(),
             through: self.last_index,
             conflict,
         });
+        append.set_further_conflicts(&further);
         true
+    }
+
+    /// The conflict to record for a condition in a check that reaches the end of the log.
+    fn current_conflict(
+        &self,
+        append: &Append,
+        checked: CheckedCondition<'_>,
+    ) -> Result<Option<Index>, Undecided> {
+        let is_truncated = || checked.condition.after < self.missing_match(checked.condition);
+        Ok(match self.decide_one_condition(append, checked)? {
+            Some(Outcome::ConditionFailed { conflict }) => Some(conflict),
+            // A rule may be added before the append is applied, and then its range must be searched.
+            Some(Outcome::Compacted { .. }) if is_truncated() => {
+                let conflict = Some(Condition::UNSEARCHED);
+                inject!(NewRuleSkipsSearch, conflict = None);
+                conflict
+            }
+            _ => None,
+        })
     }
 }

@@ -81,7 +81,7 @@ impl SystemState {
             || match self.find_rejection(append) {
                 Ok(None) | Err(_) => false,
                 Ok(Some(Outcome::BeyondTail { .. })) => {
-                    append.condition().is_some_and(|condition| is_beyond_tail(condition.after))
+                    append.conditions().any(|condition| is_beyond_tail(condition.after))
                 }
                 Ok(Some(_)) => true,
             }

@@ -62,6 +62,47 @@ impl Condition {
             exact: false,
         }
     }
+
+    fn write(&self, w: &mut Writer) {
+        self.fail_if.write(w, |w, term| w.u64(term.0));
+        w.varint(self.categories.len() as u64);
+        self.categories.iter().for_each(|terms| write_terms(w, terms));
+        w.varint(self.after.0);
+        w.bool(self.retained_only);
+        w.bool(self.exact);
+    }
+
+    fn read(r: &mut Reader) -> Result<Condition, DecodeError> {
+        let fail_if = Query::read(r, |r| Ok(TermHash(r.u64()?)))?;
+        let items = r.short_length("query items", limits::QUERY_ITEMS, 1)?;
+        let categories = (0..items).map(|_| read_terms(r)).collect::<Result<_, _>>()?;
+        Ok(Condition {
+            fail_if,
+            categories,
+            after: Index(r.varint()?),
+            retained_only: r.bool()?,
+            exact: r.bool()?,
+        })
+    }
+}
+
+/// A condition after an append's first. All are searched in the same view of the log, so they share the rest of the [`IndexCheck`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FurtherCondition {
+    /// What must hold.
+    pub condition: Condition,
+    /// As [`Preconditions::names`].
+    pub names: Option<Arc<Query>>,
+    /// As [`IndexCheck::conflict`].
+    pub conflict: Option<Index>,
+}
+
+/// Any condition of an append, with the result of the last search for it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CheckedCondition<'a> {
+    pub(crate) condition: &'a Condition,
+    pub(crate) names: Option<&'a Arc<Query>>,
+    pub(crate) check: IndexCheck,
 }
 
 fn write_terms(w: &mut Writer, terms: &[TermHash]) {
@@ -132,8 +173,10 @@ impl Stub {
 /// What must hold for an append to take effect, beyond its fence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Preconditions {
-    /// The client's condition.
+    /// The client's first condition.
     pub condition: Option<Condition>,
+    /// Its other conditions. Most appends have none.
+    pub further: Vec<FurtherCondition>,
     /// Whether an entry with the condition's terms is a conflict only once a member has compared its names.
     pub confirms_by_name: bool,
     /// The condition's query. The resolver keeps it, and does not propose it.
@@ -160,10 +203,37 @@ pub struct Preconditions {
 }
 
 impl Preconditions {
+    pub(super) fn checked_conditions(&self) -> impl Iterator<Item = CheckedCondition<'_>> {
+        let first = self.condition.iter().map(|condition| CheckedCondition {
+            condition,
+            names: self.names.as_ref(),
+            check: self.check,
+        });
+        first.chain(self.further.iter().map(|further| CheckedCondition {
+            condition: &further.condition,
+            names: further.names.as_ref(),
+            check: IndexCheck { conflict: further.conflict, ..self.check },
+        }))
+    }
+
+    fn conditions(&self) -> impl Iterator<Item = &Condition> {
+        self.checked_conditions().map(|checked| checked.condition)
+    }
+
+    fn condition_terms(&self) -> usize {
+        self.conditions().map(|condition| condition.fail_if.term_count()).sum()
+    }
+
+    /// Drops the names of the conditions, which serve only the member's own search.
+    pub fn clear_names(&mut self) {
+        self.names = None;
+        self.further.iter_mut().for_each(|further| further.names = None);
+    }
+
     /// An upper bound of the encoded size, in bytes. The checks have a fixed size, which every command is allowed.
     #[inline(never)]
     pub(super) fn size(&self) -> usize {
-        let condition = self.condition.as_ref().map_or(0, |condition| 22 * condition.fail_if.term_count());
+        let condition = 22 * self.condition_terms() + 32 * self.further.len();
         let jobs = self.jobs.as_ref().map_or(0, |jobs| 8 * jobs.tombstones.len());
         let lock = self.lock.as_ref().map_or(0, |lock| lock.name.len() + 12);
         let tick = self.tick.as_ref().map_or(0, |tick| tick.name.len() + 28);
@@ -176,7 +246,16 @@ impl Preconditions {
     }
 
     pub(super) fn validate(&self) -> Result<(), CommandError> {
-        self.condition.iter().try_for_each(|condition| condition.fail_if.check_shape())?;
+        self.conditions().try_for_each(|condition| condition.fail_if.check_shape())?;
+        let items: usize = self.conditions().map(|condition| condition.fail_if.items.len()).sum();
+        if self.further.len() >= limits::CONDITIONS
+            || items > limits::QUERY_ITEMS
+            || self.condition_terms() > limits::QUERY_TERMS
+        {
+            return Err(CommandError::Field(
+                "an append has at most 16 `conditions`, with 128 items and 1,024 types and tags together",
+            ));
+        }
         self.lock.iter().try_for_each(|lock| crate::names::check(&lock.name))?;
         self.withdrawal.iter().try_for_each(Withdrawal::validate)?;
         self.ack.iter().try_for_each(Acknowledgement::validate)
@@ -184,14 +263,9 @@ impl Preconditions {
 
     /// Encodes the part that the client chose.
     pub(super) fn write_request(&self, w: &mut Writer) {
-        w.option(self.condition.as_ref(), |w, condition| {
-            condition.fail_if.write(w, |w, term| w.u64(term.0));
-            w.varint(condition.categories.len() as u64);
-            condition.categories.iter().for_each(|terms| write_terms(w, terms));
-            w.varint(condition.after.0);
-            w.bool(condition.retained_only);
-            w.bool(condition.exact);
-        });
+        // For up to one condition, this is the encoding of an option, which 0.2.0 wrote.
+        w.varint(self.conditions().count() as u64);
+        self.conditions().for_each(|condition| condition.write(w));
         w.option(self.ack.as_ref(), |w, ack| ack.write(w));
         w.option(self.lock.as_ref(), |w, lock| lock.write(w));
     }
@@ -202,6 +276,9 @@ impl Preconditions {
         w.varint(self.check.change_count);
         w.varint(self.check.through.0);
         w.option(self.check.conflict, |w, index| w.varint(index.0));
+        for further in &self.further {
+            w.option(further.conflict, |w, index| w.varint(index.0));
+        }
         w.option(self.jobs.as_ref(), |w, jobs| {
             w.option(jobs.deleted, |w, index| w.varint(index.0));
             write_terms(w, &jobs.tombstones);
@@ -213,24 +290,19 @@ impl Preconditions {
 
     pub(super) fn read(r: &mut Reader) -> Result<Preconditions, DecodeError> {
         let index = |r: &mut Reader| Ok(Index(r.varint()?));
-        let condition = |r: &mut Reader| {
-            let fail_if = Query::read(r, |r| Ok(TermHash(r.u64()?)))?;
-            let items = r.short_length("query items", limits::QUERY_ITEMS, 1)?;
-            let categories = (0..items).map(|_| read_terms(r)).collect::<Result<_, _>>()?;
-            Ok(Condition {
-                fail_if,
-                categories,
-                after: index(r)?,
-                retained_only: r.bool()?,
-                exact: r.bool()?,
-            })
-        };
+        let count = r.short_length("conditions", limits::CONDITIONS, 5)?;
+        let condition = (count > 0).then(|| Condition::read(r)).transpose()?;
+        let further: Vec<Condition> = (1..count).map(|_| Condition::read(r)).collect::<Result<_, _>>()?;
         Ok(Preconditions {
-            condition: r.option(condition)?,
+            condition,
             ack: r.option(Acknowledgement::read)?,
             lock: r.option(LockToken::read)?,
             tick: r.option(Tick::read)?,
             check: IndexCheck { change_count: r.varint()?, through: index(r)?, conflict: r.option(index)? },
+            further: further
+                .into_iter()
+                .map(|condition| Ok(FurtherCondition { condition, names: None, conflict: r.option(index)? }))
+                .collect::<Result<_, DecodeError>>()?,
             jobs: r.option(|r| Ok(JobCheck { deleted: r.option(index)?, tombstones: read_terms(r)? }))?,
             first_checked: r.option(index)?,
             withdrawal: Stored::read(r)?,

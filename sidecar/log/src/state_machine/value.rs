@@ -10,7 +10,7 @@ pub use super::demotion::DemotionOperation;
 pub use super::grants::GrantOperation;
 pub use super::history::HistoryOperation;
 pub use super::outcome::{CommandError, Origin};
-pub use super::preconditions::{Condition, IndexCheck, JobCheck, Preconditions, Stub};
+pub use super::preconditions::{Condition, FurtherCondition, IndexCheck, JobCheck, Preconditions, Stub};
 pub use super::sessions::{Identity, SessionOperation};
 pub use crate::entry::{Entry, Fields, HeaderError, KeyRecord, LogEntry, SystemEntryKind, TRACE};
 

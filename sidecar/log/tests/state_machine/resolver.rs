@@ -23,7 +23,11 @@ fn finish(resolver: &mut Resolver, state: &SystemState, request: u64, result: Se
 }
 
 fn checked(state: &SystemState, conflict: Option<Index>) -> SearchResult {
-    SearchResult::Checked(IndexCheck { change_count: 0, through: state.last_index(), conflict }, None)
+    SearchResult::Checked(
+        IndexCheck { change_count: 0, through: state.last_index(), conflict },
+        Vec::new(),
+        None,
+    )
 }
 
 fn proposed(steps: &[Step]) -> Vec<u64> {

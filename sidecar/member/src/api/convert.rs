@@ -361,7 +361,7 @@ fn with_condition(append: Append, wanted: v1::Condition, hasher: TermHasher) -> 
     let v1::Condition { fail_if, after, retained_only, exact } = wanted;
     let query = query(fail_if)?;
     let condition = Condition { retained_only, exact, ..Condition::new(&query, Index(after), hasher) };
-    Ok(append.with_condition(Some(condition)).with_names(query, hasher))
+    Ok(append.and_condition(condition, query, hasher))
 }
 
 /// Fails unless this is the name of one stream. It may contain a user's input, which must not become a wildcard in a query.
@@ -429,7 +429,7 @@ pub(super) fn append(
     hasher: TermHasher,
     log: impl FnOnce() -> Option<ClusterId>,
 ) -> Result<Operation> {
-    let v1::AppendRequest { entries, condition: wanted, ack, cancel: _, table: _, lock, fence, identity } =
+    let v1::AppendRequest { entries, condition, conditions, ack, cancel: _, table: _, lock, fence, identity } =
         request;
     let lock = lock.map(|v1::LockToken { name, token }| LockToken { name, token });
     let ack = ack.map(|ack| receipts::acknowledgement(ack, log())).transpose()?;
@@ -447,7 +447,10 @@ pub(super) fn append(
         }
     };
     let mut append = Append { identity, entries: new_entries(entries)?, preconditions };
-    if let Some(wanted) = wanted {
+    // Beside a list, an empty condition only makes an older member reject the request.
+    let condition =
+        condition.filter(|condition| conditions.is_empty() || *condition != v1::Condition::default());
+    for wanted in condition.into_iter().chain(conditions) {
         append = with_condition(append, wanted, hasher)?;
     }
     Ok(match fence {

@@ -51,7 +51,7 @@ fn check_call(mut operation: Operation) {
     if let Operation::Append(append) | Operation::FencedAppend { append, .. } = &mut operation
         && let Some(preconditions) = &mut append.preconditions
     {
-        preconditions.names = None;
+        preconditions.clear_names();
     }
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
     let call = Command { origin, operation };

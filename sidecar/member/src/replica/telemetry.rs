@@ -83,6 +83,10 @@ pub struct Metrics {
     pub history_cold_failures: Counter,
     /// Open subscriptions and role watches of remote clients.
     pub grant_subscriptions: GaugeByGrant,
+    /// Watches and subscriptions that were ended for lack of a leader.
+    pub watches_cut_off: Counter,
+    /// Times that a watch of locks fell behind and listed them again.
+    pub lock_watch_restarts: Counter,
     /// Checkpoints saved through this member.
     pub checkpoints_saved: Counter,
     /// Those of them that replaced a different state at the same index.
@@ -134,6 +138,8 @@ impl Default for Metrics {
             history_cold_read_bytes: Counter::default(),
             history_cold_failures: Counter::default(),
             grant_subscriptions: GaugeByGrant::default(),
+            watches_cut_off: Counter::default(),
+            lock_watch_restarts: Counter::default(),
             checkpoints_saved: Counter::default(),
             checkpoint_conflicts: Counter::default(),
             checkpoint_bytes_sent: Counter::default(),

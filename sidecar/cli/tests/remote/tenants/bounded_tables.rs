@@ -38,10 +38,12 @@ const SHARED: [(Table, &str); 9] = [
 ];
 
 /// The other constants, except for sizes in bytes, by the reason why no tenant can exhaust them for another.
-const NOT_SHARED: [&str; 5] = [
+const NOT_SHARED: [&str; 6] = [
     // They bound one request.
-    "BATCH_ENTRIES HEADERS REQUEST_HEADERS TAGS REQUEST_TAGS QUERY_ITEMS QUERY_TERMS PAGE_CANDIDATES",
+    "BATCH_ENTRIES CONDITIONS HEADERS REQUEST_HEADERS TAGS REQUEST_TAGS QUERY_ITEMS QUERY_TERMS PAGE_CANDIDATES",
     "SCAN_GROUPS SCAN_MATCHES JOBS_PER_REQUEST JOB_TIMEOUT QUEUE_DELAY QUEUE_LEASE LOCK_TTL CONSUMER_EXPIRY",
+    // It forgets its oldest rows, and a watch that needs them lists the locks again.
+    "LOCK_CHANGES",
     // They bound one object, which belongs to one grant.
     "QUEUE_QUERIES LOCK_WAITERS SESSION_WINDOW CHECKPOINTS",
     // Only administrators add rows.

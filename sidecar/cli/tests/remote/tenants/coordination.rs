@@ -33,6 +33,8 @@ async fn grant_reaches_only_its_own_and_ticks_end_with_it() {
             AppendRequest { entries, lock: Some(LockToken { name: name(), token }), ..Default::default() },
         )
         .await,
+        b.call("Locks/WatchPrefix", WatchLockPrefixRequest { prefix: "a/".into() }).await,
+        b.call("Locks/List", ListLocksRequest { prefix: "a/".into(), ..Default::default() }).await,
         b.put_schedule(name(), EACH_SECOND, "b:1").await,
         b.put_schedule(b.own("x"), EACH_SECOND, "a:1").await,
         b.call("Schedules/Get", GetScheduleRequest { name: name(), consistency: None }).await,
@@ -42,7 +44,7 @@ async fn grant_reaches_only_its_own_and_ticks_end_with_it() {
         b.call("Tables/Watch", WatchTableRequest { table: "a".into(), after: Some(0), ..Default::default() })
             .await,
     ];
-    assert_eq!(denied.map(reason), [Reason::PermissionDenied; 13]);
+    assert_eq!(denied.map(reason), [Reason::PermissionDenied; 15]);
     b.call::<()>("Tables/Get", get("b")).await.unwrap();
     assert_eq!(b.call::<ListLocksResponse>("Locks/List", ()).await.unwrap().locks, []);
     assert_eq!(b.call::<ListSchedulesResponse>("Schedules/List", ()).await.unwrap().schedules, []);
@@ -104,4 +106,35 @@ async fn declared_schedule_outlives_the_grant_that_put_it_first() {
         .unwrap();
     lab.secured.set_grants(&[grant("b", &ALLOW)]).await;
     await_tick(&connect(member), "a/x").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: streams"]
+async fn watch_of_all_locks_and_further_conditions_reveal_no_other_grant() {
+    let mut limited = grant("b", &ALLOW);
+    limited["categories"] = json!({"read": ["b"], "append": ["b"]});
+    let lab = Lab::start(1, &[grant("a", &ALLOW), limited]).await;
+    let (a, b) = (lab.tenant("a", 0), lab.tenant("b", 0));
+    a.acquire(a.own("before")).await.unwrap();
+    let mut request = tonic::Request::new(WatchLockPrefixRequest::default());
+    request.metadata_mut().insert("authorization", format!("Bearer {}", b.token).parse().unwrap());
+    let mut watch =
+        locks_client::LocksClient::new(b.channel.clone()).watch_prefix(request).await.unwrap().into_inner();
+    let mut changes = watch.message().await.unwrap().unwrap().changes;
+    a.release(a.own("before")).await.unwrap();
+    a.acquire(a.own("after")).await.unwrap();
+    b.acquire(b.own("x")).await.unwrap();
+    while changes.is_empty() {
+        changes = watch.message().await.unwrap().unwrap().changes;
+    }
+    assert_eq!(Vec::from_iter(changes.into_iter().map(|change| change.lock.unwrap().name)), ["b/x"]);
+
+    let absent = |tag: &str| Condition {
+        fail_if: Some(Query { items: vec![QueryItem { types: Vec::new(), tags: vec![tag.into()] }] }),
+        ..Condition::default()
+    };
+    let entries = vec![NewEntry { tags: vec!["b:1".into()], ..NewEntry::default() }];
+    let probe =
+        AppendRequest { entries, conditions: vec![absent("b:1"), absent("a:1")], ..Default::default() };
+    assert_eq!(reason(b.call::<()>("Log/Append", probe).await), Reason::PermissionDenied);
 }

@@ -133,6 +133,7 @@ impl Builder<'_> {
             ("fence" | "length", Some(_)) | ("wait", _) => false,
             ("payload" | "headers" | "type", _) => !self.deletes(),
             ("condition" | "expiry", _) => self.variant % 4 == 2,
+            ("conditions", _) => self.variant == 2,
             ("ack", None) => self.variant >= VARIANTS / 2,
             ("table", _) if message.name() == "AppendRequest" => self.variant == 7,
             ("resume_token", _) => self.variant == 4,
@@ -161,6 +162,7 @@ impl Builder<'_> {
             _ if field.label() != Label::Repeated || !self.is_large() => 1,
             "receipts" | "indexes" => 1_000,
             "ranges" | "keys" => 256,
+            "conditions" => 15,
             "tags" | "headers" => 32,
             _ => 1,
         }

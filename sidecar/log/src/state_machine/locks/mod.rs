@@ -3,9 +3,11 @@
 //! A lock is a queue of contenders, of which the first holds it. Each has a TTL in log time, which a handover does not
 //! restart, as with etcd's leases: so a client always knows a time before which its TTL did not begin.
 
+mod changes;
 mod operation;
 
 pub use super::outcome::{LockReply, LockStatus};
+pub use changes::{HolderChange, HolderChanges};
 pub use operation::{LockAction, LockOperation, LockRequest, LockToken};
 
 use super::Context;
@@ -100,6 +102,7 @@ pub struct Locks {
     expiries: BTreeSet<(Duration, String)>,
     /// The number of contenders of each owner that has any. Derived.
     rows: BTreeMap<Owner, usize>,
+    changes: HolderChanges,
 }
 
 impl Locks {
@@ -113,9 +116,20 @@ impl Locks {
         self.by_name.get(name).map(|lock| lock.token)
     }
 
-    /// The names of the held locks after this one, in order.
-    pub fn names_after(&self, name: &str) -> impl Iterator<Item = &String> {
-        self.by_name.range::<str, _>((Bound::Excluded(name), Bound::Unbounded)).map(|(name, _)| name)
+    /// The names of the held locks that begin with `prefix` and sort after `after`, in order.
+    pub fn names<'a>(&'a self, prefix: &'a str, after: &str) -> impl Iterator<Item = &'a String> {
+        let start = if after < prefix { Bound::Included(prefix) } else { Bound::Excluded(after) };
+        let names = self.by_name.range::<str, _>((start, Bound::Unbounded)).map(|(name, _)| name);
+        names.take_while(move |name| name.starts_with(prefix))
+    }
+
+    /// The recent arrivals and ends of holders.
+    pub fn changes(&self) -> &HolderChanges {
+        &self.changes
+    }
+
+    fn forget_changes(&mut self) {
+        self.changes = HolderChanges::starting_at(self.last_token, self.held());
     }
 
     /// The number of held locks.
@@ -222,7 +236,7 @@ impl Locks {
                     contender.is_retried |= core::mem::replace(&mut contender.request.nonce, nonce) != nonce;
                 }
             }
-            Change::Remove { position } => self.remove(&mut lock, |at, _| at == position),
+            Change::Remove { position } => self.remove(name, &mut lock, |at, _| at == position),
         }
         self.store(name, lock);
         Ok(self.reply(name, matches!(change, Change::Remove { position: 0 })))
@@ -241,6 +255,7 @@ impl Locks {
         if lock.token == 0 {
             self.last_token = self.last_token.saturating_add(1);
             lock.token = self.last_token;
+            self.changes.record(name, lock.status(), false);
         }
         lock.contenders.shrink_to(4 * lock.contenders.len());
         self.expiries.insert((expiry, name.into()));
@@ -248,10 +263,11 @@ impl Locks {
     }
 
     /// Removes the contenders that `is_removed` selects, given their positions.
-    fn remove(&mut self, lock: &mut Lock, is_removed: impl Fn(usize, &Contender) -> bool) {
+    fn remove(&mut self, name: &str, lock: &mut Lock, is_removed: impl Fn(usize, &Contender) -> bool) {
         let is_released = lock.contenders.first().is_some_and(|holder| is_removed(0, holder));
         inject!(LockTokenInherited, is_released = false);
         if is_released {
+            self.changes.record(name, lock.status(), true);
             lock.token = 0;
         }
         let mut positions = 0..;
@@ -267,21 +283,23 @@ impl Locks {
     pub(super) fn expire(&mut self, now: Duration) {
         while let Some((_, name)) = self.expiries.first().filter(|(expiry, _)| *expiry <= now).cloned() {
             let mut lock = self.take(&name);
-            self.remove(&mut lock, |_, contender| contender.expires_at <= now);
+            self.remove(&name, &mut lock, |_, contender| contender.expires_at <= now);
             self.store(&name, lock);
         }
     }
 
-    fn update_all(&mut self, update: impl Fn(&mut Locks, &mut Lock)) {
+    fn update_all(&mut self, update: impl Fn(&mut Locks, &str, &mut Lock)) {
         self.expiries.clear();
         for (name, mut lock) in core::mem::take(&mut self.by_name) {
-            update(self, &mut lock);
+            update(self, &name, &mut lock);
             self.store(&name, lock);
         }
     }
 
     pub(super) fn remove_owner(&mut self, owner: &Owner) {
-        self.update_all(|locks, lock| locks.remove(lock, |_, contender| contender.owner == *owner));
+        self.update_all(|locks, name, lock| {
+            locks.remove(name, lock, |_, contender| contender.owner == *owner)
+        });
     }
 
     /// Continues after a restore or a recovery with tokens above `floor`. A holder may still be running against the former
@@ -289,11 +307,12 @@ impl Locks {
     pub(super) fn recover(&mut self, floor: u64, now: Duration) {
         inject!(LockTokenFallsAtRestore, floor = 0);
         self.last_token = self.last_token.max(floor);
-        self.update_all(|locks, lock| {
-            locks.remove(lock, |position, _| position > 0);
+        self.update_all(|locks, name, lock| {
+            locks.remove(name, lock, |position, _| position > 0);
             lock.contenders.iter_mut().for_each(|holder| holder.renew(now));
             lock.token = 0;
         });
+        self.forget_changes();
     }
 
     pub(super) fn check_invariants(&self) -> Result<(), Violation> {
@@ -341,6 +360,7 @@ impl Locks {
             }
             locks.store(&name, Lock { token, contenders });
         }
+        locks.forget_changes();
         Ok(locks)
     }
 }

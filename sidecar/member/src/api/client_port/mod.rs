@@ -153,13 +153,7 @@ impl ClientGate {
 
     /// Resolves when a condition has held for two election timeouts, or the member's core has ended.
     async fn wait_for_lasting(&self, condition: fn(&StatusSummary) -> bool) {
-        let mut summary = self.shared.handle().watch_summary();
-        while let Ok(settings) = summary.wait_for(condition).await.map(|summary| summary.settings) {
-            let timeout = 2 * settings.unwrap_or_default().election.timeout;
-            if tokio::time::timeout(timeout, summary.wait_for(|summary| !condition(summary))).await.is_err() {
-                break;
-            }
-        }
+        self.shared.handle().wait_for_lasting(condition).await;
     }
 }
 

@@ -80,6 +80,7 @@ const RULES: &[Rule] = &[
     rule("/synod.v1.Locks/Get", Some(Lock), Delivery::Unary),
     rule("/synod.v1.Locks/List", Some(Lock), Delivery::Unary),
     rule("/synod.v1.Locks/Watch", Some(Lock), Delivery::Watch),
+    rule("/synod.v1.Locks/WatchPrefix", Some(Lock), Delivery::Watch),
     rule("/synod.v1.Tables/Get", Some(Read), Delivery::Unary),
     rule("/synod.v1.Tables/List", Some(Read), Delivery::Unary),
     rule("/synod.v1.Tables/Watch", Some(Read), Delivery::Watch),

@@ -169,8 +169,10 @@ adapt! {
         get(GetLockRequest) -> GetLockResponse = get_lock;
         list(ListLocksRequest) -> ListLocksResponse = list_locks;
         watch(WatchLockRequest) -> RpcStream<WatchLockResponse> = watch_lock, streaming_response;
+        watch_prefix(WatchLockPrefixRequest) -> RpcStream<WatchLockPrefixResponse> = watch_lock_prefix, streaming_response;
     }
     type WatchStream = RpcStream<WatchLockResponse>;
+    type WatchPrefixStream = RpcStream<WatchLockPrefixResponse>;
 }
 
 adapt! {

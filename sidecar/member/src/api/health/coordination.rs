@@ -1,5 +1,6 @@
-//! The metrics of locks and schedules.
+//! The metrics of locks, watches and schedules.
 
+use crate::replica::telemetry::Metrics;
 use crate::runtime::clock;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
@@ -40,4 +41,17 @@ impl CoordinationSample {
             registry.register(name, help, ConstGauge::new(value));
         }
     }
+}
+
+pub(super) fn register_watches(registry: &mut Registry, metrics: &Metrics) {
+    registry.register(
+        "watches_cut_off",
+        "Watches and subscriptions that were ended for lack of a leader",
+        metrics.watches_cut_off.clone(),
+    );
+    registry.register(
+        "lock_watch_restarts",
+        "Times that a watch of locks fell behind and listed them again",
+        metrics.lock_watch_restarts.clone(),
+    );
 }

@@ -278,6 +278,7 @@ fn live_metrics(metrics: &Metrics) -> Registry {
     register_checkpoints(&mut registry, metrics);
     let subscriptions = metrics.grant_subscriptions.clone();
     registry.register("grant_subscriptions", "Open subscriptions and role watches of a grant", subscriptions);
+    coordination::register_watches(&mut registry, metrics);
     register_sockets(&mut registry, &metrics.sockets);
     let version = Family::<[(&str, &str); 1], Gauge>::default();
     version.get_or_create(&[("version", env!("CARGO_PKG_VERSION"))]).set(1);

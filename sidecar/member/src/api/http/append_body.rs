@@ -33,6 +33,10 @@ pub(super) struct NewEntries {
     entries: Bounded,
     /// Append only if this holds.
     condition: Option<Condition>,
+    /// Append only if all of these hold too: at most 16, with `condition`.
+    #[serde(default)]
+    #[schemars(with = "Vec<Condition>", length(max = limits::CONDITIONS))]
+    conditions: List<Condition, { limits::CONDITIONS }>,
     /// Acknowledge these jobs together with the append: both happen, or neither.
     ack: Option<Acknowledgement>,
     /// Cancel these jobs together with the append: both happen, or neither.
@@ -55,6 +59,12 @@ struct Condition {
     /// stream's version.
     #[serde(default)]
     exact: bool,
+}
+
+impl From<Condition> for v1::Condition {
+    fn from(Condition { fail_if, after, retained_only, exact }: Condition) -> v1::Condition {
+        v1::Condition { fail_if: Some(fail_if.into()), after, retained_only, exact }
+    }
 }
 
 /// Jobs of one queue that an append completes.
@@ -224,16 +234,11 @@ pub(super) fn parse(body: &[u8]) -> Result<AppendRequest, Problem> {
         return Err(Problem::new(Reason::RequestTooLarge, message));
     }
     let entries = (1..).zip(entries).map(|(position, entry)| entry.into_entry(position));
-    let condition = many.condition.map(|Condition { fail_if, after, retained_only, exact }| v1::Condition {
-        fail_if: Some(fail_if.into()),
-        after,
-        retained_only,
-        exact,
-    });
     let ack = many.ack.map(|ack| v1::Acknowledgement { queue: ack.queue, receipts: ack.receipts.0 });
     Ok(AppendRequest {
         entries: entries.collect::<Result<_, _>>()?,
-        condition,
+        condition: many.condition.map(Into::into),
+        conditions: many.conditions.0.into_iter().map(Into::into).collect(),
         ack,
         cancel: many.cancel.map(|jobs| v1::Cancellation { queue: jobs.queue, indexes: jobs.indexes.0 }),
         ..AppendRequest::default()

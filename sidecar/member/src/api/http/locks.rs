@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_proto::v1::{
     self, AcquireLockRequest, GetLockRequest, ListLocksRequest, ReleaseLockRequest, RenewLockRequest,
-    WatchLockRequest,
+    WatchLockPrefixRequest, WatchLockRequest,
 };
 
 /// A lock, with its holder's value.
@@ -131,7 +131,8 @@ pub(super) async fn get(service: &Service, ApiRequest { name, query, context, ..
 
 pub(super) async fn list(service: &Service, ApiRequest { query, context, .. }: ApiRequest) -> ApiResult {
     let after = query.text("after").unwrap_or_default().to_owned();
-    let request = ListLocksRequest { after, consistency: Some(query.consistency()?) };
+    let prefix = query.text("prefix").unwrap_or_default().to_owned();
+    let request = ListLocksRequest { after, prefix, consistency: Some(query.consistency()?) };
     let page = service.list_locks(&context, request).await?;
     json_response(&Locks { locks: page.locks.into_iter().map(Lock::from).collect(), next: page.next })
 }
@@ -140,5 +141,23 @@ pub(super) async fn watch(service: &Service, ApiRequest { name, context, .. }: A
     Ok(events::response(service.watch_lock(&context, WatchLockRequest { name }).await?, |message| {
         let data = serde_json::to_string(&Lock::from(message.lock.unwrap_or_default())).unwrap_or_default();
         format!("event: lock\ndata: {data}\n\n").into()
+    }))
+}
+
+pub(super) async fn watch_prefix(
+    service: &Arc<Service>,
+    ApiRequest { query, context, .. }: ApiRequest,
+) -> ApiResult {
+    let request = WatchLockPrefixRequest { prefix: query.text("prefix").unwrap_or_default().to_owned() };
+    Ok(events::response(service.watch_lock_prefix(&context, request).await?, |message| {
+        let mut text = String::from(if message.restart { "event: restart\ndata: {}\n\n" } else { "" });
+        for change in message.changes {
+            let event = if change.ended { "ended" } else { "acquired" };
+            let data =
+                serde_json::to_string(&Lock::from(change.lock.unwrap_or_default())).unwrap_or_default();
+            text.push_str(&format!("event: {event}\ndata: {data}\n\n"));
+        }
+        text.push_str(if message.complete { "event: complete\ndata: {}\n\n" } else { ": alive\n\n" });
+        text.into()
     }))
 }

@@ -127,7 +127,9 @@ async fn dispatch(service: &Arc<Service>, log: &LogHeader, request: Request) -> 
     if let Some(failure) = rejected {
         return Err(with_outcome(failure.into()));
     }
-    let context = RequestContext::new(&parts.extensions, Some(query.timeout().map_err(with_outcome)?));
+    let mut context = RequestContext::new(&parts.extensions, Some(query.timeout().map_err(with_outcome)?));
+    context.on_behalf_of =
+        parts.headers.get("synod-on-behalf-of").map(|name| String::from_utf8_lossy(name.as_bytes()).into());
     let incoming = ApiRequest { name, query, headers: parts.headers, context, body };
     handle(service, route.endpoint, incoming).await.map_err(with_outcome)
 }
@@ -175,6 +177,7 @@ async fn handle(service: &Arc<Service>, endpoint: Endpoint, incoming: ApiRequest
         Endpoint::AcquireLock => locks::acquire(service, incoming).await,
         Endpoint::RenewLock => locks::renew(service, incoming).await,
         Endpoint::ReleaseLock => locks::release(service, incoming).await,
+        Endpoint::WatchLockPrefix => locks::watch_prefix(service, incoming).await,
         Endpoint::WatchLock => locks::watch(service, incoming).await,
         Endpoint::ListRows => tables::list(service, incoming).await,
         Endpoint::GetRow => tables::get(service, incoming).await,

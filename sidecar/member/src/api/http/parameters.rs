@@ -371,6 +371,10 @@ pub(super) const ACQUIRE: &[Parameter] = &[
 pub(super) const LOCK_TOKEN: &[Parameter] = &[param("token", INDEXES, "The caller's fencing token.")];
 pub(super) const LOCK_PAGE: &[Parameter] =
     &[param("after", Value::AnyText, "Return the names after this one.")];
+pub(super) const LOCK_PREFIX: &[Parameter] =
+    &[param("prefix", Value::AnyText, "Only the locks whose names begin with this.")];
+pub(super) const REQUIRE_LEADER: &[Parameter] =
+    &[param("require_leader", FLAG, "true: end with NO_LEADER if the member is cut off from the leader.")];
 pub(super) const ROW_KEY: &[Parameter] = &[param("key", TAG, "The row's key.")];
 pub(super) const PREFIX: &[Parameter] =
     &[param("prefix", Value::AnyText, "Only the keys that begin with this.")];

@@ -90,6 +90,7 @@ pub(super) async fn follow(service: &Service, incoming: ApiRequest) -> ApiResult
         end,
         retained_only: incoming.query.flag("retained_only")?,
         raw: incoming.query.flag("raw")?,
+        require_leader: incoming.query.flag("require_leader")?,
         notices: incoming.query.flag("notices")?,
         ..SubscribeRequest::default()
     };

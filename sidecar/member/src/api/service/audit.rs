@@ -54,7 +54,11 @@ impl RequestContext {
         let (action, detail) = describe(operation.split().1)?;
         let actor = match &self.remote {
             Some(remote) => remote.principal.actor(),
-            None => Actor { uid: self.uid, ..Actor::default() },
+            None => {
+                // No token proves it, so it must not look like the subject of one.
+                let subject = self.on_behalf_of.as_ref().map(|name| format!("claimed:{name}"));
+                Actor { uid: self.uid, subject, ..Actor::default() }
+            }
         };
         Some(actor.begin(Event::Change, action, detail))
     }

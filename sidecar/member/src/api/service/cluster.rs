@@ -16,8 +16,9 @@ use synod_proto::v1::{
 use tokio::sync::watch;
 
 /// Features that a client may rely on besides the requests themselves. Names are added and never removed.
-const FEATURES: [&str; 14] = [
+const FEATURES: [&str; 17] = [
     "categories",
+    "conditions",
     "consumers",
     "checkpoints",
     "deletion",
@@ -25,9 +26,11 @@ const FEATURES: [&str; 14] = [
     "fence",
     "headers",
     "http",
+    "lock-prefix",
     "log-name",
     "read-reverse",
     "remote-access",
+    "require-leader",
     "state-reads",
     "subscribe-time",
     "watch-role",

@@ -20,6 +20,7 @@ use crate::runtime::clock;
 use futures::TryStreamExt;
 use std::sync::Arc;
 use std::time::Duration;
+use synod_log::limits;
 use synod_log::state_machine::Reply;
 use synod_log::value::{Identity, Operation, SessionOperation};
 use synod_paxos::{Consistency, Index, SessionId};
@@ -52,11 +53,18 @@ impl Service {
     ) -> Result<PreparedAppend> {
         // First, so that the rate also limits the work for appends that are rejected.
         context.charge_request(RateClass::General).await?;
+        if request.conditions.len() > limits::CONDITIONS {
+            return Err(failure::invalid(format!(
+                "an append has at most {} `conditions`",
+                limits::CONDITIONS
+            )));
+        }
         if let Some(remote) = &context.remote {
             remote.scope_append(&mut request)?;
         }
         ensure_active(&self.shared)?;
-        if request.condition.is_some() && handle.final_hasher().is_none() {
+        let is_conditional = request.condition.is_some() || !request.conditions.is_empty();
+        if is_conditional && handle.final_hasher().is_none() {
             Box::pin(wait_for_hasher(handle, context.deadline)).await?;
         }
         if !request.table.is_empty() {
@@ -256,6 +264,7 @@ impl Service {
             context.check_consumer(name)?;
         }
         let permit = self.subscriber_permit(context)?;
+        let requires_leader = request.require_leader;
         let subscription =
             Subscription::begin(self.shared.clone(), request, selection, format, permit, context.deadline)
                 .await?;
@@ -270,7 +279,8 @@ impl Service {
         let messages = with_flow_control(messages, SLOW_READER_TIMEOUT, subscription::slow_reader_failure);
         let (handle, name) = (self.shared.handle(), context.default_checkpoint_name());
         let messages = messages.map_err(move |failure| checkpoints::add_hint(failure, &handle, &name));
-        Ok(Box::pin(messages.map_ok(|message| message.response)))
+        let messages = Box::pin(messages.map_ok(|message| message.response));
+        Ok(if requires_leader { self.require_leader(messages) } else { messages })
     }
 
     pub(in crate::api) async fn tail(

@@ -10,6 +10,7 @@ pub(super) mod cluster;
 mod consumers;
 pub(super) mod declarations;
 pub(crate) mod follow_up;
+mod leader_loss;
 mod listing;
 mod locks;
 pub(super) mod log;
@@ -65,6 +66,8 @@ pub(super) struct RequestContext {
     trace: Option<Trace>,
     /// The client's user id, if the system reports it.
     uid: Option<u32>,
+    /// The person for whom a client of the socket says that it acts. Only the audit log uses it.
+    pub(super) on_behalf_of: Option<Arc<str>>,
     /// Set on the client port.
     pub(super) remote: Option<Remote>,
 }
@@ -80,6 +83,7 @@ impl RequestContext {
             deadline: Instant::now() + timeout.map_or(DEFAULT_TIMEOUT, with_margin),
             trace: extensions.get().cloned(),
             uid: extensions.get().and_then(Caller::uid),
+            on_behalf_of: None,
             remote: extensions.get().cloned(),
         }
     }

@@ -73,7 +73,7 @@ impl Remote {
         }
         self.check_entries(&request.entries)?;
         self.check_delays(&request.entries)?;
-        if let Some(condition) = &mut request.condition {
+        for condition in request.condition.iter_mut().chain(&mut request.conditions) {
             // A condition is a question about the content of the log.
             self.principal.require("conditional append", Some(Permission::Read))?;
             // Without items it asks only for the last index, which is no secret.

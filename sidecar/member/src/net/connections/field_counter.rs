@@ -26,8 +26,10 @@ const READ: Shape = Shape { max_fields: ANY.max_fields, nested: &[(8, &QUERY), (
 /// The creation of a queue, whose configuration begins with a query.
 const CREATE_QUEUE: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &CONDITION)] };
 /// An append call.
-const APPEND: Shape =
-    Shape { max_fields: ANY.max_fields, nested: &[(10, &ENTRY), (2, &CONDITION), (3, &ENTRY), (15, &ENTRY)] };
+const APPEND: Shape = Shape {
+    max_fields: ANY.max_fields,
+    nested: &[(10, &ENTRY), (2, &CONDITION), (35, &CONDITION), (3, &ENTRY), (15, &ENTRY)],
+};
 /// An append on a stream.
 const STREAMED_APPEND: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &APPEND)] };
 const SCHEDULE: Shape = Shape { max_fields: ANY.max_fields, nested: &[(3, &ANY)] };

@@ -18,6 +18,7 @@ use std::time::Duration;
 use synod_archive::LogView;
 use synod_log::query::TermHasher;
 use synod_log::resolver::{Search, SearchResult};
+use synod_log::state_machine::locks::HolderChanges;
 use synod_log::state_machine::{Checkpoints, Reply, SystemState, history};
 use synod_log::value::{Append, Operation};
 use synod_paxos::space::Volume;
@@ -491,6 +492,25 @@ impl Handle {
     /// The changes of a lock's holder that are applied from now on.
     pub(crate) fn watch_lock(&self, name: &str) -> LockChanges {
         self.0.lock_watches.subscribe(name)
+    }
+
+    /// The recent arrivals and ends of the holders of all locks.
+    pub(crate) fn watch_holders(&self) -> watch::Receiver<HolderChanges> {
+        self.0.lock_watches.holders.subscribe()
+    }
+
+    /// Waits until a condition has held for two election timeouts. Returns false if the core has ended first.
+    pub(crate) async fn wait_for_lasting(&self, condition: fn(&StatusSummary) -> bool) -> bool {
+        let mut summary = self.watch_summary();
+        while let Ok(settings) = summary.wait_for(condition).await.map(|summary| summary.settings) {
+            let timeout = 2 * settings.unwrap_or_default().election.timeout;
+            match tokio::time::timeout(timeout, summary.wait_for(|summary| !condition(summary))).await {
+                Ok(Ok(_)) => {}
+                Ok(Err(_)) => return false,
+                Err(_) => return true,
+            }
+        }
+        false
     }
 
     /// The applied position, and its changes.

@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
-use synod_log::state_machine::locks::{LockStatus, Locks};
+use synod_log::state_machine::locks::{HolderChanges, LockStatus, Locks};
 use tokio::sync::watch;
 
 /// A lock's state when its token last changed; `None` if none was published yet.
@@ -10,7 +10,11 @@ pub(crate) type LockChanges = watch::Receiver<Option<LockStatus>>;
 
 /// The locks that clients of this member watch.
 #[derive(Debug, Default)]
-pub(super) struct LockWatches(Mutex<Watches>);
+pub(super) struct LockWatches {
+    named: Mutex<Watches>,
+    /// A copy for the watches of prefixes, so that their number does not add to the driver's work.
+    pub(super) holders: watch::Sender<HolderChanges>,
+}
 
 #[derive(Debug, Default)]
 struct Watches {
@@ -21,7 +25,7 @@ struct Watches {
 
 impl LockWatches {
     pub(super) fn subscribe(&self, name: &str) -> LockChanges {
-        let by_name = &mut self.0.lock().by_name;
+        let by_name = &mut self.named.lock().by_name;
         if by_name.len() == by_name.capacity() {
             by_name.retain(|_, sender| !sender.is_closed());
         }
@@ -29,10 +33,11 @@ impl LockWatches {
     }
 
     pub(super) fn publish(&self, locks: &Locks) {
-        let (mut watches, now) = (self.0.lock(), (locks.last_token(), locks.held()));
+        let (mut watches, now) = (self.named.lock(), (locks.last_token(), locks.held()));
         if std::mem::replace(&mut watches.published, now) == now {
             return;
         }
+        self.holders.send_if_modified(|holders| holders.follow(locks.changes()));
         watches.by_name.retain(|name, sender| {
             let published = sender.borrow().as_ref().map(|status| status.token);
             if published != Some(locks.token(name).unwrap_or(0)) {

@@ -11,7 +11,7 @@ const APPENDED: ResponseKind = ResponseKind::Json(schema_of::<Appended>);
 
 pub(super) const ROUTES: &[Route] = &[
     Route {
-        query: &[LOCK_PAGE, CONSISTENCY, TIMEOUT],
+        query: &[LOCK_PREFIX, LOCK_PAGE, CONSISTENCY, TIMEOUT],
         ..route(
             "GET",
             "/v1/locks",
@@ -68,6 +68,16 @@ pub(super) const ROUTES: &[Route] = &[
         "A lock as server-sent events: now and with each new holder.",
         ResponseKind::Events,
     ),
+    Route {
+        query: &[LOCK_PREFIX],
+        ..route(
+            "GET",
+            "/v1/lock-changes",
+            Endpoint::WatchLockPrefix,
+            "The holders of locks, then each arrival and end, as server-sent events.",
+            ResponseKind::Events,
+        )
+    },
     Route {
         query: &[PREFIX, NAME_PAGE, CONSISTENCY, TIMEOUT],
         ..route(

@@ -48,7 +48,7 @@ pub(super) const ROUTES: &[Route] = &[
         )
     },
     Route {
-        query: &[FILTER, RETAINED_ONLY, RAW, NOTICES, STREAM],
+        query: &[FILTER, RETAINED_ONLY, RAW, NOTICES, REQUIRE_LEADER, STREAM],
         headers: LAST_EVENT_ID,
         ..route("GET", "/v1/entries/stream", Endpoint::Follow, FOLLOWS, ResponseKind::Events)
     },

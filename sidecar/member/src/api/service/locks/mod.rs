@@ -1,6 +1,7 @@
 //! Locks with fencing tokens (docs: decisions/0168).
 
 mod acquire;
+mod prefix_watch;
 
 use super::read::consistency;
 use super::{RequestContext, ResponseStream, Service};
@@ -30,7 +31,32 @@ async fn read_status(handle: &Handle, name: &str) -> Result<LockStatus> {
     Ok(handle.inspect(move |state| state.locks().status(&name)).await?.unwrap_or_default())
 }
 
+/// A page of the locks that the client may see, and the revision of the holders at which it was read.
+async fn read_page(
+    handle: &Handle,
+    context: RequestContext,
+    prefix: String,
+    after: String,
+) -> Result<(Vec<Lock>, u128)> {
+    let page = handle.inspect(move |state| {
+        let locks = state.locks();
+        let names = locks.names(&prefix, &after).filter(|name| context.may_see(name)).take(PAGE_LOCKS);
+        let page = Vec::from_iter(names.map(|name| to_proto(name.clone(), locks.status(name))));
+        (page, locks.changes().revision())
+    });
+    Ok(page.await?.unwrap_or_default())
+}
+
 impl RequestContext {
+    /// Another grant's prefix is denied, since an empty result would look like a registry without members.
+    fn check_lock_prefix(&self, prefix: &str) -> Result<()> {
+        if prefix.is_empty() {
+            return Ok(());
+        }
+        names::check(prefix).map_err(|error| failure::invalid(format!("`prefix` is invalid: {error}")))?;
+        self.check_lock(prefix)
+    }
+
     fn check_lock(&self, name: &str) -> Result<()> {
         names::check(name).map_err(failure::invalid)?;
         self.remote.as_ref().map_or(Ok(()), |remote| remote.check_use("lock", Permission::Lock, name))
@@ -122,17 +148,12 @@ impl Service {
     pub(in crate::api) async fn list_locks(
         &self,
         context: &RequestContext,
-        ListLocksRequest { after, consistency }: ListLocksRequest,
+        ListLocksRequest { after, consistency, prefix }: ListLocksRequest,
     ) -> Result<ListLocksResponse> {
+        context.check_lock_prefix(&prefix)?;
         let _permit = self.read_permit(context)?;
         let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
-        let context = context.clone();
-        let page = handle.inspect(move |state| {
-            let names =
-                state.locks().names_after(&after).filter(|name| context.may_see(name)).take(PAGE_LOCKS);
-            Vec::from_iter(names.map(|name| to_proto(name.clone(), state.locks().status(name))))
-        });
-        let locks = page.await?.unwrap_or_default();
+        let (locks, _) = read_page(&handle, context.clone(), prefix, after).await?;
         let next = locks.get(PAGE_LOCKS - 1).map(|last| last.name.clone()).unwrap_or_default();
         Ok(ListLocksResponse { locks, next })
     }
@@ -147,8 +168,9 @@ impl Service {
         let (handle, _) = consistency::read_point(&self.shared, None, context.deadline).await?;
         let (changes, guards) = (handle.watch_lock(&name), (permit, handle.tail_reader()));
         let watcher = Watcher { shared: self.shared.clone(), handle, name, changes, reported: None };
-        Ok(Box::pin(futures::stream::try_unfold((watcher, guards), |(mut watcher, guards)| async move {
+        let messages = futures::stream::try_unfold((watcher, guards), |(mut watcher, guards)| async move {
             Ok(Some((watcher.next().await?, (watcher, guards))))
-        })))
+        });
+        Ok(self.require_leader(Box::pin(messages)))
     }
 }

@@ -163,6 +163,6 @@ impl Service {
                 "the client read nothing for a minute: resume after the last `through`",
             )
         };
-        Ok(Box::pin(with_flow_control(messages, SLOW_READER_TIMEOUT, slow)))
+        Ok(self.require_leader(Box::pin(with_flow_control(messages, SLOW_READER_TIMEOUT, slow))))
     }
 }
