@@ -32,15 +32,20 @@ struct KeyUse {
 
 #[derive(Debug, Default)]
 pub(super) struct AppendModel {
-    open: BTreeMap<RequestId, OpenCondition>,
+    open: BTreeMap<RequestId, Vec<OpenCondition>>,
     keys: BTreeMap<Bytes, KeyUse>,
 }
 
 impl AppendModel {
     pub(super) fn begin(&mut self, request: RequestId, intent: &Intent, state: &SystemState) {
-        if let Some((item, condition)) = intent.condition.clone() {
+        for (item, condition) in intent.conditions.iter().cloned() {
             let rules = state.history().rules.version;
-            self.open.insert(request, OpenCondition { item, condition, was_false: false, rules });
+            self.open.entry(request).or_default().push(OpenCondition {
+                item,
+                condition,
+                was_false: false,
+                rules,
+            });
         }
     }
 
@@ -57,8 +62,11 @@ impl AppendModel {
         }
         // Nothing else can make a condition on an empty stream true again.
         if step.before.history() != step.after.history() || !step.entries.is_empty() {
-            for open in
-                self.open.values_mut().filter(|open| !open.was_false && open.condition.after == Index(0))
+            for open in self
+                .open
+                .values_mut()
+                .flatten()
+                .filter(|open| !open.was_false && open.condition.after == Index(0))
             {
                 open.was_false = open.may_have_match(log);
             }
@@ -99,7 +107,10 @@ impl AppendModel {
             return Ok(());
         }
         if let Some(open) = self.open.remove(&command.request) {
-            let is_right = open.allows(command.result, log, state);
+            // A success needs every condition, and a rejection one that explains it.
+            let allows = |open: &OpenCondition| open.allows(command.result, log, state);
+            let is_right =
+                if command.result.is_ok() { open.iter().all(allows) } else { open.iter().any(allows) };
             ensure!(
                 is_right,
                 "conditions are decided on the state of their streams",
@@ -139,7 +150,7 @@ impl AppendModel {
         let (check, history) = (append.check(), state.history());
         coverage.count_case_if(check.change_count < history.manifest.change_count, Case::RemovalAfterSearch);
         coverage.count_case_if(check.through < history.deletions.last, Case::TombstoneAfterSearch);
-        coverage.count_case_if(open.rules < history.rules.version, Case::RulesAfterSearch);
+        coverage.count_case_if(open[0].rules < history.rules.version, Case::RulesAfterSearch);
     }
 }
 
@@ -203,7 +214,9 @@ impl OpenCondition {
             Err(ApplyError::Compacted { .. }) => !retained_only && *after < manifest.last_changed,
             Err(ApplyError::ConditionFailed { conflict }) => match (*after, *conflict) {
                 (Index(0), _) => self.was_false || self.may_have_match(log),
-                (version, Condition::UNKNOWN_VERSION) => version != log.streams.version(&self.item.tags[0]),
+                (version, Condition::UNKNOWN_VERSION) => {
+                    *exact && version != log.streams.version(&self.item.tags[0])
+                }
                 (after, conflict) => conflict > after && log.record(conflict).matched(&self.item),
             },
             _ => true,

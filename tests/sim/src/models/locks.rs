@@ -35,6 +35,8 @@ pub(crate) struct LockModel {
     /// Every token so far.
     pub(crate) tokens: Vec<u64>,
     backup: Option<SystemState>,
+    /// The token according to a watch, which learns only of arrivals and ends.
+    watched: Option<u64>,
 }
 
 impl LockModel {
@@ -82,12 +84,29 @@ impl LockModel {
             Case::LockHandover,
         );
         self.compare(step.after)?;
+        self.check_watch(step)?;
         if step.command.is_none()
             && step.after.applied().0.is_multiple_of(RESTORE_INTERVAL)
             && let Some(backup) = self.backup.replace(step.after.clone())
         {
             self.check_restore(backup, coverage)?;
         }
+        Ok(())
+    }
+
+    fn check_watch(&mut self, step: &Transition<'_>) -> Result<(), Violation> {
+        const PROPERTY: &str = "a watch gets each holder's arrival and end";
+        let (before, locks) = (step.before.locks().changes().revision(), step.after.locks());
+        for change in locks.changes().after(before).into_iter().flatten() {
+            let token = Some(change.status.token);
+            let (from, to) = if change.has_ended { (token, None) } else { (None, token) };
+            ensure!(self.watched == from, PROPERTY, "{change:?} after {:?}", self.watched);
+            self.watched = to;
+        }
+        ensure!(self.watched == self.token, PROPERTY, "it shows {:?}, not {:?}", self.watched, self.token);
+        // A member that loads a snapshot computes the revision like this.
+        let expected = 2 * u128::from(locks.last_token()) - locks.held() as u128;
+        ensure!(locks.changes().revision() == expected, PROPERTY, "the revision is not {expected}");
         Ok(())
     }
 

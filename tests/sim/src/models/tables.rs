@@ -36,7 +36,7 @@ impl TableModel {
         intent: &Intent,
         coverage: &mut Coverage,
     ) -> Result<(), Violation> {
-        if let Some(((item, condition), (_, result))) = intent.condition.as_ref().zip(step.outcome())
+        if let Some(((item, condition), (_, result))) = intent.conditions.first().zip(step.outcome())
             && let Some(key) = item.tags.iter().find(|tag| tag.starts_with(CATEGORY))
         {
             let version = self.row(key, step.before.last_index()).map_or(Index(0), |(version, _)| version);

@@ -16,8 +16,8 @@ use synod_log::{ApplyError, Index, Reply, RequestId, SystemState};
 pub(crate) struct Intent {
     /// The clocks when it made the request.
     pub(crate) sent: Clocks,
-    /// Its condition, and the names of which that has only hashes.
-    pub(crate) condition: Option<(QueryItem, Condition)>,
+    /// Its conditions, and the names of which those have only hashes.
+    pub(crate) conditions: Vec<(QueryItem, Condition)>,
     /// The due time that it requested.
     pub(crate) due: Option<Due>,
     /// The id of the queue whose jobs it cancels or retries.

@@ -48,8 +48,19 @@ impl Request {
             operation: Operation::Append(
                 append_of(entry).with_condition(Some(condition.clone())).with_names(query, HASHER),
             ),
-            intent: Intent { condition: Some((item, condition)), ..Intent::default() },
+            intent: Intent { conditions: vec![(item, condition)], ..Intent::default() },
         }
+    }
+
+    /// This append with the conditions of `other` too.
+    pub(super) fn and(mut self, other: Request) -> Request {
+        let Operation::Append(mut append) = self.operation else { return self };
+        for (item, condition) in other.intent.conditions {
+            let query = Query::new(vec![item.clone()]).expect("a query within its bounds");
+            append = append.and_condition(condition.clone(), query, HASHER);
+            self.intent.conditions.push((item, condition));
+        }
+        Request { operation: Operation::Append(append), intent: self.intent }
     }
 
     /// The append of an entry, if a stream has this version.

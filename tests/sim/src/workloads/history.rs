@@ -100,7 +100,12 @@ fn append(client: &mut Client<'_>) -> Option<Request> {
 fn append_with_condition(client: &mut Client<'_>) -> Option<Request> {
     let stream = client.stream();
     let entry = event(client, &stream);
-    Some(with_condition(client, entry, stream))
+    let mut request = with_condition(client, entry, stream);
+    while request.intent.conditions.len() < 4 && client.random.chance(150) {
+        let other = client.stream();
+        request = request.and(with_condition(client, Entry::default(), other));
+    }
+    Some(request)
 }
 
 fn with_condition(client: &mut Client<'_>, entry: Entry, stream: String) -> Request {
