@@ -18,6 +18,7 @@ mod load;
 mod measure;
 mod page;
 mod probe;
+mod registry;
 mod relay;
 mod report;
 mod scale;
@@ -77,6 +78,8 @@ enum Command {
     Tiering(history::tiering::Options),
     /// Measure timers and blocked groups, jobs beside River, and locks and tables beside etcd.
     Jobs(jobs::Options),
+    /// Hold thousands of locks as a service registry: how soon a watcher learns of a death, and whether a failover drops any.
+    Registry(registry::Options),
     /// A worker process of `streams`.
     #[command(hide = true)]
     QueueWorker(streams::WorkerOptions),
@@ -116,6 +119,7 @@ async fn run(command: Command) -> anyhow::Result<()> {
         Command::History(options) => history::run(options).await,
         Command::Tiering(options) => history::tiering::run(options).await,
         Command::Jobs(options) => jobs::run(options).await,
+        Command::Registry(options) => registry::run(&options).await,
         Command::QueueWorker(options) => streams::work(options).await,
     }
 }
