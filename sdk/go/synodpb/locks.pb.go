@@ -590,7 +590,9 @@ type ListLocksRequest struct {
 	// List the names after this one: `next` of the previous page, or empty for the first page.
 	After string `protobuf:"bytes,1,opt,name=after,proto3" json:"after,omitempty"`
 	// The read consistency.
-	Consistency   *Consistency `protobuf:"bytes,2,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	Consistency *Consistency `protobuf:"bytes,2,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// List only the names that begin with this. Needs the feature "lock-prefix".
+	Prefix        string `protobuf:"bytes,3,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -637,6 +639,13 @@ func (x *ListLocksRequest) GetConsistency() *Consistency {
 		return x.Consistency
 	}
 	return nil
+}
+
+func (x *ListLocksRequest) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
 }
 
 // A page of locks.
@@ -786,6 +795,171 @@ func (x *WatchLockResponse) GetLock() *Lock {
 	return nil
 }
 
+// A request for the holders of many locks.
+type WatchLockPrefixRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Send only the names that begin with this. If empty, all locks that the caller may use.
+	Prefix        string `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchLockPrefixRequest) Reset() {
+	*x = WatchLockPrefixRequest{}
+	mi := &file_synod_v1_locks_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchLockPrefixRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchLockPrefixRequest) ProtoMessage() {}
+
+func (x *WatchLockPrefixRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_locks_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchLockPrefixRequest.ProtoReflect.Descriptor instead.
+func (*WatchLockPrefixRequest) Descriptor() ([]byte, []int) {
+	return file_synod_v1_locks_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *WatchLockPrefixRequest) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+// The arrival or the end of a holder.
+type LockChange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The lock with that holder.
+	Lock *Lock `protobuf:"bytes,1,opt,name=lock,proto3" json:"lock,omitempty"`
+	// Whether the holder has released the lock or has expired. Otherwise it holds the lock.
+	Ended         bool `protobuf:"varint,2,opt,name=ended,proto3" json:"ended,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LockChange) Reset() {
+	*x = LockChange{}
+	mi := &file_synod_v1_locks_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LockChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LockChange) ProtoMessage() {}
+
+func (x *LockChange) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_locks_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LockChange.ProtoReflect.Descriptor instead.
+func (*LockChange) Descriptor() ([]byte, []int) {
+	return file_synod_v1_locks_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *LockChange) GetLock() *Lock {
+	if x != nil {
+		return x.Lock
+	}
+	return nil
+}
+
+func (x *LockChange) GetEnded() bool {
+	if x != nil {
+		return x.Ended
+	}
+	return false
+}
+
+// Changes to the caller's copy of the holders. A message is sent at least every 10 seconds, and may have none.
+type WatchLockPrefixResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Begin a new, empty copy before applying `changes`. Set in the first message, and if the stream has fallen too far behind.
+	Restart bool `protobuf:"varint,1,opt,name=restart,proto3" json:"restart,omitempty"`
+	// Holders to put into the copy, or to delete from it, by the lock's name and in this order: at most 500.
+	Changes []*LockChange `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
+	// Whether the copy is complete after these changes. Until the next restart, each later change is then sent exactly once.
+	Complete      bool `protobuf:"varint,3,opt,name=complete,proto3" json:"complete,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchLockPrefixResponse) Reset() {
+	*x = WatchLockPrefixResponse{}
+	mi := &file_synod_v1_locks_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchLockPrefixResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchLockPrefixResponse) ProtoMessage() {}
+
+func (x *WatchLockPrefixResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_locks_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchLockPrefixResponse.ProtoReflect.Descriptor instead.
+func (*WatchLockPrefixResponse) Descriptor() ([]byte, []int) {
+	return file_synod_v1_locks_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *WatchLockPrefixResponse) GetRestart() bool {
+	if x != nil {
+		return x.Restart
+	}
+	return false
+}
+
+func (x *WatchLockPrefixResponse) GetChanges() []*LockChange {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+func (x *WatchLockPrefixResponse) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
 var File_synod_v1_locks_proto protoreflect.FileDescriptor
 
 const file_synod_v1_locks_proto_rawDesc = "" +
@@ -824,24 +998,36 @@ const file_synod_v1_locks_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x127\n" +
 	"\vconsistency\x18\x02 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"5\n" +
 	"\x0fGetLockResponse\x12\"\n" +
-	"\x04lock\x18\x01 \x01(\v2\x0e.synod.v1.LockR\x04lock\"a\n" +
+	"\x04lock\x18\x01 \x01(\v2\x0e.synod.v1.LockR\x04lock\"y\n" +
 	"\x10ListLocksRequest\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\tR\x05after\x127\n" +
-	"\vconsistency\x18\x02 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"M\n" +
+	"\vconsistency\x18\x02 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\x12\x16\n" +
+	"\x06prefix\x18\x03 \x01(\tR\x06prefix\"M\n" +
 	"\x11ListLocksResponse\x12$\n" +
 	"\x05locks\x18\x01 \x03(\v2\x0e.synod.v1.LockR\x05locks\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\tR\x04next\"&\n" +
 	"\x10WatchLockRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"7\n" +
 	"\x11WatchLockResponse\x12\"\n" +
-	"\x04lock\x18\x01 \x01(\v2\x0e.synod.v1.LockR\x04lock2\x9a\x03\n" +
+	"\x04lock\x18\x01 \x01(\v2\x0e.synod.v1.LockR\x04lock\"0\n" +
+	"\x16WatchLockPrefixRequest\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\tR\x06prefix\"F\n" +
+	"\n" +
+	"LockChange\x12\"\n" +
+	"\x04lock\x18\x01 \x01(\v2\x0e.synod.v1.LockR\x04lock\x12\x14\n" +
+	"\x05ended\x18\x02 \x01(\bR\x05ended\"\x7f\n" +
+	"\x17WatchLockPrefixResponse\x12\x18\n" +
+	"\arestart\x18\x01 \x01(\bR\arestart\x12.\n" +
+	"\achanges\x18\x02 \x03(\v2\x14.synod.v1.LockChangeR\achanges\x12\x1a\n" +
+	"\bcomplete\x18\x03 \x01(\bR\bcomplete2\xf0\x03\n" +
 	"\x05Locks\x12F\n" +
 	"\aAcquire\x12\x1c.synod.v1.AcquireLockRequest\x1a\x1d.synod.v1.AcquireLockResponse\x12@\n" +
 	"\x05Renew\x12\x1a.synod.v1.RenewLockRequest\x1a\x1b.synod.v1.RenewLockResponse\x12F\n" +
 	"\aRelease\x12\x1c.synod.v1.ReleaseLockRequest\x1a\x1d.synod.v1.ReleaseLockResponse\x12:\n" +
 	"\x03Get\x12\x18.synod.v1.GetLockRequest\x1a\x19.synod.v1.GetLockResponse\x12?\n" +
 	"\x04List\x12\x1a.synod.v1.ListLocksRequest\x1a\x1b.synod.v1.ListLocksResponse\x12B\n" +
-	"\x05Watch\x12\x1a.synod.v1.WatchLockRequest\x1a\x1b.synod.v1.WatchLockResponse0\x01b\x06proto3"
+	"\x05Watch\x12\x1a.synod.v1.WatchLockRequest\x1a\x1b.synod.v1.WatchLockResponse0\x01\x12T\n" +
+	"\vWatchPrefix\x12 .synod.v1.WatchLockPrefixRequest\x1a!.synod.v1.WatchLockPrefixResponse0\x01b\x06proto3"
 
 var (
 	file_synod_v1_locks_proto_rawDescOnce sync.Once
@@ -855,53 +1041,60 @@ func file_synod_v1_locks_proto_rawDescGZIP() []byte {
 	return file_synod_v1_locks_proto_rawDescData
 }
 
-var file_synod_v1_locks_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_synod_v1_locks_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_synod_v1_locks_proto_goTypes = []any{
-	(*Lock)(nil),                // 0: synod.v1.Lock
-	(*AcquireLockRequest)(nil),  // 1: synod.v1.AcquireLockRequest
-	(*AcquireLockResponse)(nil), // 2: synod.v1.AcquireLockResponse
-	(*RenewLockRequest)(nil),    // 3: synod.v1.RenewLockRequest
-	(*RenewLockResponse)(nil),   // 4: synod.v1.RenewLockResponse
-	(*ReleaseLockRequest)(nil),  // 5: synod.v1.ReleaseLockRequest
-	(*ReleaseLockResponse)(nil), // 6: synod.v1.ReleaseLockResponse
-	(*GetLockRequest)(nil),      // 7: synod.v1.GetLockRequest
-	(*GetLockResponse)(nil),     // 8: synod.v1.GetLockResponse
-	(*ListLocksRequest)(nil),    // 9: synod.v1.ListLocksRequest
-	(*ListLocksResponse)(nil),   // 10: synod.v1.ListLocksResponse
-	(*WatchLockRequest)(nil),    // 11: synod.v1.WatchLockRequest
-	(*WatchLockResponse)(nil),   // 12: synod.v1.WatchLockResponse
-	(*durationpb.Duration)(nil), // 13: google.protobuf.Duration
-	(*Consistency)(nil),         // 14: synod.v1.Consistency
+	(*Lock)(nil),                    // 0: synod.v1.Lock
+	(*AcquireLockRequest)(nil),      // 1: synod.v1.AcquireLockRequest
+	(*AcquireLockResponse)(nil),     // 2: synod.v1.AcquireLockResponse
+	(*RenewLockRequest)(nil),        // 3: synod.v1.RenewLockRequest
+	(*RenewLockResponse)(nil),       // 4: synod.v1.RenewLockResponse
+	(*ReleaseLockRequest)(nil),      // 5: synod.v1.ReleaseLockRequest
+	(*ReleaseLockResponse)(nil),     // 6: synod.v1.ReleaseLockResponse
+	(*GetLockRequest)(nil),          // 7: synod.v1.GetLockRequest
+	(*GetLockResponse)(nil),         // 8: synod.v1.GetLockResponse
+	(*ListLocksRequest)(nil),        // 9: synod.v1.ListLocksRequest
+	(*ListLocksResponse)(nil),       // 10: synod.v1.ListLocksResponse
+	(*WatchLockRequest)(nil),        // 11: synod.v1.WatchLockRequest
+	(*WatchLockResponse)(nil),       // 12: synod.v1.WatchLockResponse
+	(*WatchLockPrefixRequest)(nil),  // 13: synod.v1.WatchLockPrefixRequest
+	(*LockChange)(nil),              // 14: synod.v1.LockChange
+	(*WatchLockPrefixResponse)(nil), // 15: synod.v1.WatchLockPrefixResponse
+	(*durationpb.Duration)(nil),     // 16: google.protobuf.Duration
+	(*Consistency)(nil),             // 17: synod.v1.Consistency
 }
 var file_synod_v1_locks_proto_depIdxs = []int32{
-	13, // 0: synod.v1.Lock.ttl:type_name -> google.protobuf.Duration
-	13, // 1: synod.v1.AcquireLockRequest.ttl:type_name -> google.protobuf.Duration
-	13, // 2: synod.v1.AcquireLockRequest.wait:type_name -> google.protobuf.Duration
+	16, // 0: synod.v1.Lock.ttl:type_name -> google.protobuf.Duration
+	16, // 1: synod.v1.AcquireLockRequest.ttl:type_name -> google.protobuf.Duration
+	16, // 2: synod.v1.AcquireLockRequest.wait:type_name -> google.protobuf.Duration
 	0,  // 3: synod.v1.AcquireLockResponse.lock:type_name -> synod.v1.Lock
-	13, // 4: synod.v1.AcquireLockResponse.waited:type_name -> google.protobuf.Duration
-	13, // 5: synod.v1.RenewLockResponse.ttl:type_name -> google.protobuf.Duration
-	14, // 6: synod.v1.GetLockRequest.consistency:type_name -> synod.v1.Consistency
+	16, // 4: synod.v1.AcquireLockResponse.waited:type_name -> google.protobuf.Duration
+	16, // 5: synod.v1.RenewLockResponse.ttl:type_name -> google.protobuf.Duration
+	17, // 6: synod.v1.GetLockRequest.consistency:type_name -> synod.v1.Consistency
 	0,  // 7: synod.v1.GetLockResponse.lock:type_name -> synod.v1.Lock
-	14, // 8: synod.v1.ListLocksRequest.consistency:type_name -> synod.v1.Consistency
+	17, // 8: synod.v1.ListLocksRequest.consistency:type_name -> synod.v1.Consistency
 	0,  // 9: synod.v1.ListLocksResponse.locks:type_name -> synod.v1.Lock
 	0,  // 10: synod.v1.WatchLockResponse.lock:type_name -> synod.v1.Lock
-	1,  // 11: synod.v1.Locks.Acquire:input_type -> synod.v1.AcquireLockRequest
-	3,  // 12: synod.v1.Locks.Renew:input_type -> synod.v1.RenewLockRequest
-	5,  // 13: synod.v1.Locks.Release:input_type -> synod.v1.ReleaseLockRequest
-	7,  // 14: synod.v1.Locks.Get:input_type -> synod.v1.GetLockRequest
-	9,  // 15: synod.v1.Locks.List:input_type -> synod.v1.ListLocksRequest
-	11, // 16: synod.v1.Locks.Watch:input_type -> synod.v1.WatchLockRequest
-	2,  // 17: synod.v1.Locks.Acquire:output_type -> synod.v1.AcquireLockResponse
-	4,  // 18: synod.v1.Locks.Renew:output_type -> synod.v1.RenewLockResponse
-	6,  // 19: synod.v1.Locks.Release:output_type -> synod.v1.ReleaseLockResponse
-	8,  // 20: synod.v1.Locks.Get:output_type -> synod.v1.GetLockResponse
-	10, // 21: synod.v1.Locks.List:output_type -> synod.v1.ListLocksResponse
-	12, // 22: synod.v1.Locks.Watch:output_type -> synod.v1.WatchLockResponse
-	17, // [17:23] is the sub-list for method output_type
-	11, // [11:17] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	0,  // 11: synod.v1.LockChange.lock:type_name -> synod.v1.Lock
+	14, // 12: synod.v1.WatchLockPrefixResponse.changes:type_name -> synod.v1.LockChange
+	1,  // 13: synod.v1.Locks.Acquire:input_type -> synod.v1.AcquireLockRequest
+	3,  // 14: synod.v1.Locks.Renew:input_type -> synod.v1.RenewLockRequest
+	5,  // 15: synod.v1.Locks.Release:input_type -> synod.v1.ReleaseLockRequest
+	7,  // 16: synod.v1.Locks.Get:input_type -> synod.v1.GetLockRequest
+	9,  // 17: synod.v1.Locks.List:input_type -> synod.v1.ListLocksRequest
+	11, // 18: synod.v1.Locks.Watch:input_type -> synod.v1.WatchLockRequest
+	13, // 19: synod.v1.Locks.WatchPrefix:input_type -> synod.v1.WatchLockPrefixRequest
+	2,  // 20: synod.v1.Locks.Acquire:output_type -> synod.v1.AcquireLockResponse
+	4,  // 21: synod.v1.Locks.Renew:output_type -> synod.v1.RenewLockResponse
+	6,  // 22: synod.v1.Locks.Release:output_type -> synod.v1.ReleaseLockResponse
+	8,  // 23: synod.v1.Locks.Get:output_type -> synod.v1.GetLockResponse
+	10, // 24: synod.v1.Locks.List:output_type -> synod.v1.ListLocksResponse
+	12, // 25: synod.v1.Locks.Watch:output_type -> synod.v1.WatchLockResponse
+	15, // 26: synod.v1.Locks.WatchPrefix:output_type -> synod.v1.WatchLockPrefixResponse
+	20, // [20:27] is the sub-list for method output_type
+	13, // [13:20] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_locks_proto_init() }
@@ -916,7 +1109,7 @@ func file_synod_v1_locks_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_synod_v1_locks_proto_rawDesc), len(file_synod_v1_locks_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

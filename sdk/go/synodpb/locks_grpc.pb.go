@@ -21,12 +21,13 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Locks_Acquire_FullMethodName = "/synod.v1.Locks/Acquire"
-	Locks_Renew_FullMethodName   = "/synod.v1.Locks/Renew"
-	Locks_Release_FullMethodName = "/synod.v1.Locks/Release"
-	Locks_Get_FullMethodName     = "/synod.v1.Locks/Get"
-	Locks_List_FullMethodName    = "/synod.v1.Locks/List"
-	Locks_Watch_FullMethodName   = "/synod.v1.Locks/Watch"
+	Locks_Acquire_FullMethodName     = "/synod.v1.Locks/Acquire"
+	Locks_Renew_FullMethodName       = "/synod.v1.Locks/Renew"
+	Locks_Release_FullMethodName     = "/synod.v1.Locks/Release"
+	Locks_Get_FullMethodName         = "/synod.v1.Locks/Get"
+	Locks_List_FullMethodName        = "/synod.v1.Locks/List"
+	Locks_Watch_FullMethodName       = "/synod.v1.Locks/Watch"
+	Locks_WatchPrefix_FullMethodName = "/synod.v1.Locks/WatchPrefix"
 )
 
 // LocksClient is the client API for Locks service.
@@ -47,7 +48,11 @@ type LocksClient interface {
 	// Returns a page of the locks that are held.
 	List(ctx context.Context, in *ListLocksRequest, opts ...grpc.CallOption) (*ListLocksResponse, error)
 	// Streams a lock's state: now, when its token changes, and every 10 seconds. A slow reader may miss holders.
+	// Fails with NO_LEADER once this member has had no leader for two election timeouts.
 	Watch(ctx context.Context, in *WatchLockRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchLockResponse], error)
+	// Streams the holders of the locks with a prefix, then the arrival and the end of each holder. Fails as Watch does. Needs the
+	// feature "lock-prefix".
+	WatchPrefix(ctx context.Context, in *WatchLockPrefixRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchLockPrefixResponse], error)
 }
 
 type locksClient struct {
@@ -127,6 +132,25 @@ func (c *locksClient) Watch(ctx context.Context, in *WatchLockRequest, opts ...g
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Locks_WatchClient = grpc.ServerStreamingClient[WatchLockResponse]
 
+func (c *locksClient) WatchPrefix(ctx context.Context, in *WatchLockPrefixRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchLockPrefixResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Locks_ServiceDesc.Streams[1], Locks_WatchPrefix_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[WatchLockPrefixRequest, WatchLockPrefixResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Locks_WatchPrefixClient = grpc.ServerStreamingClient[WatchLockPrefixResponse]
+
 // LocksServer is the server API for Locks service.
 // All implementations must embed UnimplementedLocksServer
 // for forward compatibility.
@@ -145,7 +169,11 @@ type LocksServer interface {
 	// Returns a page of the locks that are held.
 	List(context.Context, *ListLocksRequest) (*ListLocksResponse, error)
 	// Streams a lock's state: now, when its token changes, and every 10 seconds. A slow reader may miss holders.
+	// Fails with NO_LEADER once this member has had no leader for two election timeouts.
 	Watch(*WatchLockRequest, grpc.ServerStreamingServer[WatchLockResponse]) error
+	// Streams the holders of the locks with a prefix, then the arrival and the end of each holder. Fails as Watch does. Needs the
+	// feature "lock-prefix".
+	WatchPrefix(*WatchLockPrefixRequest, grpc.ServerStreamingServer[WatchLockPrefixResponse]) error
 	mustEmbedUnimplementedLocksServer()
 }
 
@@ -173,6 +201,9 @@ func (UnimplementedLocksServer) List(context.Context, *ListLocksRequest) (*ListL
 }
 func (UnimplementedLocksServer) Watch(*WatchLockRequest, grpc.ServerStreamingServer[WatchLockResponse]) error {
 	return status.Error(codes.Unimplemented, "method Watch not implemented")
+}
+func (UnimplementedLocksServer) WatchPrefix(*WatchLockPrefixRequest, grpc.ServerStreamingServer[WatchLockPrefixResponse]) error {
+	return status.Error(codes.Unimplemented, "method WatchPrefix not implemented")
 }
 func (UnimplementedLocksServer) mustEmbedUnimplementedLocksServer() {}
 func (UnimplementedLocksServer) testEmbeddedByValue()               {}
@@ -296,6 +327,17 @@ func _Locks_Watch_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Locks_WatchServer = grpc.ServerStreamingServer[WatchLockResponse]
 
+func _Locks_WatchPrefix_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(WatchLockPrefixRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(LocksServer).WatchPrefix(m, &grpc.GenericServerStream[WatchLockPrefixRequest, WatchLockPrefixResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Locks_WatchPrefixServer = grpc.ServerStreamingServer[WatchLockPrefixResponse]
+
 // Locks_ServiceDesc is the grpc.ServiceDesc for Locks service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -328,6 +370,11 @@ var Locks_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Watch",
 			Handler:       _Locks_Watch_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "WatchPrefix",
+			Handler:       _Locks_WatchPrefix_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -390,6 +390,10 @@ type AppendRequest struct {
 	Entries []*NewEntry `protobuf:"bytes,10,rep,name=entries,proto3" json:"entries,omitempty"`
 	// Append only if this holds.
 	Condition *Condition `protobuf:"bytes,2,opt,name=condition,proto3" json:"condition,omitempty"`
+	// Append only if all of these hold too, as in "A is at version 5 and B at version 9". With `condition`, there are at most 16,
+	// and together they have the limits of one query. A member without the feature "conditions" ignores them, so also set
+	// `condition` to an empty message: such a member rejects that, and others ignore it.
+	Conditions []*Condition `protobuf:"bytes,35,rep,name=conditions,proto3" json:"conditions,omitempty"`
 	// Acknowledge these jobs together with the append: both happen, or neither. Fails with LEASE_LOST unless every receipt
 	// is valid.
 	Ack *Acknowledgement `protobuf:"bytes,3,opt,name=ack,proto3" json:"ack,omitempty"`
@@ -454,6 +458,13 @@ func (x *AppendRequest) GetEntries() []*NewEntry {
 func (x *AppendRequest) GetCondition() *Condition {
 	if x != nil {
 		return x.Condition
+	}
+	return nil
+}
+
+func (x *AppendRequest) GetConditions() []*Condition {
+	if x != nil {
+		return x.Conditions
 	}
 	return nil
 }
@@ -541,7 +552,7 @@ type NewEntry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The application's data.
 	Payload []byte `protobuf:"bytes,1,opt,name=payload,proto3" json:"payload,omitempty"`
-	// Headers by name: at most 32. A name has 1 to 64 bytes of a-z, 0-9 and '-', a value at most 1 KiB.
+	// Headers by name: at most 32. A name has 1 to 64 visible ASCII characters and is case-sensitive; a value has at most 1 KiB.
 	Headers map[string]string `protobuf:"bytes,2,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// What happened, such as "withdrawn": at most 255 bytes without control characters; empty for none.
 	Type string `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
@@ -2120,6 +2131,9 @@ type SubscribeRequest struct {
 	// For projections: also send the redaction markers of the query's streams. An item of only types then gets the tombstones and
 	// markers of all streams. With `tail`, the subscription includes the markers of all erasures before the request.
 	Notices bool `protobuf:"varint,15,opt,name=notices,proto3" json:"notices,omitempty"`
+	// Fail with NO_LEADER if this member has no leader at the start, or later for two election timeouts. Otherwise a member that
+	// is cut off looks like a log without new entries. Needs the feature "require-leader".
+	RequireLeader bool `protobuf:"varint,35,opt,name=require_leader,json=requireLeader,proto3" json:"require_leader,omitempty"`
 	// Where to end. If unset, the stream does not end.
 	//
 	// Types that are valid to be assigned to End:
@@ -2251,6 +2265,13 @@ func (x *SubscribeRequest) GetResumeToken() string {
 func (x *SubscribeRequest) GetNotices() bool {
 	if x != nil {
 		return x.Notices
+	}
+	return false
+}
+
+func (x *SubscribeRequest) GetRequireLeader() bool {
+	if x != nil {
+		return x.RequireLeader
 	}
 	return false
 }
@@ -3086,11 +3107,14 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\bat_least\x18\x01 \x01(\x04R\aatLeast\"V\n" +
 	"\fStaleBounded\x12+\n" +
 	"\x03max\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03max\x12\x19\n" +
-	"\bat_least\x18\x02 \x01(\x04R\aatLeast\"\xb0\x03\n" +
+	"\bat_least\x18\x02 \x01(\x04R\aatLeast\"\xe5\x03\n" +
 	"\rAppendRequest\x12,\n" +
 	"\aentries\x18\n" +
 	" \x03(\v2\x12.synod.v1.NewEntryR\aentries\x121\n" +
-	"\tcondition\x18\x02 \x01(\v2\x13.synod.v1.ConditionR\tcondition\x12+\n" +
+	"\tcondition\x18\x02 \x01(\v2\x13.synod.v1.ConditionR\tcondition\x123\n" +
+	"\n" +
+	"conditions\x18# \x03(\v2\x13.synod.v1.ConditionR\n" +
+	"conditions\x12+\n" +
 	"\x03ack\x18\x03 \x01(\v2\x19.synod.v1.AcknowledgementR\x03ack\x12.\n" +
 	"\x06cancel\x18\x0f \x01(\v2\x16.synod.v1.CancellationR\x06cancel\x12\x19\n" +
 	"\x05fence\x18\x04 \x01(\x04H\x01R\x05fence\x88\x01\x01\x12'\n" +
@@ -3216,7 +3240,7 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"last_index\x18\x04 \x01(\x04R\tlastIndex\x12\x18\n" +
 	"\athrough\x18\x05 \x01(\x04R\athrough\x12!\n" +
 	"\fresume_token\x18\x06 \x01(\tR\vresumeToken\x12%\n" +
-	"\x05reset\x18\a \x01(\x0e2\x0f.synod.v1.ResetR\x05reset\"\xea\x03\n" +
+	"\x05reset\x18\a \x01(\x0e2\x0f.synod.v1.ResetR\x05reset\"\x91\x04\n" +
 	"\x10SubscribeRequest\x12\x14\n" +
 	"\x04from\x18\x01 \x01(\x04H\x00R\x04from\x12@\n" +
 	"\x0efirst_retained\x18\x02 \x01(\v2\x17.synod.v1.FirstRetainedH\x00R\rfirstRetained\x12!\n" +
@@ -3229,7 +3253,8 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\x03raw\x18\f \x01(\bR\x03raw\x12\x17\n" +
 	"\x04seen\x18\r \x01(\x04H\x02R\x04seen\x88\x01\x01\x12!\n" +
 	"\fresume_token\x18\x0e \x01(\tR\vresumeToken\x12\x18\n" +
-	"\anotices\x18\x0f \x01(\bR\anotices\x12\x16\n" +
+	"\anotices\x18\x0f \x01(\bR\anotices\x12%\n" +
+	"\x0erequire_leader\x18# \x01(\bR\rrequireLeader\x12\x16\n" +
 	"\x05until\x18\a \x01(\x04H\x01R\x05until\x12&\n" +
 	"\x04tail\x18\b \x01(\v2\x10.synod.v1.AtTailH\x01R\x04tailB\a\n" +
 	"\x05startB\x05\n" +
@@ -3370,69 +3395,70 @@ var file_synod_v1_log_proto_depIdxs = []int32{
 	45, // 3: synod.v1.StaleBounded.max:type_name -> google.protobuf.Duration
 	7,  // 4: synod.v1.AppendRequest.entries:type_name -> synod.v1.NewEntry
 	10, // 5: synod.v1.AppendRequest.condition:type_name -> synod.v1.Condition
-	11, // 6: synod.v1.AppendRequest.ack:type_name -> synod.v1.Acknowledgement
-	12, // 7: synod.v1.AppendRequest.cancel:type_name -> synod.v1.Cancellation
-	13, // 8: synod.v1.AppendRequest.lock:type_name -> synod.v1.LockToken
-	14, // 9: synod.v1.AppendRequest.session:type_name -> synod.v1.SessionCall
-	15, // 10: synod.v1.AppendRequest.key:type_name -> synod.v1.IdempotencyKey
-	43, // 11: synod.v1.NewEntry.headers:type_name -> synod.v1.NewEntry.HeadersEntry
-	0,  // 12: synod.v1.NewEntry.tombstone:type_name -> synod.v1.Tombstone
-	45, // 13: synod.v1.NewEntry.delay:type_name -> google.protobuf.Duration
-	46, // 14: synod.v1.NewEntry.due_time:type_name -> google.protobuf.Timestamp
-	9,  // 15: synod.v1.Query.items:type_name -> synod.v1.QueryItem
-	8,  // 16: synod.v1.Condition.fail_if:type_name -> synod.v1.Query
-	6,  // 17: synod.v1.AppendStreamRequest.append:type_name -> synod.v1.AppendRequest
-	16, // 18: synod.v1.AppendStreamResponse.appended:type_name -> synod.v1.AppendResponse
-	47, // 19: synod.v1.AppendStreamResponse.failure:type_name -> synod.v1.Failure
-	46, // 20: synod.v1.Entry.time:type_name -> google.protobuf.Timestamp
-	44, // 21: synod.v1.Entry.headers:type_name -> synod.v1.Entry.HeadersEntry
-	0,  // 22: synod.v1.Entry.tombstone:type_name -> synod.v1.Tombstone
-	46, // 23: synod.v1.Entry.due_time:type_name -> google.protobuf.Timestamp
-	2,  // 24: synod.v1.ReadRequest.consistency:type_name -> synod.v1.Consistency
-	8,  // 25: synod.v1.ReadRequest.query:type_name -> synod.v1.Query
-	26, // 26: synod.v1.ReadBatchRequest.ranges:type_name -> synod.v1.ReadRange
-	2,  // 27: synod.v1.ReadBatchRequest.consistency:type_name -> synod.v1.Consistency
-	28, // 28: synod.v1.ReadBatchResponse.pages:type_name -> synod.v1.ReadResponse
-	23, // 29: synod.v1.ReadResponse.entries:type_name -> synod.v1.Entry
-	1,  // 30: synod.v1.ReadResponse.reset:type_name -> synod.v1.Reset
-	30, // 31: synod.v1.SubscribeRequest.first_retained:type_name -> synod.v1.FirstRetained
-	31, // 32: synod.v1.SubscribeRequest.now:type_name -> synod.v1.Now
-	46, // 33: synod.v1.SubscribeRequest.time:type_name -> google.protobuf.Timestamp
-	8,  // 34: synod.v1.SubscribeRequest.query:type_name -> synod.v1.Query
-	32, // 35: synod.v1.SubscribeRequest.tail:type_name -> synod.v1.AtTail
-	23, // 36: synod.v1.SubscribeResponse.entries:type_name -> synod.v1.Entry
-	34, // 37: synod.v1.SubscribeResponse.caught_up:type_name -> synod.v1.CaughtUp
-	35, // 38: synod.v1.SubscribeResponse.heartbeat:type_name -> synod.v1.Heartbeat
-	2,  // 39: synod.v1.TailRequest.consistency:type_name -> synod.v1.Consistency
-	2,  // 40: synod.v1.ListStreamsRequest.consistency:type_name -> synod.v1.Consistency
-	46, // 41: synod.v1.StreamInfo.time:type_name -> google.protobuf.Timestamp
-	39, // 42: synod.v1.ListStreamsResponse.streams:type_name -> synod.v1.StreamInfo
-	2,  // 43: synod.v1.ListTypesRequest.consistency:type_name -> synod.v1.Consistency
-	6,  // 44: synod.v1.Log.Append:input_type -> synod.v1.AppendRequest
-	21, // 45: synod.v1.Log.AppendStream:input_type -> synod.v1.AppendStreamRequest
-	24, // 46: synod.v1.Log.Read:input_type -> synod.v1.ReadRequest
-	25, // 47: synod.v1.Log.ReadBatch:input_type -> synod.v1.ReadBatchRequest
-	29, // 48: synod.v1.Log.Subscribe:input_type -> synod.v1.SubscribeRequest
-	36, // 49: synod.v1.Log.Tail:input_type -> synod.v1.TailRequest
-	38, // 50: synod.v1.Log.ListStreams:input_type -> synod.v1.ListStreamsRequest
-	41, // 51: synod.v1.Log.ListTypes:input_type -> synod.v1.ListTypesRequest
-	17, // 52: synod.v1.Log.OpenSession:input_type -> synod.v1.OpenSessionRequest
-	19, // 53: synod.v1.Log.CloseSession:input_type -> synod.v1.CloseSessionRequest
-	16, // 54: synod.v1.Log.Append:output_type -> synod.v1.AppendResponse
-	22, // 55: synod.v1.Log.AppendStream:output_type -> synod.v1.AppendStreamResponse
-	28, // 56: synod.v1.Log.Read:output_type -> synod.v1.ReadResponse
-	27, // 57: synod.v1.Log.ReadBatch:output_type -> synod.v1.ReadBatchResponse
-	33, // 58: synod.v1.Log.Subscribe:output_type -> synod.v1.SubscribeResponse
-	37, // 59: synod.v1.Log.Tail:output_type -> synod.v1.TailResponse
-	40, // 60: synod.v1.Log.ListStreams:output_type -> synod.v1.ListStreamsResponse
-	42, // 61: synod.v1.Log.ListTypes:output_type -> synod.v1.ListTypesResponse
-	18, // 62: synod.v1.Log.OpenSession:output_type -> synod.v1.OpenSessionResponse
-	20, // 63: synod.v1.Log.CloseSession:output_type -> synod.v1.CloseSessionResponse
-	54, // [54:64] is the sub-list for method output_type
-	44, // [44:54] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	10, // 6: synod.v1.AppendRequest.conditions:type_name -> synod.v1.Condition
+	11, // 7: synod.v1.AppendRequest.ack:type_name -> synod.v1.Acknowledgement
+	12, // 8: synod.v1.AppendRequest.cancel:type_name -> synod.v1.Cancellation
+	13, // 9: synod.v1.AppendRequest.lock:type_name -> synod.v1.LockToken
+	14, // 10: synod.v1.AppendRequest.session:type_name -> synod.v1.SessionCall
+	15, // 11: synod.v1.AppendRequest.key:type_name -> synod.v1.IdempotencyKey
+	43, // 12: synod.v1.NewEntry.headers:type_name -> synod.v1.NewEntry.HeadersEntry
+	0,  // 13: synod.v1.NewEntry.tombstone:type_name -> synod.v1.Tombstone
+	45, // 14: synod.v1.NewEntry.delay:type_name -> google.protobuf.Duration
+	46, // 15: synod.v1.NewEntry.due_time:type_name -> google.protobuf.Timestamp
+	9,  // 16: synod.v1.Query.items:type_name -> synod.v1.QueryItem
+	8,  // 17: synod.v1.Condition.fail_if:type_name -> synod.v1.Query
+	6,  // 18: synod.v1.AppendStreamRequest.append:type_name -> synod.v1.AppendRequest
+	16, // 19: synod.v1.AppendStreamResponse.appended:type_name -> synod.v1.AppendResponse
+	47, // 20: synod.v1.AppendStreamResponse.failure:type_name -> synod.v1.Failure
+	46, // 21: synod.v1.Entry.time:type_name -> google.protobuf.Timestamp
+	44, // 22: synod.v1.Entry.headers:type_name -> synod.v1.Entry.HeadersEntry
+	0,  // 23: synod.v1.Entry.tombstone:type_name -> synod.v1.Tombstone
+	46, // 24: synod.v1.Entry.due_time:type_name -> google.protobuf.Timestamp
+	2,  // 25: synod.v1.ReadRequest.consistency:type_name -> synod.v1.Consistency
+	8,  // 26: synod.v1.ReadRequest.query:type_name -> synod.v1.Query
+	26, // 27: synod.v1.ReadBatchRequest.ranges:type_name -> synod.v1.ReadRange
+	2,  // 28: synod.v1.ReadBatchRequest.consistency:type_name -> synod.v1.Consistency
+	28, // 29: synod.v1.ReadBatchResponse.pages:type_name -> synod.v1.ReadResponse
+	23, // 30: synod.v1.ReadResponse.entries:type_name -> synod.v1.Entry
+	1,  // 31: synod.v1.ReadResponse.reset:type_name -> synod.v1.Reset
+	30, // 32: synod.v1.SubscribeRequest.first_retained:type_name -> synod.v1.FirstRetained
+	31, // 33: synod.v1.SubscribeRequest.now:type_name -> synod.v1.Now
+	46, // 34: synod.v1.SubscribeRequest.time:type_name -> google.protobuf.Timestamp
+	8,  // 35: synod.v1.SubscribeRequest.query:type_name -> synod.v1.Query
+	32, // 36: synod.v1.SubscribeRequest.tail:type_name -> synod.v1.AtTail
+	23, // 37: synod.v1.SubscribeResponse.entries:type_name -> synod.v1.Entry
+	34, // 38: synod.v1.SubscribeResponse.caught_up:type_name -> synod.v1.CaughtUp
+	35, // 39: synod.v1.SubscribeResponse.heartbeat:type_name -> synod.v1.Heartbeat
+	2,  // 40: synod.v1.TailRequest.consistency:type_name -> synod.v1.Consistency
+	2,  // 41: synod.v1.ListStreamsRequest.consistency:type_name -> synod.v1.Consistency
+	46, // 42: synod.v1.StreamInfo.time:type_name -> google.protobuf.Timestamp
+	39, // 43: synod.v1.ListStreamsResponse.streams:type_name -> synod.v1.StreamInfo
+	2,  // 44: synod.v1.ListTypesRequest.consistency:type_name -> synod.v1.Consistency
+	6,  // 45: synod.v1.Log.Append:input_type -> synod.v1.AppendRequest
+	21, // 46: synod.v1.Log.AppendStream:input_type -> synod.v1.AppendStreamRequest
+	24, // 47: synod.v1.Log.Read:input_type -> synod.v1.ReadRequest
+	25, // 48: synod.v1.Log.ReadBatch:input_type -> synod.v1.ReadBatchRequest
+	29, // 49: synod.v1.Log.Subscribe:input_type -> synod.v1.SubscribeRequest
+	36, // 50: synod.v1.Log.Tail:input_type -> synod.v1.TailRequest
+	38, // 51: synod.v1.Log.ListStreams:input_type -> synod.v1.ListStreamsRequest
+	41, // 52: synod.v1.Log.ListTypes:input_type -> synod.v1.ListTypesRequest
+	17, // 53: synod.v1.Log.OpenSession:input_type -> synod.v1.OpenSessionRequest
+	19, // 54: synod.v1.Log.CloseSession:input_type -> synod.v1.CloseSessionRequest
+	16, // 55: synod.v1.Log.Append:output_type -> synod.v1.AppendResponse
+	22, // 56: synod.v1.Log.AppendStream:output_type -> synod.v1.AppendStreamResponse
+	28, // 57: synod.v1.Log.Read:output_type -> synod.v1.ReadResponse
+	27, // 58: synod.v1.Log.ReadBatch:output_type -> synod.v1.ReadBatchResponse
+	33, // 59: synod.v1.Log.Subscribe:output_type -> synod.v1.SubscribeResponse
+	37, // 60: synod.v1.Log.Tail:output_type -> synod.v1.TailResponse
+	40, // 61: synod.v1.Log.ListStreams:output_type -> synod.v1.ListStreamsResponse
+	42, // 62: synod.v1.Log.ListTypes:output_type -> synod.v1.ListTypesResponse
+	18, // 63: synod.v1.Log.OpenSession:output_type -> synod.v1.OpenSessionResponse
+	20, // 64: synod.v1.Log.CloseSession:output_type -> synod.v1.CloseSessionResponse
+	55, // [55:65] is the sub-list for method output_type
+	45, // [45:55] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_log_proto_init() }

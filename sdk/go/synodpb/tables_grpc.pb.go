@@ -41,7 +41,7 @@ type TablesClient interface {
 	// Returns a page of rows, in the byte order of their keys.
 	List(ctx context.Context, in *ListRowsRequest, opts ...grpc.CallOption) (*ListRowsResponse, error)
 	// Streams all rows, then the changes. Fails with COMPACTED if a deletion after `after` is no longer in the log: discard
-	// the copy, and watch without `after`.
+	// the copy, and watch without `after`. Fails with NO_LEADER once this member has had no leader for two election timeouts.
 	Watch(ctx context.Context, in *WatchTableRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchTableResponse], error)
 }
 
@@ -107,7 +107,7 @@ type TablesServer interface {
 	// Returns a page of rows, in the byte order of their keys.
 	List(context.Context, *ListRowsRequest) (*ListRowsResponse, error)
 	// Streams all rows, then the changes. Fails with COMPACTED if a deletion after `after` is no longer in the log: discard
-	// the copy, and watch without `after`.
+	// the copy, and watch without `after`. Fails with NO_LEADER once this member has had no leader for two election timeouts.
 	Watch(*WatchTableRequest, grpc.ServerStreamingServer[WatchTableResponse]) error
 	mustEmbedUnimplementedTablesServer()
 }

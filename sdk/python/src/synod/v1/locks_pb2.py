@@ -26,7 +26,7 @@ from google.protobuf import duration_pb2 as google_dot_protobuf_dot_duration__pb
 from synod.v1 import log_pb2 as synod_dot_v1_dot_log__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14synod/v1/locks.proto\x12\x08synod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x12synod/v1/log.proto\"{\n\x04Lock\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05token\x18\x02 \x01(\x04\x12\x0e\n\x06holder\x18\x03 \x01(\t\x12\r\n\x05value\x18\x04 \x01(\x0c\x12&\n\x03ttl\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x0f\n\x07waiters\x18\x06 \x01(\r\"\xa8\x01\n\x12\x41\x63quireLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06holder\x18\x02 \x01(\t\x12\r\n\x05value\x18\x03 \x01(\x0c\x12&\n\x03ttl\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\'\n\x04wait\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x14\n\x0ckeep_waiting\x18\x06 \x01(\x08\"p\n\x13\x41\x63quireLockResponse\x12\x10\n\x08\x61\x63quired\x18\x01 \x01(\x08\x12\x1c\n\x04lock\x18\x02 \x01(\x0b\x32\x0e.synod.v1.Lock\x12)\n\x06waited\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\"/\n\x10RenewLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05token\x18\x02 \x01(\x04\";\n\x11RenewLockResponse\x12&\n\x03ttl\x18\x01 \x01(\x0b\x32\x19.google.protobuf.Duration\"A\n\x12ReleaseLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05token\x18\x02 \x01(\x04\x12\x0e\n\x06holder\x18\x03 \x01(\t\"\'\n\x13ReleaseLockResponse\x12\x10\n\x08released\x18\x01 \x01(\x08\"J\n\x0eGetLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12*\n\x0b\x63onsistency\x18\x02 \x01(\x0b\x32\x15.synod.v1.Consistency\"/\n\x0fGetLockResponse\x12\x1c\n\x04lock\x18\x01 \x01(\x0b\x32\x0e.synod.v1.Lock\"M\n\x10ListLocksRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\t\x12*\n\x0b\x63onsistency\x18\x02 \x01(\x0b\x32\x15.synod.v1.Consistency\"@\n\x11ListLocksResponse\x12\x1d\n\x05locks\x18\x01 \x03(\x0b\x32\x0e.synod.v1.Lock\x12\x0c\n\x04next\x18\x02 \x01(\t\" \n\x10WatchLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"1\n\x11WatchLockResponse\x12\x1c\n\x04lock\x18\x01 \x01(\x0b\x32\x0e.synod.v1.Lock2\x9a\x03\n\x05Locks\x12\x46\n\x07\x41\x63quire\x12\x1c.synod.v1.AcquireLockRequest\x1a\x1d.synod.v1.AcquireLockResponse\x12@\n\x05Renew\x12\x1a.synod.v1.RenewLockRequest\x1a\x1b.synod.v1.RenewLockResponse\x12\x46\n\x07Release\x12\x1c.synod.v1.ReleaseLockRequest\x1a\x1d.synod.v1.ReleaseLockResponse\x12:\n\x03Get\x12\x18.synod.v1.GetLockRequest\x1a\x19.synod.v1.GetLockResponse\x12?\n\x04List\x12\x1a.synod.v1.ListLocksRequest\x1a\x1b.synod.v1.ListLocksResponse\x12\x42\n\x05Watch\x12\x1a.synod.v1.WatchLockRequest\x1a\x1b.synod.v1.WatchLockResponse0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14synod/v1/locks.proto\x12\x08synod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x12synod/v1/log.proto\"{\n\x04Lock\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05token\x18\x02 \x01(\x04\x12\x0e\n\x06holder\x18\x03 \x01(\t\x12\r\n\x05value\x18\x04 \x01(\x0c\x12&\n\x03ttl\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x0f\n\x07waiters\x18\x06 \x01(\r\"\xa8\x01\n\x12\x41\x63quireLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06holder\x18\x02 \x01(\t\x12\r\n\x05value\x18\x03 \x01(\x0c\x12&\n\x03ttl\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\'\n\x04wait\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x14\n\x0ckeep_waiting\x18\x06 \x01(\x08\"p\n\x13\x41\x63quireLockResponse\x12\x10\n\x08\x61\x63quired\x18\x01 \x01(\x08\x12\x1c\n\x04lock\x18\x02 \x01(\x0b\x32\x0e.synod.v1.Lock\x12)\n\x06waited\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\"/\n\x10RenewLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05token\x18\x02 \x01(\x04\";\n\x11RenewLockResponse\x12&\n\x03ttl\x18\x01 \x01(\x0b\x32\x19.google.protobuf.Duration\"A\n\x12ReleaseLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05token\x18\x02 \x01(\x04\x12\x0e\n\x06holder\x18\x03 \x01(\t\"\'\n\x13ReleaseLockResponse\x12\x10\n\x08released\x18\x01 \x01(\x08\"J\n\x0eGetLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12*\n\x0b\x63onsistency\x18\x02 \x01(\x0b\x32\x15.synod.v1.Consistency\"/\n\x0fGetLockResponse\x12\x1c\n\x04lock\x18\x01 \x01(\x0b\x32\x0e.synod.v1.Lock\"]\n\x10ListLocksRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\t\x12*\n\x0b\x63onsistency\x18\x02 \x01(\x0b\x32\x15.synod.v1.Consistency\x12\x0e\n\x06prefix\x18\x03 \x01(\t\"@\n\x11ListLocksResponse\x12\x1d\n\x05locks\x18\x01 \x03(\x0b\x32\x0e.synod.v1.Lock\x12\x0c\n\x04next\x18\x02 \x01(\t\" \n\x10WatchLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"1\n\x11WatchLockResponse\x12\x1c\n\x04lock\x18\x01 \x01(\x0b\x32\x0e.synod.v1.Lock\"(\n\x16WatchLockPrefixRequest\x12\x0e\n\x06prefix\x18\x01 \x01(\t\"9\n\nLockChange\x12\x1c\n\x04lock\x18\x01 \x01(\x0b\x32\x0e.synod.v1.Lock\x12\r\n\x05\x65nded\x18\x02 \x01(\x08\"c\n\x17WatchLockPrefixResponse\x12\x0f\n\x07restart\x18\x01 \x01(\x08\x12%\n\x07\x63hanges\x18\x02 \x03(\x0b\x32\x14.synod.v1.LockChange\x12\x10\n\x08\x63omplete\x18\x03 \x01(\x08\x32\xf0\x03\n\x05Locks\x12\x46\n\x07\x41\x63quire\x12\x1c.synod.v1.AcquireLockRequest\x1a\x1d.synod.v1.AcquireLockResponse\x12@\n\x05Renew\x12\x1a.synod.v1.RenewLockRequest\x1a\x1b.synod.v1.RenewLockResponse\x12\x46\n\x07Release\x12\x1c.synod.v1.ReleaseLockRequest\x1a\x1d.synod.v1.ReleaseLockResponse\x12:\n\x03Get\x12\x18.synod.v1.GetLockRequest\x1a\x19.synod.v1.GetLockResponse\x12?\n\x04List\x12\x1a.synod.v1.ListLocksRequest\x1a\x1b.synod.v1.ListLocksResponse\x12\x42\n\x05Watch\x12\x1a.synod.v1.WatchLockRequest\x1a\x1b.synod.v1.WatchLockResponse0\x01\x12T\n\x0bWatchPrefix\x12 .synod.v1.WatchLockPrefixRequest\x1a!.synod.v1.WatchLockPrefixResponse0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -52,13 +52,19 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_GETLOCKRESPONSE']._serialized_start=790
   _globals['_GETLOCKRESPONSE']._serialized_end=837
   _globals['_LISTLOCKSREQUEST']._serialized_start=839
-  _globals['_LISTLOCKSREQUEST']._serialized_end=916
-  _globals['_LISTLOCKSRESPONSE']._serialized_start=918
-  _globals['_LISTLOCKSRESPONSE']._serialized_end=982
-  _globals['_WATCHLOCKREQUEST']._serialized_start=984
-  _globals['_WATCHLOCKREQUEST']._serialized_end=1016
-  _globals['_WATCHLOCKRESPONSE']._serialized_start=1018
-  _globals['_WATCHLOCKRESPONSE']._serialized_end=1067
-  _globals['_LOCKS']._serialized_start=1070
-  _globals['_LOCKS']._serialized_end=1480
+  _globals['_LISTLOCKSREQUEST']._serialized_end=932
+  _globals['_LISTLOCKSRESPONSE']._serialized_start=934
+  _globals['_LISTLOCKSRESPONSE']._serialized_end=998
+  _globals['_WATCHLOCKREQUEST']._serialized_start=1000
+  _globals['_WATCHLOCKREQUEST']._serialized_end=1032
+  _globals['_WATCHLOCKRESPONSE']._serialized_start=1034
+  _globals['_WATCHLOCKRESPONSE']._serialized_end=1083
+  _globals['_WATCHLOCKPREFIXREQUEST']._serialized_start=1085
+  _globals['_WATCHLOCKPREFIXREQUEST']._serialized_end=1125
+  _globals['_LOCKCHANGE']._serialized_start=1127
+  _globals['_LOCKCHANGE']._serialized_end=1184
+  _globals['_WATCHLOCKPREFIXRESPONSE']._serialized_start=1186
+  _globals['_WATCHLOCKPREFIXRESPONSE']._serialized_end=1285
+  _globals['_LOCKS']._serialized_start=1288
+  _globals['_LOCKS']._serialized_end=1784
 # @@protoc_insertion_point(module_scope)

@@ -97,12 +97,14 @@ class GetLockResponse(_message.Message):
     def __init__(self, lock: _Optional[_Union[Lock, _Mapping]] = ...) -> None: ...
 
 class ListLocksRequest(_message.Message):
-    __slots__ = ("after", "consistency")
+    __slots__ = ("after", "consistency", "prefix")
     AFTER_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
     after: str
     consistency: _log_pb2.Consistency
-    def __init__(self, after: _Optional[str] = ..., consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ...) -> None: ...
+    prefix: str
+    def __init__(self, after: _Optional[str] = ..., consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ..., prefix: _Optional[str] = ...) -> None: ...
 
 class ListLocksResponse(_message.Message):
     __slots__ = ("locks", "next")
@@ -123,3 +125,27 @@ class WatchLockResponse(_message.Message):
     LOCK_FIELD_NUMBER: _ClassVar[int]
     lock: Lock
     def __init__(self, lock: _Optional[_Union[Lock, _Mapping]] = ...) -> None: ...
+
+class WatchLockPrefixRequest(_message.Message):
+    __slots__ = ("prefix",)
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    prefix: str
+    def __init__(self, prefix: _Optional[str] = ...) -> None: ...
+
+class LockChange(_message.Message):
+    __slots__ = ("lock", "ended")
+    LOCK_FIELD_NUMBER: _ClassVar[int]
+    ENDED_FIELD_NUMBER: _ClassVar[int]
+    lock: Lock
+    ended: bool
+    def __init__(self, lock: _Optional[_Union[Lock, _Mapping]] = ..., ended: bool = ...) -> None: ...
+
+class WatchLockPrefixResponse(_message.Message):
+    __slots__ = ("restart", "changes", "complete")
+    RESTART_FIELD_NUMBER: _ClassVar[int]
+    CHANGES_FIELD_NUMBER: _ClassVar[int]
+    COMPLETE_FIELD_NUMBER: _ClassVar[int]
+    restart: bool
+    changes: _containers.RepeatedCompositeFieldContainer[LockChange]
+    complete: bool
+    def __init__(self, restart: bool = ..., changes: _Optional[_Iterable[_Union[LockChange, _Mapping]]] = ..., complete: bool = ...) -> None: ...

@@ -61,9 +61,10 @@ class StaleBounded(_message.Message):
     def __init__(self, max: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., at_least: _Optional[int] = ...) -> None: ...
 
 class AppendRequest(_message.Message):
-    __slots__ = ("entries", "condition", "ack", "cancel", "fence", "lock", "table", "session", "key")
+    __slots__ = ("entries", "condition", "conditions", "ack", "cancel", "fence", "lock", "table", "session", "key")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     CONDITION_FIELD_NUMBER: _ClassVar[int]
+    CONDITIONS_FIELD_NUMBER: _ClassVar[int]
     ACK_FIELD_NUMBER: _ClassVar[int]
     CANCEL_FIELD_NUMBER: _ClassVar[int]
     FENCE_FIELD_NUMBER: _ClassVar[int]
@@ -73,6 +74,7 @@ class AppendRequest(_message.Message):
     KEY_FIELD_NUMBER: _ClassVar[int]
     entries: _containers.RepeatedCompositeFieldContainer[NewEntry]
     condition: Condition
+    conditions: _containers.RepeatedCompositeFieldContainer[Condition]
     ack: Acknowledgement
     cancel: Cancellation
     fence: int
@@ -80,7 +82,7 @@ class AppendRequest(_message.Message):
     table: str
     session: SessionCall
     key: IdempotencyKey
-    def __init__(self, entries: _Optional[_Iterable[_Union[NewEntry, _Mapping]]] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., ack: _Optional[_Union[Acknowledgement, _Mapping]] = ..., cancel: _Optional[_Union[Cancellation, _Mapping]] = ..., fence: _Optional[int] = ..., lock: _Optional[_Union[LockToken, _Mapping]] = ..., table: _Optional[str] = ..., session: _Optional[_Union[SessionCall, _Mapping]] = ..., key: _Optional[_Union[IdempotencyKey, _Mapping]] = ...) -> None: ...
+    def __init__(self, entries: _Optional[_Iterable[_Union[NewEntry, _Mapping]]] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., conditions: _Optional[_Iterable[_Union[Condition, _Mapping]]] = ..., ack: _Optional[_Union[Acknowledgement, _Mapping]] = ..., cancel: _Optional[_Union[Cancellation, _Mapping]] = ..., fence: _Optional[int] = ..., lock: _Optional[_Union[LockToken, _Mapping]] = ..., table: _Optional[str] = ..., session: _Optional[_Union[SessionCall, _Mapping]] = ..., key: _Optional[_Union[IdempotencyKey, _Mapping]] = ...) -> None: ...
 
 class NewEntry(_message.Message):
     __slots__ = ("payload", "headers", "type", "tags", "tombstone", "delay", "due_time")
@@ -329,7 +331,7 @@ class ReadResponse(_message.Message):
     def __init__(self, entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., next: _Optional[int] = ..., first_index: _Optional[int] = ..., last_index: _Optional[int] = ..., through: _Optional[int] = ..., resume_token: _Optional[str] = ..., reset: _Optional[_Union[Reset, str]] = ...) -> None: ...
 
 class SubscribeRequest(_message.Message):
-    __slots__ = ("first_retained", "now", "consumer", "time", "query", "retained_only", "raw", "seen", "resume_token", "notices", "until", "tail")
+    __slots__ = ("first_retained", "now", "consumer", "time", "query", "retained_only", "raw", "seen", "resume_token", "notices", "require_leader", "until", "tail")
     FROM_FIELD_NUMBER: _ClassVar[int]
     FIRST_RETAINED_FIELD_NUMBER: _ClassVar[int]
     NOW_FIELD_NUMBER: _ClassVar[int]
@@ -341,6 +343,7 @@ class SubscribeRequest(_message.Message):
     SEEN_FIELD_NUMBER: _ClassVar[int]
     RESUME_TOKEN_FIELD_NUMBER: _ClassVar[int]
     NOTICES_FIELD_NUMBER: _ClassVar[int]
+    REQUIRE_LEADER_FIELD_NUMBER: _ClassVar[int]
     UNTIL_FIELD_NUMBER: _ClassVar[int]
     TAIL_FIELD_NUMBER: _ClassVar[int]
     first_retained: FirstRetained
@@ -353,9 +356,10 @@ class SubscribeRequest(_message.Message):
     seen: int
     resume_token: str
     notices: bool
+    require_leader: bool
     until: int
     tail: AtTail
-    def __init__(self, first_retained: _Optional[_Union[FirstRetained, _Mapping]] = ..., now: _Optional[_Union[Now, _Mapping]] = ..., consumer: _Optional[str] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., query: _Optional[_Union[Query, _Mapping]] = ..., retained_only: bool = ..., raw: bool = ..., seen: _Optional[int] = ..., resume_token: _Optional[str] = ..., notices: bool = ..., until: _Optional[int] = ..., tail: _Optional[_Union[AtTail, _Mapping]] = ..., **kwargs) -> None: ...
+    def __init__(self, first_retained: _Optional[_Union[FirstRetained, _Mapping]] = ..., now: _Optional[_Union[Now, _Mapping]] = ..., consumer: _Optional[str] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., query: _Optional[_Union[Query, _Mapping]] = ..., retained_only: bool = ..., raw: bool = ..., seen: _Optional[int] = ..., resume_token: _Optional[str] = ..., notices: bool = ..., require_leader: bool = ..., until: _Optional[int] = ..., tail: _Optional[_Union[AtTail, _Mapping]] = ..., **kwargs) -> None: ...
 
 class FirstRetained(_message.Message):
     __slots__ = ()
