@@ -350,6 +350,8 @@ class Adapter:
         given = options(args, "key", "minted_at", "fence", "condition", "delay_ms") | self._guards(args)
         if "last_index_is" in args:
             given["condition"] = synod.Condition.last_index_is(args["last_index_is"])
+        if "versions" in args:
+            given["conditions"] = [synod.Condition.version_is(*pair) for pair in args["versions"].items()]
         if "due_ms" in args:
             given["at"] = datetime.fromtimestamp(args["due_ms"] / 1000, timezone.utc)
         if "cancel" in args:
@@ -395,6 +397,7 @@ class Adapter:
             place = {"start": start.get("index"), "consumer": start.get("consumer")}
             if "time" in start:
                 place = {"start": datetime.fromisoformat(start["time"].replace("Z", "+00:00"))}
+        place |= {"require_leader": True} if args.get("require_leader") else {}
         until = end["index"] if isinstance(end, dict) else end
         stream = await invoke(
             args,
@@ -425,7 +428,8 @@ class Adapter:
         }
 
     async def subscribe_through(self, args):
-        return {"through": self._streams[args["stream"]].through}
+        stream = self._streams[args["stream"]]
+        return {"through": stream.through, "stale": stream.stale}
 
     async def subscribe_close(self, args):
         for number in [args["stream"]] if "stream" in args else self._streams:
@@ -562,10 +566,12 @@ class Adapter:
         return lock_json(await invoke(args, self._log(args).lock(args["name"]).get, **options(args)))
 
     async def locks(self, args):
-        return {"locks": [lock_json(lock) for lock in await invoke(args, self._log(args).locks, **options(args))]}
+        return {
+            "locks": [lock_json(lock) for lock in await invoke(args, self._log(args).locks, **options(args, "prefix"))]
+        }
 
-    async def _watch(self, args, watched, to_json):
-        stream = await invoke(args, watched.watch, **options(args, "prefix"))
+    async def _watch(self, args, watch, to_json):
+        stream = await invoke(args, watch, **options(args, "prefix"))
         self._watches[args["watch"]] = (stream if uses_aio(args) else AsyncStream(stream), to_json)
         return await self.watch_next(args)
 
@@ -578,7 +584,17 @@ class Adapter:
         return {}
 
     async def lock_watch(self, args):
-        return await self._watch(args, self._log(args).lock(args["name"]), lock_json)
+        return await self._watch(args, self._log(args).lock(args["name"]).watch, lock_json)
+
+    async def locks_watch(self, args):
+        holders = {}
+
+        def apply(update):
+            update.apply_to(holders)
+            tokens = {name: lock.token for name, lock in holders.items()}
+            return {"reset": update.reset, "stale": update.stale, "tokens": tokens}
+
+        return await self._watch(args, self._log(args).watch_locks, apply)
 
     def _table(self, args):
         return self._log(args).table(args["name"])
@@ -588,9 +604,13 @@ class Adapter:
 
         def apply(update):
             update.apply_to(values)
-            return {"reset": update.reset, "values": {key: value.decode() for key, value in values.items()}}
+            return {
+                "reset": update.reset,
+                "stale": update.stale,
+                "values": {key: value.decode() for key, value in values.items()},
+            }
 
-        return await self._watch(args, self._table(args), apply)
+        return await self._watch(args, self._table(args).watch, apply)
 
     async def table_put(self, args):
         given = options(args) | self._guards(args)

@@ -3,6 +3,7 @@ package synod
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -18,7 +19,7 @@ const responseGrace = time.Second
 // NewEntry is an entry to append.
 type NewEntry struct {
 	Payload []byte
-	// Headers are stored with the payload: at most 32, a name of 1 to 64 bytes of a-z, 0-9 and '-', a value of at most
+	// Headers are stored with the payload: at most 32, a name of 1 to 64 visible ASCII characters, a value of at most
 	// 1 KiB.
 	Headers map[string]string
 	// Type says what happened, such as "withdrawn": at most 255 bytes.
@@ -51,6 +52,8 @@ type appendOptions struct {
 	eventType  string
 	tags       []string
 	conditions []Condition
+	// further are those of WithConditions.
+	further []Condition
 	// stream is the tag of the Stream that appends, and version its expected version.
 	stream        *string
 	version       *uint64
@@ -73,6 +76,12 @@ func WithType(eventType string) AppendOption {
 func WithTags(tags ...string) AppendOption {
 	tags = slices.Clone(tags)
 	return func(a *appendOptions) { a.tags = append(a.tags, tags...) }
+}
+
+// WithConditions appends only if all of these hold, such as the versions of several streams. Together with that of
+// [WithCondition] or [WithExpectedVersion], there are at most 16.
+func WithConditions(conditions ...Condition) AppendOption {
+	return func(a *appendOptions) { a.further = append(a.further, conditions...) }
 }
 
 // WithCondition appends only if the condition holds. Otherwise the append fails with [ErrConditionFailed], and the error's
@@ -147,7 +156,14 @@ func (c *Client) AppendMany(ctx context.Context, entries []NewEntry, options ...
 	if task != nil {
 		task()
 	}
-	return pending.Wait()
+	appended, err := pending.Wait()
+	if pending.hasConditionList && errors.Is(err, ErrInvalid) {
+		// An older member rejects a list of conditions without naming the cause. To ask first would reorder appends.
+		if missing, ok := errors.AsType[*Error](c.requireFeature(ctx, "conditions")); ok && missing.Reason == ErrInvalid {
+			err = missing.with(ErrNotAppended)
+		}
+	}
+	return appended, err
 }
 
 // Submit begins an append and returns at once, so that one goroutine can have many in flight. They are in the log in the
@@ -174,6 +190,7 @@ func (c *Client) begin(ctx context.Context, entries []NewEntry, options []Append
 		pending.finish(Appended{}, err.with(ErrNotAppended))
 		return pending, nil
 	}
+	pending.hasConditionList = len(request.Conditions) > 0
 	pending.deadline = beforeEnd(c.deadline(ctx))
 	for _, job := range set.jobs {
 		job.acks.add(pending)
@@ -188,6 +205,8 @@ func beforeEnd(end time.Time) time.Time {
 
 // Pending is an append that is in flight.
 type Pending struct {
+	hasConditionList bool
+
 	client   *Client
 	done     chan struct{}
 	once     sync.Once

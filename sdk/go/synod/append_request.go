@@ -41,6 +41,9 @@ func (a *appendOptions) request(entries []NewEntry) (*synodpb.AppendRequest, *Er
 	}
 	request.Condition, request.Ack, request.Lock, request.Cancel = condition, ack, lock, cancel
 	headers, tags := 0, 0
+	if err := a.listConditions(request); err != nil {
+		return nil, err
+	}
 	// One allocation for all entries.
 	copies := make([]synodpb.NewEntry, len(entries))
 	request.Entries = make([]*synodpb.NewEntry, len(entries))
@@ -81,11 +84,31 @@ func (a *appendOptions) encodeCondition() (*synodpb.Condition, *Error) {
 	case 0:
 		return nil, nil
 	case 1:
-		condition := a.conditions[0]
-		query, err := condition.FailIf.encode("FailIf of the condition")
-		return &synodpb.Condition{FailIf: query, After: condition.After, RetainedOnly: condition.RetainedOnly, Exact: condition.Exact}, err
+		return a.conditions[0].encode()
 	}
-	return nil, invalid("an append takes one WithCondition or WithExpectedVersion: combine the queries with Or")
+	return nil, invalid("an append takes one WithCondition or WithExpectedVersion: pass the others to WithConditions")
+}
+
+func (c Condition) encode() (*synodpb.Condition, *Error) {
+	query, err := c.FailIf.encode("FailIf of the condition")
+	return &synodpb.Condition{FailIf: query, After: c.After, RetainedOnly: c.RetainedOnly, Exact: c.Exact}, err
+}
+
+// listConditions puts all conditions in the request's list, if there are further ones.
+func (a *appendOptions) listConditions(request *synodpb.AppendRequest) *Error {
+	if len(a.further) == 0 {
+		return nil
+	}
+	for _, condition := range slices.Concat(a.conditions, a.further) {
+		encoded, err := condition.encode()
+		if err != nil {
+			return err
+		}
+		request.Conditions = append(request.Conditions, encoded)
+	}
+	// A member that would ignore the list rejects the empty condition.
+	request.Condition = &synodpb.Condition{}
+	return nil
 }
 
 func (a *appendOptions) encodeAck() (*synodpb.Acknowledgement, *Error) {

@@ -35,6 +35,10 @@ type LockInfo struct {
 	TTL   time.Duration
 	// Waiters is the number of clients that wait for it.
 	Waiters uint32
+	// Stale, only in [Lock.Watch]: the member is unreachable or cut off from the leader, and this is the last state known.
+	Stale bool
+	// Ended, only in a [LockUpdate]: this holder has released the lock, or has expired.
+	Ended bool
 }
 
 func lockInfoOf(wire *synodpb.Lock) LockInfo {
@@ -197,13 +201,20 @@ func (l *Lock) Watch(ctx context.Context) iter.Seq2[LockInfo, error] {
 		return messages(ctx, l.client.locks.Watch, &synodpb.WatchLockRequest{Name: l.name})
 	}
 	return func(yield func(LockInfo, error) bool) {
-		var last *synodpb.Lock
-		err := follow(ctx, l.client, l.validate(), open, func(message *synodpb.WatchLockResponse) bool {
-			if last != nil && last.GetToken() == message.GetLock().GetToken() {
+		var last *LockInfo
+		report := func(now LockInfo) bool {
+			isNews := last == nil || last.Token != now.Token || last.Stale != now.Stale
+			last = &now
+			return !isNews || yield(now, nil)
+		}
+		receive := func(message *synodpb.WatchLockResponse) bool { return report(lockInfoOf(message.GetLock())) }
+		err := follow(ctx, l.client, l.validate(), open, receive, func() bool {
+			if last == nil {
 				return true
 			}
-			last = message.GetLock()
-			return yield(lockInfoOf(last), nil)
+			stale := *last
+			stale.Stale = true
+			return report(stale)
 		})
 		if err != nil {
 			yield(LockInfo{}, err)
@@ -213,7 +224,20 @@ func (l *Lock) Watch(ctx context.Context) iter.Seq2[LockInfo, error] {
 
 // Locks returns the locks that are held, by name.
 func (c *Client) Locks(ctx context.Context, consistency Consistency) ([]LockInfo, error) {
-	request := &synodpb.ListLocksRequest{Consistency: c.wire(consistency)}
+	return c.LocksWithPrefix(ctx, "", consistency)
+}
+
+// LocksWithPrefix is [Client.Locks] for the names that begin with prefix.
+func (c *Client) LocksWithPrefix(ctx context.Context, prefix string, consistency Consistency) ([]LockInfo, error) {
+	if prefix != "" {
+		if err := cmp.Or(validContext(ctx), validText("prefix", prefix), consistency.validate()); err != nil {
+			return nil, err
+		}
+		if err := c.requireFeature(ctx, "lock-prefix"); err != nil {
+			return nil, err
+		}
+	}
+	request := &synodpb.ListLocksRequest{Prefix: prefix, Consistency: c.wire(consistency)}
 	var locks []LockInfo
 	for {
 		page, err := retryIfValid(ctx, c, consistency.validate(), c.locks.List, request)

@@ -214,6 +214,7 @@ func (n *numbered) request(now time.Time) (*synodpb.AppendRequest, time.Time) {
 		Lock:      first.Lock,
 		Cancel:    first.Cancel,
 	}
+	request.Conditions = first.Conditions
 	// The earliest deadline, so that each caller learns the member's reason. The others are retried.
 	var deadline time.Time
 	for _, job := range n.jobs {

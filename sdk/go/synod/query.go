@@ -206,3 +206,8 @@ type Condition struct {
 // LastIndexIs is the condition that index is the last index of the log; 0 for an empty log. If the log is longer, the
 // error's Conflict is its last index.
 func LastIndexIs(index uint64) Condition { return Condition{FailIf: AllEntries(), After: index} }
+
+// VersionIs is the condition that a stream, or the row "TABLE:KEY", has this version; 0 if it must not exist.
+func VersionIs(stream string, version uint64) Condition {
+	return Condition{FailIf: Tags(stream), After: version, Exact: true}
+}

@@ -103,6 +103,7 @@ type subscribeOptions struct {
 	until       *uint64
 	untilTail   bool
 	notices     bool
+	needsLeader bool
 	giveUpAfter *time.Duration
 	queries     []Query
 	// filter is the query as a request has it; nil if there is none.
@@ -123,6 +124,12 @@ func UntilTail() SubscribeOption {
 // of all streams. [UntilTail] then waits for the markers of earlier erasures.
 func Notices() SubscribeOption {
 	return subscribeOption(func(o *subscribeOptions) { o.notices = true })
+}
+
+// RequireLeader treats a member that is cut off from the leader as disconnected: see [Subscription.Stale] and
+// [GiveUpAfter]. Otherwise such a member looks like a log without new entries.
+func RequireLeader() SubscribeOption {
+	return subscribeOption(func(o *subscribeOptions) { o.needsLeader = true })
 }
 
 // GiveUpAfter fails the subscription if it cannot reconnect for so long, which must be more than 0. Without it there is
@@ -159,6 +166,7 @@ type Subscription struct {
 	drained  chan struct{}
 	accepted chan struct{}
 	caughtUp atomic.Bool
+	stale    atomic.Bool
 	through  atomic.Uint64
 	// failure is why the last attempt failed.
 	failure atomic.Pointer[Error]
@@ -198,6 +206,11 @@ func (c *Client) Subscribe(ctx context.Context, start Start, options ...Subscrib
 	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
+	if s.options.needsLeader {
+		if err := c.requireFeature(ctx, "require-leader"); err != nil {
+			return nil, err
+		}
+	}
 	if start.kind == fromLast {
 		if err := s.startWithLast(ctx, start.count); err != nil {
 			return nil, err
@@ -316,6 +329,9 @@ func (s *Subscription) All(ctx context.Context) iter.Seq2[Entry, error] {
 // has returned the last of those entries, unless the connection broke right after that one.
 func (s *Subscription) CaughtUp() bool { return s.caughtUp.Load() }
 
+// Stale reports whether the subscription is disconnected and trying to resume.
+func (s *Subscription) Stale() bool { return s.stale.Load() }
+
 // Through returns the index up to which every matching entry has been returned; 0 until that is known. With a [Query] it
 // also advances over entries that do not match, while you wait for the next one. Advance a consumer to it, or resume after
 // it.
@@ -359,6 +375,7 @@ func (s *Subscription) run(ctx context.Context) {
 			s.err = failure
 		default:
 			s.failure.Store(failure)
+			s.stale.Store(true)
 			sleep(ctx, s.delays.after(failure.RetryAfter))
 			continue
 		}
@@ -402,6 +419,7 @@ func (s *Subscription) receive(ctx context.Context) *Error {
 		request.End = &synodpb.SubscribeRequest_Tail{Tail: &synodpb.AtTail{}}
 	}
 	request.Seen, request.ResumeToken, request.Notices = s.seen, s.resumeToken, s.options.notices
+	request.RequireLeader = s.options.needsLeader
 	failure := local(ErrTransport, "the member ended the stream")
 	if request.End != nil {
 		failure = nil
@@ -436,6 +454,7 @@ func (s *Subscription) receive(ctx context.Context) *Error {
 // once and says whether the subscription has caught up with it.
 func (s *Subscription) handle(ctx context.Context, message *subscribePage) *Error {
 	s.delays, s.lostAt = newBackoff(), time.Time{}
+	s.stale.Store(false)
 	if token := message.GetResumeToken(); token != "" {
 		s.seen, s.resumeToken = nil, token
 	}

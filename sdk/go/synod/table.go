@@ -125,6 +125,8 @@ type TableUpdate struct {
 	Reset bool
 	// Rows are to be put or deleted, in this order.
 	Rows []Row
+	// Stale: the member is unreachable or cut off from the leader, so the copy may be out of date until the next update.
+	Stale bool
 }
 
 // ApplyTo updates a copy of the table, which must not be nil.
@@ -146,7 +148,7 @@ func (u TableUpdate) ApplyTo(values map[string][]byte) {
 func (t *Table) Watch(ctx context.Context, prefix string) iter.Seq2[TableUpdate, error] {
 	return func(yield func(TableUpdate, error) bool) {
 		var after *uint64
-		var accepted bool
+		var accepted, isCurrent bool
 		var rows []Row
 		open := func(ctx context.Context) iter.Seq2[*synodpb.WatchTableResponse, *Error] {
 			rows = nil
@@ -160,13 +162,20 @@ func (t *Table) Watch(ctx context.Context, prefix string) iter.Seq2[TableUpdate,
 			update := TableUpdate{Reset: after == nil, Rows: rows}
 			after, rows = message.Through, nil
 			t.client.NotBefore(*after)
-			return !update.Reset && len(update.Rows) == 0 || yield(update, nil)
+			isNews := update.Reset || len(update.Rows) > 0 || !isCurrent
+			isCurrent = true
+			return !isNews || yield(update, nil)
 		}
-		err := follow(ctx, t.client, cmp.Or(t.validate(), validText("prefix", prefix)), open, receive)
+		stale := func() bool {
+			isNews := isCurrent
+			isCurrent = false
+			return !isNews || yield(TableUpdate{Stale: true}, nil)
+		}
+		err := follow(ctx, t.client, cmp.Or(t.validate(), validText("prefix", prefix)), open, receive, stale)
 		// Before any message, it means that the table has no retention rule.
 		for err != nil && err.Reason == ErrCompacted && accepted {
 			after, accepted = nil, false
-			err = follow(ctx, t.client, nil, open, receive)
+			err = follow(ctx, t.client, nil, open, receive, stale)
 		}
 		if err != nil {
 			yield(TableUpdate{}, err)

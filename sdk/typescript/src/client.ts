@@ -13,7 +13,8 @@ import { localError, messageOf, noClusterError, warn } from "./errors.js";
 import { EventStream } from "./event-stream.js";
 import { type ListOptions, listStreams, listTypes, type StreamInfo } from "./listing.js";
 import { type LoadOptions, type Matches, StateReader } from "./load.js";
-import { Lock, type LockInfo, listLocks } from "./lock.js";
+import { type ListLocksOptions, Lock, type LockInfo, listLocks } from "./lock.js";
+import { type LocksWatch, watchLocks } from "./lock-watch.js";
 import { type ApplyBatch, type Position, type ProjectOptions, project } from "./projection.js";
 import type { Query } from "./query.js";
 import { listQueues, Queue, type QueueInfo } from "./queues/queue.js";
@@ -214,8 +215,13 @@ export class Client implements AsyncDisposable {
   }
 
   /** The locks that are held, ordered by name. */
-  locks(options?: ConsistencyOptions): Promise<LockInfo[]> {
+  locks(options?: ListLocksOptions): Promise<LockInfo[]> {
     return listLocks(this.#requests, options);
+  }
+
+  /** Watches the locks whose names begin with `prefix`. It reconnects by itself. The signal ends the watch with its reason. */
+  watchLocks(options?: Pick<ListLocksOptions, "prefix" | "signal">): LocksWatch {
+    return watchLocks(this.#requests, options);
   }
 
   /** The key-value table with this name, which has no colon. It sends no request: a table needs no creation. */

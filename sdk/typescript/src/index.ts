@@ -31,9 +31,10 @@ export type { DeleteOptions, EventStream, History, StreamAppendOptions } from ".
 export type { NextOptions } from "./feed.js";
 export type { ListOptions, StreamInfo } from "./listing.js";
 export type { LoadOptions, Matches } from "./load.js";
-export type { AcquireOptions, HeldLock, Lock, LockInfo, LockWatch } from "./lock.js";
+export type { AcquireOptions, HeldLock, ListLocksOptions, Lock, LockInfo, LockWatch } from "./lock.js";
+export type { LocksWatch, LockUpdate } from "./lock-watch.js";
 export type { ApplyBatch, Position, ProjectOptions } from "./projection.js";
-export { type Condition, lastIndexIs, type Query, type QueryItem } from "./query.js";
+export { type Condition, lastIndexIs, type Query, type QueryItem, versionIs } from "./query.js";
 export type { Cancellation, Job, JobInfo, JobState } from "./queues/job.js";
 export type {
   ClaimOptions,

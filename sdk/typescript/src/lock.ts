@@ -3,6 +3,7 @@ import { randomUUID } from "node:crypto";
 import type { Channel } from "./connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions, REQUEST_OPTIONS, type RequestOptions } from "./context.js";
 import { deadlineError, isReconnectable, isRetryable, localError, messageOf, warn } from "./errors.js";
+import { requireFeature } from "./features.js";
 import type { Feed } from "./feed.js";
 import { retry } from "./retry.js";
 import * as validate from "./validate.js";
@@ -27,6 +28,10 @@ export interface LockInfo {
   ttl: number;
   /** The number of clients that wait for it. */
   waiters: number;
+  /** Only in `Lock.watch`: the member is unreachable or cut off from the leader, and this is the last state known. */
+  stale: boolean;
+  /** Only in a `LockUpdate`: this holder has released the lock, or has expired. */
+  ended: boolean;
 }
 
 /** A lock's state, now and when its holder changes. A slow reader gets the current holder, not the ones that it missed. */
@@ -196,11 +201,11 @@ export class Lock {
   watch(options?: Pick<RequestOptions, "signal">): LockWatch {
     const { signal } = validate.options(options, { signal: validate.abortSignal });
     return startFeed(this.#channel, signal, async (buffer) => {
-      let token: number | undefined;
+      let last: LockInfo | undefined;
       for await (const message of follow(this.#channel, "Locks/Watch", () => ({ name: this.name }), buffer.signal)) {
-        const lock = decodeLock(message.lock ?? {});
-        if (lock.token === token) continue;
-        token = lock.token;
+        const lock = message === "stale" ? last && { ...last, stale: true } : decodeLock(message.lock ?? {});
+        if (!lock || (lock.token === last?.token && lock.stale === last.stale)) continue;
+        last = lock;
         buffer.clear();
         buffer.push([lock]);
       }
@@ -208,9 +213,16 @@ export class Lock {
   }
 }
 
+/** The options of `Client.locks`. */
+export interface ListLocksOptions extends ConsistencyOptions {
+  /** Only the names that begin with this. */
+  prefix?: string | undefined;
+}
+
 export async function listLocks(channel: Channel, options: unknown): Promise<LockInfo[]> {
-  const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
-  const request = { after: "", consistency: channel.context.encodeConsistency(consistency) };
+  const { consistency, prefix = "", ...rest } = validate.options(options, { ...CONSISTENCY_OPTIONS, prefix: validate.string });
+  if (prefix) await requireFeature(channel, "lock-prefix", rest);
+  const request = { prefix, after: "", consistency: channel.context.encodeConsistency(consistency) };
   const locks: LockInfo[] = [];
   do {
     const page = await channel.request("Locks/List", request, rest);
@@ -220,12 +232,14 @@ export async function listLocks(channel: Channel, options: unknown): Promise<Loc
   return locks;
 }
 
-function decodeLock({ name, token, value, ttl, waiters }: wire.Lock): LockInfo {
+export function decodeLock({ name, token, value, ttl, waiters }: wire.Lock): LockInfo {
   return {
     name: name ?? "",
     token: toNumber(token),
     value: Buffer.from(value ?? []),
     ttl: toMilliseconds(ttl ?? {}),
     waiters: waiters ?? 0,
+    stale: false,
+    ended: false,
   };
 }

@@ -47,6 +47,11 @@ export interface OwnedCondition {
   exact: boolean;
 }
 
+/** The condition that a stream, or the row `TABLE:KEY`, has this version; 0 if it must not exist. */
+export function versionIs(stream: string, version: number): Condition {
+  return { failIf: [{ tags: [validate.string(stream, "stream")] }], after: validate.integer(version, "version"), exact: true };
+}
+
 /** The condition that `index` is the last index of the log; 0 for an empty log. If the log is longer, `conflict` is its last index. */
 export function lastIndexIs(index: number): Condition {
   return { failIf: "all", after: validate.integer(index, "index") };

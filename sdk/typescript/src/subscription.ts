@@ -3,6 +3,7 @@ import type { Channel, ResponseStream } from "./connect.js";
 import { REQUEST_OPTIONS } from "./context.js";
 import { decodeEntry, type Entry } from "./entry.js";
 import { isReconnectable, outOfOrderError, transportError } from "./errors.js";
+import { requireFeature } from "./features.js";
 import { Feed, FeedBuffer } from "./feed.js";
 import { requireStateReads, startOfLast } from "./load.js";
 import { encodeQuery, type Query, validateQuery } from "./query.js";
@@ -30,6 +31,8 @@ export interface SubscribeOptions extends ModeOptions {
   query?: Query | undefined;
   /** Also deliver the redaction markers of the query's streams, and for an item of only types the tombstones of all streams. */
   notices?: boolean | undefined;
+  /** Treat a member that is cut off from the leader as disconnected, and not as a quiet log: see `stale` and `giveUpAfter`. */
+  requireLeader?: boolean | undefined;
   /** The index of the last entry, or `tail`: the last one that was acknowledged before the call. By default there is no end. */
   until?: number | "tail" | undefined;
   /** Milliseconds of reconnecting after which the subscription fails. By default there is no limit. */
@@ -63,6 +66,7 @@ const SUBSCRIBE_OPTIONS = {
   query: validateQuery,
   until: validateUntil,
   notices: validate.boolean,
+  requireLeader: validate.boolean,
   giveUpAfter: validate.duration,
 };
 
@@ -76,6 +80,11 @@ export class Subscription extends Feed<Entry> {
   constructor(receiver: Receiver) {
     super(receiver.buffer);
     this.#receiver = receiver;
+  }
+
+  /** Whether it is disconnected and trying to resume. */
+  get stale(): boolean {
+    return this.#receiver.isStale;
   }
 
   /** Whether it has delivered every entry that the member had applied when the subscription started. */
@@ -97,6 +106,7 @@ export async function subscribe(channel: Channel, start: unknown, given: unknown
   let position = validateStart(start, "start");
   const options = validate.options(given, SUBSCRIBE_OPTIONS);
   const seen = typeof position === "number" && position > 1 ? position - 1 : null;
+  if (options.requireLeader) await requireFeature(channel, "require-leader", options);
   if (options.notices) await requireStateReads(channel, options);
   if (typeof position === "object" && "last" in position) {
     position = await indexOfLast(channel, position.last, options);
@@ -123,6 +133,7 @@ class Receiver {
   readonly buffer: FeedBuffer<Entry>;
   /** The number of entries before the subscription has caught up; Infinity until that is known. */
   backlog = Infinity;
+  isStale = false;
   readonly #channel: Channel;
   readonly #options: OwnedOptions;
   /** Where the next stream starts. It is an index from the first message on. */
@@ -195,6 +206,7 @@ class Receiver {
     const { giveUpAfter = Infinity } = this.#options;
     if (!isReconnectable(error) || giveUpAfter <= MIN_BACKOFF) throw error;
     const policy = { deadline: now() + giveUpAfter, signals: [this.buffer.signal], shouldRetry: isReconnectable };
+    this.isStale = true;
     await sleep(MIN_BACKOFF, policy.signals);
     await retry(policy, (timeout) => this.#receive(timeout));
   }
@@ -217,12 +229,13 @@ class Receiver {
   }
 
   #openStream(): ResponseStream<SubscribeResponse> {
-    const { query, retainedOnly = false, raw = false, notices = false } = this.#options;
+    const { query, retainedOnly = false, raw = false, notices = false, requireLeader = false } = this.#options;
     return this.#channel.serverStream("Log/Subscribe", {
       ...this.#request(),
       ...this.#continuation,
       tail: this.#endsAtMembersTail ? {} : null,
       notices,
+      requireLeader,
       retainedOnly,
       raw,
       query: query ? encodeQuery(query) : null,
@@ -241,6 +254,7 @@ class Receiver {
   #accept(message: SubscribeResponse): void {
     // Entries that are not buffered must not move the position.
     this.buffer.signal.throwIfAborted();
+    this.isStale = false;
     if (message.resumeToken) this.#continuation = { resumeToken: message.resumeToken };
     const allowsGaps = this.#options.query !== undefined || !this.#options.raw;
     const entries = (message.entries ?? []).map(decodeEntry);

@@ -31,9 +31,12 @@ export class TableUpdate {
   readonly reset: boolean;
   /** Rows to put or delete, in this order. */
   readonly rows: Row[];
+  /** The member is unreachable or cut off from the leader, so the copy may be out of date until the next update. */
+  readonly stale: boolean;
 
   /** @internal */
-  constructor(reset: boolean, rows: Row[]) {
+  constructor(reset: boolean, rows: Row[], stale = false) {
+    this.stale = stale;
     this.reset = reset;
     this.rows = rows;
   }
@@ -131,12 +134,13 @@ export class Table {
   watch(options?: Pick<ListRowsOptions, "prefix" | "signal">): TableWatch {
     const { prefix = "", signal } = validate.options(options, { prefix: validate.string, signal: validate.abortSignal });
     return startFeed(this.#channel, signal, async (buffer) => {
-      for (;;) await this.#receive(prefix, buffer);
+      const copy = { isCurrent: false };
+      for (;;) await this.#receive(prefix, buffer, copy);
     });
   }
 
   /** Resolves when the watch has fallen behind retention. */
-  async #receive(prefix: string, buffer: FeedBuffer<TableUpdate>): Promise<void> {
+  async #receive(prefix: string, buffer: FeedBuffer<TableUpdate>, copy: { isCurrent: boolean }): Promise<void> {
     let after: number | null = null;
     let isAccepted = false;
     let rows: Row[] = [];
@@ -146,10 +150,16 @@ export class Table {
     };
     try {
       for await (const message of follow(this.#channel, "Tables/Watch", reopen, buffer.signal)) {
+        if (message === "stale") {
+          if (copy.isCurrent) buffer.push([new TableUpdate(false, [], true)]);
+          copy.isCurrent = false;
+          continue;
+        }
         isAccepted = true;
         for (const row of message.rows ?? []) rows.push(decodeRow(row));
         if (field(message, "through") === undefined) continue;
-        if (after === null || rows.length > 0) buffer.push([new TableUpdate(after === null, rows)]);
+        if (after === null || rows.length > 0 || !copy.isCurrent) buffer.push([new TableUpdate(after === null, rows)]);
+        copy.isCurrent = true;
         after = toNumber(message.through);
         rows = [];
         this.#channel.context.observeIndex(after);

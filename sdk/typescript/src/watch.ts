@@ -22,28 +22,38 @@ export function startFeed<T>(
   return new Feed(buffer);
 }
 
-/** The messages of a stream that is opened again, with the result of `request`, when it breaks. Throws final errors. */
+/**
+ * The messages of a stream that is opened again, with the result of `request`, when it breaks. It yields "stale" after each attempt
+ * while the member is unreachable or has no leader. Throws final errors.
+ */
 export async function* follow<M extends Method>(
   channel: Channel,
   method: M,
   request: () => Request<M>,
   signal: AbortSignal,
-): AsyncGenerator<Response<M>> {
+): AsyncGenerator<Response<M> | "stale"> {
+  let hasFailed = false;
   let shouldRetry = isRetryable;
   for (let backoff = MIN_BACKOFF; ; backoff = Math.min(backoff * 2, MAX_BACKOFF)) {
     const stream = channel.serverStream(method, request());
+    let hasNoLeader = false;
     try {
       for (let message = await stream.next([signal]); message; message = await stream.next([signal])) {
         shouldRetry = isReconnectable;
         backoff = MIN_BACKOFF;
+        hasFailed = false;
         yield message;
       }
     } catch (error) {
       if (!(error instanceof SynodError && shouldRetry(error))) throw error;
+      hasNoLeader = error.reason === "NO_LEADER";
       backoff = Math.max(backoff, error.retryAfter ?? 0);
     } finally {
       stream.cancel();
     }
+    // One broken stream is routine, as when a token is renewed.
+    if (hasFailed || hasNoLeader) yield "stale";
+    hasFailed = true;
     await sleep(backoff, [signal]);
   }
 }

@@ -12,6 +12,8 @@ import {
   type Job,
   type JobInfo,
   type LockInfo,
+  type LocksWatch,
+  type LockUpdate,
   type LockWatch,
   lastIndexIs,
   type NewEntry,
@@ -26,6 +28,7 @@ import {
   SynodError,
   type TableUpdate,
   type TableWatch,
+  versionIs,
 } from "@synod/client";
 import { InvalidEntryError, MachineFailedError, Replica, ResultUnknownError } from "@synod/client/machine";
 import { Store } from "../examples/store.js";
@@ -99,7 +102,7 @@ let replica: Replica<Store> | undefined;
 let worker: TestWorker | undefined;
 const jobs = new Map<string, Job>();
 const locks = new Map<number, HeldLock>();
-const watches = new Map<string, { feed: LockWatch | TableWatch; format: (value: Unchecked) => object }>();
+const watches = new Map<string, { feed: LockWatch | LocksWatch | TableWatch; format: (value: Unchecked) => object }>();
 
 function existing<T>(value: T | undefined, what: string): T {
   if (value === undefined) throw new Error(`there is no such ${what}`);
@@ -183,12 +186,12 @@ const source = (log: Client, stream: string | undefined): Client | EventStream =
   stream === undefined ? log : log.stream(stream);
 
 function subscribe(
-  { start, end, stream, query, retained_only, raw }: Record<string, Unchecked>,
+  { start, end, stream, query, retained_only, raw, require_leader }: Record<string, Unchecked>,
   log: Client,
   options: object,
 ): Promise<Subscription> {
   const position: Start = start?.time ? { time: new Date(start.time) } : (start?.index ?? start);
-  const all = { ...options, query, retainedOnly: retained_only, raw, until: end?.index ?? end };
+  const all = { ...options, query, retainedOnly: retained_only, raw, requireLeader: require_leader, until: end?.index ?? end };
   return source(log, stream).subscribe(position, all);
 }
 
@@ -242,6 +245,7 @@ const handlers: Record<string, Handler> = {
         retainedOnly: condition.retained_only,
         exact: condition.exact,
       };
+    if (args["versions"]) options.conditions = Object.entries<number>(args["versions"]).map((pair) => versionIs(...pair));
     if (last_index_is !== undefined) options.condition = lastIndexIs(last_index_is);
     if (ack) options.ack = ack.map((receipt: string) => jobs.get(receipt));
     const result = source(log, stream).appendMany(list, options);
@@ -285,7 +289,10 @@ const handlers: Record<string, Handler> = {
     return { stream: subscriptions.push(subscription) - 1 };
   },
   subscribe_take: ({ stream, count }, _, options) => take(existing(subscriptions[stream], "stream"), count, options),
-  subscribe_through: async ({ stream }) => ({ through: existing(subscriptions[stream], "stream").through }),
+  async subscribe_through({ stream }) {
+    const { through, stale } = existing(subscriptions[stream], "stream");
+    return { through, stale };
+  },
   async subscribe_close({ stream }) {
     for (const one of stream === undefined ? subscriptions : [existing(subscriptions[stream], "stream")]) await one.close();
   },
@@ -391,7 +398,17 @@ const handlers: Record<string, Handler> = {
   lock_release: ({ lock }, _, options) => existing(locks.get(lock), "lock").release(options),
   lock_state: async ({ lock }) => ({ lost: existing(locks.get(lock), "lock").signal.aborted }),
   lock_get: async ({ name }, log, options) => formatLock(await log.lock(name).get(options)),
-  locks: async (_, log, options) => ({ locks: (await log.locks(options)).map(formatLock) }),
+  locks: async ({ prefix }, log, options) => ({ locks: (await log.locks({ ...options, prefix })).map(formatLock) }),
+  locks_watch({ prefix, watch }, log) {
+    const holders = new Map<string, LockInfo>();
+    const format = (update: LockUpdate): object => {
+      update.applyTo(holders);
+      const tokens = Object.fromEntries([...holders].map(([name, { token }]) => [name, token]));
+      return { reset: update.reset, stale: update.stale, tokens };
+    };
+    watches.set(watch, { feed: log.watchLocks({ prefix }), format });
+    return nextOf(watch);
+  },
   lock_watch({ name, watch }, log) {
     watches.set(watch, { feed: log.lock(name).watch(), format: formatLock });
     return nextOf(watch);
@@ -411,7 +428,11 @@ const handlers: Record<string, Handler> = {
     const values = new Map<string, Buffer>();
     const format = (update: TableUpdate): object => {
       update.applyTo(values);
-      return { reset: update.reset, values: Object.fromEntries([...values].map(([key, value]) => [key, value.toString()])) };
+      return {
+        reset: update.reset,
+        stale: update.stale,
+        values: Object.fromEntries([...values].map(([key, value]) => [key, value.toString()])),
+      };
     };
     watches.set(watch, { feed: log.table(name).watch({ prefix }), format });
     return nextOf(watch);

@@ -52,13 +52,14 @@ impl Survivor {
             .runtime
             .block_on(world.log.queue(&self.name).create_with(Query::types([&self.name]), options))?;
         self.subscription =
-            self.call("subscribe_open", json!({"query": [{"types": ["round"]}]}))?["stream"].take();
+            self.call("subscribe_open", json!({"query": [{"types": ["round"]}], "require_leader": true}))?["stream"].take();
         self.call("machine_start", json!({"name": self.name, "checkpoint_every": 20}))?;
         // One handler stays free, so that a claim is waiting too.
         self.call("worker_start", json!({"name": self.name, "concurrency": 2}))?;
         self.wait_for_lock()?;
         self.token = self.receive(self.lock_waiter)?["token"].take();
         self.call("lock_watch", json!({"name": self.name, "watch": "lock"}))?;
+        self.call("locks_watch", json!({"prefix": self.name, "watch": "prefix"}))?;
         self.wait_for_lock()?;
         self.call("table_watch", json!({"name": "rounds", "watch": "table"}))?;
         self.wait_for_row()?;
@@ -135,9 +136,29 @@ impl Survivor {
     }
 
     fn check_table(&mut self, round: u64) -> anyhow::Result<()> {
-        let update = self.receive(self.table_waiter)?;
-        ensure!(update == json!({"reset": false, "values": {"last": command("round", round)}}), "{update}");
-        self.wait_for_row()
+        eventually(|| {
+            let update = self.receive(self.table_waiter)?;
+            self.wait_for_row()?;
+            // An outage adds updates that only report it and its end.
+            let has_round = |round| update["values"] == json!({"last": command("round", round)});
+            let is_unchanged = has_round(round - 1) || round == 1 && update["values"] == json!({});
+            ensure!(
+                update["reset"] == false && (is_unchanged || has_round(round) && update["stale"] == false),
+                "{update}"
+            );
+            Ok(has_round(round))
+        })
+    }
+
+    /// The watch of a prefix shows the lock's present holder, and an append is decided by the second of its conditions.
+    fn check_prefix_and_conditions(&mut self) -> anyhow::Result<()> {
+        let expected = json!({&self.name: self.token});
+        eventually(|| Ok(self.call("watch_next", json!({"watch": "prefix"}))?["tokens"] == expected))?;
+        let append = json!({"entries": [command("never", 0)], "versions": {"absent": 0, "rounds:last": 0}});
+        let id = self.adapter.call("append", &append)?;
+        let response = self.adapter.receive(id)?;
+        ensure!(response["error"]["kind"] == "condition_failed", "{response}");
+        Ok(())
     }
 
     /// The lock is still held, then passes to its waiter, and the watch shows that.
@@ -151,6 +172,7 @@ impl Survivor {
         self.call("lock_release", held)?;
         self.token = self.receive(self.lock_waiter)?["token"].take();
         eventually(|| Ok(self.call("watch_next", json!({"watch": "lock"}))?["token"] == self.token))?;
+        self.check_prefix_and_conditions()?;
         self.wait_for_lock()
     }
 

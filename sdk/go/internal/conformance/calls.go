@@ -240,6 +240,9 @@ func subscribe(c call) (any, error) {
 
 func (a *adapter) subscribeOpen(c call) (any, error) {
 	start, options := c.subscription()
+	if c.RequireLeader {
+		options = append(options, synod.RequireLeader())
+	}
 	subscription, err := c.source().Subscribe(c.ctx, start, options...)
 	if err != nil {
 		return nil, err
@@ -263,7 +266,8 @@ func (a *adapter) subscribeTake(c call) (any, error) {
 func (a *adapter) subscribeThrough(c call) (any, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return object{"through": a.streams[c.Stream.number].Through()}, nil
+	subscription := a.streams[c.Stream.number]
+	return object{"through": subscription.Through(), "stale": subscription.Stale()}, nil
 }
 
 func (a *adapter) subscribeClose(c call) (any, error) {

@@ -18,6 +18,9 @@ type coordinationArguments struct {
 	Cron     string  `json:"cron"`
 	TimeZone string  `json:"time_zone"`
 	Missed   string  `json:"missed"`
+
+	Versions      map[string]uint64 `json:"versions"`
+	RequireLeader bool              `json:"require_leader"`
 }
 
 func (a *adapter) coordinationCalls() map[string]func(call) later {
@@ -28,6 +31,7 @@ func (a *adapter) coordinationCalls() map[string]func(call) later {
 		"lock_get":        unordered(lockGet),
 		"locks":           unordered(locks),
 		"lock_watch":      unordered(a.lockWatch),
+		"locks_watch":     unordered(a.locksWatch),
 		"table_put":       unordered(a.tablePut),
 		"table_delete":    unordered(a.tableDelete),
 		"table_get":       unordered(tableGet),
@@ -67,7 +71,10 @@ func (a *adapter) lockAcquire(c call) (_ any, err error) {
 }
 
 func lockJSON(lock synod.LockInfo) object {
-	return object{"name": lock.Name, "token": lock.Token, "value": string(lock.Value), "ttl_ms": lock.TTL.Milliseconds(), "waiters": lock.Waiters}
+	return object{
+		"name": lock.Name, "token": lock.Token, "value": string(lock.Value), "ttl_ms": lock.TTL.Milliseconds(), "waiters": lock.Waiters,
+		"stale": lock.Stale,
+	}
 }
 
 func lockGet(c call) (any, error) {
@@ -76,7 +83,7 @@ func lockGet(c call) (any, error) {
 }
 
 func locks(c call) (any, error) {
-	all, err := c.client.Locks(c.ctx, c.Consistency.of())
+	all, err := c.client.LocksWithPrefix(c.ctx, c.Prefix, c.Consistency.of())
 	return object{"locks": listJSON(all, lockJSON)}, err
 }
 
@@ -104,6 +111,18 @@ func (a *adapter) lockWatch(c call) (any, error) {
 	return openWatch(a, c, c.client.Lock(c.Name).Watch(context.Background()), lockJSON)
 }
 
+func (a *adapter) locksWatch(c call) (any, error) {
+	holders := map[string]synod.LockInfo{}
+	return openWatch(a, c, c.client.WatchLocks(context.Background(), c.Prefix), func(update synod.LockUpdate) object {
+		update.ApplyTo(holders)
+		tokens := object{}
+		for name, lock := range holders {
+			tokens[name] = lock.Token
+		}
+		return object{"reset": update.Reset, "stale": update.Stale, "tokens": tokens}
+	})
+}
+
 func (a *adapter) tableWatch(c call) (any, error) {
 	values := map[string][]byte{}
 	return openWatch(a, c, c.client.Table(c.Name).Watch(context.Background(), c.Prefix), func(update synod.TableUpdate) object {
@@ -112,7 +131,7 @@ func (a *adapter) tableWatch(c call) (any, error) {
 		for key, value := range values {
 			texts[key] = string(value)
 		}
-		return object{"reset": update.Reset, "values": texts}
+		return object{"reset": update.Reset, "stale": update.Stale, "values": texts}
 	})
 }
 
@@ -120,6 +139,9 @@ func (a *adapter) tableWatch(c call) (any, error) {
 func (a *adapter) guards(c call) (options []synod.AppendOption) {
 	if c.Expected.AppendOption != nil {
 		options = append(options, c.Expected.AppendOption)
+	}
+	for stream, version := range c.Versions {
+		options = append(options, synod.WithConditions(synod.VersionIs(stream, version)))
 	}
 	if c.Lock != nil {
 		options = append(options, synod.WithLock(a.heldLock(c)))

@@ -25,7 +25,7 @@ from synod._errors import (
 )
 from synod._job import Job, JobInfo, JobState
 from synod._listing import StreamInfo
-from synod._locks import HeldLock, Lock, LockInfo, LockToken
+from synod._locks import HeldLock, Lock, LockInfo, LockToken, LockUpdate
 from synod._ordered import Appended
 from synod._projection import Position
 from synod._query import Condition, Query
@@ -68,6 +68,7 @@ __all__ = [
     "Lock",
     "LockInfo",
     "LockToken",
+    "LockUpdate",
     "Matches",
     "MissedTicks",
     "NewEntry",

@@ -117,6 +117,7 @@ async def _follow(link: Link, channels: Channels, cursor: Cursor) -> AsyncGenera
                 with _cancelled_with(link.scope, rpc):
                     connection.verify(method, await rpc.initial_metadata())
                     while (message := await rpc.read()) is not grpc.aio.EOF:
+                        link.is_stale = False
                         yield cursor.page(connection, message)
                         if cursor.must_reopen:
                             break
@@ -133,6 +134,7 @@ async def _follow(link: Link, channels: Channels, cursor: Cursor) -> AsyncGenera
         finally:
             if rpc is not None:
                 rpc.cancel()
+        link.is_stale = True
         if cursor.held:
             yield Page(cursor.release(), through=cursor.through)
         await asyncio.sleep(cursor.reconnect_delay(failure))

@@ -27,7 +27,7 @@ class NewEntry:
     """An entry to append that has headers, a type or tags."""
 
     payload: bytes | bytearray | memoryview | str
-    #: At most 32: names of 1 to 64 bytes of a-z, 0-9 and "-", values of at most 1 KiB.
+    #: At most 32: names of 1 to 64 visible ASCII characters, values of at most 1 KiB.
     headers: Mapping[str, str] = field(default_factory=dict)
     #: What happened, such as "withdrawn": at most 255 bytes.
     type: str = field(default="", kw_only=True)
@@ -71,6 +71,8 @@ class AppendOptions(TypedDict, total=False):
     table: str
     #: Append only if this holds. None is an error, so that a condition is never dropped by accident.
     condition: Condition
+    #: Append only if all of these hold too, such as the versions of several streams: at most 16, with `condition`.
+    conditions: Sequence[Condition]
     #: Acknowledge these jobs, 1 to 1,000 of one queue, together with the append: both happen, or neither. It fails with
     #: LEASE_LOST unless every receipt is valid.
     ack: Job | Sequence[Job]
@@ -155,9 +157,21 @@ class AppendRequest:
         self._headers, self._tags = sum(len(copy.headers) for copy in copies), sum(len(copy.tags) for copy in copies)
         self.size = _ENTRY_OVERHEAD * len(copies) + (len(self.key.key) if self.key is not None else 0)
         self._encode(copies, condition)
+        if "conditions" in options:
+            self._add_conditions(options["conditions"])
         if "table" in options:
             self.fields["table"] = _validate.text("table", options["table"])
             self.size += len(options["table"])
+
+    def _add_conditions(self, conditions: Sequence[Condition]) -> None:
+        if not isinstance(conditions, (list, tuple)):
+            raise _validate.wrong_type("conditions", "a list of Condition", conditions)
+        encoded = [encode_condition(condition) for condition in conditions]
+        self.size += sum(condition.ByteSize() for condition in encoded)
+        if encoded:
+            first = [self.fields["condition"]] if "condition" in self.fields else []
+            # A member that would ignore the list rejects the empty condition.
+            self.fields.update(condition=log_pb2.Condition(), conditions=first + encoded)
 
     def _encode(self, copies: list[_Copy], condition: log_pb2.Condition | None) -> None:
         if condition is not None:

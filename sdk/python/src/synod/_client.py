@@ -22,9 +22,9 @@ from synod._checkpoints import Checkpoints
 from synod._connection import Connection
 from synod._consumers import Consumers
 from synod._endpoint import Endpoint, Target
-from synod._errors import NotAppendedError
+from synod._errors import NotAppendedError, Reason, SynodError
 from synod._listing import StreamInfo, list_streams, list_types
-from synod._locks import Lock, LockInfo, list_locks
+from synod._locks import Lock, LockInfo, LockUpdate, list_locks, watch_locks
 from synod._ordered import Appended
 from synod._projection import Position, Projection, validate_position
 from synod._query import Query
@@ -126,7 +126,7 @@ class Client:
 
     def append(self, entry: Payload, **options: Unpack[AppendOptions]) -> Appended:
         """Appends an entry of at most 1 MiB. Options and errors are those of `append_many`."""
-        return _result(self._submit("append", [entry], options))
+        return self._append("append", [entry], options)
 
     def append_many(self, entries: Sequence[Payload], **options: Unpack[AppendOptions]) -> Appended:
         """Appends entries at consecutive indexes, all or none: at most 4,096, and 1 MiB together. `AppendOptions`
@@ -134,7 +134,7 @@ class Client:
 
         Raises NotAppendedError (or its subclass ConditionFailedError) if nothing was appended, and
         OutcomeUnknownError if that is not known."""
-        return _result(self._submit("append_many", entries, options))
+        return self._append("append_many", entries, options)
 
     def submit(self, entries: Sequence[Payload], **options: Unpack[AppendOptions]) -> Future[Appended]:
         """Like `append_many`, but does not wait: one thread can have thousands of appends in flight. Appends without a
@@ -143,6 +143,18 @@ class Client:
         Only invalid arguments raise; other errors are the future's. `cancel()` stops the retries, but the entries may
         have been appended. Done callbacks run one at a time on a thread of the client, and may call the client."""
         return self._submit("submit", entries, options)
+
+    def _append(self, method: str, entries: Sequence[Payload], options: AppendOptions) -> Appended:
+        try:
+            return _result(self._submit(method, entries, options))
+        except NotAppendedError as error:
+            # An older member rejects a list of conditions without naming the cause. To ask first would reorder appends.
+            if "conditions" in options and error.reason is Reason.INVALID:
+                try:
+                    self._connection.require_feature("conditions", options.get("timeout"))
+                except SynodError as missing:
+                    raise NotAppendedError(missing.reason, missing.message) from error
+            raise
 
     def _submit(self, method: str, entries: Sequence[Payload], options: AppendOptions) -> AppendFuture:
         request = AppendRequest(method, entries, options)
@@ -240,9 +252,16 @@ class Client:
         """The lock with this name. It sends no request: see `Lock.acquire`."""
         return Lock(self._connection, name)
 
-    def locks(self, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> Sequence[LockInfo]:
-        """The locks that are held, by name."""
-        return list_locks(self._connection, consistency, timeout)
+    def locks(
+        self, prefix: str = "", *, consistency: Consistency = "linearizable", timeout: float | None = None
+    ) -> Sequence[LockInfo]:
+        """The locks that are held and whose names begin with `prefix`, by name."""
+        return list_locks(self._connection, prefix, consistency, timeout)
+
+    def watch_locks(self, prefix: str = "", *, timeout: float | None = None) -> Stream[LockUpdate]:
+        """Updates of the locks whose names begin with `prefix`: all holders, then each arrival and end. Whenever
+        changes may have been missed, it has all holders again. Returns when the first has arrived, within `timeout`."""
+        return watch_locks(self._connection, prefix, timeout)
 
     def table(self, name: str) -> Table:
         """The key-value table with this name, which has no colon. It sends no request: a table needs no creation."""
@@ -256,6 +275,7 @@ class Client:
         retained_only: bool = False,
         raw: bool = False,
         notices: bool = False,
+        require_leader: bool = False,
         consumer: str | None = None,
         until: Until | None = None,
         give_up_after: float | None = None,
@@ -268,11 +288,17 @@ class Client:
         seconds without a connection. `retained_only` and `raw` are as in `read`.
 
         From an index after 1, it raises CompactedError if a later match or tombstone may have been removed. With `notices`
-        it also delivers the redaction markers of the query's streams, and for only types the tombstones of all streams."""
+        it also delivers the redaction markers of the query's streams, and for only types the tombstones of all streams.
+
+        With `require_leader`, a member that is cut off from the leader counts as disconnected: see
+        `Subscription.stale`. Otherwise it looks like a log without new entries."""
         timeout = self._connection.timeout(timeout)
         cursor = _subscription.cursor_of(
             start, consumer, query, until, give_up_after, retained_only=retained_only, raw=raw, notices=notices
         )
+        if _validate.flag("require_leader", require_leader):
+            cursor.request.require_leader = True
+            self._connection.require_feature("require-leader", timeout)
         if notices:
             _reads.require_state_reads(self._connection, timeout)
         if isinstance(start, Last):

@@ -6,9 +6,10 @@ import math
 import threading
 import time
 import uuid
+from collections.abc import MutableMapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 
 from synod import _validate
@@ -40,6 +41,32 @@ class LockInfo:
     ttl: float
     #: The number of clients that wait for it.
     waiters: int
+    #: Only in `Lock.watch`: the member is unreachable or cut off from the leader, and this is the last state known.
+    stale: bool = False
+    #: Only in a `LockUpdate`: this holder has released the lock, or has expired.
+    ended: bool = False
+
+
+@dataclass(frozen=True)
+class LockUpdate:
+    """What a copy of the holders of many locks needs to be current."""
+
+    #: Discard the copy first, because `locks` are all holders.
+    reset: bool
+    #: Holders that have arrived or ended, in this order.
+    locks: Sequence[LockInfo]
+    #: The member is unreachable or cut off from the leader, so the copy may be out of date until the next update.
+    stale: bool = False
+
+    def apply_to(self, holders: MutableMapping[str, LockInfo]) -> None:
+        """Updates a copy of the holders, by the names of their locks."""
+        if self.reset:
+            holders.clear()
+        for lock in self.locks:
+            if lock.ended:
+                holders.pop(lock.name, None)
+            else:
+                holders[lock.name] = lock
 
 
 @dataclass(eq=False)
@@ -207,16 +234,53 @@ class Lock:
         return Stream(self._connection, self._changes)._open(timeout)
 
     def _changes(self, link: Link) -> Source[LockInfo]:
-        token = None
+        last: LockInfo | None = None
         for message in follow(link, link.connection.locks.Watch, locks_pb2.WatchLockRequest(name=self.name)):
-            if message is not None and message.lock.token != token:
-                token = message.lock.token
-                yield Page([_info(message.lock)])
+            if message is not None and (last is None or last.stale or message.lock.token != last.token):
+                last = _info(message.lock)
+                yield Page([last])
+            elif link.is_stale and last is not None and not last.stale:
+                last = replace(last, stale=True)
+                yield Page([last])
 
 
-def list_locks(connection: Connection, consistency: Consistency, timeout: float | None) -> list[LockInfo]:
+def watch_locks(connection: Connection, prefix: str, timeout: float | None) -> Stream[LockUpdate]:
+    """Returns when the first update has arrived."""
+    request = locks_pb2.WatchLockPrefixRequest(prefix=_validate.text("prefix", prefix))
+    timeout = connection.timeout(timeout)
+    connection.require_feature("lock-prefix", timeout)
+    return Stream(connection, lambda link: _updates(link, request))._open(timeout)
+
+
+def _updates(link: Link, request: locks_pb2.WatchLockPrefixRequest) -> Source[LockUpdate]:
+    # The holders so far, while a list is incomplete.
+    snapshot: dict[str, LockInfo] | None = None
+    is_current = False
+    for message in follow(link, link.connection.locks.WatchPrefix, request):
+        if message is None:
+            if is_current and link.is_stale:
+                is_current = False
+                yield Page([LockUpdate(reset=False, locks=[], stale=True)])
+            continue
+        update = LockUpdate(reset=False, locks=[replace(_info(one.lock), ended=one.ended) for one in message.changes])
+        if message.restart:
+            snapshot = {}
+        if snapshot is not None:
+            update.apply_to(snapshot)
+            if not message.complete:
+                continue
+            update = LockUpdate(reset=True, locks=[snapshot[name] for name in sorted(snapshot)])
+            snapshot, is_current = None, True
+        if update.reset or update.locks:
+            yield Page([update])
+
+
+def list_locks(connection: Connection, prefix: str, consistency: Consistency, timeout: float | None) -> list[LockInfo]:
     """Requests all pages."""
     request, locks = locks_pb2.ListLocksRequest(consistency=consistency_of(consistency, connection)), list[LockInfo]()
+    request.prefix = _validate.text("prefix", prefix)
+    if prefix:
+        connection.require_feature("lock-prefix", timeout)
     while True:
         page = connection.request(connection.locks.List, request, timeout)
         locks += map(_info, page.locks)

@@ -132,6 +132,11 @@ class Condition:
     exact: bool = False
 
     @classmethod
+    def version_is(cls, stream: str, version: int) -> Condition:
+        """The condition that a stream, or the row `TABLE:KEY`, has this version; 0 if it must not exist."""
+        return cls(Query(tags=[_validate.text("stream", stream)]), _validate.integer("version", version), exact=True)
+
+    @classmethod
     def last_index_is(cls, index: int) -> Condition:
         """The condition that `index` is the last index of the log; 0 for an empty log. If the log is longer, the
         error's `conflict` is its last index."""

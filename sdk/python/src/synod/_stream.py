@@ -45,6 +45,8 @@ class Link:
     scope: Scope
     #: Why the last attempt failed.
     failure: AttemptError | None = None
+    #: Whether a watch or subscription may be missing changes, and is trying to resume.
+    is_stale: bool = False
 
 
 class Stream(Generic[T]):

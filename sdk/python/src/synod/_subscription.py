@@ -53,6 +53,11 @@ class Subscription(Stream[Entry]):
         with self._lock:
             return self._returned_through()
 
+    @property
+    def stale(self) -> bool:
+        """Whether it is disconnected and trying to resume. It changes while you wait for the next entry."""
+        return self._link.is_stale
+
     def _returned_through(self) -> int:
         return self._items[0].index - 1 if self._items else self._through
 
@@ -211,6 +216,7 @@ def follow(link: Link, cursor: Cursor, timeout: float) -> Source[Entry]:
         try:
             with connection.stream(link.scope, connection.log.Subscribe, cursor.request) as messages:
                 for message in messages:
+                    link.is_stale = False
                     yield cursor.page(connection, message)
                     if cursor.must_reopen:
                         break
@@ -219,6 +225,7 @@ def follow(link: Link, cursor: Cursor, timeout: float) -> Source[Entry]:
             continue
         except AttemptError as error:
             link.failure = failure = error
+        link.is_stale = True
         if cursor.held:
             yield Page(cursor.release(), through=cursor.through)
         link.scope.sleep(cursor.reconnect_delay(failure))

@@ -51,6 +51,8 @@ class TableUpdate:
     reset: bool
     #: Rows to put or delete, in this order.
     rows: Sequence[Row]
+    #: The member is unreachable or cut off from the leader, so the copy may be out of date until the next update.
+    stale: bool = False
 
     def apply_to(self, values: MutableMapping[str, bytes]) -> None:
         """Updates a copy of the table."""
@@ -105,8 +107,10 @@ class Table:
         prefix, timeout = _validate.text("prefix", prefix), self._connection.timeout(timeout)
 
         def source(link: Link) -> Source[TableUpdate]:
+            has_copy = False
             while True:
-                yield from _updates(link, tables_pb2.WatchTableRequest(table=self.name, prefix=prefix))
+                yield from _updates(link, tables_pb2.WatchTableRequest(table=self.name, prefix=prefix), has_copy)
+                has_copy = True
 
         return Stream(self._connection, source)._open(timeout)
 
@@ -140,13 +144,16 @@ class Table:
         return rows
 
 
-def _updates(link: Link, request: tables_pb2.WatchTableRequest) -> Source[TableUpdate]:
+def _updates(link: Link, request: tables_pb2.WatchTableRequest, has_copy: bool) -> Source[TableUpdate]:
     """Ends when the watch has fallen behind retention."""
-    rows, is_accepted = list[Row](), False
+    rows, is_accepted, was_stale = list[Row](), False, link.is_stale
     try:
         for message in follow(link, link.connection.tables.Watch, request):
             if message is None:
                 rows = []
+                if has_copy and link.is_stale and not was_stale:
+                    was_stale = True
+                    yield Page([TableUpdate(reset=False, rows=[], stale=True)])
                 continue
             is_accepted = True
             rows += map(_row, message.rows)
@@ -154,7 +161,8 @@ def _updates(link: Link, request: tables_pb2.WatchTableRequest) -> Source[TableU
                 update = TableUpdate(not request.HasField("after"), rows)
                 request.after, rows = message.through, []
                 link.connection.observe(message.through)
-                if update.reset or update.rows:
+                if update.reset or update.rows or was_stale:
+                    has_copy, was_stale = True, False
                     yield Page([update])
     except CompactedError:
         # Before any message, it means that the table has no retention rule.

@@ -35,7 +35,7 @@ from synod._consumers import Consumers
 from synod._endpoint import Endpoint
 from synod._errors import NotAppendedError, closed
 from synod._job import Job
-from synod._locks import HeldLock, Lock, LockInfo, LockToken
+from synod._locks import HeldLock, Lock, LockInfo, LockToken, LockUpdate
 from synod._ordered import Appended
 from synod._projection import Position
 from synod._query import Query
@@ -262,6 +262,11 @@ class AsyncSubscription(AsyncStream[Entry]):
     def caught_up(self) -> bool:
         """See `synod.Subscription.caught_up`."""
         return self._stream.caught_up
+
+    @property
+    def stale(self) -> bool:
+        """See `synod.Subscription.stale`."""
+        return self._stream.stale
 
     @property
     def through(self) -> int:
@@ -588,6 +593,10 @@ class AsyncClient(_Wrapper[Client]):
         """See `synod.Client.lock`."""
         return AsyncLock(self._blocking.lock(name), self._connection)
 
+    async def watch_locks(self, prefix: str = "", *, timeout: float | None = None) -> AsyncStream[LockUpdate]:
+        """See `synod.Client.watch_locks`."""
+        return AsyncStream(await _awaited(Client.watch_locks)(self, prefix, timeout=timeout))
+
     def table(self, name: str) -> AsyncTable:
         """See `synod.Client.table`."""
         return AsyncTable(self, name)
@@ -600,6 +609,7 @@ class AsyncClient(_Wrapper[Client]):
         retained_only: bool = False,
         raw: bool = False,
         notices: bool = False,
+        require_leader: bool = False,
         consumer: str | None = None,
         until: Until | None = None,
         give_up_after: float | None = None,
@@ -614,6 +624,9 @@ class AsyncClient(_Wrapper[Client]):
         if isinstance(start, Last):
             seek = functools.partial(_subscription.start_with_last, self._connection, cursor, start.count, timeout)
             await _in_thread(self._connection, seek)
+        if _validate.flag("require_leader", require_leader):
+            cursor.request.require_leader = True
+            await _in_thread(self._connection, lambda: self._connection.require_feature("require-leader", timeout))
         if notices:
             await _in_thread(self._connection, lambda: _reads.require_state_reads(self._connection, timeout))
         elif cursor.ends_at_tail:

@@ -3,6 +3,7 @@ import type { Channel } from "../connect.js";
 import type { Context } from "../context.js";
 import type { OwnedEntry } from "../entry.js";
 import { closedError, localError, type SynodError } from "../errors.js";
+import { requireFeature } from "../features.js";
 import { Notifier, now, onAbort, sleep, timer } from "../wait.js";
 import type { AppendRequest } from "../wire/messages.js";
 import { MAX_BATCH_BYTES } from "./batch.js";
@@ -34,12 +35,14 @@ interface Operation {
 /** The appends of one client. */
 export class Appender {
   readonly #context: Context;
+  readonly #channel: Channel;
   readonly #stream: AppendStream;
   readonly #idle = new Notifier();
   #pending = 0;
 
   constructor(channel: Channel) {
     this.#context = channel.context;
+    this.#channel = channel;
     this.#stream = new AppendStream(channel);
   }
 
@@ -57,6 +60,7 @@ export class Appender {
     for (const job of ack) job.countAck(1);
     try {
       const completion = await (key ? this.#appendWithKey(operation) : this.#appendInSession(operation));
+      if (request.conditions && "error" in completion) await this.#explainConditions(completion.error, timeout);
       if (!("appended" in completion)) throw toAppendError(completion);
       this.#context.observeIndex(completion.appended.lastIndex);
       for (const job of ack) job.confirmAck();
@@ -68,6 +72,14 @@ export class Appender {
       this.#pending -= 1;
       if (this.#pending === 0) this.#idle.notify();
     }
+  }
+
+  /** Throws if the member has rejected a list of conditions because it is too old. To ask first would reorder appends. */
+  async #explainConditions(rejection: SynodError, timeout: number): Promise<void> {
+    if (rejection.reason !== "INVALID") return;
+    await requireFeature(this.#channel, "conditions", { timeout }).catch((error: SynodError) => {
+      if (error.reason === "INVALID") throw toAppendError({ kind: "notAppended", error });
+    });
   }
 
   #appendInSession({ request, size, deadline, signal }: Operation): Promise<Completion> {

@@ -23,6 +23,8 @@ export interface AppendOptions extends RequestOptions, Due {
   table?: string | undefined;
   /** Append only if this holds. `undefined` is an error, so that a condition is never dropped by accident. */
   condition?: Condition;
+  /** Append only if all of these hold too, such as the versions of several streams: at most 16, with `condition`. */
+  conditions?: readonly Condition[];
   /**
    * Acknowledge these jobs, 1 to 1,000 of one queue, together with the append: both happen, or neither. It fails with
    * `LEASE_LOST` unless every receipt is valid. `undefined` is an error.
@@ -52,6 +54,7 @@ export const APPEND_OPTIONS = {
   tags: validate.stringSet,
   table: validate.string,
   condition: validateCondition,
+  conditions: (value: unknown, name: string) => validate.array(value, name, validateCondition),
   ack: validateAck,
   cancel: validateCancellation,
   lock: validateHeldLock,
@@ -66,7 +69,7 @@ type OwnedOptions = validate.Fields<typeof APPEND_OPTIONS>;
 /** Rejects a guard that is present but undefined, as after a misspelt property: the append would be unconditional. */
 export function rejectUndefined(options: unknown): void {
   if (!validate.isRecord(options)) return;
-  for (const name of ["condition", "expected", "ack", "cancel", "lock"]) {
+  for (const name of ["condition", "conditions", "expected", "ack", "cancel", "lock"]) {
     if (name in options && options[name] === undefined) throw new TypeError(`${name} is undefined: omit it, or give it a value`);
   }
 }
@@ -112,6 +115,21 @@ function excess(entries: number, { headers, tags, size }: ReturnType<typeof meas
   return size > MAX_BYTES ? `about ${size} bytes, and the limit is 1 MiB` : undefined;
 }
 
+/** Returns their approximate size. */
+function addConditions(request: AppendRequest, { condition, conditions = [] }: OwnedOptions): number {
+  const all = condition ? [condition, ...conditions] : conditions;
+  const encoded = all.map((one) => ({ ...one, failIf: encodeQuery(one.failIf) }));
+  if (encoded.length > 1) {
+    // A member that would ignore the list rejects the empty condition.
+    request.condition = {};
+    request.conditions = encoded;
+  } else if (encoded[0]) {
+    request.condition = encoded[0];
+  }
+  const items = all.flatMap(({ failIf }) => (failIf === "all" ? [] : failIf));
+  return sizeOf(items.flatMap((item) => [...item.types, ...item.tags]));
+}
+
 /** It modifies `entries`, and the request owns them. */
 export function encodeAppend(entries: OwnedEntry[], options: OwnedOptions): Encoded {
   const { type, tags, delay, at, condition, ack, cancel, lock, fence, key, mintedAt } = options;
@@ -122,10 +140,7 @@ export function encodeAppend(entries: OwnedEntry[], options: OwnedOptions): Enco
   }
   const total = measure(entries);
   const request: AppendRequest = { entries: entries.map(encodeEntry) };
-  if (condition) {
-    request.condition = { ...condition, failIf: encodeQuery(condition.failIf) };
-    if (condition.failIf !== "all") total.size += sizeOf(condition.failIf.flatMap((item) => [...item.types, ...item.tags]));
-  }
+  if (condition || options.conditions) total.size += addConditions(request, options);
   if (ack) {
     const receipts = ack.map(({ receipt }) => receipt);
     request.ack = { queue: ack[0]?.queue ?? "", receipts };
