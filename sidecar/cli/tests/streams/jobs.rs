@@ -163,3 +163,22 @@ async fn count_is_exact_or_marked_as_an_estimate() {
     queue.cancel(&[last]).await.unwrap();
     assert_eq!(count().await, (4_999, true));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_claim_is_not_woken_by_other_entries() {
+    let cluster = Cluster::start_formed(1).await;
+    let client = connect(&cluster.members[0]);
+    let queue = create_queue(&client, QueueOptions::default()).await;
+    let began = std::time::Instant::now();
+    let append = async {
+        for _ in 0..100 {
+            add(&client, [NewEntry::new("").event_type("other")]).await;
+        }
+        add(&client, [job()]).await
+    };
+    let (claimed, index) = tokio::join!(claim_one(&queue), append);
+    assert_eq!(claimed.entry.index, index);
+    // It also looks once a second, and a few times while the tag index starts.
+    let wakeups = cluster.members[0].metric("claim_wakeups_total");
+    assert!(wakeups <= 10 + began.elapsed().as_secs(), "{wakeups}");
+}

@@ -41,6 +41,8 @@ pub struct Metrics {
     pub commit_seconds: Histogram,
     /// Iterations of the driver's loop.
     pub loop_iterations: Counter,
+    /// Times that a waiting claim has looked at its queue again.
+    pub claim_wakeups: Counter,
     /// Rows on this disk that failed their checksum or were missing.
     pub rows_damaged: Counter,
     /// Damaged rows that were rewritten, from memory or from a peer's copy.
@@ -112,6 +114,7 @@ impl Default for Metrics {
             append_unknown: Counter::default(),
             commit_batches: Counter::default(),
             commit_seconds: Histogram::new(exponential_buckets(0.000_1, 2.0, 16)),
+            claim_wakeups: Counter::default(),
             loop_iterations: Counter::default(),
             rows_damaged: Counter::default(),
             rows_repaired: Counter::default(),

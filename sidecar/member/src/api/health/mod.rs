@@ -271,6 +271,8 @@ fn live_metrics(metrics: &Metrics) -> Registry {
         "Append requests with unknown outcome",
         metrics.append_unknown.clone(),
     );
+    let help = "Times that a waiting claim has looked at its queue again";
+    registry.register("claim_wakeups", help, metrics.claim_wakeups.clone());
     registry.register("loop_iterations", "Iterations of the driver's loop", metrics.loop_iterations.clone());
     registry.register("commit_batches", "Write batches of the core", metrics.commit_batches.clone());
     registry.register("commit_seconds", "Time of a disk transaction", metrics.commit_seconds.clone());

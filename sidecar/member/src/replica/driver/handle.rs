@@ -4,6 +4,7 @@ use super::disk::{DiskEvent, PurgeJob};
 use super::in_flight::{APPENDS_IN_FLIGHT_BYTES, InFlight, InFlightPermit};
 use super::lock_watches::{LockChanges, LockWatches};
 use super::peers::Link;
+use super::queue_watches::{QueueChanges, QueueWatches};
 use super::reports::{ApplicationState, ClusterHistory, StatusReport, StatusSummary};
 use crate::replica::entry_cache::{EntryCache, Position};
 use crate::replica::history::applied::AppliedHistory;
@@ -150,6 +151,7 @@ pub(super) struct HandleInner {
     pub(super) healed: watch::Receiver<u64>,
     /// Has a receiver for each [`TailReader`].
     pub(super) tail_readers: watch::Sender<()>,
+    pub(super) queue_watches: Arc<QueueWatches>,
     pub(super) lock_watches: Arc<LockWatches>,
 }
 
@@ -486,6 +488,11 @@ impl Handle {
     /// Registers a client that waits for new entries.
     pub(crate) fn tail_reader(&self) -> TailReader {
         TailReader { _counted: self.0.tail_readers.subscribe() }
+    }
+
+    /// The changes of an existing queue that are applied from now on.
+    pub(crate) fn watch_queue(&self, name: &str) -> QueueChanges {
+        self.0.queue_watches.subscribe(name)
     }
 
     /// The changes of a lock's holder that are applied from now on.

@@ -16,6 +16,7 @@ mod lock_watches;
 mod notices;
 mod peers;
 mod pending;
+mod queue_watches;
 mod reports;
 mod responses;
 mod slot_reads;
@@ -168,6 +169,7 @@ pub struct Driver {
     replies: Vec<(RequestId, Reply)>,
     next_request: Arc<AtomicU64>,
     tail_readers: watch::Sender<()>,
+    queue_watches: Arc<queue_watches::QueueWatches>,
     lock_watches: Arc<lock_watches::LockWatches>,
     cache: Arc<EntryCache>,
     checkpoints: watch::Sender<Checkpoints>,
@@ -241,6 +243,7 @@ impl Driver {
             reader: reader.clone(),
             healed: healed.subscribe(),
             tail_readers: watch::Sender::new(()),
+            queue_watches: Arc::default(),
             lock_watches: Arc::default(),
         }));
         let driver = Driver {
@@ -258,6 +261,7 @@ impl Driver {
             replies: Vec::new(),
             next_request: handle.0.next_request.clone(),
             tail_readers: handle.0.tail_readers.clone(),
+            queue_watches: handle.0.queue_watches.clone(),
             lock_watches: handle.0.lock_watches.clone(),
             cache,
             checkpoints,
@@ -557,6 +561,7 @@ impl Driver {
         self.cache.extend(applied, self.node.system());
         self.publish_checkpoints();
         if let Some(system) = self.node.system() {
+            self.queue_watches.publish(system);
             self.lock_watches.publish(system.locks());
         }
         let now = StatusSummary::of(&self.node);

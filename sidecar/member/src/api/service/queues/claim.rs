@@ -31,6 +31,8 @@ const MAX_WAIT: Duration = Duration::from_secs(300);
 const PROPOSAL_TIME: Duration = Duration::from_secs(1);
 /// Pause before a waiting claim looks again after a change of the log that brought it nothing.
 const IDLE_DELAY: Duration = Duration::from_millis(1);
+/// After this time, any write wakes a waiting claim. So it learns of rare changes outside its queue, such as free rows in the pool.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The dispatchers of the queues from which jobs were claimed through this member, by log and queue id.
 #[derive(Default)]
@@ -207,7 +209,8 @@ impl Claim<'_> {
         mut state: QueueState,
     ) -> Result<(Step, Option<Demand>)> {
         let (mut positions, mut demand) = (self.handle.watch(), dispatcher.demand.subscribe());
-        let mut permit = None;
+        // The first round only waits for its place in line, so the state is read again after this subscription.
+        let (mut permit, mut changes) = (None, self.handle.watch_queue(self.name));
         for round in 0_u64.. {
             let is_waiting = Instant::now() < self.wait_until;
             let reserved = || if is_waiting { *demand.borrow_and_update() } else { 0 };
@@ -225,17 +228,39 @@ impl Claim<'_> {
                 if round > 1 {
                     tokio::time::sleep(IDLE_DELAY).await;
                 }
+                let any_write = async {
+                    tokio::time::sleep(RECHECK_INTERVAL).await;
+                    positions.changed().await
+                };
                 // The handle and the dispatcher keep the senders alive.
-                tokio::select! { _ = positions.changed() => {}, _ = demand.changed() => {} }
+                tokio::select! {
+                    () = self.possible_job(&state) => {}
+                    _ = changes.changed() => {}
+                    _ = demand.changed() => {}
+                    _ = any_write => {}
+                }
+                self.handle.tag_index().state().metrics.claim_wakeups.inc();
             };
             self.wait_for(change).await?;
             positions.mark_unchanged();
+            changes.mark_unchanged();
             match QueueState::read(self.shared, &self.handle, self.name).await? {
                 Some(next) if has_same_jobs(&next, &state) && next.compacted.is_none() => state = next,
                 _ => break,
             }
         }
         Ok((Step::Restart, None))
+    }
+
+    /// Waits for an entry after the log of `state` that may match the queue's query.
+    async fn possible_job(&self, state: &QueueState) {
+        let after = state.progress.end.index;
+        let terms = state.reader(&self.handle, self.context.deadline).candidates().terms(after);
+        if terms.matches_all() {
+            drop(self.handle.watch().wait_for(|position| position.index > after).await);
+        } else {
+            self.handle.tag_index().watch(&terms, after).triggered().await;
+        }
     }
 
     /// Returns the scan to propose, or `None` if the queue has no more jobs than are `reserved` for other claims.
