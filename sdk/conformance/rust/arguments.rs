@@ -80,6 +80,12 @@ pub(crate) struct Arguments {
     pub(crate) on_dead_letter: String,
     pub(crate) run_redacted: Option<bool>,
     pub(crate) job_state: String,
+    pub(crate) max_per_group: Option<u32>,
+    pub(crate) dead_letter_type: Option<String>,
+    pub(crate) lease: Option<Vec<String>>,
+    pub(crate) queues: Option<Vec<String>>,
+    pub(crate) weights: Option<BTreeMap<String, u32>>,
+    pub(crate) skip_if_unfinished_in: Option<String>,
     pub(crate) lock: Option<u64>,
     pub(crate) ttl_ms: Option<u64>,
     pub(crate) value: String,
@@ -356,6 +362,8 @@ pub(crate) fn entry_to_json(entry: Entry) -> Value {
         formatted["headers"] = json!(entry.headers);
     }
     formatted["due_ms"] = json!(entry.due_time.map(epoch_millis));
+    formatted["order_tag"] = json!(entry.tag_of("order"));
+    formatted["order_id"] = json!(entry.id_of("order"));
     formatted["grant"] = json!(entry.grant);
     formatted["tombstone"] = json!(entry.tombstone.map(synod_client::Tombstone::as_str));
     formatted["redacted"] = json!(entry.redacted);

@@ -82,6 +82,7 @@
 
 mod aggregate;
 mod append;
+mod change;
 #[cfg(feature = "checkpoints")]
 mod checkpoints;
 mod connect;
@@ -115,6 +116,7 @@ pub mod wire;
 
 pub use aggregate::{Aggregate, DecideError, Decision, Snapshot};
 pub use append::{AppendOptions, Appended, Deduplication, Due, IdempotencyKey, LockToken, NewEntry};
+pub use change::Change;
 #[cfg(feature = "checkpoints")]
 pub use checkpoints::{Checkpoint, Checkpoints, Fetched, ListedCheckpoint, Progress};
 pub use connect::{SOCKET_VARIABLE, socket_path};
@@ -130,8 +132,8 @@ pub use locks::{Lock, LockGuard, LockHolder, LockOptions};
 pub use projection::{Position, ProjectOptions};
 pub use query::{Condition, Query, QueryItem};
 pub use queues::{
-    Cancellation, DeadLetter, Job, JobError, JobInfo, JobState, OnDeadLetter, Queue, QueueOptions,
-    QueueStatus, Selection, WorkOptions,
+    Cancellation, DeadLetter, Job, JobError, JobInfo, JobOutcome, JobState, OnDeadLetter, Queue,
+    QueueOptions, QueueSet, QueueStatus, Selection, WorkOptions,
 };
 pub use read::{
     Consistency, Entries, Entry, LoadOptions, ReadOptions, Start, SubscribeOptions, Subscription, Until,

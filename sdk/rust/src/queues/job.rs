@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use synod_proto::v1;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 /// Maximum number of jobs that one request claims or acknowledges.
@@ -30,6 +31,8 @@ pub struct Job {
     pub lease: Duration,
     /// The longest run of this attempt: no extension lasts beyond it.
     pub timeout: Duration,
+    /// Whether its member has the feature `job-policies`. An append cannot ask for that without losing its place in the order.
+    pub(super) has_policies: bool,
     pub(super) state: Arc<AttemptState>,
 }
 
@@ -39,6 +42,7 @@ pub(super) struct AttemptState {
     pub(super) lease_lost: CancellationToken,
     /// Number of appends in flight that acknowledge the job.
     pending_acks: AtomicUsize,
+    ack_ended: Notify,
     is_acknowledged: AtomicBool,
     /// Whether an outage has failed such an append. The handler's own error may hide that, as `anyhow` does.
     pub(super) had_outage: AtomicBool,
@@ -47,6 +51,16 @@ pub(super) struct AttemptState {
 impl AttemptState {
     pub(super) fn is_acknowledged(&self) -> bool {
         self.is_acknowledged.load(Ordering::SeqCst)
+    }
+
+    /// Waits for the appends in flight that acknowledge the job. Returns whether there were any, and none has succeeded.
+    pub(super) async fn pending_acks_fail(&self) -> bool {
+        let mut has_waited = false;
+        while self.pending_acks.load(Ordering::SeqCst) > 0 {
+            has_waited = true;
+            self.ack_ended.notified().await;
+        }
+        has_waited && !self.is_acknowledged()
     }
 
     /// Whether an append of this process may have used up the receipt.
@@ -70,6 +84,26 @@ impl AsRef<str> for Job {
     }
 }
 
+fn acknowledgement(option: &str, jobs: &[Job]) -> Result<v1::Acknowledgement, RequestError> {
+    match jobs.first().map(|job| &job.queue) {
+        Some(queue) if jobs.len() <= MAX_JOBS && jobs.iter().all(|job| job.queue == *queue) => {
+            let receipts = jobs.iter().map(|job| job.receipt.clone()).collect();
+            Ok(v1::Acknowledgement { queue: queue.clone(), receipts, keep_leases: false })
+        }
+        _ => Err(RequestError::invalid_argument(&format!(
+            "an append's `{option}` has 1 to 1,000 jobs of one queue"
+        ))),
+    }
+}
+
+/// The part of an append that requires the leases of jobs. An older member would finish the jobs instead.
+pub(crate) fn required_leases(jobs: &[Job]) -> Result<v1::Acknowledgement, RequestError> {
+    if !jobs.iter().all(|job| job.has_policies) {
+        return Err(crate::features::missing(super::JOB_POLICIES));
+    }
+    Ok(v1::Acknowledgement { keep_leases: true, ..acknowledgement("lease", jobs)? })
+}
+
 /// The jobs that an append in flight acknowledges.
 #[derive(Debug)]
 pub(crate) struct PendingAck(Vec<Job>);
@@ -83,13 +117,7 @@ impl PendingAck {
     }
 
     pub(crate) fn to_wire(&self) -> Result<v1::Acknowledgement, RequestError> {
-        match self.0.first().map(|job| &job.queue) {
-            Some(queue) if self.0.len() <= MAX_JOBS && self.0.iter().all(|job| job.queue == *queue) => {
-                let receipts = self.0.iter().map(|job| job.receipt.clone()).collect();
-                Ok(v1::Acknowledgement { queue: queue.clone(), receipts })
-            }
-            _ => Err(RequestError::invalid_argument("an append acknowledges 1 to 1,000 jobs of one queue")),
-        }
+        acknowledgement("ack", &self.0)
     }
 
     /// Records that the append has failed.
@@ -111,6 +139,7 @@ impl Drop for PendingAck {
     fn drop(&mut self) {
         for job in &self.0 {
             job.state.pending_acks.fetch_sub(1, Ordering::SeqCst);
+            job.state.ack_ended.notify_one();
         }
     }
 }

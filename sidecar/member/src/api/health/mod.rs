@@ -271,6 +271,8 @@ fn live_metrics(metrics: &Metrics) -> Registry {
         "Append requests with unknown outcome",
         metrics.append_unknown.clone(),
     );
+    let help = "Times that a waiting claim has looked at its queue again";
+    registry.register("claim_wakeups", help, metrics.claim_wakeups.clone());
     registry.register("loop_iterations", "Iterations of the driver's loop", metrics.loop_iterations.clone());
     registry.register("commit_batches", "Write batches of the core", metrics.commit_batches.clone());
     registry.register("commit_seconds", "Time of a disk transaction", metrics.commit_seconds.clone());
@@ -294,6 +296,11 @@ fn register_replicated_state(registry: &mut Registry, report: &StatusReport) {
             "entry_time_ahead_seconds",
             "How far the newest entry's time is ahead of this clock; 0 up to a minute",
             report.entry_time_ahead.as_secs(),
+        ),
+        (
+            "schedule_ahead_seconds",
+            "How far the last tick of a schedule is ahead of this clock; 0 up to a minute",
+            report.schedule_ahead.as_secs(),
         ),
         ("session_rows_limit", "Rows at which new sessions are rejected", u64::from(limit)),
     ];

@@ -16,7 +16,7 @@ use synod_proto::v1::{
 use tokio::sync::watch;
 
 /// Features that a client may rely on besides the requests themselves. Names are added and never removed.
-const FEATURES: [&str; 17] = [
+const FEATURES: [&str; 19] = [
     "categories",
     "conditions",
     "consumers",
@@ -26,6 +26,8 @@ const FEATURES: [&str; 17] = [
     "fence",
     "headers",
     "http",
+    "job-policies",
+    "key-lookup",
     "lock-prefix",
     "log-name",
     "read-reverse",
