@@ -22,7 +22,7 @@ pub(crate) async fn decide(
 ) -> Result<Value, Problem> {
     let AppendOptions { deduplication, ack, lease, cancel, lock, fence, .. } = options;
     let entries = arguments.entries.iter().map(Payload::entry).collect();
-    let change = Change { entries, ack, lease, cancel, lock, fence };
+    let change = Change { entries, ack, lease, cancel, lock, fence, conditions: Vec::new() };
     let unless_full = |count: &Count| if count.0 < arguments.limit() { Ok(change.clone()) } else { Err(()) };
     let options = AppendOptions { deduplication, ..AppendOptions::default() };
     let stream = client.stream(arguments.tag().unwrap_or_default());

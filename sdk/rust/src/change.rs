@@ -1,6 +1,6 @@
 //! What a decision appends.
 
-use crate::{AppendError, AppendOptions, Cancellation, Job, LockToken, NewEntry};
+use crate::{AppendError, AppendOptions, Cancellation, Condition, Job, LockToken, NewEntry};
 
 /// The entries of a decision, with the options of their append that depend on the state. A `Vec<NewEntry>` converts into one.
 ///
@@ -13,6 +13,8 @@ use crate::{AppendError, AppendOptions, Cancellation, Job, LockToken, NewEntry};
 pub struct Change {
     /// The entries. Without any, nothing is appended, and no other field may be set.
     pub entries: Vec<NewEntry>,
+    /// See [`AppendOptions::conditions`]. They are added to those of the call. If one fails, the decision is made again.
+    pub conditions: Vec<Condition>,
     /// See [`AppendOptions::ack`].
     pub ack: Option<Vec<Job>>,
     /// See [`AppendOptions::lease`].
@@ -53,7 +55,11 @@ impl Change {
 
     /// Adds its options to those of the call, and returns its entries. It fails rather than drop an option.
     pub(crate) fn merge_into(self, options: &mut AppendOptions) -> Result<Vec<NewEntry>, AppendError> {
-        let Change { entries, ack, lease, cancel, lock, fence } = self;
+        let Change { entries, conditions, ack, lease, cancel, lock, fence } = self;
+        if entries.is_empty() && !conditions.is_empty() {
+            return Err(AppendError::invalid_argument("a change with `conditions` needs at least one entry"));
+        }
+        options.conditions.extend(conditions);
         merge("ack", ack, &mut options.ack, &entries)?;
         merge("lease", lease, &mut options.lease, &entries)?;
         merge("cancel", cancel, &mut options.cancel, &entries)?;
