@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Limits that no case reaches, and why.
-const UNTESTED_LIMITS: [(&str, &str); 13] = [
+const UNTESTED_LIMITS: [(&str, &str); 14] = [
     ("waiters of a lock", "needs a thousand threads in a blocking SDK"),
     ("holders and waiters of all locks", "needs sixteen thousand threads in a blocking SDK"),
     ("names of checkpoints", "differs for remote clients; the process suite reaches it through the Rust SDK"),
+    ("leased, retrying and dead jobs of one queue", "needs 65,536 failed jobs"),
     ("claims in flight at one member", "needs a thousand threads in a blocking SDK"),
     (
         "the size of a checkpoint",
