@@ -135,15 +135,19 @@ class Target:
         given = endpoint or (_from_environment() if socket is None else socket)
         self.token: RotatingFile | None = None
         self._cas: RotatingFile | None = None
+        #: The path of the socket, or the host and the port.
+        self.location: str | tuple[str, int]
         self._options: list[tuple[str, object]]
         if not isinstance(given, Endpoint):
-            self._address, self._options = f"unix:{quote(_socket_path(given))}", [*_SOCKET_OPTIONS]
+            self.location = _socket_path(given)
+            self._address, self._options = f"unix:{quote(self.location)}", [*_SOCKET_OPTIONS]
             return
         url = _URL.fullmatch(_validate.text("url", given.url))
         if url is None or not 0 < int(url[3]) < 1 << 16:
             # The text is not quoted: a URL may contain a password.
             raise ValueError("the endpoint must be https://HOST:PORT, or http://HOST:PORT for `synod dev`")
         scheme, host, port = url.groups()
+        self.location = host.strip("[]"), int(port)
         self._address, self._options = f"dns:///{host}:{port}", [*_ENDPOINT_OPTIONS]
         if scheme == "https":
             if given.ca_file is None:
