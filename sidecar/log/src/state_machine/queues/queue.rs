@@ -265,11 +265,8 @@ impl Queue {
             *last_token += 1;
             let (attempts, token) = (job.attempts.saturating_add(1), *last_token);
             let state = JobState::Leased(log_time_after(now, self.config.first_lease()));
-            // If the job comes back, it waits for the next turn. Otherwise one that is released again and again would starve the others.
             self.turn = self.turn.max(job.turn);
-            let turn = self.next_turn(None);
-            let job =
-                Job { attempts, turn, token: Some(token), state, started: now, worker: worker.into(), ..job };
+            let job = Job { attempts, token: Some(token), state, started: now, worker: worker.into(), ..job };
             self.jobs.insert(index, job);
             self.throttle.record_lease(self.config.millirate, now);
             leases.push(Lease { receipt: Receipt { index, token }, attempt: attempts });
@@ -316,7 +313,10 @@ impl Queue {
         }
         let is_next_attempt_last = job.attempts + 1 == self.config.max_attempts;
         let state = JobState::Delayed(log_time_after(end, self.config.redelivery_delay(index, job.attempts)));
-        self.jobs.insert(index, Job { state, is_suspect: is_next_attempt_last, ..job });
+        self.jobs.insert(
+            index,
+            Job { state, turn: self.next_turn(None), is_suspect: is_next_attempt_last, ..job },
+        );
     }
 
     /// Takes back the current attempt of each leased job, and applies `change`, which also gets the end of the lease.
@@ -415,6 +415,8 @@ impl Queue {
         job.is_suspect &= job.is_leased();
         // Only an extension keeps the receipt valid.
         let token = job.token.take();
+        // Jobs that fail or snooze again and again must not starve other groups. A released job has not had its turn.
+        let turn = self.next_turn(None);
         match settlement {
             Settlement::Ack => self.acknowledged += 1,
             Settlement::Release => {
@@ -426,7 +428,7 @@ impl Queue {
                 let attempts = job.attempts.saturating_sub(1);
                 inject!(SnoozeUsesAttempt, attempts = job.attempts);
                 let state = JobState::Delayed(log_time_after(now, *delay));
-                self.jobs.insert(index, Job { attempts, state, ..job });
+                self.jobs.insert(index, Job { attempts, state, turn, ..job });
             }
             Settlement::Extend(lease) => {
                 let end =
@@ -438,7 +440,7 @@ impl Queue {
                     Duration::ZERO => JobState::Ready,
                     delay => JobState::Delayed(log_time_after(now, delay)),
                 };
-                self.jobs.insert(index, Job { state, error: error.clone(), ..job });
+                self.jobs.insert(index, Job { state, turn, error: error.clone(), ..job });
             }
             Settlement::Retry { error, .. } | Settlement::DeadLetter(error) => {
                 self.dead_letter(index, Job { error: error.clone(), ..job });
