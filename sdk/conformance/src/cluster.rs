@@ -198,7 +198,11 @@ impl Cluster {
         let [file, dir] =
             ["retention.json", "dev-0"].map(|name| self.dev.directory().join(name).display().to_string());
         std::fs::write(&file, retention.to_string())?;
-        self.run(&["retention", "set", &file, "--yes", "--data-dir", &dir], Path::new("")).map(drop)
+        self.run(
+            &["retention", "set", &file, "--yes", "--allow-immediate", "--data-dir", &dir],
+            Path::new(""),
+        )
+        .map(drop)
     }
 
     /// Undoes what the case has done to the cluster.

@@ -43,6 +43,9 @@ pub(crate) enum Command {
         /// Set it even if it removes entries that the log has now.
         #[arg(long)]
         yes: bool,
+        /// Accept that a lower default retention has no grace period in a log without rules.
+        #[arg(long)]
+        allow_immediate: bool,
         #[command(flatten)]
         options: Options,
     },
@@ -55,7 +58,7 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
             let retention = file::read(&file)?;
             print_plan(&plan(&retention, &options).await?, &retention, options.output)
         }
-        Command::Set { file, yes, options } => {
+        Command::Set { file, yes, allow_immediate, options } => {
             let retention = file::read(&file)?;
             if !yes {
                 let plan = plan(&retention, &options).await?;
@@ -67,6 +70,12 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
                     );
                 }
             }
+            if !allow_immediate && lacks_grace_period(&retention, &options).await? {
+                bail!(
+                    "not set: a log without rules has no grace period, so this lower default retention could not be undone. \
+                     To apply it at once, add --allow-immediate"
+                );
+            }
             set(retention, &options).await?;
             let history = options.status().await?.history.unwrap_or_default();
             match (options.output, status::describe_grace(&history)) {
@@ -76,6 +85,21 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
             }
         }
     }
+}
+
+/// Whether the log would keep less at once, although the file asks for a grace period.
+async fn lacks_grace_period(wanted: &Retention, options: &Options) -> anyhow::Result<bool> {
+    if !wanted.policy.rules.is_empty() || wanted.policy.grace_period_ms == Some(0) {
+        return Ok(false);
+    }
+    let status = options.status().await?;
+    let has_rules =
+        status.history.and_then(|history| history.policy).is_some_and(|policy| !policy.rules.is_empty());
+    let (old, new) =
+        (status.settings.and_then(|settings| settings.retention).unwrap_or_default(), wanted.default);
+    let limits = [(old.entries, new.entries), (old.bytes, new.bytes), (old.age_ms, new.age_ms)];
+    let is_lower = limits.iter().any(|(old, new)| new.unwrap_or(u64::MAX) < old.unwrap_or(u64::MAX));
+    Ok(is_lower && !has_rules && status.last_index > 0)
 }
 
 async fn show(options: &status::Options) -> anyhow::Result<()> {

@@ -49,7 +49,7 @@ pub(crate) async fn administer(cluster: &Cluster, arguments: &[&str]) {
 pub(crate) async fn set_retention(cluster: &Cluster, retention: Value) {
     let file = cluster.dir.path().join("retention.json");
     std::fs::write(&file, retention.to_string()).unwrap();
-    administer(cluster, &["retention", "set", file.to_str().unwrap(), "--yes"]).await;
+    administer(cluster, &["retention", "set", file.to_str().unwrap(), "--yes", "--allow-immediate"]).await;
 }
 
 /// Forms a cluster that seals every 32 KiB.

@@ -255,6 +255,11 @@ async fn retention_is_planned_and_set_and_streams_are_purged() {
     assert_eq!(run_json(member, "stream list")["name"], "config:a");
     assert_eq!(run(member, "types"), "set\n");
 
+    std::fs::write(cluster.dir.path().join("rules"), "maxAge: 5s").unwrap();
+    assert!(
+        stderr(&synod(member, &admin("retention set rules --yes")).output().unwrap())
+            .contains("no grace period")
+    );
     let rules = json!([{"category": "config", "keepLast": 1}]);
     std::fs::write(cluster.dir.path().join("rules"), json!({"rules": rules, "maxAge": "9d"}).to_string())
         .unwrap();
