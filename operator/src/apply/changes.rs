@@ -66,6 +66,11 @@ async fn attempt(
     let Some(((via, report), cluster)) =
         view.leader.zip(view.cluster).filter(|_| view.quorum_blocker().is_none())
     else {
+        if let Some(changes) = observation.observed.status.changes.as_mut().filter(|_| desired.replicas == 0)
+        {
+            // Nothing would notice a revert, so the grace periods begin again when the cluster wakes.
+            changes.pending.clear();
+        }
         return Synchronization::Applied(Vec::new());
     };
     let leader = Leader { ctx, desired, observation, via, cluster };

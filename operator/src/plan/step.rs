@@ -343,7 +343,7 @@ pub fn describe(desired: &Desired, step: &Step) -> String {
             let leases = if settings.leases { "on" } else { "off" };
             format!(
                 "changes the log's settings from version {version}: heartbeat {} ms, election timeout {} ms, \
-                 leases {leases}, retention as in the spec",
+                 leases {leases}",
                 settings.heartbeat_ms, settings.election_timeout_ms
             )
         }

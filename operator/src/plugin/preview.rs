@@ -63,6 +63,8 @@ struct Effects {
     /// The entries that a stricter retention would remove now, if nothing held them.
     expiring_entries: Option<u64>,
     new_queues: BTreeMap<String, NewQueue>,
+    /// Whether a log exists, but has no member that the manifest could be compared with.
+    hibernated: bool,
     errors: Vec<String>,
     notes: Vec<String>,
 }
@@ -81,7 +83,7 @@ impl Preview {
         let output = self.output.render(|| plans.iter().map(Effects::describe).collect(), &json!(plans));
         let code = if plans.iter().any(|plan| !plan.errors.is_empty()) {
             1
-        } else if plans.iter().any(|plan| !plan.pending.is_empty() || !plan.permitted.is_empty()) {
+        } else if plans.iter().any(Effects::is_at_risk) {
             AT_RISK
         } else {
             return Ok(output);
@@ -142,6 +144,7 @@ impl Preview {
             let log = Cluster { name: self.inherit_from.clone().unwrap_or(name), kubectl };
             effects.compare_with_log(&log, &next, &desired)?;
         } else {
+            effects.hibernated = next.status.as_ref().is_some_and(|status| status.cluster_id.is_some());
             effects.notes.push("no log runs here, so retention and jobs were not compared; for a standby, use --inherit-from".into());
         }
         Ok(effects)
@@ -149,6 +152,13 @@ impl Preview {
 }
 
 impl Effects {
+    fn is_at_risk(&self) -> bool {
+        // The edit meets a hibernated log when that wakes, long after the pull request was merged.
+        let may_do_harm = |class: &FieldClass| matches!(class, FieldClass::Delayed | FieldClass::Confirmed);
+        let is_unchecked = self.hibernated && self.fields.values().any(may_do_harm);
+        is_unchecked || !self.pending.is_empty() || !self.permitted.is_empty()
+    }
+
     fn compare_pods(&mut self, live: &Desired, next: &Desired) {
         (self.members[0], self.voters[0]) = (live.replicas, live.voters());
         let template = |desired| build::stateful_set(desired, 1, None).value["spec"]["template"].take();

@@ -137,11 +137,10 @@ impl User {
     }
 
     fn edited_manifest(&mut self) -> Value {
-        let rules = json!([null, [{ "types": ["a"], "maxAge": "5s" }], [{ "types": ["b"], "maxAge": "30d" }], [{ "types": ["a"], "keep": "forever" }]]);
-        let patch = match self.random.below(12) {
+        let patch = match self.random.below(14) {
             0 | 1 => json!({ "retention": { "maxAge": self.choose(&json!([null, "5s", "7d"])) } }),
             2 => json!({ "retention": { "maxEntries": self.choose(&json!([null, 20, 1_000])) } }),
-            3 => json!({ "retention": { "rules": self.choose(&rules) } }),
+            3 | 12 | 13 => json!({ "retention": { "rules": self.edited_rules() } }),
             4 => json!({ "retention": { "gracePeriod": self.choose(&json!(["20s", "60s"])) } }),
             5 => json!({ "retention": { "deduplicationWindow": self.choose(&json!(["1s", "10m"])) } }),
             6 => json!({ "backup": { "keep": self.choose(&json!([null, "1h", "30d"])) } }),
@@ -155,6 +154,33 @@ impl User {
         let mut manifest = self.manifest.clone();
         merge_patch(&mut manifest, &patch);
         manifest
+    }
+
+    /// Adds, replaces or removes the rule for a type, that for the category, or both.
+    fn edited_rules(&mut self) -> Vec<Value> {
+        let for_types = json!([
+            null,
+            { "types": ["a"], "maxAge": "5s" },
+            { "types": ["b"], "maxAge": "30d" },
+            { "types": ["a"], "keep": "forever" },
+        ]);
+        let for_category = json!([
+            null,
+            { "category": "c", "keep": "forever" },
+            { "category": "c", "maxAge": "5s" },
+            { "category": "c", "maxAge": "30d" },
+            { "category": "c", "maxIdle": "30d" },
+            { "category": "c", "keepLast": 1 },
+            { "category": "c", "keepLast": 5 },
+        ]);
+        let mut rules = items(&self.manifest["retention"]["rules"]).to_vec();
+        for (selector, choices) in [("types", for_types), ("category", for_category)] {
+            if self.random.chance(700) {
+                rules.retain(|rule| rule[selector].is_null());
+                rules.extend(Some(self.choose(&choices)).filter(Value::is_object));
+            }
+        }
+        rules
     }
 
     /// Changes the query of a queue, renames it, or copies it. A new name may come with a new start, or keep a stale one.

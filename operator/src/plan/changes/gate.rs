@@ -40,6 +40,8 @@ pub(super) struct Gate<'a> {
     pub(super) grace_period: Duration,
     /// The annotation `synod.dev/confirm`.
     pub(super) confirmations: &'a str,
+    /// The changes that wait according to the status.
+    pub(super) announced: &'a [PendingChange],
     /// The record in the log.
     pub(super) stored: &'a Record,
     /// The record after this review.
@@ -57,8 +59,17 @@ impl Gate<'_> {
         }
         let id = self.id(&change);
         let seconds = i64::try_from(self.grace_period.as_secs()).unwrap_or(i64::MAX);
-        let deadline =
-            self.stored.deadlines.get(&id).copied().unwrap_or(self.now.as_second().saturating_add(seconds));
+        // The record is not written while the cluster is paused or hibernated, so it may have the deadline of a change that was
+        // reverted since. A grace period counts only while the status shows it.
+        let is_announced = self.announced.iter().any(|change| change.confirmation.as_ref() == Some(&id));
+        let has_begun = is_announced || self.stored.permitted.contains(&id);
+        let deadline = self
+            .stored
+            .deadlines
+            .get(&id)
+            .copied()
+            .filter(|_| has_begun)
+            .unwrap_or(self.now.as_second().saturating_add(seconds));
         self.record.deadlines.insert(id.clone(), deadline);
         self.decide(change, id, Some(Timestamp::from_second(deadline).unwrap_or(Timestamp::MAX)))
     }

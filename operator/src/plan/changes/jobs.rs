@@ -73,7 +73,10 @@ impl Reviewer<'_, '_> {
         // A rename has failed or was undone if its source is not paused.
         self.gate.record.renamed.retain(|source, _| existing.get(source).is_some_and(|queue| queue.paused));
         let mut all = Vec::new();
-        for (queue, result) in self.spec.queues.iter().zip(&self.log.queues) {
+        // A new queue may depend on the decision about an existing one.
+        let mut ordered = Vec::from_iter(self.spec.queues.iter().zip(&self.log.queues));
+        ordered.sort_by_key(|(queue, _)| !existing.contains_key(&queue.name));
+        for (queue, result) in ordered {
             let mut declared = declaration(result);
             let may_proceed = match existing.get(&queue.name) {
                 _ if declared.state == DeclarationState::Rejected => true,
@@ -90,6 +93,9 @@ impl Reviewer<'_, '_> {
             }
             all.push(declared);
         }
+        all.sort_by_cached_key(|declared| {
+            self.spec.queues.iter().position(|queue| queue.name == declared.name)
+        });
         let mut deleted = 0;
         self.gate.record.queues.retain(|name| {
             if declares_queue(self.spec, name) {
@@ -130,11 +136,19 @@ impl Reviewer<'_, '_> {
 
     fn may_update(&mut self, queue: &Queue, live: &ExistingQueue) -> bool {
         let items = query_items(live);
-        let message = if !items.iter().all(|item| covers(queue, item)) {
+        let is_widened = !items.iter().any(|item| includes(item, &declared_item(queue)));
+        let message = if is_narrowed(queue, live) || is_widened {
+            let risk = match (is_narrowed(queue, live), is_widened) {
+                (true, true) => {
+                    "new entries that no longer match are skipped permanently, and others become its jobs"
+                }
+                (true, false) => "new entries that no longer match are skipped permanently",
+                (false, _) => "more new entries become its jobs, even if another queue runs them too",
+            };
             let former: Vec<String> =
                 items.iter().map(|item| format!("types {:?} and tags {:?}", item.types, item.tags)).collect();
             format!(
-                "from {} to types {:?} and tags {:?}: new entries that no longer match are skipped permanently",
+                "from {} to types {:?} and tags {:?}: {risk}",
                 former.join(" or "),
                 queue.types,
                 queue.tags
@@ -152,6 +166,13 @@ impl Reviewer<'_, '_> {
 
     fn may_create(&mut self, queue: &Queue) -> bool {
         let field = format!("queues[{}]", queue.name);
+        if let Some(other) = self.waits_to_give_up_jobs_of(queue) {
+            let message = format!(
+                "it would run the same jobs as {other}, whose new query waits: confirm or revert that change"
+            );
+            self.gate.block(field, message);
+            return false;
+        }
         let preview = self.log.previews.get(&queue.name).copied().unwrap_or_default();
         let is_harmless = preview.matching == 0 && self.retained_rivals(queue).next().is_none();
         if is_harmless
@@ -227,6 +248,17 @@ impl Reviewer<'_, '_> {
         }
     }
 
+    /// A queue whose narrower query waits, and that would share jobs with the new `queue` meanwhile.
+    fn waits_to_give_up_jobs_of(&self, queue: &Queue) -> Option<&str> {
+        let found = self.spec.queues.iter().find(|other| {
+            let Some(live) = self.log.existing_queues.get(&other.name) else { return false };
+            let field = format!("queues[{}]", other.name);
+            let waits = self.gate.pending.iter().any(|change| change.field == field);
+            waits && is_narrowed(other, live) && overlaps(queue, live)
+        });
+        found.map(|other| other.name.as_str())
+    }
+
     /// The queues that have left the spec without a successor, and may have the same jobs.
     fn retained_rivals(&self, queue: &Queue) -> impl Iterator<Item = &String> {
         self.gate.stored.queues.iter().filter(|name| {
@@ -289,10 +321,19 @@ fn query_items(queue: &ExistingQueue) -> Vec<QueryItem> {
     if items.is_empty() { vec![QueryItem::default()] } else { items }
 }
 
-/// Whether every entry that matches `item` is a job of the declared queue.
-fn covers(queue: &Queue, item: &QueryItem) -> bool {
-    let has_every_type = !item.types.is_empty() && item.types.iter().all(|name| queue.types.contains(name));
-    (queue.types.is_empty() || has_every_type) && queue.tags.iter().all(|tag| item.tags.contains(tag))
+fn declared_item(queue: &Queue) -> QueryItem {
+    QueryItem { types: queue.types.clone(), tags: queue.tags.clone() }
+}
+
+/// Whether the queue in the log takes entries that the declared one does not.
+fn is_narrowed(queue: &Queue, live: &ExistingQueue) -> bool {
+    !query_items(live).iter().all(|item| includes(&declared_item(queue), item))
+}
+
+/// Whether every entry that matches `inner` also matches `outer`.
+fn includes(outer: &QueryItem, inner: &QueryItem) -> bool {
+    let has_every_type = !inner.types.is_empty() && inner.types.iter().all(|name| outer.types.contains(name));
+    (outer.types.is_empty() || has_every_type) && outer.tags.iter().all(|tag| inner.tags.contains(tag))
 }
 
 /// Whether an entry can be a job of both queues. It has one type, but any number of tags.

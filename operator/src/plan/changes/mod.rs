@@ -79,12 +79,14 @@ pub fn review(
     let is_valid = !desired.is_invalid(Part::Settings);
     let wanted =
         if is_valid { RetentionSettings::new(&desired.policy, &desired.settings) } else { live.clone() };
+    let known = cluster.status.as_ref().and_then(|status| status.changes.as_ref());
     let mut gate = Gate {
         cluster: id,
         now,
         relation,
         grace_period: live.policy.grace_period.max(wanted.policy.grace_period),
         confirmations: cluster.annotations().get(ANNOTATION_CONFIRM).map_or("", String::as_str),
+        announced: known.map_or(&[], |changes| &changes.pending),
         stored: &stored,
         // A change that this review does not find again was applied or reverted.
         record: Record { deadlines: Default::default(), permitted: Default::default(), ..stored.clone() },

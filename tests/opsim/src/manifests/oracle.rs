@@ -45,11 +45,31 @@ pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
+/// A count, or a duration in seconds. Null is no limit.
+fn parse_limit(limit: &Value) -> u64 {
+    limit.as_u64().or_else(|| Some(parse_duration(limit.as_str()?)?.as_secs())).unwrap_or(u64::MAX)
+}
+
+/// For how many seconds, and behind how many entries of the log, a stream of the category keeps an entry of this type. The
+/// stream's head has the depth 1 (docs: history.md, "Expiry").
+fn limits_in_stream(retention: &Value, kind: &str, depth: u64, is_idle: bool) -> [u64; 2] {
+    let rules = items(&retention["rules"]);
+    let for_type = rules.iter().find(|rule| rule["types"][0] == kind);
+    let Some(rule) = rules.iter().find(|rule| rule["category"].is_string()) else {
+        return ["maxAge", "maxEntries"].map(|limit| parse_limit(&for_type.unwrap_or(retention)[limit]));
+    };
+    if let Some(count) = rule["keepLast"].as_u64() {
+        return [if depth <= count { u64::MAX } else { 0 }; 2];
+    }
+    let type_age = for_type.filter(|_| depth > 1).map_or(u64::MAX, |rule| parse_limit(&rule["maxAge"]));
+    let idle_age = if is_idle { parse_limit(&rule["maxIdle"]) } else { u64::MAX };
+    [parse_limit(&rule["maxAge"]).min(type_age).min(idle_age), u64::MAX]
+}
+
 fn guarantees(spec: &Value) -> BTreeSet<Guarantee> {
     let mut all = BTreeSet::new();
     let mut add_limit = |field: &str, what: &str, limit: &Value| {
-        let limit =
-            limit.as_u64().or_else(|| Some(parse_duration(limit.as_str()?)?.as_secs())).unwrap_or(u64::MAX);
+        let limit = parse_limit(limit);
         all.extend(
             PROBES
                 .iter()
@@ -63,6 +83,12 @@ fn guarantees(spec: &Value) -> BTreeSet<Guarantee> {
             items(&retention["rules"]).iter().find(|rule| rule["types"][0] == kind).unwrap_or(retention);
         add_limit("retention", &format!("keeps type {kind} for seconds:"), &limits["maxAge"]);
         add_limit("retention", &format!("keeps type {kind} behind entries:"), &limits["maxEntries"]);
+        for (depth, is_idle) in [(1, true), (3, true), (3, false), (10, false)] {
+            let [age, entries] = limits_in_stream(retention, kind, depth, is_idle);
+            let what = format!("keeps type {kind} at depth {depth} of a stream (idle: {is_idle})");
+            add_limit("retention", &format!("{what} for seconds:"), &age.into());
+            add_limit("retention", &format!("{what} behind entries:"), &entries.into());
+        }
     }
     add_limit("retention", "has a grace period of", &retention["gracePeriod"]);
     add_limit("retention", "deduplicates for", &retention["deduplicationWindow"]);
@@ -74,11 +100,10 @@ fn guarantees(spec: &Value) -> BTreeSet<Guarantee> {
         ));
     }
     for queue in items(&spec["queues"]) {
-        all.extend(
-            items(&queue["types"])
-                .iter()
-                .map(|kind| (format!("queues[{}]", text(&queue["name"])), format!("takes {kind}"))),
-        );
+        for kind in TYPES {
+            let verb = if items(&queue["types"]).contains(&kind.into()) { "takes" } else { "ignores" };
+            all.insert((format!("queues[{}]", text(&queue["name"])), format!("{verb} {kind}")));
+        }
     }
     all
 }
@@ -86,12 +111,15 @@ fn guarantees(spec: &Value) -> BTreeSet<Guarantee> {
 /// The state in force, in the form of a spec.
 fn spec_in_force(world: &World, log: &Log) -> Value {
     let (settings, seconds) = (log.settings.values, |millis: u64| millis / 1_000);
-    let rules = log
-        .policy
-        .rules
-        .iter()
-        .map(RuleFields::from)
-        .map(|rule| json!({ "types": rule.types, "maxAge": rule.max_age_ms.map(seconds) }));
+    let rules = log.policy.rules.iter().map(RuleFields::from).map(|rule| {
+        json!({
+            "types": rule.types,
+            "category": rule.category,
+            "maxAge": rule.max_age_ms.map(seconds),
+            "maxIdle": rule.max_idle_ms.map(seconds),
+            "keepLast": rule.keep_last,
+        })
+    });
     let schedules =
         log.jobs.schedules.iter().map(|(name, schedule)| json!({ "name": name, "cron": schedule.cron }));
     let queues = log.jobs.queues.iter().map(|(name, queue)| {
