@@ -2385,6 +2385,8 @@ spec:
           rule: '!has(self.spec.access) || self.spec.tls.mode != ''Disabled'''
         - message: restoreFrom needs a url, unless the archive is in the store of spec.backup
           rule: '!has(self.spec.restoreFrom) || has(self.spec.restoreFrom.url) || has(self.spec.backup)'
+        - message: 'the backup cannot be moved or removed while the cluster is hibernated, because the members must record that in the former archive: raise replicas first'
+          rule: '!has(oldSelf.spec.backup) || (self.spec.replicas > 0 && oldSelf.spec.replicas > 0) || (has(self.spec.backup) && self.spec.backup.url == oldSelf.spec.backup.url && has(self.spec.backup.endpoint) == has(oldSelf.spec.backup.endpoint) && (!has(self.spec.backup.endpoint) || self.spec.backup.endpoint == oldSelf.spec.backup.endpoint))'
         - message: history.tiered needs a backup with whenBehind Hold, because the archive has the only copy of older entries
           rule: '!has(self.spec.history) || !self.spec.history.tiered || (has(self.spec.backup) && self.spec.backup.whenBehind == ''Hold'')'
     served: true

@@ -23,9 +23,14 @@ watchNamespaces: []
 # and a rolling restart does not check whether a node is cordoned.
 readNodes: true
 
-# Whether the built-in roles view, edit and admin cover Synod's resources. The
-# ClusterRoles for that are installed only together with the definitions.
+# Whether to install the ClusterRoles for users, by which the built-in roles
+# view, edit and admin can read Synod's resources. They are installed only
+# together with the definitions.
 aggregateRoles: true
+
+# Whether edit and admin can also write those resources. Every editor of a
+# namespace can then have the operator create a ConfigMap in any other one.
+aggregateWriteRoles: false
 
 crd:
   # Whether the chart installs the CustomResourceDefinitions.

@@ -123,17 +123,24 @@ fn objects() -> Vec<Value> {
             "subjects",
             subject,
         ),
-        user_role("view", &["get", "list", "watch"], &["paxosclusters", "paxosrecoveries"]),
+        view_role(),
         user_role("edit", &WRITE_VERBS, &["paxosclusters", "paxosclusters/scale"]),
         user_role("admin", &WRITE_VERBS, &["paxosrecoveries"]),
         deployment(),
     ]
 }
 
-/// A ClusterRole that Kubernetes adds to one of its own. `admin` includes `edit`, which includes `view`.
+/// The ClusterRole that Kubernetes adds to `view`, and so to `edit` and `admin`. The others must be bound explicitly, because
+/// whoever edits a PaxosCluster can have the operator write a ConfigMap in any namespace.
+fn view_role() -> Value {
+    let mut role = user_role("view", &["get", "list", "watch"], &["paxosclusters", "paxosrecoveries"]);
+    role["metadata"]["labels"]["rbac.authorization.k8s.io/aggregate-to-view"] = "true".into();
+    role
+}
+
+/// A ClusterRole for the users who have one of the built-in roles.
 fn user_role(built_in: &str, verbs: &[&str], resources: &[&str]) -> Value {
-    let mut metadata = cluster_scoped_metadata(&format!("{CLUSTER_NAME}-{built_in}"));
-    metadata["labels"][format!("rbac.authorization.k8s.io/aggregate-to-{built_in}")] = "true".into();
+    let metadata = cluster_scoped_metadata(&format!("{CLUSTER_NAME}-{built_in}"));
     json!({
         "apiVersion": "rbac.authorization.k8s.io/v1",
         "kind": "ClusterRole",

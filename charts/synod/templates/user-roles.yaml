@@ -8,7 +8,9 @@ kind: ClusterRole
 metadata:
   name: {{ include "synod.clusterName" $ }}-{{ $role }}
   labels: {{- include "synod.labels" $ | nindent 4 }}
+    {{- if or (eq $role "view") $.Values.aggregateWriteRoles }}
     rbac.authorization.k8s.io/aggregate-to-{{ $role }}: "true"
+    {{- end }}
 rules:
   - apiGroups: [synod.dev]
     resources: [{{ $names }}]

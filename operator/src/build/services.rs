@@ -26,7 +26,13 @@ pub(super) fn config_map(desired: &Desired, size: u32) -> Object {
         value["data"][access::ACCESS_FILE] = access::access_file(&desired.name, rules).to_string().into();
     }
     if let Some(policy) = &desired.backup {
-        value["data"][backup::BACKUP_FILE] = backup::backup_file(policy).to_string().into();
+        let mut file = backup::backup_file(policy);
+        if let Some(takeover) = desired.takeover {
+            // Members read it before they serve, whereas the operator's request needs a leader.
+            let [source, successor] = [takeover.source, takeover.successor].map(|id| id.to_string());
+            file["takeover"] = json!({ "source": source, "successor": successor, "index": takeover.index });
+        }
+        value["data"][backup::BACKUP_FILE] = file.to_string().into();
     }
     Object::with_content_hash(Kind::ConfigMap, name, value)
 }

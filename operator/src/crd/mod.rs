@@ -117,6 +117,13 @@ pub use storage::{AutoGrow, ReplaceLost, ReplacePolicy, Storage, WhenDeleted, Wh
     validation = Rule::new("!has(self.spec.restoreFrom) || has(self.spec.restoreFrom.url) || has(self.spec.backup)").message(
         "restoreFrom needs a url, unless the archive is in the store of spec.backup"
     ),
+    validation = Rule::new("!has(oldSelf.spec.backup) || (self.spec.replicas > 0 && oldSelf.spec.replicas > 0) \
+                        || (has(self.spec.backup) && self.spec.backup.url == oldSelf.spec.backup.url \
+                        && has(self.spec.backup.endpoint) == has(oldSelf.spec.backup.endpoint) \
+                        && (!has(self.spec.backup.endpoint) || self.spec.backup.endpoint == oldSelf.spec.backup.endpoint))").message(
+        "the backup cannot be moved or removed while the cluster is hibernated, because the members must record that in the \
+         former archive: raise replicas first"
+    ),
     validation = Rule::new("!has(self.spec.history) || !self.spec.history.tiered \
                         || (has(self.spec.backup) && self.spec.backup.whenBehind == 'Hold')").message(
         "history.tiered needs a backup with whenBehind Hold, because the archive has the only copy of older entries"

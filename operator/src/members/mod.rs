@@ -135,6 +135,8 @@ pub enum MemberRequest {
         cluster: ClusterId,
         /// The surviving members.
         survivors: Vec<MemberId>,
+        /// Whether erased streams may come back.
+        undo_erasures: bool,
     },
     /// Has the member execute an approved recovery.
     Recover {
@@ -142,6 +144,8 @@ pub enum MemberRequest {
         cluster: ClusterId,
         /// The surviving members.
         survivors: Vec<MemberId>,
+        /// Whether erased streams may come back.
+        undo_erasures: bool,
         /// The approved digest.
         digest: String,
         /// The voters that are destroyed.
@@ -356,14 +360,15 @@ async fn dispatch(
             let request = with_timeout(RenewRequest { member: member.0, left_cluster_id }, CHANGE_TIMEOUT);
             client.renew(request).await.map_err(rpc_error("Renew"))?;
         }
-        MemberRequest::PlanRecovery { cluster, survivors } => {
-            return plan_recovery(client, cluster, &survivors).await;
+        MemberRequest::PlanRecovery { cluster, survivors, undo_erasures } => {
+            return plan_recovery(client, cluster, &survivors, undo_erasures).await;
         }
-        MemberRequest::Recover { cluster, survivors, digest, destroyed, new } => {
+        MemberRequest::Recover { cluster, survivors, undo_erasures, digest, destroyed, new } => {
             let [survivors, destroyed] =
                 [&survivors, &destroyed].map(|ids| ids.iter().map(|id| id.0).collect());
             let (cluster_id, new_cluster_id) = (bytes(cluster).into(), bytes(new).into());
-            let request = RecoverRequest { cluster_id, survivors, digest, destroyed, new_cluster_id };
+            let request =
+                RecoverRequest { cluster_id, survivors, digest, destroyed, new_cluster_id, undo_erasures };
             client.recover(with_timeout(request, RECOVERY_TIMEOUT)).await.map_err(rpc_error("Recover"))?;
         }
     }
@@ -374,9 +379,14 @@ async fn plan_recovery(
     mut client: AdminClient,
     cluster: ClusterId,
     survivors: &[MemberId],
+    undo_erasures: bool,
 ) -> Result<MemberResponse, MemberError> {
     let survivors = survivors.iter().map(|member| member.0).collect();
-    let request = PlanRecoveryRequest { cluster_id: convert::cluster_id_bytes(cluster).into(), survivors };
+    let request = PlanRecoveryRequest {
+        cluster_id: convert::cluster_id_bytes(cluster).into(),
+        survivors,
+        undo_erasures,
+    };
     let planned = client.plan_recovery(with_timeout(request, RECOVERY_TIMEOUT)).await;
     Ok(MemberResponse::Recovery(Box::new(planned.map_err(rpc_error("PlanRecovery"))?.into_inner())))
 }

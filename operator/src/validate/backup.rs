@@ -6,10 +6,11 @@ use synod_types::settings::MAX_DURATION;
 
 use super::{Invalid, parse_age};
 use crate::crd::{
-    Backup, IfEmpty, PaxosClusterSpec, RestoreFrom, StoreAccess, Until, WhenBehind, default_interval,
+    Backup, IfEmpty, PaxosCluster, PaxosClusterSpec, RestoreFrom, StoreAccess, Until, WhenBehind,
+    default_interval,
 };
-use crate::model::backup::{ArchiveLocation, RestoreTarget};
-use crate::model::names::{ClusterId, ClusterName};
+use crate::model::backup::{ArchiveLocation, ForcedTakeover, RestoreTarget};
+use crate::model::names::{ANNOTATION_SUCCESSOR, ClusterId, ClusterName};
 
 /// The valid part of `spec.backup`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +23,11 @@ pub struct BackupPolicy {
     pub keep_hours: Option<u32>,
     /// What happens while the archive is behind.
     pub when_behind: WhenBehind,
+}
+
+/// The takeover that `kubectl synod promote --force` has recorded on its source.
+pub(super) fn resolve_takeover(cluster: &PaxosCluster) -> Option<ForcedTakeover> {
+    ForcedTakeover::parse(cluster.metadata.annotations.as_ref()?.get(ANNOTATION_SUCCESSOR)?)
 }
 
 /// `spec.restoreFrom`, with its defaults filled in.

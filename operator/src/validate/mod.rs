@@ -21,6 +21,7 @@ use thiserror::Error;
 
 use crate::crd::{AutoGrow, CustomMetadata, PaxosCluster, PaxosClusterSpec, Scrub, Sidecar, TlsMode};
 use crate::model::backup::ArchiveLocation;
+use crate::model::backup::ForcedTakeover;
 use crate::model::names::ClusterName;
 use crate::model::settings::{Retention, Settings, Tiering};
 
@@ -54,6 +55,8 @@ pub struct Desired {
     pub access: Option<AccessRules>,
     /// The continuous backup; `None` if there is none.
     pub backup: Option<BackupPolicy>,
+    /// The annotation `synod.dev/successor`.
+    pub takeover: Option<ForcedTakeover>,
     /// The archive from which a new log is created; `None` also if `restoreFrom` is invalid.
     pub restore: Option<RestoreSource>,
     /// Automatic volume expansion; `None` if it is off.
@@ -292,6 +295,7 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
         sidecar,
         access,
         backup,
+        takeover: backup::resolve_takeover(cluster),
         restore: restore.ok().flatten(),
         auto_grow,
         settings,

@@ -107,15 +107,15 @@ impl ErasureSearch<'_> {
     pub(crate) async fn run(&self, sink: &mut impl Sink, finder: &HistoryFinder) -> Result<ErasurePlan> {
         let mut evidence = Evidence::default();
         let listing = self.read_source(&mut evidence).await?;
-        if self.is_lossless_switchover() {
-            // The source has stopped serving, and the restored entries reflect all of its erasures.
-            let describe = |problem: String| format!("the new log inherits an incomplete ledger: {problem}");
-            evidence.warnings.extend(evidence.problems.drain(..).take(1).map(describe));
-        }
         if self.policy == ErasurePolicy::Undo {
             evidence.unapplied.clear();
         } else if !mutant!(SuccessorsLedgerIgnored) {
             self.read_successors(&listing, &mut evidence).await?;
+        }
+        if self.is_lossless_switchover() {
+            // The source has stopped serving, and the restored entries reflect all of its erasures.
+            let describe = |problem: String| format!("the new log inherits an incomplete ledger: {problem}");
+            evidence.warnings.extend(evidence.problems.drain(..).take(1).map(describe));
         }
         let mut tags = Vec::new();
         if !evidence.unapplied.is_empty() {
@@ -216,15 +216,11 @@ impl ErasureSearch<'_> {
                 }
                 loaded => loaded?,
             };
-            if listing.catalog.objects.is_empty() {
-                if location.is_none() {
-                    // Its marker cannot tell whether it never ran, or was given another backup later.
-                    evidence.warnings.push(format!(
-                        "the successor {cluster} has no ledger here, so streams that it has erased may be back: if it \
-                         archives elsewhere, copy {cluster}/erasures/ from there, and restore again"
-                    ));
-                }
-                elsewhere.extend(location.map(|location| (cluster, location)));
+            let has_records = ledger != Ledger::default();
+            if !has_records && listing.catalog.last().is_none() {
+                // A marker has only the backup that was intended. The log may never have run, or may have got another one.
+                elsewhere.insert(cluster, location);
+                pending.extend(successors_of(&listing));
                 continue;
             }
             add_found(search_all(&archive, &listing.catalog).await?, &mut ledger, &mut evidence.names);
@@ -233,9 +229,12 @@ impl ErasureSearch<'_> {
             pending.extend(successors_of(&listing));
         }
         for (cluster, location) in elsewhere.iter().filter(|(cluster, _)| !later.logs.contains(cluster)) {
+            let whereabouts = match location {
+                Some(location) => format!("keeps its ledger in {}:", location.escape_debug()),
+                None => "has no ledger here. If it archives elsewhere,".to_owned(),
+            };
             evidence.problems.push(format!(
-                "the log {cluster} has taken over, and keeps its ledger in {}; copy {cluster}/erasures/ from there to {}",
-                location.escape_debug(),
+                "the log {cluster} has taken over, and {whereabouts} copy {cluster}/erasures/ from there to {}",
                 self.archive.repository().label
             ));
         }
@@ -278,6 +277,42 @@ impl ErasureSearch<'_> {
     }
 }
 
+/// Says why a recovery from volumes, which ends with the state `recovered`, may bring back streams whose erasure is in `archive`
+/// or in that of a successor; `None` if it brings back none. `lost_history` has the files that the recovery gives up.
+///
+/// # Errors
+/// If the store fails, or the archive has forked.
+pub async fn explain_undone_erasures(
+    archive: &Archive,
+    recovered: &SystemState,
+    lost_history: &[Range],
+) -> Result<Option<String>> {
+    let search = ErasureSearch {
+        archive,
+        restored: recovered,
+        is_at_end: false,
+        lost_history,
+        policy: ErasurePolicy::Apply,
+        // A recovery has left no marker yet, so there is none to ignore.
+        new_cluster: archive.cluster(),
+    };
+    let mut evidence = Evidence::default();
+    let listing = search.read_source(&mut evidence).await?;
+    if listing.catalog.objects.is_empty() {
+        return Ok(Some(format!("{} has no archive of {}", archive.repository().label, archive.cluster())));
+    }
+    search.read_successors(&listing, &mut evidence).await?;
+    // A recovery keeps values that were never chosen, so it may have another entry at the index of a tombstone.
+    let is_displaced = |record: &&LedgerRecord| {
+        record.generation == recovered.recoveries() && record.index > recovered.history().deletions.last
+    };
+    let undone = evidence.unapplied.iter().chain(evidence.applied.records.iter().filter(is_displaced));
+    match undone.map(|record| record.id).collect::<HashSet<_>>().len() {
+        0 => Ok(evidence.problems.into_iter().next()),
+        count => Ok(Some(format!("the backup has {count} erasures that these volumes lack"))),
+    }
+}
+
 /// Lists an archive, and reads the ledger of the branch that it names.
 async fn load(archive: &Archive, problems: &mut Vec<String>) -> Result<(Listing, Ledger)> {
     let mut listings = 1;
@@ -287,6 +322,9 @@ async fn load(archive: &Archive, problems: &mut Vec<String>) -> Result<(Listing,
         let has_vanished = |(_, error): &(Name, Error)| matches!(error, Error::Missing(_));
         if listings == LISTINGS || !failures.iter().any(has_vanished) {
             problems.extend(failures.iter().map(|(_, error)| error.to_string()));
+            if let Some(why) = archive.explain_termination(&listing.catalog).await? {
+                problems.push(format!("the log {} may have erased more streams: {why}", archive.cluster()));
+            }
             return Ok((listing, ledger));
         }
         listings += 1;

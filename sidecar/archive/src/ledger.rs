@@ -206,7 +206,11 @@ async fn is_in_branch(
     if part.end.slot > tip.last {
         // Its slots are either about to be uploaded, or lost.
         let are_slots_lost = !is_forked && part.end.slot <= listing.liveness.known_slot();
-        return Ok(are_slots_lost.then_some(true));
+        // Or the log has moved its backup, and a user has copied the part from there.
+        let is_copied = !is_forked
+            && listing.catalog.contains(Name::Termination)
+            && archive.explain_termination(&listing.catalog).await?.is_some();
+        return Ok((are_slots_lost || is_copied).then_some(true));
     }
     let own = archive.history_at(objects, part.end.slot).await?;
     // Without the branch's own slots to compare with, the name of another branch's object may still claim the part.

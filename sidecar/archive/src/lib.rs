@@ -62,7 +62,7 @@ mod verify;
 pub use branches::Branch;
 pub use catalog::{Catalog, ObjectInfo, Range};
 pub use deletions::Deletion;
-pub use erasures::ErasurePolicy;
+pub use erasures::{ErasurePolicy, explain_undone_erasures};
 pub use error::{Error, Result};
 pub use expiry::{branch_objects, expired_objects, expired_predecessors, purged_through};
 pub use fuzzing::check_decoders;

@@ -31,7 +31,7 @@ const CREDENTIALS: [&str; 7] = [
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// A directory of archives, one for each cluster id that a log has had.
-#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Location {
     /// `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, `file:///PATH`, or the path of a directory.

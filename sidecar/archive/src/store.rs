@@ -235,7 +235,7 @@ impl Archive {
     }
 
     /// Lists only the markers of successors.
-    pub(crate) async fn list_markers(&self) -> Result<Catalog> {
+    pub async fn list_markers(&self) -> Result<Catalog> {
         self.list_folder("successors").await
     }
 

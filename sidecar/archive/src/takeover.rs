@@ -4,8 +4,9 @@
 use crate::erasures::ErasurePolicy;
 use crate::error::{Error, Result};
 use crate::inventory::{location_of, report_standby};
-use crate::limits::SOURCE_TIMEOUT;
+use crate::limits::{MAX_RECOVERIES, SOURCE_TIMEOUT};
 use crate::lineage::Directory;
+use crate::listing::Listing;
 use crate::marker::{Choice, MarkerKind, TakeoverMarker};
 use crate::names::{BranchId, Name};
 use crate::records::{Position, Prefix};
@@ -309,8 +310,25 @@ impl<S: Sink> Takeover<S> {
         }
     }
 
-    /// Tells the source that this standby exists, and how far it has purged. Read access must be enough to follow a log, so a
-    /// failure is only a warning.
+    /// Tells the source that this standby exists, before it has any entry. Otherwise the source would call an erasure complete
+    /// while an unknown copy has the data.
+    async fn register_standby(&mut self, standby: ClusterId) -> Result<()> {
+        let has_report = |listing: &Listing| listing.catalog.contains(Name::Standby(standby));
+        if self.reported.is_some() || self.directory.archives.values().any(has_report) {
+            return Ok(());
+        }
+        let source = self.restore.archive();
+        report_standby(source, standby, Index(0)).await.map_err(|error| match error {
+            Error::Denied(why) => Error::Denied(format!(
+                "a standby must be allowed to write standbys/ in its source's archive, so that erasures wait for it: {why}"
+            )),
+            other => other,
+        })?;
+        self.reported = Some((source.cluster(), Index(0)));
+        Ok(())
+    }
+
+    /// Tells the source how far this standby has purged. A failure is only a warning, since the source then reports it as pending.
     async fn report_purge(&mut self, standby: ClusterId, now: Duration) {
         let (source, purged_through) = (self.restore.archive(), self.restore.purged_through());
         let current = Some((source.cluster(), purged_through));
@@ -322,7 +340,7 @@ impl<S: Sink> Takeover<S> {
         }
         if self.reported != current {
             let warning = "this standby cannot write to standbys/ in its source's archive, so the source's erasure status \
-                           may not list it";
+                           keeps waiting for it";
             self.warnings.push(warning.to_owned());
         }
     }
@@ -350,6 +368,9 @@ impl<S: Sink> Takeover<S> {
         let current = self.restore.archive();
         if is_final || (current.cluster(), current.branch) != (archive.cluster(), archive.branch) {
             self.restore.switch_to(archive);
+        }
+        if order.mode == Mode::Standby {
+            self.register_standby(order.new_cluster).await?;
         }
         let mut report = |progress| {
             self.timer.note_response(clock());
@@ -516,6 +537,21 @@ impl<S: Sink> Takeover<S> {
         Ok(())
     }
 
+    /// The highest recovery count that an earlier log may have. `elsewhere` is the new log's own directory, if that is another.
+    fn used_recovery_count(&self, elsewhere: &Directory) -> u32 {
+        let highest = self.directory.highest_recovery_count().max(elsewhere.highest_recovery_count());
+        let has_archive = |cluster: &ClusterId| {
+            let mut listings = [&self.directory, elsewhere]
+                .into_iter()
+                .filter_map(|directory| directory.archives.get(cluster));
+            listings.any(|listing| listing.catalog.recoveries().is_some())
+        };
+        // Each earlier takeover has used a count, even if only its marker shows that. So no clock orders their fencing tokens.
+        let source = self.directory.archives.get(&self.restore.archive().cluster());
+        let unseen = source.map_or(0, |source| source.markers.keys().filter(|id| !has_archive(id)).count());
+        highest.saturating_add(u32::try_from(unseen).unwrap_or(u32::MAX)).min(MAX_RECOVERIES)
+    }
+
     /// Marks the source, and the earlier logs in the directory `backup`. Returns the highest recovery count of them all.
     async fn leave_markers(&mut self, order: &Order, backup: Result<Option<Repository>>) -> Result<u32> {
         let backup = backup.or_else(|error| self.handle_backup_failure(order.mode, error).map(|()| None))?;
@@ -526,7 +562,7 @@ impl<S: Sink> Takeover<S> {
             elsewhere.refresh(backup).await.or_else(|error| self.handle_backup_failure(order.mode, error))?;
             elsewhere.forget(order.new_cluster);
         }
-        let recoveries = self.directory.highest_recovery_count().max(elsewhere.highest_recovery_count());
+        let recoveries = self.used_recovery_count(&elsewhere);
         let kind = match (order.mode, self.demotion()) {
             (Mode::Copy, _) => return Ok(recoveries),
             (_, Some(demotion))

@@ -40,12 +40,13 @@ impl Termination {
 }
 
 impl Archive {
-    /// Records that the log has left this archive, unless the archive has no slots.
+    /// Records that the log has left this archive, unless the archive has no slots, or later ones: a void record must not
+    /// replace a valid one.
     ///
     /// # Errors
     /// If the store fails.
     pub async fn terminate(&self, termination: &Termination) -> Result<()> {
-        if self.list().await?.last().is_none() {
+        if self.list().await?.last().is_none_or(|last| last.last > termination.slot) {
             return Ok(());
         }
         self.put(Name::Termination, termination.encode()).await.map(drop)

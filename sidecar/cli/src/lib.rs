@@ -298,7 +298,7 @@ async fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Restore(options) => backup::restore(options).await,
         Command::Grants(command) => grants::run(command).await,
         Command::Demotion(command) => demotion::run(command).await,
-        Command::Recover(options) => recover::recover(&options),
+        Command::Recover(options) => recover::recover(&options).await,
         Command::Admin(command) => admin::run(command).await,
         Command::Completion { shell } => {
             let mut text = Vec::new();

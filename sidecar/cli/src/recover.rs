@@ -1,5 +1,6 @@
 //! `recover`: a new cluster from what is left of one whose quorum is permanently lost (docs: guides/recover.md).
 
+use super::backup::StoreOptions;
 use super::connect::print_json;
 use super::failure::OutputFailed;
 use super::{Format, offline, status};
@@ -12,6 +13,7 @@ use synod_log::history::{HistoryFile, LocalCopy};
 use synod_log::value::Checkpoint;
 use synod_member::maintenance::checkpoints::{self, Integrity};
 use synod_member::maintenance::history::Disks;
+use synod_member::maintenance::recovery::check_erasures;
 use synod_member::storage::{self, LogReader, Offline, Rows, Survivors};
 use synod_paxos::recovery::{Plan, RecoveryError, RecoveryOptions};
 use synod_paxos::types::ParseError;
@@ -44,12 +46,20 @@ pub(super) struct RecoverOptions {
     /// since is lost.
     #[arg(long)]
     quarantined: bool,
+    /// The URL of the log's backup, whose erasures the survivors must have. Default: the one that their directories remember.
+    #[arg(long, value_name = "URL")]
+    backup: Option<String>,
+    /// Recover without reading the backup, so that erased streams may come back.
+    #[arg(long, conflicts_with = "backup")]
+    undo_erasures: bool,
     /// The code that the report ends with. Without it, the command only reports; the code of another plan is rejected.
     #[arg(long, value_name = "CODE")]
     approve: Option<String>,
     /// text for people, json for programs.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     output: Format,
+    #[command(flatten)]
+    store: StoreOptions,
 }
 
 #[derive(Debug, Serialize)]
@@ -113,7 +123,7 @@ struct LostSlot {
 
 /// Recovers from the permanent loss of a quorum. Only reports, unless the plan's code is given and every missing voter is
 /// attested destroyed.
-pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
+pub(super) async fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
     let (disks, views, readers) =
         options.from.iter().map(|dir| open_survivor(dir)).collect::<anyhow::Result<_>>()?;
     let (disks, quarantined) = clear_quarantines(disks, options.quarantined);
@@ -124,6 +134,7 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
     };
     let mut plan = survivors.plan(&choices)?.map_err(|error| explain(error, &survivors.disks))?;
     let history = HistorySources::find(&mut plan, &options.from, readers)?;
+    compare_with_ledger(&plan, &survivors, options).await?;
     let sources = find_checkpoint_sources(&plan.state.checkpoints().states(), &options.from)?;
     let undecided = survivors.disks.iter().filter(|disk| disk.undecided && !plan.missing.is_empty());
     let mut report = RecoveryReport {
@@ -169,6 +180,27 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
     print_report(&report, options.output).with_context(|| {
         OutputFailed(format!("the new log of member {member} is in {}", options.to.display()))
     })
+}
+
+/// Fails if the plan may lack an archived erasure, unless the user accepts that.
+async fn compare_with_ledger(
+    plan: &Plan,
+    survivors: &Survivors,
+    options: &RecoverOptions,
+) -> anyhow::Result<()> {
+    if options.undo_erasures {
+        return Ok(());
+    }
+    let genesis =
+        survivors.disks.iter().find_map(|disk| disk.genesis.as_ref()).context("no directory has a log")?;
+    let location = options.backup.as_ref().map(|url| options.store.location(url));
+    if let Err(why) = check_erasures(plan, genesis.cluster, location, &options.from).await {
+        bail!(
+            "this recovery might bring erased streams back: {why}. Use `synod restore` instead, name the backup with --backup, \
+             or accept that with --undo-erasures"
+        );
+    }
+    Ok(())
 }
 
 fn open_survivor(dir: &Path) -> anyhow::Result<(DurableState, storage::View, LogReader)> {

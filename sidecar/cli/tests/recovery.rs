@@ -37,7 +37,7 @@ fn expected_entries(through: u64) -> Vec<Bytes> {
 
 fn request(cluster: &Cluster, survivors: &[u64]) -> PlanRecoveryRequest {
     let cluster_id = Bytes::copy_from_slice(cluster.cluster_id.as_bytes());
-    PlanRecoveryRequest { cluster_id, survivors: survivors.to_vec() }
+    PlanRecoveryRequest { cluster_id, survivors: survivors.to_vec(), undo_erasures: false }
 }
 
 /// The plan, once the member knows that its leader is gone.
@@ -51,6 +51,7 @@ async fn wait_for_plan(cluster: &Cluster, at: usize, survivors: &[u64]) -> PlanR
 
 fn recover_request(cluster: &Cluster, plan: &PlanRecoveryResponse, new: uuid::Uuid) -> RecoverRequest {
     RecoverRequest {
+        undo_erasures: false,
         cluster_id: Bytes::copy_from_slice(cluster.cluster_id.as_bytes()),
         survivors: plan.survivors.iter().map(|survivor| survivor.member).collect(),
         digest: plan.digest.clone(),

@@ -203,7 +203,8 @@ impl Services {
         let (replacements, replacement_queue) = mpsc::channel(1);
         let (data_dir, name) = (supervisor.config.data_dir.clone(), supervisor.config.name.clone());
         let restorer = backup.restorer(data_dir.clone(), name.clone(), replacements.clone());
-        let recovery = Recovery::new(context.clone(), checkpoints.clone(), data_dir, name, replacements);
+        let recovery =
+            Recovery::new(context.clone(), checkpoints.clone(), backup.clone(), data_dir, name, replacements);
         let clients =
             Arc::new(Service::new(checkpoints.clone(), supervisor.config.max_subscriptions as usize));
         let services = Services {
@@ -346,7 +347,7 @@ impl Member {
             metrics: metrics.clone(),
             peer_address,
         };
-        let backup = Backup::start(checkpoints.clone(), config.backup.clone());
+        let backup = Backup::start(checkpoints.clone(), config.backup.clone()).await;
         let (services, supervisor) =
             Services::start(supervisor, driver, &consensus, &context, checkpoints, &backup, listener_limits);
         let (servers, bound) = (Vec::new(), Vec::new());

@@ -40,6 +40,7 @@ fn non_default_values() -> BTreeMap<&'static str, Value> {
         ("priorityClassName", json!("system-cluster-critical")),
         ("extraEnv", json!([{ "name": "TZ", "value": "UTC" }])),
         ("aggregateRoles", json!(false)),
+        ("aggregateWriteRoles", json!(true)),
         ("monitoring.scrape", json!(false)),
         ("monitoring.alerts", json!(false)),
         ("monitoring.dashboard", json!(false)),

@@ -160,6 +160,11 @@ fn source_with_an_unencrypted_archive_is_demoted_when_it_returns() {
     run(test, "restore log --to next --standby --apply");
     test.hibernate();
     wait_healthy(test, "log");
+    plan(test, &manifest, "", 0);
+    plan(test, &log_manifest("log", 1, &format!(", backup: {backup}, retention: {{maxAge: 5s}}")), "", 4);
+    let moved = r#"{"spec": {"backup": {"url": "s3://backups/new"}}}"#;
+    let rejection = test.try_kubectl(&["patch", "paxos", "log", "--type=merge", "-p", moved]).unwrap_err();
+    assert!(rejection.to_string().contains("while the cluster is hibernated"), "{rejection}");
     run(test, "promote next --force");
     test.apply(&manifest);
     assert_eq!(health(&test.wait_condition("Stalled", "Demoted", "by force")), "Degraded");

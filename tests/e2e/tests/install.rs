@@ -83,20 +83,19 @@ fn operator_permissions_match_its_roles() {
     let manifest = manifest();
     let roles = manifest.iter().filter(|object| object["kind"] == "ClusterRole" || object["kind"] == "Role");
     // The others are for users.
-    let roles = roles.filter(|role| !role["metadata"]["labels"].to_string().contains("aggregate-to"));
+    let is_for_users = |name: &str| ["-view", "-edit", "-admin"].iter().any(|suffix| name.ends_with(suffix));
+    let roles = roles.filter(|role| !is_for_users(role["metadata"]["name"].as_str().unwrap()));
     let written = permissions(roles.flat_map(|role| role["rules"].as_array().unwrap()));
     assert!(written.len() > 40 && written.iter().all(|(verb, ..)| verb != "*"));
     assert_eq!(given, written);
 
-    for (role, verb, resource) in
-        [("view", "list", "paxos"), ("edit", "create", "paxos"), ("admin", "create", "paxosrecoveries")]
-    {
+    for role in ["view", "edit", "admin"] {
         test.kubectl(&["create", "rolebinding", role, "--clusterrole", role, "--user", role]);
         test.wait("the aggregated role", 60, || {
-            test.try_kubectl(&["auth", "can-i", verb, resource, "--as", role]).ok()
+            test.try_kubectl(&["auth", "can-i", "list", "paxos", "--as", role]).ok()
         });
+        assert!(test.try_kubectl(&["auth", "can-i", "create", "paxos", "--as", role]).is_err());
     }
-    assert!(test.try_kubectl(&["auth", "can-i", "create", "paxos", "--as", "view"]).is_err());
 }
 
 /// Property: Helm and the single manifest install the same objects; the manifest also contains the namespace.

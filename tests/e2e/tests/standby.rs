@@ -16,7 +16,7 @@ const LONG_OUTAGE: Duration = Duration::from_secs(200);
 
 fn assert_demoted(test: &Test) {
     test.wait_condition("Available", "Demoted", "");
-    let append = ["exec", "log-0", "-c", "synod", "--", "synod", "append", "--timeout=2s", "fork"];
+    let append = ["exec", "log-0", "-c", "synod", "--", "synod", "append", "--timeout=10s", "fork"];
     let error = test.try_kubectl(&append).unwrap_err().to_string();
     assert!(error.to_lowercase().contains("demoted"), "{error}");
 }

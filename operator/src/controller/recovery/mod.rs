@@ -273,6 +273,7 @@ impl TargetCluster {
             .as_deref()
             .and_then(|id| id.parse::<ClusterId>().ok());
         let Some(cluster) = old else { return Ok(Outcome::Nothing) };
+        let undo_erasures = self.observation.observed.erasure_override == Some(format!("{cluster}/undo"));
         match step {
             Step::Begin(order) => {
                 self.patch_cluster_status(ctx, json!({ "recovery": order })).await?;
@@ -285,7 +286,9 @@ impl TargetCluster {
             Step::SwitchLog { cluster: new } => self.switch_log(ctx, cluster, *new).await,
             Step::RequestReport { pod } => {
                 let survivors = plan::survivors(&input.spec).into_iter().collect();
-                let requested = self.send(ctx, pod, MemberRequest::PlanRecovery { cluster, survivors }).await;
+                let requested = self
+                    .send(ctx, pod, MemberRequest::PlanRecovery { cluster, survivors, undo_erasures })
+                    .await;
                 Ok(match requested {
                     Ok(MemberResponse::Recovery(planned)) => {
                         let mut report = self.report(pod, &planned);
@@ -297,7 +300,7 @@ impl TargetCluster {
                 })
             }
             Step::Recover(order) => {
-                let outcome = match recover_request(cluster, order) {
+                let outcome = match recover_request(cluster, order, undo_erasures) {
                     Some(request) => self.send(ctx, &order.pod, request).await,
                     None => {
                         return Ok(Outcome::Rejected("status.recovery is not as it was written".to_owned()));
@@ -396,10 +399,11 @@ impl TargetCluster {
 }
 
 /// The request that carries out a recorded recovery; `None` if it cannot be read.
-fn recover_request(cluster: ClusterId, order: &RecoveryOrder) -> Option<MemberRequest> {
+fn recover_request(cluster: ClusterId, order: &RecoveryOrder, undo_erasures: bool) -> Option<MemberRequest> {
     let ids = |ids: &[String]| ids.iter().map(|id| id.parse().ok()).collect::<Option<Vec<MemberId>>>();
     Some(MemberRequest::Recover {
         cluster,
+        undo_erasures,
         survivors: ids(&order.survivors)?,
         digest: order.digest.clone(),
         destroyed: ids(&order.destroyed)?,

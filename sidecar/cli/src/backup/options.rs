@@ -40,7 +40,7 @@ pub(crate) struct StoreOptions {
 }
 
 impl StoreOptions {
-    fn location(&self, url: &str) -> Location {
+    pub(crate) fn location(&self, url: &str) -> Location {
         Location {
             url: url.to_owned(),
             name: String::new(),

@@ -13,12 +13,12 @@ use synod_proto::admin::v1::{ArchiveLocation, RestoreMode, RestorePhase};
 
 const URL: &str = "s3://backups/shop";
 
-fn erasure(member: &Member, arguments: &[&str]) -> Value {
+pub(super) fn erasure(member: &Member, arguments: &[&str]) -> Value {
     run_json(&[&["erasure"], arguments, &["--data-dir", text(&member.data_dir)]].concat())
 }
 
 /// Waits until the copies have exactly these kinds and states.
-async fn await_copies(member: &Member, expected: &[&str]) -> Value {
+pub(super) async fn await_copies(member: &Member, expected: &[&str]) -> Value {
     until("the copies have their states", || async {
         let receipt = erasure(member, &["status"]);
         let describe =
@@ -344,4 +344,15 @@ async fn expired_bytes_leave_the_volume_of_an_idle_log() {
         if files.is_empty() { Ok(()) } else { Err(files) }
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn client_cannot_erase_a_stream_by_its_digest() {
+    let cluster = Cluster::start_formed(1).await;
+    let member = &cluster.members[0];
+    member.client().stream("user:17").append(SECRET, 0).await.unwrap();
+    let tag = synod_log::query::digest_tag(synod_log::query::name_digest(b"user:17"));
+    let error = member.client().stream(&tag).erase(None).await.unwrap_err();
+    assert!(error.to_string().contains("only a restore may erase"), "{error}");
+    assert_eq!(payloads(member).await, [SECRET]);
 }

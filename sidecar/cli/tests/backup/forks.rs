@@ -115,3 +115,37 @@ async fn a_forced_takeover_stops_its_source_only_in_an_encrypted_archive() {
         member.client().append("resumed").await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn volumes_that_forked_the_archive_stay_among_the_copies_until_they_are_forgotten() {
+    let bucket = tempfile::tempdir().unwrap();
+    let url = text(bucket.path());
+    let mut backup = settings(url);
+    let mut cluster = start(1, &backup).await;
+    let (member, clone) = (&mut cluster.members[0], cluster.dir.path().join("clone"));
+    member.client().stream("user:17").append("secret", 0).await.unwrap();
+    member.terminate();
+    copy_log(&member.data_dir, &clone);
+    member.start();
+    member.client().append("drill").await.unwrap();
+    flush(member).await;
+    member.terminate();
+    member.data_dir = clone;
+    member.start();
+    member.client().append("production").await.unwrap();
+    member.client().stream("user:17").erase(None).await.unwrap();
+    let other = branches(member, url).await.remove(0);
+    backup["maintenanceInterval"] = json!("1s");
+    configure(member, &backup);
+    let copies = ["member pending", "archive pending", "volume unknown"];
+    erasures::await_copies(member, &copies).await;
+
+    run_json(&["backup", "prune", url, &other]);
+    assert_eq!(flush(member).await.conflict, None);
+    // The status of this erasure needs a listing without the fork.
+    member.client().stream("user:18").erase(None).await.unwrap();
+    erasures::await_copies(member, &copies).await;
+    erasures::erasure(member, &["forget", "cloned-volumes"]);
+    erasures::await_copies(member, &copies[..2]).await;
+}

@@ -97,7 +97,8 @@ async fn recovery_rebuilds_a_file_from_its_slots_and_reports_a_lost_one() {
     [&files[0], &files[2]].iter().for_each(|file| std::fs::write(file, "damaged").unwrap());
     assert!(!command(&["fsck", from]).status.success());
     let recovered = Cluster::start_with(1, |new| {
-        let arguments = ["recover", "--from", from, "--to", text(&new.data_dir), "--name", &new.name];
+        let arguments =
+            ["recover", "--from", from, "--to", text(&new.data_dir), "--name", &new.name, "--undo-erasures"];
         let plan = run_json(&arguments);
         assert_eq!(plan["lost_history"], json!(["1-2"]));
         run_json(&[&arguments[..], &["--approve", plan["approve"].as_str().unwrap()]].concat());

@@ -8,6 +8,8 @@ mod failures;
 mod forks;
 mod history;
 mod jobs;
+mod moves;
+mod recoveries;
 mod restores;
 mod servers;
 mod standby;

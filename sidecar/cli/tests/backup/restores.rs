@@ -181,7 +181,8 @@ async fn a_restore_streams_and_starts_over_after_a_kill() {
 
     // A recovery from a lost quorum streams, too.
     let recovered = source.dir.path().join("recovered");
-    let recover = ["recover", "--from", text(&dir), "--to", text(&recovered), "--name", "n0"];
+    let recover =
+        ["recover", "--from", text(&dir), "--to", text(&recovered), "--name", "n0", "--undo-erasures"];
     let code = run_json(&recover)["approve"].as_str().unwrap().to_owned();
     assert!(limited(&[&recover[..], &["--approve", &code]].concat()).wait().unwrap().success());
     assert!(command(&["fsck", text(&recovered)]).status.success());

@@ -440,10 +440,13 @@ impl Admin for AdminService {
         &self,
         request: Request<PlanRecoveryRequest>,
     ) -> Result<Response<PlanRecoveryResponse>, Status> {
-        let PlanRecoveryRequest { cluster_id, survivors } = request.into_inner();
+        let PlanRecoveryRequest { cluster_id, survivors, undo_erasures } = request.into_inner();
         let survivors = survivors.into_iter().map(MemberId).collect();
-        let planned =
-            self.recovery.plan(parse_cluster_id(&cluster_id)?, &survivors).await.map_err(recovery_error)?;
+        let planned = self
+            .recovery
+            .plan(parse_cluster_id(&cluster_id)?, &survivors, undo_erasures)
+            .await
+            .map_err(recovery_error)?;
         let plan = &planned.plan;
         let lost = plan.lost.iter().filter(|lost| lost.chosen).count();
         Ok(Response::new(PlanRecoveryResponse {
@@ -461,7 +464,7 @@ impl Admin for AdminService {
     }
 
     async fn recover(&self, request: Request<RecoverRequest>) -> Result<Response<RecoverResponse>, Status> {
-        let RecoverRequest { cluster_id, survivors, digest, destroyed, new_cluster_id } =
+        let RecoverRequest { cluster_id, survivors, digest, destroyed, new_cluster_id, undo_erasures } =
             request.into_inner();
         let approval = ApprovedRecovery {
             cluster: parse_cluster_id(&cluster_id)?,
@@ -469,6 +472,7 @@ impl Admin for AdminService {
             digest,
             destroyed: destroyed.into_iter().map(MemberId).collect(),
             new_cluster: parse_cluster_id(&new_cluster_id)?,
+            undo_erasures,
         };
         let member = self.recovery.recover(approval).await.map_err(recovery_error)?;
         Ok(Response::new(RecoverResponse { member: member.0 }))

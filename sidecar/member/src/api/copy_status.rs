@@ -41,7 +41,11 @@ impl Rows {
     }
 
     fn add_unreachable(&mut self, name: &str, copy: &KnownCopy) {
-        let kind = if copy.is_standby { "standby" } else { "archive" };
+        let kind = match name {
+            KnownCopy::CLONED_VOLUMES => "volume",
+            _ if copy.is_standby => "standby",
+            _ => "archive",
+        };
         self.add_unknown(kind, name, copy.clean_through, "you to delete it, and run `synod erasure forget`");
     }
 }
@@ -94,7 +98,9 @@ fn add_directory(rows: &mut Rows, state: &SystemState, purge_due: Duration) {
     };
     rows.add("archive", &inventory.own_archive, archive_purged, own_delay, archive_due);
     for (name, copy) in &inventory.copies {
-        if copy.is_standby {
+        if name == KnownCopy::CLONED_VOLUMES {
+            rows.add_unreachable(name, copy);
+        } else if copy.is_standby {
             let delay = "it to follow the purge; if it is destroyed, run `synod erasure forget`";
             rows.add("standby", name, copy.clean_through, delay, Some(purge_due));
         } else {

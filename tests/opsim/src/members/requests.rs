@@ -69,7 +69,7 @@ impl Members {
             }
             MemberRequest::Transfer { cluster, to } => self.transfer(&uid, *cluster, *to)?,
             MemberRequest::Renew(member, left) => self.renew(now, &uid, *member, *left)?,
-            MemberRequest::PlanRecovery { cluster, survivors } => {
+            MemberRequest::PlanRecovery { cluster, survivors, .. } => {
                 return Ok(self.plan_recovery(*cluster, survivors));
             }
             MemberRequest::Recover { new, .. } => self.recover(now, &uid, *new),

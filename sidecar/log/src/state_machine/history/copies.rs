@@ -31,6 +31,9 @@ pub struct KnownCopy {
 stored!(KnownCopy: is_standby, location, clean_through);
 
 impl KnownCopy {
+    /// The name of the copy that stands for the cloned volumes which have forked the archive.
+    pub const CLONED_VOLUMES: &str = "cloned-volumes";
+
     /// An archive that is not known to be clean.
     pub fn archive(location: &str) -> KnownCopy {
         KnownCopy { is_standby: false, location: location.into(), clean_through: Index(0) }

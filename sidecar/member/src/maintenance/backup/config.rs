@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use synod_archive::{Error, Location};
+use synod_log::ClusterId;
 use tokio::io::AsyncReadExt;
 
 /// Largest backup file, in bytes.
@@ -111,6 +112,23 @@ pub(super) struct BackupFile {
     /// Reported in the status, so that the writer can tell when the file is in force.
     pub(super) version: String,
     pub(super) backup: Option<BackupConfig>,
+    pub(super) takeover: Option<ForcedTakeover>,
+}
+
+/// States that one log has replaced another. Unlike a marker in an unencrypted archive, the backup file can be trusted.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ForcedTakeover {
+    #[serde(deserialize_with = "cluster_id")]
+    pub(super) source: ClusterId,
+    #[serde(deserialize_with = "cluster_id")]
+    pub(super) successor: ClusterId,
+    /// The last index that the successor has of the source.
+    pub(super) index: u64,
+}
+
+fn cluster_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ClusterId, D::Error> {
+    String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
 }
 
 impl ConfigSource {
@@ -118,7 +136,7 @@ impl ConfigSource {
         match self {
             ConfigSource::None => Ok(BackupFile::default()),
             ConfigSource::Fixed(config) => {
-                Ok(BackupFile { version: String::new(), backup: Some(*config.clone()) })
+                Ok(BackupFile { backup: Some(*config.clone()), ..BackupFile::default() })
             }
             ConfigSource::File(path) => read_file(path).await,
         }

@@ -1,7 +1,9 @@
 //! Reloads the settings, samples the log, and keeps the trim hold in line with both (docs: backup.md, "The trim hold").
 
-use super::config::{BackupConfig, BackupFile, ConfigSource, WhenBehind};
+use super::config::{BackupConfig, BackupFile, ConfigSource, ForcedTakeover, WhenBehind};
 use super::state::{Progress, State};
+use super::successor;
+use super::termination::MoveDetector;
 use crate::runtime::space::SpaceLevel;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,15 +28,18 @@ const MAX_DELAY: Duration = Duration::from_secs(10);
 pub(super) async fn run(state: Arc<State>, source: ConfigSource) {
     let control = async {
         let (mut is_known, mut reload_at) = (false, Instant::now());
+        let (mut moves, mut takeover) = (MoveDetector::default(), None);
         loop {
             if reload_at <= Instant::now() {
-                is_known |= reload(&state, &source).await;
+                is_known |= reload(&state, &source, &mut takeover).await;
                 reload_at = Instant::now() + RELOAD_INTERVAL;
             }
             let config = state.config.borrow().clone();
             sample(&state, config.as_deref()).await;
+            successor::enforce(&state, takeover, Instant::now() + PROPOSAL_TIMEOUT).await;
             // An unreadable file must not be taken for the wish to release the hold.
             if is_known {
+                moves.check(&state, config.as_ref().map(|config| &config.location)).await;
                 update_hold(&state, config.as_deref()).await;
                 report_history(&state).await;
             }
@@ -48,8 +53,9 @@ pub(super) async fn run(state: Arc<State>, source: ConfigSource) {
 }
 
 /// Returns whether the settings are valid. Otherwise the last valid ones stay in force.
-async fn reload(state: &State, source: &ConfigSource) -> bool {
-    match source.load().await.and_then(|file| check_destination(state, file)) {
+async fn reload(state: &State, source: &ConfigSource, takeover: &mut Option<ForcedTakeover>) -> bool {
+    let loaded = source.load().await.inspect(|file| *takeover = file.takeover);
+    match loaded.and_then(|file| check_destination(state, file)) {
         Ok(file) => {
             let config = file.backup.map(Arc::new);
             state.config.send_if_modified(|current| std::mem::replace(current, config.clone()) != config);

@@ -7,6 +7,7 @@ use crate::runtime::clock;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::{Archive, BranchId, Error, OBJECT_BYTES, Report, Result, Uploader, Verification};
+use synod_log::state_machine::history::KnownCopy;
 use synod_log::value::HistoryOperation;
 use synod_paxos::{Index, Slot, Time};
 use tokio::time::{Instant, sleep};
@@ -108,12 +109,18 @@ async fn report_copies(job: &Job, archive: &Archive) -> Result<()> {
     let handle = job.state.shared().handle();
     let read = handle.inspect(|state| (state.history().deletions, state.copies().clone())).await;
     let Some((deletions, known)) = read.map_err(Error::local)? else { return Ok(()) };
-    if deletions.last == Index(0) {
+    let is_forked =
+        job.with_progress(|progress| matches!(progress.conflict, Some(Error::Forked(_)))) == Some(true);
+    if deletions.last == Index(0) && !is_forked {
         return Ok(());
     }
-    let inventory =
+    let mut inventory =
         synod_archive::take_inventory(archive, deletions.last, &known.destroyed_standbys, job.config.keep)
             .await?;
+    if is_forked {
+        // They are in no directory, so the log remembers them after their branch is pruned.
+        inventory.copies.insert(KnownCopy::CLONED_VOLUMES.to_owned(), KnownCopy::archive("unknown"));
+    }
     let has_changed =
         known.inventory.as_ref() != Some(&inventory) || known.purged_through < deletions.trimmed;
     if has_changed || !known.destroyed_standbys.is_empty() {

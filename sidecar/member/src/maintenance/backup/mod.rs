@@ -15,17 +15,20 @@
 mod config;
 mod control;
 mod ledger_file;
+mod locations;
 mod maintenance;
 mod remote_copies;
 mod restore;
 mod sink;
 mod source;
 mod state;
+mod successor;
 mod termination;
 mod tier;
 mod upload;
 
 pub use config::{BackupConfig, ConfigSource, WhenBehind};
+pub use locations::remembered_locations;
 pub(crate) use restore::{RestoreOrder, RestorePhase, RestoreStatus, Restorer};
 pub use sink::DraftSink;
 pub(crate) use source::MemberSource;
@@ -41,7 +44,7 @@ use state::State;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use synod_archive::{Error, Traffic};
+use synod_archive::{Error, Location, Traffic};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tracing::Instrument;
@@ -59,10 +62,17 @@ pub(crate) struct Backup {
 
 impl Backup {
     /// Starts the tasks, which end when the member closes its connections.
-    pub(crate) fn start(checkpoints: Checkpoints, source: ConfigSource) -> Backup {
+    pub(crate) async fn start(checkpoints: Checkpoints, source: ConfigSource) -> Backup {
         let state = Arc::new(State::new(checkpoints));
+        // A log that was replaced while it was down must know that before it gets its first request.
+        if let Ok(file) = source.load().await {
+            state
+                .shared()
+                .handle()
+                .expect_demotion(file.takeover.and_then(|takeover| takeover.demotion_of(&state)));
+        }
         spawn(control::run(state.clone(), source).in_current_span());
-        spawn(termination::run(state.clone()).in_current_span());
+
         spawn(maintenance::run(state.clone()).in_current_span());
         spawn(remote_copies::run(state.clone()).in_current_span());
         let uploads = spawn(upload::run(state.clone()).in_current_span());
@@ -100,6 +110,11 @@ impl Backup {
     /// The state of the backup; `None` if none is configured.
     pub(crate) fn status(&self) -> Option<BackupStatus> {
         self.state.status()
+    }
+
+    /// Where the backup is; `None` if none is configured.
+    pub(crate) fn location(&self) -> Option<Location> {
+        self.state.config.borrow().as_ref().map(|config| config.location.clone())
     }
 
     /// The requests to the store since the start.

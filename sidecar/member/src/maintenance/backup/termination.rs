@@ -1,49 +1,80 @@
 //! Tells an archive that the log has left it (docs: backup.md, "Moving the archive").
 
-use super::state::{Job, State, run_on_thread};
+use super::locations;
+use super::source::MemberSource;
+use super::state::{State, run_on_thread};
+use crate::runtime::blocking::run_blocking;
 use crate::runtime::task::spawn;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::{Location, Termination};
+use synod_log::ClusterId;
 use tracing::Instrument;
 
-/// The pauses before the attempts, in seconds. The old store may be gone permanently, so they end.
+/// The pauses before the attempts, in seconds. The old store may be gone permanently, so they end until the next start.
 const PAUSES: [u64; 8] = [0, 1, 5, 15, 60, 300, 900, 3_600];
 
-/// Runs until the member closes.
-pub(super) async fn run(state: Arc<State>) {
-    let mut configs = state.config.subscribe();
-    let mut current = configs.borrow_and_update().clone();
-    loop {
-        tokio::select! {
-            () = state.shared().closed() => return,
-            _ = configs.changed() => {}
-        }
-        let former = std::mem::replace(&mut current, configs.borrow_and_update().clone());
-        if let Some((config, cluster)) = former.zip(state.shared().cluster()) {
-            let job = Job { state: state.clone(), config, cluster };
+/// Notices that the backup has moved, also if that happened while the member did not run.
+#[derive(Default)]
+pub(super) struct MoveDetector {
+    /// The log and the location of its backup at the last check.
+    last: Option<(ClusterId, Option<Location>)>,
+}
+
+impl MoveDetector {
+    /// Remembers the location in force, and starts to terminate the archives at all others.
+    pub(super) async fn check(&mut self, state: &Arc<State>, current: Option<&Location>) {
+        // Without a leader, the log does not continue anywhere.
+        let has_leader = state.shared().handle().summary().leader.is_some();
+        let Some(cluster) = state.shared().cluster().filter(|_| has_leader) else { return };
+        let last =
+            self.last.as_ref().filter(|(log, _)| *log == cluster).map(|(_, location)| location.as_ref());
+        let former = match last {
+            Some(last) if last == current => return,
+            Some(last) => Vec::from_iter(last.cloned()),
+            None => {
+                let dir = state.data_dir();
+                run_blocking(move || locations::remembered_locations(&dir, cluster)).await
+            }
+        };
+        self.last = Some((cluster, current.cloned()));
+        for location in former {
+            let (shared, state) = (state.shared().clone(), state.clone());
             spawn(
-                run_on_thread(state.shared().clone(), async move || terminate(&job).await).in_current_span(),
+                run_on_thread(shared, async move || terminate(&state, cluster, &location).await)
+                    .in_current_span(),
             );
+        }
+        let is_public = |location: &&Location| {
+            is_plain(&location.url) && location.endpoint.as_deref().is_none_or(is_plain)
+        };
+        let (dir, Some(current)) = (state.data_dir(), current.filter(is_public).cloned()) else { return };
+        if let Err(error) = run_blocking(move || locations::remember(&dir, cluster, &current)).await {
+            tracing::warn!(%error, "cannot record the location of the backup on this volume");
         }
     }
 }
 
 /// Every member writes the record. They reload their settings at different times, and an upload by one that still has the
 /// former settings voids the records of the others.
-async fn terminate(former: &Job) {
-    let destination = former.config.location.destination(former.cluster);
+async fn terminate(state: &State, cluster: ClusterId, former: &Location) {
+    let current = || state.config.borrow().as_ref().map(|config| config.location.clone());
+    let is_in_use =
+        || current().is_some_and(|location| location.destination(cluster) == former.destination(cluster));
     for pause in PAUSES {
         tokio::time::sleep(Duration::from_secs(pause)).await;
-        let current = former.state.config.borrow().as_ref().map(|config| config.location.clone());
-        if current.as_ref().is_some_and(|location| location.destination(former.cluster) == destination) {
+        if is_in_use() {
             return;
         }
-        let slot = former.state.shared().handle().position().slot;
-        let termination = Termination { slot, continuation: current.as_ref().map(describe) };
-        let attempt = async { former.open()?.terminate(&termination).await };
+        let attempt = async {
+            // A member that has just started may be behind the archive, which would void its record.
+            let slot = MemberSource::new(&state.checkpoints).linearizable_view().await?.end.slot;
+            let termination = Termination { slot, continuation: current().as_ref().map(describe) };
+            former.open()?.with_traffic(state.traffic.clone()).archive(cluster).terminate(&termination).await
+        };
         match attempt.await {
-            Ok(()) => return,
+            Ok(()) if is_in_use() => return,
+            Ok(()) => return locations::forget(&state.data_dir(), cluster, former),
             Err(error) => {
                 tracing::warn!(%error, "cannot record in the former archive that the log has left it")
             }
@@ -51,9 +82,12 @@ async fn terminate(former: &Job) {
     }
 }
 
+/// A URL that is rejected may contain credentials.
+fn is_plain(url: &str) -> bool {
+    !url.contains(['@', '?'])
+}
+
 fn describe(location: &Location) -> String {
-    // A URL that is rejected may contain credentials.
-    let is_plain = |url: &str| !url.contains(['@', '?']);
     if !is_plain(&location.url) {
         return "an invalid URL".to_owned();
     }

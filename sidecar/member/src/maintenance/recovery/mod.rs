@@ -9,9 +9,12 @@
 //! The old log stays in use until that rename, and is kept beside the new one afterwards.
 
 mod disks;
+mod erasures;
 
 pub use disks::PeerDiskService;
+pub use erasures::check_erasures;
 
+use crate::maintenance::backup::Backup;
 use crate::maintenance::checkpoints::Checkpoints;
 use crate::maintenance::history;
 use crate::replica::driver::{RequestError, StatusReport};
@@ -59,6 +62,17 @@ pub enum Rejected {
     /// The core rejects these disks.
     #[error(transparent)]
     Disks(#[from] RecoveryError),
+    /// The backup has erasures that the survivors lack, or cannot tell.
+    #[error(
+        "this recovery might bring erased streams back: {why}. Restore from the backup instead, or accept that with the \
+         annotation synod.dev/erasures={cluster}/undo on the PaxosCluster"
+    )]
+    Erasures {
+        /// The cluster that has lost its quorum.
+        cluster: ClusterId,
+        /// The reason.
+        why: String,
+    },
     /// The approval is of another plan.
     #[error("the plan is {found} now, not {approved}: review the new report before you approve it")]
     OtherPlan {
@@ -177,6 +191,8 @@ pub struct ApprovedRecovery {
     pub destroyed: BTreeSet<MemberId>,
     /// The new cluster's id.
     pub new_cluster: ClusterId,
+    /// Whether erased streams may come back.
+    pub undo_erasures: bool,
 }
 
 /// This member's votes above what it knows to be chosen.
@@ -242,6 +258,7 @@ pub struct Recovery(Arc<Inner>);
 struct Inner {
     context: Context,
     checkpoints: Checkpoints,
+    backup: Backup,
     data_dir: PathBuf,
     name: String,
     replacements: mpsc::Sender<LogReplacement>,
@@ -251,9 +268,10 @@ struct Inner {
 
 impl Recovery {
     /// For the member called `name` in `data_dir`. `replacements` go to its supervisor.
-    pub fn new(
+    pub(crate) fn new(
         context: Context,
         checkpoints: Checkpoints,
+        backup: Backup,
         data_dir: PathBuf,
         name: String,
         replacements: mpsc::Sender<LogReplacement>,
@@ -261,6 +279,7 @@ impl Recovery {
         Recovery(Arc::new(Inner {
             context,
             checkpoints,
+            backup,
             data_dir,
             name,
             replacements,
@@ -276,9 +295,10 @@ impl Recovery {
         &self,
         cluster: ClusterId,
         survivors: &BTreeSet<MemberId>,
+        undo_erasures: bool,
     ) -> Result<RecoveryPlan, Rejected> {
         let _exclusive = self.0.exclusive.try_lock().map_err(|_| Rejected::Busy)?;
-        self.build_plan(cluster, survivors).await
+        self.build_plan(cluster, survivors, undo_erasures).await
     }
 
     /// Carries out an approved recovery: this member's log becomes that of a new member, alone in a new cluster.
@@ -298,7 +318,7 @@ impl Recovery {
         if identity.cluster.is_some_and(|(cluster, _)| cluster == approval.new_cluster) {
             return Ok(identity.member);
         }
-        let planned = self.build_plan(approval.cluster, &approval.survivors).await?;
+        let planned = self.build_plan(approval.cluster, &approval.survivors, approval.undo_erasures).await?;
         let found = planned.digest();
         if found != approval.digest {
             return Err(Rejected::OtherPlan { approved: approval.digest, found });
@@ -343,6 +363,7 @@ impl Recovery {
         &self,
         cluster: ClusterId,
         survivors: &BTreeSet<MemberId>,
+        undo_erasures: bool,
     ) -> Result<RecoveryPlan, Rejected> {
         let context = &self.0.context;
         let handle = context.shared.handle();
@@ -382,8 +403,17 @@ impl Recovery {
             return Err(Rejected::Alive(alive));
         }
         let plan = self.gather_history(plan).await;
+        let plan = if undo_erasures { plan } else { self.compare_with_ledger(cluster, plan).await? };
         let lost_checkpoints = self.fetch_missing_checkpoints(&plan).await;
         Ok(RecoveryPlan { plan, survivors: positions, lost_checkpoints, votes, disks })
+    }
+
+    /// Returns the plan if it has every archived erasure.
+    async fn compare_with_ledger(&self, cluster: ClusterId, plan: Plan) -> Result<Plan, Rejected> {
+        let (location, dirs) = (self.0.backup.location(), [self.0.data_dir.clone()]);
+        let runtime = tokio::runtime::Handle::current();
+        let check = move || runtime.block_on(check_erasures(&plan, cluster, location, &dirs)).map(|()| plan);
+        run_blocking(check).await.map_err(|why| Rejected::Erasures { cluster, why })
     }
 
     /// Fetches what another survivor has beyond the chosen slots that are intact here.

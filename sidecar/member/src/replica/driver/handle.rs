@@ -18,7 +18,7 @@ use std::time::Duration;
 use synod_archive::LogView;
 use synod_log::query::TermHasher;
 use synod_log::resolver::{Search, SearchResult};
-use synod_log::state_machine::{Checkpoints, Reply, SystemState, history};
+use synod_log::state_machine::{ApplyError, Checkpoints, Demotion, Reply, SystemState, history};
 use synod_log::value::{Append, Operation};
 use synod_paxos::space::Volume;
 use synod_paxos::{
@@ -151,6 +151,8 @@ pub(super) struct HandleInner {
     /// Has a receiver for each [`TailReader`].
     pub(super) tail_readers: watch::Sender<()>,
     pub(super) lock_watches: Arc<LockWatches>,
+    /// See [`Handle::expect_demotion`].
+    pub(super) expected_demotion: parking_lot::RwLock<Option<Demotion>>,
 }
 
 /// Held while a client waits for new entries, so that this member learns of them at once instead of with the next heartbeat.
@@ -206,6 +208,11 @@ impl Handle {
         self.send_command(Command::Cancel(request));
     }
 
+    /// Rejects requests as if the log had this demotion already, except for changes of the demotion. `None` ends that.
+    pub(crate) fn expect_demotion(&self, demotion: Option<Demotion>) {
+        *self.0.expected_demotion.write() = demotion;
+    }
+
     /// Hands a request to the driver.
     ///
     /// # Errors
@@ -215,6 +222,11 @@ impl Handle {
         operation: Operation,
         reply: ReplyChannel,
     ) -> Result<RequestId, (Rejection, ReplyChannel)> {
+        if let Some(demotion) = *self.0.expected_demotion.read()
+            && !matches!(operation, Operation::Demotion(_))
+        {
+            return Err((Rejection::State(ApplyError::Demoted(demotion)), reply));
+        }
         let Some(permit) = self.0.in_flight.try_acquire(&operation) else {
             return Err((Rejection::Backpressure, reply));
         };

@@ -242,6 +242,7 @@ impl Driver {
             healed: healed.subscribe(),
             tail_readers: watch::Sender::new(()),
             lock_watches: Arc::default(),
+            expected_demotion: parking_lot::RwLock::default(),
         }));
         let driver = Driver {
             node,

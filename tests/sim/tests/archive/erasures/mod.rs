@@ -19,7 +19,7 @@ use site::{Pod, Site};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use synod_archive::{ErasurePolicy, Mode, Order, Readiness, Takeover};
+use synod_archive::{ErasurePolicy, Mode, Order, Readiness, Takeover, Termination};
 use synod_log::ClusterId;
 use synod_log::value::{Append, Entry, Operation, SystemEntryKind};
 
@@ -130,6 +130,52 @@ fn former_log_needs_the_ledger_of_a_successor_in_another_directory() {
         site.store.write(&path, Some(elsewhere.store.read(&path)));
     }
     assert_eq!(is_secret_back(&site, &log, ErasurePolicy::Apply), Ok(false));
+}
+
+#[test]
+fn successor_that_archives_elsewhere_than_its_marker_says_stops_a_restore() {
+    for has_moved_later in [false, true] {
+        let ((site, log), elsewhere) = (log_with_secret(), Site::new(2, 0));
+        let mut successor = site.restore(site.prepare(Mode::Force, &log), &log).unwrap().0;
+        if has_moved_later {
+            site.upload(&successor);
+            assert_eq!(is_secret_back(&site, &log, ErasurePolicy::Apply), Ok(true));
+            let termination = Termination { slot: successor.end(), continuation: Some("west".into()) };
+            block_on(site.archive(&successor).terminate(&termination)).unwrap();
+        }
+        erase(&mut successor, "user:1");
+        elsewhere.upload(&successor);
+        assert!(matches!(is_secret_back(&site, &log, ErasurePolicy::Apply), Err(Error::Ledger(_))));
+        for path in elsewhere.paths(&successor, "erasures/") {
+            site.store.write(&path, Some(elsewhere.store.read(&path)));
+        }
+        assert_eq!(is_secret_back(&site, &log, ErasurePolicy::SkipUnreadable), Ok(false));
+    }
+}
+
+#[test]
+fn standby_gets_no_entry_before_its_source_can_list_it() {
+    let (site, log) = log_with_secret();
+    let mut pod = site.prepare(Mode::Standby, &log);
+    site.store.faults.lock().rejected = Some("standbys/");
+    block_on(pod.takeover.poll(&pod.order, &|| Ok(None), &|| Duration::ZERO, &mut drop)).unwrap_err();
+    assert!(pod.disk.lock().is_none());
+    site.store.faults.lock().rejected = None;
+    assert_eq!(site.poll(&mut pod), Ok(Readiness::Following));
+    assert!(pod.disk.lock().is_some());
+}
+
+#[test]
+fn later_takeover_has_higher_tokens_even_if_its_clock_is_behind() {
+    let (site, log) = log_with_secret();
+    let [first, second] = [3_600, 0].map(|seconds| {
+        let mut pod = site.prepare(Mode::Force, &log);
+        pod.takeover.wall_time = Time((1_800_000_000 + seconds) * logs::SECOND);
+        pod.takeover.erasures = ErasurePolicy::SkipUnreadable;
+        site.restore(pod, &log).unwrap().0.last().clone()
+    });
+    assert!(second.fencing_epoch() > first.fencing_epoch());
+    assert!(second.locks().last_token() > first.locks().last_token());
 }
 
 #[test]
