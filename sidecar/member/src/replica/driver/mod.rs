@@ -245,6 +245,7 @@ impl Driver {
             tail_readers: watch::Sender::new(()),
             queue_watches: Arc::default(),
             lock_watches: Arc::default(),
+            expected_demotion: parking_lot::RwLock::default(),
         }));
         let driver = Driver {
             node,
