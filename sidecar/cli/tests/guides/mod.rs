@@ -261,6 +261,18 @@ fn testing() {
 }
 
 #[test]
+#[ignore = "suite: judges"]
+fn celery() {
+    works("docs/guides/celery.md");
+}
+
+#[test]
+#[ignore = "suite: judges"]
+fn python_eventsourcing() {
+    works("docs/guides/python-eventsourcing.md");
+}
+
+#[test]
 fn every_guide_is_followed() {
     let files = fs::read_dir(root().join("docs/guides")).unwrap();
     let files = files.map(|file| format!("docs/guides/{}", file.unwrap().file_name().to_string_lossy()));

@@ -60,6 +60,8 @@ pub(crate) const PAGES: &[&str] = &[
     "docs/guides/web-ui.md",
     "docs/guides/event-sourcing.md",
     "docs/guides/migrate.md",
+    "docs/guides/celery.md",
+    "docs/guides/python-eventsourcing.md",
     "docs/guides/sizing.md",
     "docs/guides/tiering.md",
     "docs/guides/zones.md",
