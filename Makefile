@@ -3,7 +3,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-SUITES := test-workspace test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade test-backup test-streams test-ui test-tools
+SUITES := test-workspace test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade test-backup test-streams test-judges test-ui test-tools
 .PHONY: help try demo demo-down cluster cluster-down test $(SUITES) test-all suites lint verify advisories fix tools rust
 .PHONY: sdks chaos bench-operator bench bench-applications bench-page bench-backup bench-history bench-jobs bench-tiering sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
 .PHONY: archive-sim spec fault-pairs try-arm64 test-external external-suite
@@ -189,6 +189,10 @@ test-backup: rust $(NEXTEST) ## Backup and restore with two S3 servers and faili
 test-streams: rust $(NEXTEST) ## Conditions, keys and queues under faults, Porcupine, an outside DCB suite; needs root and Go
 	@tests/dcb/run --no-run
 	@$(call suite,streams)
+
+test-judges: rust $(NEXTEST) ## The tests of Celery and of the library eventsourcing, run on Synod; needs Python and Redis
+	@for program in tests/tools/redis sdk/python/install sdk/python/judges/install; do "$$program" > /dev/null; done
+	@$(call suite,judges)
 
 test-ui: rust $(NEXTEST) ## The web UI in a headless Chromium, with screenshots in target/ui; needs Node
 	@tests/tools/browser > /dev/null

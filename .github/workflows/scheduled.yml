@@ -30,6 +30,7 @@ jobs:
           - test-upgrade
           - test-backup
           - test-streams
+          - test-judges
           - test-ui
           - sim FOR=1h
           - opsim FOR=1h

@@ -45,6 +45,8 @@ pub(crate) enum Suite {
     Backup,
     /// Conditions, keys and queues under faults, and an outside suite for DCB stores
     Streams,
+    /// The test suites of other projects, run on Synod
+    Judges,
     /// The web UI in a headless Chromium
     Ui,
     /// The tests of the test tools that are not ignored

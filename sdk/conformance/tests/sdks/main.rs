@@ -1,6 +1,7 @@
 //! The SDKs and the recipes, against members of this build.
 
 mod contract;
+mod judges;
 mod languages;
 mod loops;
 mod misuse;

@@ -1,0 +1,91 @@
+"""The test cases that the library `eventsourcing` publishes for persistence modules, and what they leave out."""
+
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+from eventsourcing.dcb import tests as dcb_cases
+from eventsourcing.dcb.api import DCBEvent
+from eventsourcing.dcb.application import DCBApplication
+from eventsourcing.persistence import IntegrityError, StoredEvent
+from eventsourcing.tests import persistence as cases
+from eventsourcing.tests.application import BankAccounts
+
+from synod import eventsourcing as module
+
+ENV = {"PERSISTENCE_MODULE": "synod.eventsourcing"}
+
+
+class OnSynod:
+    kind = module.SynodApplicationRecorder
+
+    @pytest.fixture(autouse=True)
+    def connect(self, synod_log):
+        self.log = synod_log
+
+    def create_recorder(self):
+        return self.kind(self.log, "test")
+
+
+class TestAggregates(OnSynod, cases.AggregateRecorderTestCase):
+    kind = module.SynodAggregateRecorder
+
+
+class TestApplications(OnSynod, cases.ApplicationRecorderTestCase):
+    test_subscribe = cases.ApplicationRecorderTestCase.optional_test_insert_subscribe
+
+
+class TestOrder(OnSynod, cases.NonInterleavingNotificationIDsBaseCase):
+    pass
+
+
+class TestTracking(OnSynod, cases.TrackingRecorderTestCase):
+    kind = module.SynodTrackingRecorder
+
+
+class TestProcesses(OnSynod, cases.ProcessRecorderTestCase):
+    kind = module.SynodProcessRecorder
+
+
+class TestDCB(OnSynod, dcb_cases.DCBRecorderTestCase):
+    kind = module.SynodDCBRecorder
+
+    def test_append_read(self):
+        self._test_append_read(self.create_recorder())
+
+    def test_append_subscribe(self):
+        self._test_append_subscribe(self.create_recorder())
+
+
+def test_one_writer_of_a_version_wins(synod_log):
+    recorder = module.SynodAggregateRecorder(synod_log, "test")
+    with ThreadPoolExecutor(8) as pool:
+        writes = [pool.submit(recorder.insert_events, [StoredEvent("a", 1, "t", b"")]) for _ in range(8)]
+    assert sum(isinstance(write.exception(), IntegrityError) for write in writes) == 7
+    assert len(recorder.select_events("a")) == 1
+
+
+def test_ranges_of_a_long_aggregate_and_many_aggregates_at_once(synod_log):
+    recorder = module.SynodAggregateRecorder(synod_log, "test")
+    events = [StoredEvent("a", version, "t", b"") for version in range(200)]
+    recorder.insert_events(events + [StoredEvent(f"other {number}", 1, "t", b"") for number in range(130)])
+    assert recorder.select_events("a", gt=9, limit=3) == events[10:13]
+    assert recorder.select_events("a", lte=50, desc=True, limit=2) == [events[50], events[49]]
+    assert recorder.select_events("a", desc=True) == events[::-1]
+
+
+def test_applications_share_a_log_and_an_aggregate_can_be_erased(synod_log):
+    with closing(BankAccounts(env=ENV)) as bank, closing(DCBApplication(env=ENV)) as dcb:
+        events = [DCBEvent("t", b"", ["b", "a"]), DCBEvent("t", b"", [])]
+        dcb.recorder.append(events)
+        erased = bank.open_account("Ann", "ann@example.com")
+        synod_log.stream(f"bankaccounts:{erased}").delete(erase=True)
+        kept = bank.open_account("Bob", "bob@example.com")
+        bank.credit_account(kept, 5)
+        for version in (2, 1):
+            bank.take_snapshot(kept, version)
+        assert (bank.get_balance(kept), erased in bank.repository) == (5, False)
+        assert [one.originator_id for one in bank.recorder.select_notifications(1, 10)] == [kept, kept]
+        with bank.recorder.subscribe() as notifications:
+            assert next(notifications).originator_id == kept
+        assert [one.event for one in dcb.recorder.read()] == events
