@@ -145,11 +145,21 @@ impl Adapter {
         };
         let lease = arguments.lease.as_deref().map(|receipts| self.queues.jobs(receipts)).transpose()?;
         let ack = arguments.ack.as_deref().map(|receipts| self.queues.jobs(receipts)).transpose()?;
-        let condition = arguments.condition()?;
+        let (condition, conditions) = (arguments.condition()?, arguments.conditions());
         let cancel =
             arguments.cancel.clone().map(|jobs| Cancellation { queue: jobs.queue, indexes: jobs.indexes });
         let lock = arguments.lock.map(|token| self.coordination.lock_token(token)).transpose()?;
-        Ok(AppendOptions { fence, deduplication, timeout: None, condition, ack, lease, cancel, lock })
+        Ok(AppendOptions {
+            fence,
+            deduplication,
+            timeout: None,
+            condition,
+            conditions,
+            ack,
+            lease,
+            cancel,
+            lock,
+        })
     }
 
     async fn append(&self, arguments: &Arguments) -> Result<Value, Problem> {
@@ -208,6 +218,7 @@ impl Adapter {
         let Arguments { retained_only, raw, .. } = *arguments;
         let options = SubscribeOptions {
             until: arguments.until(),
+            require_leader: arguments.require_leader,
             query: query.clone(),
             retained_only,
             raw,
@@ -258,7 +269,9 @@ impl Adapter {
                 }
             }
             "subscribe_through" => {
-                Ok(json!({"through": named()?.lock().await.as_ref().map(Subscription::through)}))
+                let state =
+                    |open: &Subscription| json!({"through": open.through(), "stale": open.is_stale()});
+                Ok(named()?.lock().await.as_ref().map_or(json!({}), state))
             }
             "subscribe_close" => {
                 let streams = match arguments.subscription() {

@@ -179,6 +179,6 @@ async fn waiting_claim_is_not_woken_by_other_entries() {
     let (claimed, index) = tokio::join!(claim_one(&queue), append);
     assert_eq!(claimed.entry.index, index);
     // It also looks once a second, and a few times while the tag index starts.
-    let wakeups = cluster.members[0].metric("claim_wakeups_total");
+    let wakeups = cluster.members[0].metric("synod_claim_wakeups_total");
     assert!(wakeups <= 10 + began.elapsed().as_secs(), "{wakeups}");
 }

@@ -38,11 +38,13 @@ const SHARED: [(Table, &str); 9] = [
 ];
 
 /// The other constants, except for sizes in bytes, by the reason why no tenant can exhaust them for another.
-const NOT_SHARED: [&str; 6] = [
+const NOT_SHARED: [&str; 7] = [
     // They bound one request.
-    "BATCH_ENTRIES HEADERS REQUEST_HEADERS TAGS REQUEST_TAGS QUERY_ITEMS QUERY_TERMS PAGE_CANDIDATES",
+    "BATCH_ENTRIES CONDITIONS HEADERS REQUEST_HEADERS TAGS REQUEST_TAGS QUERY_ITEMS QUERY_TERMS PAGE_CANDIDATES",
     "SCAN_GROUPS SCAN_MATCHES JOBS_PER_REQUEST JOB_TIMEOUT QUEUE_DELAY QUEUE_LEASE LOCK_TTL CONSUMER_EXPIRY",
     "CLAIM_QUEUES SCAN_GROUP_MATCHES",
+    // It forgets its oldest rows, and a watch that needs them lists the locks again.
+    "LOCK_CHANGES",
     // They bound one object, which belongs to one grant.
     "QUEUE_GUARANTEED_ROWS QUEUE_OUTCOMES CLOCK_REWINDS QUEUE_QUERIES LOCK_WAITERS SESSION_WINDOW CHECKPOINTS",
     // Only administrators add rows.

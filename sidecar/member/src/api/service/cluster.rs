@@ -16,8 +16,9 @@ use synod_proto::v1::{
 use tokio::sync::watch;
 
 /// Features that a client may rely on besides the requests themselves. Names are added and never removed.
-const FEATURES: [&str; 16] = [
+const FEATURES: [&str; 19] = [
     "categories",
+    "conditions",
     "consumers",
     "checkpoints",
     "deletion",
@@ -27,9 +28,11 @@ const FEATURES: [&str; 16] = [
     "http",
     "job-policies",
     "key-lookup",
+    "lock-prefix",
     "log-name",
     "read-reverse",
     "remote-access",
+    "require-leader",
     "state-reads",
     "subscribe-time",
     "watch-role",
