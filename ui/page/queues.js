@@ -83,7 +83,7 @@ function keyNumbers(queue, rate) {
     tile("Leased", count(queue.leased), "running at workers"),
     tile("Retrying", count(queue.retrying), "in backoff, or snoozed"),
     tile("Oldest job", oldestAge(queue), oldest),
-    tile("Acknowledged", count(queue.acknowledged), rate === undefined ? null : `${compact(rate)} per second`),
+    tile("Done", count(queue.acknowledged), rate === undefined ? null : `${compact(rate)} per second`),
     tile("Dead letters", count(queue.dead_letters), `at most ${count(queue.max_dead_letters)}`, queue.dead_letters ? "bad" : ""),
   ];
 }

@@ -302,7 +302,7 @@ test("every view works in a narrow window and in dark mode", async (t) => {
       await assertFitsWindow(page);
     }
   }
-  const numbers = { Backlog: "95", Leased: "4", Retrying: "1", Acknowledged: "2", "Dead letters": "3" };
+  const numbers = { Backlog: "95", Leased: "4", Retrying: "1", Done: "2", "Dead letters": "3" };
   for (const [label, value] of Object.entries(numbers)) await expectText(page, tileValue(label), value);
   const brightness = () => page.evaluate(() => Number(/\d+/.exec(getComputedStyle(document.body).backgroundColor)));
   assert.ok((await brightness()) < 50);
