@@ -2,7 +2,9 @@
 
 use super::*;
 use std::time::Duration;
-use synod_archive::{Lineage, Mode, Order, Readiness, SOURCE_TIMEOUT, Takeover, expired_predecessors};
+use synod_archive::{
+    ErasurePolicy, Lineage, Mode, Order, Readiness, SOURCE_TIMEOUT, Takeover, expired_predecessors,
+};
 use synod_log::ClusterId;
 use synod_log::value::{DemotionOperation, Operation};
 
@@ -101,6 +103,8 @@ fn one_manifest_restores_the_newest_log_after_each_disaster() {
             &bucket,
             Order { target: manifest(id).target, ..if id == 4 { forced(&log, id) } else { manifest(id) } },
         );
+        // Only the user knows that the lost log has no ledger elsewhere.
+        attempt.takeover.erasures = ErasurePolicy::SkipUnreadable;
         attempt.poll().unwrap();
         assert!(attempt.takeover.status().warnings[0].contains("an earlier restore has used this choice"));
         log = attempt.finish(&log).unwrap();
@@ -154,7 +158,10 @@ fn only_a_forced_and_authenticated_marker_stops_the_source() {
     let forged = plain.path(Name::Successor(ClusterId([3; 16])));
     encrypted.store.write(&forged, Some(plain.store.read(&forged)));
     assert!(!stops(&encrypted, &log) && !stops(&plain, &log));
-    Attempt::new(&encrypted, forced(&log, 4)).wait().unwrap();
+    let mut attempt = Attempt::new(&encrypted, forced(&log, 4));
+    // The logs of the other markers have never run.
+    attempt.takeover.erasures = ErasurePolicy::SkipUnreadable;
+    attempt.wait().unwrap();
     assert!(stops(&encrypted, &log));
     log.batch(vec![Operation::Demotion(DemotionOperation::Resume(ClusterId([4; 16])))]);
     assert!(!stops(&encrypted, &log));
