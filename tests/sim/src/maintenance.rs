@@ -3,7 +3,7 @@
 use crate::files::{Files, LogView, Segment, TaskStorage};
 use crate::models::schedules::Periodic;
 use crate::random::Random;
-use crate::resolver::{job_page, on_queue};
+use crate::resolver::{find_job, job_page, on_queue};
 use crate::terms::HASHER;
 use std::sync::Arc;
 use synod_log::SystemState;
@@ -97,19 +97,18 @@ pub fn death_reports(log: &LogView<'_>, state: &SystemState) -> Vec<Operation> {
 }
 
 /// The next tick of each schedule that is due.
-pub fn ticks(state: &SystemState) -> Vec<Operation> {
-    let schedules = state.schedules().all().iter();
-    schedules
-        .filter_map(|(name, schedule)| {
-            next_tick(
-                name,
-                schedule,
-                tick_clock(state),
-                is_previous_job_unfinished(schedule, state),
-                &Periodic,
-            )
-        })
-        .collect()
+pub fn ticks(log: &LogView<'_>, state: &SystemState) -> Vec<Operation> {
+    let mut operations = Vec::new();
+    for (name, schedule) in state.schedules().all() {
+        let queue =
+            schedule.config.skip_if_unfinished_in.as_ref().and_then(|queue| state.queues().all().get(queue));
+        let queue = queue.filter(|queue| queue.min_cursor().index < schedule.last_index);
+        let job =
+            queue.and_then(|queue| find_job(log, &QueueProgress::new(queue, state), schedule.last_index));
+        let skips = is_previous_job_unfinished(schedule, job, state);
+        operations.extend(next_tick(name, schedule, tick_clock(state), skips, &Periodic));
+    }
+    operations
 }
 
 /// The report that lets the due clock rest until the next timer, if the state does not know that.

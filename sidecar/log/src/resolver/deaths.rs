@@ -51,7 +51,7 @@ impl DeathScan {
     pub fn run<S: Source>(
         &self,
         source: &S,
-        may_append: impl Fn(&str) -> bool,
+        may_append: impl Fn(&[&str]) -> bool,
     ) -> Result<Operation, S::Error> {
         let mut reports = Vec::new();
         for &(index, attempts) in &self.jobs {
@@ -66,15 +66,18 @@ impl DeathScan {
                 continue;
             }
             let mut tags = Vec::new();
-            for tag in job.tags().filter(|tag| may_append(tag)) {
-                // The last entry of a table's row is its value, which a report would replace.
+            for tag in job.tags().filter(|tag| may_append(&[*tag])) {
+                // The last entry of a table's row is its value, which a report would replace. A put has no type.
                 let floor = source.history().removals.floors.of_stream(tag);
-                let is_row = floor.is_some_and(|floor| floor.keep_last() == Some(1));
+                let is_row =
+                    job.event_type().is_none() || floor.is_some_and(|floor| floor.keep_last().is_some());
                 if !is_row && !has_expired_since(source, tag, index)? {
                     tags.push(String::from(tag));
                 }
             }
-            reports.extend(self.report(index, attempts, &tags));
+            if !tags.is_empty() || may_append(&[]) {
+                reports.extend(self.report(index, attempts, &tags));
+            }
         }
         let jobs = self.jobs.iter().map(|(index, _)| *index).collect();
         Ok(with_markers(

@@ -1,5 +1,6 @@
 //! What the leader proposes for a schedule (docs: decisions/0170).
 
+use crate::jobs::Match;
 use crate::state_machine::SystemState;
 use crate::state_machine::schedules::{
     Advance, MissedTicks, Schedule, ScheduleAction, ScheduleOperation, TICK_HEADERS, Tick, TickCursor,
@@ -27,18 +28,13 @@ pub fn tick_clock(state: &SystemState) -> Time {
     state.due_clock()
 }
 
-/// Whether the schedule must skip its ticks, because the job of its last one is unfinished.
-pub fn is_previous_job_unfinished(schedule: &Schedule, state: &SystemState) -> bool {
+/// Whether the schedule must skip its ticks, because the job of its last one is unfinished. `job` is that tick's entry, if it is a
+/// job of the queue and not withdrawn. It is needed only if the queue may not have reached it.
+pub fn is_previous_job_unfinished(schedule: &Schedule, job: Option<Match>, state: &SystemState) -> bool {
     inject!(TickOverlapsJob, return false);
     let name = schedule.config.skip_if_unfinished_in.as_ref();
     let Some(queue) = name.and_then(|name| state.queues().all().get(name)) else { return false };
-    let index = schedule.last_index;
-    if queue.jobs.rows().contains_key(&index) {
-        return true;
-    }
-    // The tick has the type and the tags of the schedule's entry, so it need not be read.
-    let job = queue.filter.job(index, &schedule.config.entry, state.hasher());
-    job.is_some_and(|job| queue.is_pending(&job)) && !queue.was_cancelled(index)
+    queue.jobs.rows().contains_key(&schedule.last_index) || job.is_some_and(|job| queue.is_pending(&job))
 }
 
 fn without_entry(name: &str, advance: Advance) -> Operation {

@@ -175,7 +175,7 @@ impl World {
                 let log = LogView::of(slots, &member.files, state)?;
                 Some(maintenance::deletion_step(&log, state, random.one_of(&STEP_SIZES)))
             }
-            Sender::Ticker => Some(maintenance::ticks(state)),
+            Sender::Ticker => Some(maintenance::ticks(&LogView::of(slots, &member.files, state)?, state)),
             Sender::QueueMonitor if random.chance(200) => {
                 let log = LogView::of(slots, &member.files, state)?;
                 let mut operations = Vec::from_iter(maintenance::next_timer_report(&log, state));

@@ -136,6 +136,32 @@ fn requeued_jobs_obey_a_lowered_limit_of_their_group() {
 }
 
 #[test]
+fn requeued_jobs_of_a_few_groups_leave_a_turn_for_a_new_one() {
+    let mut workers = Workers::new(|config| (config.max_in_flight, config.max_per_group) = (10, 8));
+    workers.enqueue("a:1", 20);
+    workers.enqueue("a:2", 20);
+    workers.drain(&dead());
+    workers.log.on_queue(QueueAction::Requeue(None)).unwrap();
+    workers.enqueue("a:3", 1);
+    assert_eq!(workers.drain(&Settlement::Ack)[..3], [1, 21, 41]);
+}
+
+#[test]
+fn a_report_replaces_no_row_of_a_table() {
+    let mut workers = Workers::new(|config| config.query.items.clear());
+    workers.log.append(event("", "table:key"));
+    let leases = workers.claim(1);
+    let mut config = QueueConfig { dead_letter_type: "failed".into(), ..queue(&workers.log).config.clone() };
+    let action = QueueAction::Create { config: config.clone(), after: None };
+    assert!(Operation::Queue(Box::new(QueueOperation { name: "jobs".into(), action })).validate().is_err());
+    config.query.items.push(QueryItem { types: vec!["job".into()], tags: Vec::new() });
+    workers.update(|update| update.config = config).unwrap();
+    workers.settle(&leases, dead());
+    workers.log.apply(workers.next_report()).unwrap();
+    assert_eq!(workers.log.view().stored(Index(2)).unwrap().tags().count(), 0);
+}
+
+#[test]
 fn snoozed_jobs_use_the_slots_of_their_group_but_no_attempt_and_stop_no_others() {
     let mut workers = Workers::new(|config| (config.max_in_flight, config.max_per_group) = (2, 3));
     workers.enqueue("a:down", 10);
@@ -253,7 +279,10 @@ fn a_seek_keeps_the_timers_that_a_marker_hides_from_the_scan() {
     workers.claim(0);
     workers.log.apply(retry).unwrap();
     workers.seek(0);
-    assert_eq!(workers.drain(&Settlement::Ack), [1, 2]);
+    assert_eq!(workers.drain(&dead()), [1, 2]);
+    workers.seek(1);
+    assert_eq!(workers.drain(&Settlement::Ack), [2]);
+    assert_eq!(workers.outcome(1), Some(JobOutcome::Cancelled));
 }
 
 #[test]
@@ -292,7 +321,7 @@ fn a_schedule_skips_its_ticks_while_the_previous_job_is_unfinished() {
     workers.log.apply(Operation::Schedule(Box::new(ScheduleOperation { name: "s".into(), action }))).unwrap();
     let wait_and_count_ticks = |log: &mut Log| {
         log.advance_clock(Duration::from_secs(10));
-        while let Some(step) = ticks(&log.state).pop() {
+        while let Some(step) = ticks(&log.view(), &log.state).pop() {
             log.apply(step).unwrap();
         }
         log.state.last_index().0

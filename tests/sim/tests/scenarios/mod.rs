@@ -187,12 +187,16 @@ fn the_policy_decides_which_ticks_of_an_outage_are_appended() {
         // Another entry does not change which ticks are due.
         log.apply(put("other")).unwrap();
         for _ in 0..60 {
-            for tick in ticks(&log.state) {
+            for tick in ticks(&log.view(), &log.state) {
                 log.apply(tick.clone()).unwrap();
                 assert_eq!(log.apply(tick), Err(ApplyError::StaleTick));
             }
         }
-        assert_eq!((log.state.last_index().0, ticks(&log.state).len()), (expected, 0), "{missed:?}");
+        assert_eq!(
+            (log.state.last_index().0, ticks(&log.view(), &log.state).len()),
+            (expected, 0),
+            "{missed:?}"
+        );
     }
 }
 

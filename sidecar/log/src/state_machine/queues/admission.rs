@@ -73,10 +73,10 @@ impl Queue {
         self.turn.max(last_of_group.unwrap_or(0)).saturating_add(1)
     }
 
-    /// Whether the group may have one more row. Half of `max_in_flight` is kept for groups without a ready job, so that a few
-    /// large groups cannot keep the others from their turns.
+    /// Whether the group may have one more row. It gets a second ready job only while few are available: more would take rows
+    /// from the pool, and keep no worker busier.
     fn may_add_row(&self, group: TermHash) -> bool {
-        let has_spare_rows = 2 * self.jobs.in_flight() < self.config.max_in_flight as usize;
+        let has_spare_rows = self.jobs.leased() + self.jobs.available() < self.config.max_in_flight as usize;
         self.jobs.has_room(group) && (has_spare_rows || self.jobs.last_ready_turn(group).is_none())
     }
 

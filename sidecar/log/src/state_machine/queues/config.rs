@@ -135,6 +135,8 @@ impl QueueConfig {
         self.query.check_shape()?;
         let is_quota = |quota: u32| (1..=limits::QUEUE_ROWS).contains(&(quota as usize));
         let delays = Duration::from_millis(1)..=limits::QUEUE_DELAY;
+        let has_only_typed_jobs =
+            !self.query.matches_all() && self.query.items.iter().all(|item| !item.types.is_empty());
         let rules = [
             (self.query.size() <= limits::QUEUE_QUERY_BYTES, "a queue's query has at most 16 KiB"),
             (self.order_by.len() <= limits::TAG_BYTES, "`order_by` is a tag prefix of at most 255 bytes"),
@@ -147,6 +149,11 @@ impl QueueConfig {
                 Entry::default().with_tags(&self.dead_letter_type, &[]).is_ok()
                     && !self.dead_letter_type.starts_with(Entry::SYSTEM_TYPE_PREFIX),
                 "`dead_letter_type` must be a valid type of at most 255 bytes that does not begin with `synod.`",
+            ),
+            (
+                self.dead_letter_type.is_empty() || has_only_typed_jobs,
+                "`dead_letter_type` needs a query that names the types of its jobs: an entry without a type may be the row of a \
+                 table, which the new entry would replace",
             ),
             (limits::QUEUE_LEASE.contains(&self.lease), LEASE_RULE),
             ((1..=1_000_000).contains(&self.max_attempts), "`max_attempts` must be between 1 and 1,000,000"),

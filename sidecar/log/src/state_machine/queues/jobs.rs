@@ -124,9 +124,15 @@ impl Jobs {
         self.candidates.available.first().map(|(_, index)| *index)
     }
 
-    /// What counts against `max_in_flight`: the leased and available jobs, and one for each group that is about to get a row.
+    /// Number of jobs that are leased, or next in their groups. A group's further ready jobs do not count: retries and requeues can
+    /// bring many at once, which would keep other groups from getting rows.
+    pub(super) fn active(&self) -> usize {
+        self.leased + self.candidates.available.len()
+    }
+
+    /// What counts against `max_in_flight`: the active jobs, and one for each group that is about to get a row.
     pub(super) fn in_flight(&self) -> usize {
-        self.leased + self.available() + self.bare_idle
+        self.active() + self.bare_idle
     }
 
     /// Whether a ready row must wait for other jobs of its group.

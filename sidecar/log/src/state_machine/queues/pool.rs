@@ -63,7 +63,6 @@ impl Queue {
         if self.is_v0_2 {
             return jobs.rows().len() < max_in_flight;
         }
-        jobs.leased() + jobs.available() < max_in_flight
-            && jobs.rows().len() + self.dead_letters.len() < limit
+        jobs.active() < max_in_flight && jobs.rows().len() + self.dead_letters.len() < limit
     }
 }

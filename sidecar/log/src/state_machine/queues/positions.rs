@@ -2,9 +2,8 @@
 
 use super::Queues;
 use super::config::require;
-use super::job::Job;
 use super::jobs::Jobs;
-use super::operation::{QueueUpdate, Seek};
+use super::operation::{JobAction, QueueUpdate, Seek};
 use super::outcomes::Exception;
 use super::queue::Queue;
 use crate::entry::JobPosition;
@@ -73,17 +72,21 @@ impl Queue {
     }
 
     fn restart_after(&mut self, after: Index, context: &Context) {
-        // The scan finds all other jobs again.
-        let survives = |index: Index, job: &Job| job.is_expedited && index > after;
-        let former = core::mem::replace(&mut self.jobs, Jobs::new(self.config.max_per_group));
-        for (index, job) in former.rows().iter().filter(|(index, job)| survives(**index, job)) {
-            self.jobs.insert(*index, job.clone());
+        // The scan finds all jobs again, except for those that a marker hides. Even a later seek could not bring them back.
+        let hidden = self.jobs.rows().iter().chain(&self.dead_letters).filter(|(_, job)| job.is_expedited);
+        let hidden = Vec::from_iter(hidden.map(|(index, _)| *index).chain(self.expedited.keys().copied()));
+        let (kept, dropped): (Vec<Index>, Vec<Index>) = hidden.into_iter().partition(|index| *index > after);
+        self.change_rows(JobAction::Cancel, &dropped);
+        self.change_rows(JobAction::RetryNow, &kept);
+        let mut former = core::mem::replace(&mut self.jobs, Jobs::new(self.config.max_per_group));
+        for index in kept {
+            if let Some(job) = former.remove(index) {
+                self.jobs.insert(index, job);
+            }
         }
-        self.dead_letters.retain(|index, job| survives(*index, job));
-        self.jobs = self.rebuilt_jobs();
-        self.expedited.retain(|index, _| *index > after);
+        self.dead_letters.clear();
 
-        // A dropped or discarded timer that was expedited is not found by a later scan, and must not count as done.
+        // A discarded timer that was expedited is not found again, and must not count as done.
         self.forget_outcomes_through(after);
         let is_replayed =
             |index: &Index, exception: &mut Exception| *index > after && *exception == Exception::Discarded;

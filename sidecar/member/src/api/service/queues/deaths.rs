@@ -78,8 +78,8 @@ async fn next_step(
     let tail = handle.applied(applied, deadline).await?;
     let search = |view: ReadView| {
         let (scan, grant) = (scan.clone(), grant.clone());
-        let may_append = move |tag: &str| {
-            grant.as_ref().is_none_or(|grant| grant.categories.may_append([tag].into_iter()))
+        let may_append = move |tags: &[&str]| {
+            grant.as_ref().is_none_or(|grant| grant.categories.may_append(tags.iter().copied()))
         };
         async move {
             view.search(view.state_index(tail)?, deadline, move |source| scan.run(source, may_append)).await

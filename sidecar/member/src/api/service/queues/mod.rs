@@ -29,11 +29,14 @@ use status::QueueState;
 use std::collections::BTreeSet;
 use synod_log::resolver::DeletionScan;
 use synod_log::state_machine::Reply;
-use synod_log::state_machine::queues::{JobFilter, QueueAction, QueueOperation, QueueReply, Settlement};
+use synod_log::state_machine::queues::{
+    JobFilter, Match, QueueAction, QueueOperation, QueueReply, Settlement,
+};
 use synod_log::value::Operation;
 use synod_log::{ApplyError, Index, limits};
 use synod_proto::v1::settle_request::Action;
 use synod_proto::v1::*;
+use tokio::time::Instant;
 
 /// The follow-up of deletions that is due, with each queue narrowed to its grant: a tenant must not count the jobs of others.
 pub(super) async fn deletion_scan(shared: &Shared, handle: &Handle) -> Result<Option<DeletionScan>> {
@@ -45,6 +48,22 @@ pub(super) async fn deletion_scan(shared: &Shared, handle: &Handle) -> Result<Op
     let narrowed = states.into_iter().map(|state| state.within_grant(shared));
     scan.queues = narrowed.map(|state| (state.name, state.progress)).collect();
     Ok(Some(scan))
+}
+
+/// The entry as a job of the queue, if it is one. An entry that all of the queue's cursors have passed is not read.
+pub(super) async fn find_unreached_job(
+    shared: &Shared,
+    name: &str,
+    index: Index,
+    deadline: Instant,
+) -> Result<Option<Match>> {
+    let (handle, name) = (shared.handle(), name.to_owned());
+    let read = handle.inspect(move |system| {
+        let queue = system.queues().all().get(&name).filter(|queue| queue.min_cursor().index < index)?;
+        Some(QueueState::new(&name, queue, system))
+    });
+    let Some(state) = read.await?.flatten().map(|state| state.within_grant(shared)) else { return Ok(None) };
+    Ok(Box::pin(state.reader(&handle, deadline).find(vec![index])).await?.pop())
 }
 
 fn unknown_queue(name: &str) -> Box<Failure> {

@@ -2,7 +2,7 @@
 
 use super::calendar::CronCalendar;
 use crate::api::failure::{self, Result};
-use crate::api::service::{RequestContext, Service};
+use crate::api::service::{RequestContext, Service, queues};
 use crate::net::access::{Cost, Grant, Permission, RateClass};
 use crate::replica::driver::Handle;
 use crate::runtime::clock;
@@ -141,9 +141,16 @@ impl Service {
     ) -> Result<()> {
         let calendar = CronCalendar::parse(&schedule.config.cron, &schedule.config.time_zone)?;
         let mut skips = false;
-        if schedule.config.skip_if_unfinished_in.is_some() {
+        if let Some(queue) = &schedule.config.skip_if_unfinished_in {
+            let job = queues::find_unreached_job(
+                &self.shared,
+                queue,
+                schedule.last_index,
+                Instant::now() + TIMEOUT,
+            )
+            .await?;
             let schedule = schedule.clone();
-            let read = handle.inspect(move |state| is_previous_job_unfinished(&schedule, state));
+            let read = handle.inspect(move |state| is_previous_job_unfinished(&schedule, job, state));
             skips = read.await?.ok_or_else(failure::stopping)?;
         }
         let Some(operation) = next_tick(name, schedule, now, skips, &calendar) else { return Ok(()) };
