@@ -82,7 +82,13 @@ async fn only_the_readers_of_a_damaged_row_wait_and_the_status_names_it() {
             log.read_batch(ReadBatchRequest { ranges, consistency: None }).await.unwrap().into_inner().pages;
         assert_eq!([pages[0].entries.len(), pages[1].entries.len()], [0, 1]);
         let claimed = queues
-            .claim(ClaimRequest { name: "jobs".into(), max: 1, wait: None, worker: String::new() })
+            .claim(ClaimRequest {
+                queues: Vec::new(),
+                name: "jobs".into(),
+                max: 1,
+                wait: None,
+                worker: String::new(),
+            })
             .await
             .unwrap();
         assert_eq!(claimed.get_ref().jobs.len(), 1);

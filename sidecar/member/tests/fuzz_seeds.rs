@@ -196,6 +196,7 @@ fn values() -> Vec<Value> {
 
 fn requests() -> Vec<Seed> {
     let append = v1::AppendRequest {
+        conditions: Vec::new(),
         entries: vec!["hello".into()],
         condition: Some(v1::Condition::last_index_is(3)),
         ack: None,

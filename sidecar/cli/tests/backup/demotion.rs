@@ -94,6 +94,7 @@ async fn a_waiting_claim_ends_and_a_subscriber_waits_for_the_abort() {
     create_queue(&client, QueueOptions::default()).await;
     let mut queues = QueuesClient::new(channel(&member.socket).unwrap());
     let request = ClaimRequest {
+        queues: Vec::new(),
         name: "jobs".into(),
         max: 1,
         wait: Some(synod_proto::duration(TIMEOUT)),

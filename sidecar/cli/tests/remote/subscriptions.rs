@@ -63,8 +63,13 @@ async fn subscriptions_have_a_quota_that_claims_do_not_use() {
             .create(with_token(&token, CreateQueueRequest { name: name.clone(), config, after: Some(0) }))
             .await
             .unwrap();
-        let claim =
-            ClaimRequest { name, max: 1, wait: Some(synod_proto::duration(TIMEOUT)), worker: String::new() };
+        let claim = ClaimRequest {
+            queues: Vec::new(),
+            name,
+            max: 1,
+            wait: Some(synod_proto::duration(TIMEOUT)),
+            worker: String::new(),
+        };
         assert_eq!(queues.claim(with_token(&token, claim)).await.unwrap().get_ref().jobs.len(), 1);
     }
     assert_eq!(member.metric("synod_grant_subscriptions{grant=\"app\"}"), 3);

@@ -184,8 +184,13 @@ async fn invalid_queue_requests_are_rejected() {
     ] {
         assert_rejected(what, queues.create(request).await, reason);
     }
-    let claim =
-        |name: &str, max, wait| v1::ClaimRequest { name: name.into(), max, wait, worker: String::new() };
+    let claim = |name: &str, max, wait| v1::ClaimRequest {
+        queues: Vec::new(),
+        name: name.into(),
+        max,
+        wait,
+        worker: String::new(),
+    };
     for (what, request, reason) in [
         ("an unknown queue", claim("r", 1, span(60)), Reason::UnknownQueue),
         ("too many jobs", claim("q", 1_001, None), Reason::Invalid),

@@ -22,6 +22,7 @@ pub(super) fn acquire(name: usize, holder: usize) -> Operation {
 
 pub(super) fn put(name: usize, start: Option<Time>) -> Operation {
     let config = ScheduleConfig {
+        skip_if_unfinished_in: None,
         cron: "@daily".into(),
         time_zone: "UTC".into(),
         entry: Entry::default(),

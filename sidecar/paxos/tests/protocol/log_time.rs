@@ -106,7 +106,7 @@ fn a_delay_ends_within_its_bound() {
             QueueAction::Settle(receipts, Settlement::Retry { delay: Some(SPAN), error: String::new() }),
         )
     };
-    check(|_| {}, delay, |state| state.queues().all()["jobs"].jobs.delayed() > 0, Duration::ZERO);
+    check(|_| {}, delay, |state| state.queues().all()["jobs"].jobs.retrying() > 0, Duration::ZERO);
 }
 
 #[test]

@@ -148,13 +148,15 @@ fn requeued_jobs_of_a_few_groups_leave_a_turn_for_a_new_one() {
 
 #[test]
 fn a_report_replaces_no_row_of_a_table() {
-    let mut workers = Workers::new(|config| config.query.items.clear());
+    let mut workers = Workers::new(|config| {
+        config.query.items[0] = QueryItem { types: Vec::new(), tags: vec!["table:key".into()] }
+    });
     workers.log.append(event("", "table:key"));
     let leases = workers.claim(1);
     let mut config = QueueConfig { dead_letter_type: "failed".into(), ..queue(&workers.log).config.clone() };
     let action = QueueAction::Create { config: config.clone(), after: None };
     assert!(Operation::Queue(Box::new(QueueOperation { name: "jobs".into(), action })).validate().is_err());
-    config.query.items.push(QueryItem { types: vec!["job".into()], tags: Vec::new() });
+    config.query.items[0].types.push("job".into());
     workers.update(|update| update.config = config).unwrap();
     workers.settle(&leases, dead());
     workers.log.apply(workers.next_report()).unwrap();

@@ -186,6 +186,7 @@ impl Tenant {
 
     async fn claim(&self, max: u32) -> Outcome<Vec<Job>> {
         let request = ClaimRequest {
+            queues: Vec::new(),
             name: self.own("jobs"),
             max,
             wait: Some(synod_proto::duration(TIMEOUT / 60)),
