@@ -642,6 +642,12 @@ spec:
                       nullable: true
                       pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
                       type: string
+                    deadLetterType:
+                      description: 'When a job becomes a dead letter, an entry of this type is appended to its streams. Edit: reversible.'
+                      maxLength: 255
+                      minLength: 1
+                      nullable: true
+                      type: string
                     lease:
                       description: 'How long a job stays with a worker that has stopped responding, 1s to 24h; 30s by default. Edit: reversible.'
                       maxLength: 16
@@ -662,14 +668,14 @@ spec:
                       pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
                       type: string
                     maxDeadLetters:
-                      description: 'With this many dead letters the queue takes no new jobs; 1000 by default. It can only be raised. Edit: can only be raised.'
+                      description: 'With this many dead letters the queue takes no new jobs; 65536 by default. Edit: reversible.'
                       format: int32
                       maximum: 65536.0
                       minimum: 1.0
                       nullable: true
                       type: integer
                     maxInFlight:
-                      description: 'How many jobs the queue tracks at once; 1000 by default. It can only be raised. Edit: can only be raised.'
+                      description: 'How many jobs are leased or prefetched at once; 1000 by default. Edit: reversible.'
                       format: int32
                       maximum: 65536.0
                       minimum: 1.0
@@ -677,6 +683,13 @@ spec:
                       type: integer
                     maxLeased:
                       description: 'How many jobs all workers together may run at once; no limit by default. Edit: reversible.'
+                      format: int32
+                      maximum: 65536.0
+                      minimum: 1.0
+                      nullable: true
+                      type: integer
+                    maxPerGroup:
+                      description: 'How many jobs of such a group run at once. With 1, the default, they run in order. Edit: reversible.'
                       format: int32
                       maximum: 65536.0
                       minimum: 1.0
@@ -695,7 +708,7 @@ spec:
                       nullable: true
                       type: string
                     orderBy:
-                      description: 'Jobs with the same tag of this prefix, such as `customer:`, run one at a time, oldest first. It cannot be changed. Edit: immutable.'
+                      description: 'Jobs with the same tag of this prefix, such as `customer:`, are a group, and groups take turns. It cannot be changed. Edit: immutable.'
                       maxLength: 255
                       minLength: 1
                       nullable: true
@@ -1107,6 +1120,12 @@ spec:
                       description: 'Its name. Remote clients of a grant can use the names that begin with `GRANT/`. Edit: delayed by the grace period.'
                       maxLength: 253
                       minLength: 1
+                      type: string
+                    skipIfUnfinishedIn:
+                      description: 'Ticks are skipped while the previous tick is an unfinished job of this queue. Edit: delayed by the grace period.'
+                      maxLength: 253
+                      minLength: 1
+                      nullable: true
                       type: string
                     timeZone:
                       description: 'A name from the IANA time zone database, such as Europe/Berlin; UTC by default. Edit: delayed by the grace period.'

@@ -121,8 +121,12 @@ impl Oracle {
                     format!("{index:?} is of {time:?}, the entry in front of it of {before:?}"),
                 );
             }
-            // Tombstones and ticks have no payloads of their own. The models check that none is repeated.
-            let is_unique = || entry.system_kind().is_none() && !entry.headers().contains_key("tick");
+            // Tombstones, ticks and reports of deaths have no payloads of their own. The models check that none is repeated.
+            let is_unique = || {
+                entry.system_kind().is_none()
+                    && !entry.is_death_report()
+                    && !entry.headers().contains_key("tick")
+            };
             if let Some(other) = self.indexes.get(payload).filter(|_| is_unique()) {
                 return violation("no duplicates", format!("{payload:?} at {other:?} and at {index:?}"));
             }

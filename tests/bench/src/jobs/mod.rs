@@ -42,6 +42,8 @@ pub(crate) struct Options {
 enum Part {
     /// Memory and the rate of other jobs, beside waiting timers and beside a blocked group.
     Waiting,
+    /// The rate of a queue with default options, to compare two builds of the sidecar.
+    Plain,
     /// When a tenant's only job starts, behind the backlog of another.
     Fairness,
     /// The rate of other jobs, beside 20,000 retrying jobs and 10,000 dead letters.
@@ -94,6 +96,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
             eprintln!("{part:?}: round {number} of {}", options.rounds);
             let round = match part {
                 Part::Waiting => queues::waiting(&options).await?,
+                Part::Plain => queues::plain(&options).await?,
                 Part::Fairness => tenants::fairness(&options).await?,
                 Part::Failures => tenants::beside_failures(&options).await?,
                 Part::Lateness => queues::lateness(&options).await?,

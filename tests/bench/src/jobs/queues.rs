@@ -86,6 +86,12 @@ pub(super) async fn start(options: &Options, settings: QueueOptions) -> anyhow::
     Ok((subject, queue))
 }
 
+pub(super) async fn plain(options: &Options) -> anyhow::Result<Vec<Figure>> {
+    let (subject, _) = start(options, QueueOptions::default()).await?;
+    let rate = job_rate(options, &subject.client, 4, 100).await?;
+    Ok(vec![Figure::new("plain jobs", "a second", None, vec![rate])])
+}
+
 pub(super) async fn beside_river(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let mut figures = Vec::new();
     for (producers, batch) in [(64, 1), (4, 100)] {
