@@ -299,6 +299,16 @@ async fn connect(target: &Target, timeout: Duration) -> Result<Channel, MemberEr
     endpoint.connect().await.map_err(|e| unreachable(format_error_chain(&e)))
 }
 
+async fn renew(
+    mut client: AdminClient,
+    member: MemberId,
+    left: Option<ClusterId>,
+) -> Result<(), MemberError> {
+    let left_cluster_id = left.map(convert::cluster_id_bytes).unwrap_or_default().into();
+    let request = with_timeout(RenewRequest { member: member.0, left_cluster_id }, CHANGE_TIMEOUT);
+    client.renew(request).await.map(drop).map_err(rpc_error("Renew"))
+}
+
 async fn dispatch(
     channel: Channel,
     target: &Target,
@@ -355,11 +365,7 @@ async fn dispatch(
             let request = with_timeout(request, TRANSFER_TIMEOUT);
             client.transfer_leader(request).await.map_err(rpc_error("TransferLeader"))?;
         }
-        MemberRequest::Renew(member, left) => {
-            let left_cluster_id = left.map(bytes).unwrap_or_default().into();
-            let request = with_timeout(RenewRequest { member: member.0, left_cluster_id }, CHANGE_TIMEOUT);
-            client.renew(request).await.map_err(rpc_error("Renew"))?;
-        }
+        MemberRequest::Renew(member, left) => renew(client, member, left).await?,
         MemberRequest::PlanRecovery { cluster, survivors, undo_erasures } => {
             return plan_recovery(client, cluster, &survivors, undo_erasures).await;
         }

@@ -213,13 +213,33 @@ impl Adapter {
         Ok(json!({"entries": entries, name: index}))
     }
 
+    async fn read_entries(&self, arguments: &Arguments) -> Result<Value, Problem> {
+        let (client, query) = (self.client(arguments)?, arguments.query()?);
+        let Arguments { limit, reverse, consistency, retained_only, raw, .. } = *arguments;
+        let options = ReadOptions {
+            limit,
+            reverse,
+            consistency: consistency.into(),
+            query,
+            retained_only,
+            raw,
+            ..ReadOptions::default()
+        };
+        let entries = match arguments.tag() {
+            Some(tag) => client.stream(tag).read(arguments.from, options),
+            None => client.read(arguments.from, options),
+        };
+        let entries: Vec<Value> = entries.map_ok(arguments::entry_to_json).try_collect().await?;
+        Ok(json!({"entries": entries}))
+    }
+
     async fn read(&self, call: &str, arguments: &Arguments) -> Result<Value, Problem> {
         let (client, query) = (self.client(arguments)?, arguments.query()?);
         let Arguments { retained_only, raw, .. } = *arguments;
         let options = SubscribeOptions {
             until: arguments.until(),
             require_leader: arguments.require_leader,
-            query: query.clone(),
+            query,
             retained_only,
             raw,
             ..SubscribeOptions::default()
@@ -234,24 +254,7 @@ impl Adapter {
         let named =
             || arguments.subscription().and_then(stream).ok_or_else(|| Problem::usage("no such stream"));
         match call {
-            "read" => {
-                let Arguments { limit, reverse, consistency, .. } = *arguments;
-                let options = ReadOptions {
-                    limit,
-                    reverse,
-                    consistency: consistency.into(),
-                    query,
-                    retained_only,
-                    raw,
-                    ..ReadOptions::default()
-                };
-                let entries = match arguments.tag() {
-                    Some(tag) => client.stream(tag).read(arguments.from, options),
-                    None => client.read(arguments.from, options),
-                };
-                let entries: Vec<Value> = entries.map_ok(arguments::entry_to_json).try_collect().await?;
-                Ok(json!({"entries": entries}))
-            }
+            "read" => self.read_entries(arguments).await,
             "subscribe" => {
                 take_entries(&mut open.await?, arguments.take.unwrap_or(usize::MAX), arguments).await
             }

@@ -5,6 +5,8 @@ use futures::TryStreamExt;
 use rustix::process::Signal;
 use std::collections::BTreeMap;
 use synod_client::{LockEvent, LockGuard, Start, SubscribeOptions, TableEvent};
+use synod_proto::v1::WatchLockPrefixRequest;
+use synod_proto::v1::locks_client::LocksClient;
 
 async fn acquire_all(client: &Client, names: impl Iterator<Item = String>) -> Vec<LockGuard> {
     let options = LockOptions { value: vec![0; 1_024].into(), ..lasting("") };
@@ -70,10 +72,18 @@ async fn prefix_watch_is_exact_while_its_pages_change_and_after_it_fell_behind()
     tokio::join!(std::pin::Pin::new(&mut events).peek(), release);
     assert_eq!((converge(&client, &mut events, &mut copy).await, copy.len()), (1, 1_300));
 
+    // The SDK may also get its snapshot by reconnecting, so a bare stream shows that the member restarts a watch by itself.
+    let mut locks = LocksClient::new(synod_client::wire::channel(&member.socket).unwrap());
+    let mut bare =
+        locks.watch_prefix(WatchLockPrefixRequest { prefix: "s/".into() }).await.unwrap().into_inner();
+    assert!(bare.message().await.unwrap().unwrap().restart);
+
     // More changes than the connection's buffers and the member's ring hold together.
     guards.extend(acquire_all(&client, names(2_000..10_000)).await);
     assert_eq!((converge(&client, &mut events, &mut copy).await, copy.len()), (1, 9_300));
-    assert_eq!(member.metric("synod_lock_watch_restarts_total"), 1);
+    let restart = async { while !bare.message().await.unwrap().unwrap().restart {} };
+    tokio::time::timeout(TIMEOUT, restart).await.unwrap();
+    assert!(member.metric("synod_lock_watch_restarts_total") > 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -104,13 +104,8 @@ async fn invalid_queries_and_entries_are_rejected() {
     let typed = |name: String| {
         append_request(vec![v1::NewEntry { r#type: name, ..v1::NewEntry::default() }], None, None)
     };
-    let acked = |receipts| {
-        append_request(
-            one(),
-            None,
-            Some(v1::Acknowledgement { queue: "q".into(), receipts, keep_leases: false }),
-        )
-    };
+    let ack = |receipts| v1::Acknowledgement { queue: "q".into(), receipts, keep_leases: false };
+    let acked = |receipts| append_request(one(), None, Some(ack(receipts)));
     let far = v1::Condition { fail_if: query(1, names(1), vec![]), after: u64::MAX, ..Default::default() };
     let full = v1::NewEntry { payload: vec![0; 1 << 20].into(), tags: names(1), ..v1::NewEntry::default() };
     for (what, request, reason) in [
@@ -175,7 +170,7 @@ async fn invalid_queue_requests_are_rejected() {
         ),
         ("endless attempts", create("r", QueueConfig { max_attempts: u32::MAX, ..base() }), Reason::Invalid),
         ("a long prefix", create("r", QueueConfig { order_by: "p".repeat(256), ..base() }), Reason::Invalid),
-        ("all rows", create("r", QueueConfig { max_in_flight: 65_536, ..base() }), Reason::TooManyQueues),
+        ("no groups", create("r", QueueConfig { max_per_group: 2, ..base() }), Reason::Invalid),
         (
             "another query",
             create("q", QueueConfig { query: query(1, names(2), vec![]), ..base() }),
@@ -184,13 +179,8 @@ async fn invalid_queue_requests_are_rejected() {
     ] {
         assert_rejected(what, queues.create(request).await, reason);
     }
-    let claim = |name: &str, max, wait| v1::ClaimRequest {
-        queues: Vec::new(),
-        name: name.into(),
-        max,
-        wait,
-        worker: String::new(),
-    };
+    let claim =
+        |name: &str, max, wait| v1::ClaimRequest { name: name.into(), max, wait, ..Default::default() };
     for (what, request, reason) in [
         ("an unknown queue", claim("r", 1, span(60)), Reason::UnknownQueue),
         ("too many jobs", claim("q", 1_001, None), Reason::Invalid),

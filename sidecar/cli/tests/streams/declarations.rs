@@ -51,7 +51,7 @@ async fn declarations_converge_and_keep_jobs() {
     assert_eq!((removed.queues.len(), removed.schedules.len()), (2, 0));
     assert!(client.schedules(Consistency::Linearizable).await.unwrap().is_empty());
     let status = queue.get(Consistency::Linearizable).await.unwrap();
-    assert_eq!((status.backlog, status.max_leased, status.max_in_flight), (1, 0, 2_000));
+    assert_eq!((status.backlog, status.max_leased, status.max_in_flight), (1, 0, 1_000));
 }
 
 #[tokio::test(flavor = "multi_thread")]

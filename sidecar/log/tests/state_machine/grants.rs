@@ -8,6 +8,14 @@ use synod_log::state_machine::grants::{GrantName, Share};
 use synod_log::state_machine::queues::{QueueAction, QueueConfig, QueueOperation, Scan, Settlement};
 use synod_log::value::{Checkpoint, CheckpointOperation, ClockOperation, ConsumerOperation, GrantOperation};
 
+/// A log whose first leader has started, so that its queues do not reserve rows as those of version 0.2 did.
+fn state(limits: Limits) -> SystemState {
+    let mut state = super::state(limits);
+    let start = Value::KeyedLeaderStart { ballot: BALLOT, key: synod_log::query::TermKey([1; 16]) };
+    state.apply(state.applied().next(), &start.encode()).unwrap();
+    state
+}
+
 fn name(grant: &str) -> GrantName {
     grant.to_owned().into()
 }
@@ -28,7 +36,7 @@ fn queue(name: String) -> Operation {
 #[test]
 fn each_grant_gets_half_of_what_the_others_leave() {
     let session: fn(String) -> Operation = |_| Operation::Session(SessionOperation::Open);
-    for (create, expected) in [(session, [16, 12, 36]), (consumer, [512, 256, 256]), (queue, [32, 16, 17])] {
+    for (create, expected) in [(session, [16, 12, 36]), (consumer, [512, 256, 256]), (queue, [128, 64, 64])] {
         let mut state = state(Limits { session_rows: 64, ..Limits::default() });
         let fill = |state: &mut SystemState, grant, from| {
             (from..)

@@ -4,5 +4,6 @@ pub mod backup;
 pub mod checkpoints;
 pub mod history;
 pub mod recovery;
+pub mod replacement;
 pub mod scrub;
 mod transfer;

@@ -2,7 +2,7 @@
 
 use super::{Config, StartError, check_origin, identity, open_disk};
 use crate::api::admin::Renewal;
-use crate::maintenance::recovery::LogReplacement;
+use crate::maintenance::replacement::LogReplacement;
 use crate::replica::driver::{Driver, Fatal};
 use crate::replica::shared::Shared;
 use crate::replica::telemetry::Metrics;

@@ -1,10 +1,10 @@
 //! What an administrator does to a queue: cancel and retry its jobs, and change its configuration.
 
 use super::config::QueueConfig;
+use super::exceptions::Exception;
 use super::job::{Job, JobState};
 use super::jobs::Jobs;
 use super::operation::JobAction;
-use super::outcomes::Exception;
 use super::pool::RowLimit;
 use super::queue::{Expedited, Queue, Throttle};
 use crate::jobs::{Backlog, Cursor, Match, QueryVersion};

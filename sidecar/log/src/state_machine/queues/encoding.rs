@@ -1,8 +1,8 @@
 //! The encoding of a queue. The indexes of its jobs are not stored, but derived again.
 
 use super::config::QueueConfig;
+use super::exceptions::Outcomes;
 use super::job::Job;
-use super::outcomes::Outcomes;
 use super::queue::Queue;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::history::stored::{Stored, read_extended, stored, write_extended};

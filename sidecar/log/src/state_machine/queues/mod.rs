@@ -23,6 +23,7 @@ mod admission;
 mod config;
 mod control;
 mod encoding;
+mod exceptions;
 mod grant_version;
 mod invariants;
 mod job;

@@ -3,12 +3,10 @@
 //! Most jobs succeed, so a queue records only the exceptions. A job that is neither unfinished nor recorded is done, provided that
 //! the records are complete for its index.
 
+use super::exceptions::Exception;
 use super::queue::Queue;
-use crate::codec::{DecodeError, Reader, Writer};
-use crate::history::stored::{Stored, stored};
 use crate::limits;
 use crate::types::Index;
-use alloc::collections::BTreeMap;
 
 /// How a job has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,32 +20,6 @@ pub enum JobOutcome {
     /// The queue cannot tell.
     Unknown,
 }
-
-/// An outcome that needs a record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Exception {
-    Discarded,
-    Cancelled,
-}
-
-impl Stored for Exception {
-    fn write(&self, w: &mut Writer) {
-        w.bool(*self == Exception::Cancelled);
-    }
-
-    fn read(r: &mut Reader) -> Result<Exception, DecodeError> {
-        Ok(if r.bool()? { Exception::Cancelled } else { Exception::Discarded })
-    }
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Outcomes {
-    /// The [`limits::QUEUE_OUTCOMES`] exceptions with the highest indexes.
-    pub(super) records: BTreeMap<Index, Exception>,
-    /// A job up to this index may have ended without success, and without a record.
-    incomplete_through: Index,
-}
-stored!(Outcomes: records, incomplete_through);
 
 impl Queue {
     /// The first index from which the queue knows how its jobs have ended.

@@ -2,9 +2,9 @@
 
 use super::Queues;
 use super::config::require;
+use super::exceptions::Exception;
 use super::jobs::Jobs;
 use super::operation::{JobAction, QueueUpdate, Seek};
-use super::outcomes::Exception;
 use super::queue::Queue;
 use crate::entry::JobPosition;
 use crate::jobs::{Backlog, Cursor, FiredTimers, QueryVersion};

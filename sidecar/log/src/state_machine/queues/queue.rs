@@ -1,10 +1,10 @@
 //! One queue: its state, and how jobs are leased, settled and dead-lettered.
 
 use super::config::QueueConfig;
+use super::exceptions::{Exception, Outcomes};
 use super::job::{Job, JobState};
 use super::jobs::Jobs;
 use super::operation::Settlement;
-use super::outcomes::{Exception, Outcomes};
 use crate::arithmetic::log_time_after;
 use crate::history::Range;
 use crate::history::stored::stored;

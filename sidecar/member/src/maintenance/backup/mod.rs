@@ -35,7 +35,7 @@ pub(crate) use source::MemberSource;
 pub(crate) use state::{BackupStatus, HoldStatus};
 
 use crate::maintenance::checkpoints::Checkpoints;
-use crate::maintenance::recovery::LogReplacement;
+use crate::maintenance::replacement::LogReplacement;
 use crate::replica::history::tier::Tier;
 use crate::replica::shared::Shared;
 use crate::runtime::task::spawn;

@@ -5,7 +5,7 @@
 
 use super::sink::DraftSink;
 use super::state::{State, run_on_thread};
-use crate::maintenance::recovery::LogReplacement;
+use crate::maintenance::replacement::LogReplacement;
 use crate::runtime::backoff::Backoff;
 use crate::runtime::clock;
 use crate::runtime::task::spawn;

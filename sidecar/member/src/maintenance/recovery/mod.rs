@@ -17,6 +17,7 @@ pub use erasures::check_erasures;
 use crate::maintenance::backup::Backup;
 use crate::maintenance::checkpoints::Checkpoints;
 use crate::maintenance::history;
+use crate::maintenance::replacement::{LogReplacement, Votes};
 use crate::replica::driver::{RequestError, StatusReport};
 use crate::runtime::blocking::run_blocking;
 use crate::runtime::task::spawn;
@@ -195,16 +196,6 @@ pub struct ApprovedRecovery {
     pub undo_erasures: bool,
 }
 
-/// This member's votes above what it knows to be chosen.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Votes {
-    promised: Ballot,
-    after: Slot,
-    rows: BTreeMap<Slot, (Ballot, u64)>,
-    /// What the new log keeps in the same slots. This member may learn it from the other survivors at any time.
-    kept: BTreeMap<Slot, (Ballot, u64)>,
-}
-
 impl Votes {
     fn of(disk: &DurableState) -> Votes {
         let after = disk.chosen_through;
@@ -239,16 +230,6 @@ impl Votes {
         })?;
         Ok(self.covers_disk(reader.head()?.promised, &rows))
     }
-}
-
-/// A request to replace this member's log with the recovered or restored one.
-#[derive(Debug)]
-pub struct LogReplacement {
-    /// The votes that the new log takes into account: if the member has voted since, the new log is invalid. `None`
-    /// for a restore, which is invalid if the member has joined any cluster.
-    pub votes: Option<Votes>,
-    /// Receives the new member's id.
-    pub reply: oneshot::Sender<MemberId>,
 }
 
 /// Plans recoveries, and carries them out on this member's disk. Clones share their state.

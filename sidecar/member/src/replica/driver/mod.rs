@@ -189,6 +189,13 @@ pub struct Driver {
     stopping: bool,
 }
 
+fn override_election(node: &mut Node, election: Option<ElectionSettings>) {
+    if let Some(election) = election {
+        tracing::warn!(?election, "overriding the log's election timing");
+        node.override_election(clock::now(), election);
+    }
+}
+
 impl Driver {
     /// Starts the core on an open disk, and the threads that use the disk. `election` replaces the log's own
     /// election timing, and `readable_level` is the newest format level that the member reads.
@@ -206,10 +213,7 @@ impl Driver {
         let position = stored_position(&state.system)?;
         let mut node = new_node(state)?;
         limit_format_level(&mut node, readable_level)?;
-        if let Some(election) = election {
-            tracing::warn!(?election, "overriding the log's election timing");
-            node.override_election(clock::now(), election);
-        }
+        override_election(&mut node, election);
         let cache = Arc::new(EntryCache::new(position, node.first_slot_index()));
         cache.reset_history(node.system());
         let checkpoints = node.system().map(|system| system.checkpoints().clone()).unwrap_or_default();
