@@ -43,7 +43,7 @@ BAD_OPTIONS = {
 }
 REJECTED = [
     ([], {}, Reason.EMPTY_REQUEST),
-    ([NewEntry("x", {"A": ""})], {}, Reason.INVALID),
+    ([NewEntry("x", {"no name": ""})], {}, Reason.INVALID),
     (["x"], {"key": ""}, Reason.INVALID),
     (["x"], {"key": bytes(9 << 20)}, Reason.REQUEST_TOO_LARGE),
     (["x"], {"condition": synod.Condition.last_index_is(1 << 60)}, Reason.BEYOND_TAIL),
@@ -137,7 +137,7 @@ class Misuse(RuleBasedStateMachine):
             buffers, headers, key = [bytearray(data) for data in payloads], {"h": "v"}, bytearray(unique())
             entries = [NewEntry(buffer, headers) if has_headers else buffer for buffer in buffers]
             self.pending.append(Pending(payloads, self.log.submit(entries, key=key if has_key else None), has_key))
-            headers["H"] = "invalid"
+            headers["no name"] = "invalid"
             for mutable in (*buffers, key, entries):
                 mutable.clear()
 

@@ -174,7 +174,7 @@ const REJECTED_APPENDS: Record<string, (log: Client) => Promise<unknown>> = {
   ENTRY_TOO_LARGE: (log) => log.append(Buffer.alloc((1 << 20) + 1)),
   REQUEST_TOO_LARGE: (log) => log.appendMany(Array(5_000).fill("")),
   EMPTY_REQUEST: (log) => log.appendMany([]),
-  INVALID: (log) => log.append({ payload: "x", headers: { Upper: "case" } }),
+  INVALID: (log) => log.append({ payload: "x", headers: { "no name": "x" } }),
 };
 
 /** How often each command has run. */

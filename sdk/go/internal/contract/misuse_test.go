@@ -157,7 +157,7 @@ func (m *misuse) AppendAndOverwrite(t *rapid.T) {
 		}
 		one.Pending = m.client.Submit(t.Context(), entries, options...)
 		m.pending = append(m.pending, one)
-		headers["H"] = "invalid"
+		headers["no name"] = "invalid"
 		clear(entries[0].Payload)
 		clear(entries)
 	}
@@ -177,7 +177,7 @@ func (m *misuse) RejectedAppend(t *rapid.T) {
 		reason  synod.Reason
 	}{
 		{nil, plain, synod.ErrEmptyRequest},
-		{one, synod.WithHeader("H", ""), synod.ErrInvalid},
+		{one, synod.WithHeader("no name", ""), synod.ErrInvalid},
 		{one, synod.WithKey(""), synod.ErrInvalid},
 		{one, synod.WithKey(strings.Repeat("k", 9<<20)), synod.ErrRequestTooLarge},
 		{one, synod.WithCondition(synod.LastIndexIs(1 << 60)), synod.ErrBeyondTail},
