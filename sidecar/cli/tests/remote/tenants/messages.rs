@@ -136,6 +136,10 @@ impl Builder<'_> {
             ("conditions", _) => self.variant == 2,
             ("ack", None) => self.variant >= VARIANTS / 2,
             ("table", _) if message.name() == "AppendRequest" => self.variant == 7,
+            ("name" | "queues", _) if message.name() == "ClaimRequest" => {
+                (field.name() == "name") == self.variant.is_multiple_of(2)
+            }
+            ("skip_if_unfinished_in" | "dead_letter_type", _) => self.variant == 5,
             ("resume_token", _) => self.variant == 4,
             ("cancel", _) => self.variant == 5,
             ("lock", _) => self.variant == 6,
@@ -176,7 +180,7 @@ impl Builder<'_> {
         match (field, self.shape) {
             ("name" | "queue" | "consumer", Shape::Failing) => format!("{grant}/{:-<200}", "missing"),
             ("name", Shape::Valid) if self.number >= VARIANTS => format!("{grant}/{}", self.number),
-            ("name" | "queue" | "consumer", _) => format!("{grant}/jobs"),
+            ("name" | "queue" | "consumer" | "skip_if_unfinished_in", _) => format!("{grant}/jobs"),
             ("receipts", _) => {
                 let receipt = &self.has.receipts[self.variant as usize % self.has.receipts.len()];
                 let log = receipt.rsplit('-').next().unwrap();
@@ -219,7 +223,7 @@ impl Builder<'_> {
             ("state" | "notices", _) if self.path.contains(".Log/") => {
                 u64::from(matches!(self.variant, 3 | 4))
             }
-            ("raw", _) => u64::from(self.variant == 5),
+            ("raw" | "keep_leases" | "skip_expired", _) => u64::from(self.variant == 5),
             ("retained_only", _) => u64::from(self.variant == 6),
             ("session", _) => self.has.session,
             ("token", _) => self.has.token,
