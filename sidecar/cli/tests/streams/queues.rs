@@ -86,7 +86,8 @@ async fn group_is_leased_one_job_at_a_time() {
     retries.create_with(Query::tags(["order:a"]), options).await.unwrap();
     retries.retry(&claim_all(&retries).await, Some(Duration::from_hours(1)), "").await.unwrap();
     let status = retries.get(Consistency::Linearizable).await.unwrap();
-    assert!(status.stalled.as_ref().is_some_and(|why| why.contains("wait for a retry")), "{status:?}");
+    assert_eq!((status.retrying, status.stalled), (2, None));
+    assert_eq!(indexes(&claim_all(&retries).await), [6, 7], "retrying jobs are not in flight");
     // Another queue of the same entries is independent.
     let audit = client.queue("audit");
     audit.create(Query::tags(["order:b"])).await.unwrap();
