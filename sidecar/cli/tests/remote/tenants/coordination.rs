@@ -67,6 +67,8 @@ async fn grant_reaches_only_its_own_and_ticks_end_with_it() {
 async fn full_disk_keeps_locks_and_rows_and_delays_ticks() {
     let lab = Lab::start(1, &[grant("a", &ALLOW)]).await;
     let (a, local) = (lab.tenant("a", 0), connect(&lab.members()[0]));
+    let retention = json!({"maxBytes": "1MiB", "rules": [{"category": "t", "keepLast": 1}]});
+    crate::history::set_retention(&lab.secured.cluster, retention).await;
     a.register("hold").await.unwrap();
     let (table, token) = (local.table("t"), a.acquire(a.own("x")).await.unwrap());
     let version = table.put("k", "v", 0).await.unwrap();
