@@ -38,7 +38,11 @@ impl From<Withdrawal> for Operation {
     /// The withdrawal on its own. It appends an entry only if it needs a marker.
     fn from(withdrawal: Withdrawal) -> Operation {
         if withdrawal.pending.is_empty() {
-            let action = QueueAction::Jobs(withdrawal.action, withdrawal.indexes);
+            let action = QueueAction::Jobs {
+                action: withdrawal.action,
+                indexes: withdrawal.indexes,
+                generation: withdrawal.id.max(withdrawal.last_seek),
+            };
             return Operation::Queue(Box::new(QueueOperation { name: withdrawal.queue, action }));
         }
         let event_type = match withdrawal.action {

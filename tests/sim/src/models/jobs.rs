@@ -205,11 +205,16 @@ impl JobModel {
                     self.queue(name)?.settle(*receipt, settlement, !lost.contains(receipt), step, log)?;
                 }
             }
-            (QueueAction::Jobs(action, indexes), _) => {
-                // A request that was resolved for a deleted queue finds only the rows of its successor.
+            (QueueAction::Jobs { action, indexes, .. }, _) => {
                 let real = &step.before.queues().all()[name];
-                let is_found =
-                    |index: &Index| intent.queue == Some(real.generation()) || has_row(real, *index);
+                let is_current = intent.queue.is_none_or(|generation| generation == real.generation());
+                ensure!(
+                    is_current,
+                    "a cancellation or retry reaches only its own queue",
+                    "{indexes:?} of {name}"
+                );
+                // A request that was not resolved finds only rows.
+                let is_found = |index: &Index| intent.queue.is_some() || has_row(real, *index);
                 let indexes = Vec::from_iter(indexes.iter().copied().filter(is_found));
                 self.queue(name)?.withdraw(step, name, *action, &indexes)?;
             }

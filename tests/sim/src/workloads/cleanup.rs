@@ -109,7 +109,11 @@ fn drain(client: &mut Client<'_>, name: &str, queue: &Queue) -> Remedy {
     for (&index, job) in queue.jobs.rows() {
         match job.token {
             Some(token) => actions.push(QueueAction::Settle(vec![Receipt { index, token }], Settlement::Ack)),
-            None if job.due().is_some() => actions.push(QueueAction::Jobs(JobAction::RetryNow, vec![index])),
+            None if job.due().is_some() => actions.push(QueueAction::Jobs {
+                action: JobAction::RetryNow,
+                indexes: vec![index],
+                generation: 0,
+            }),
             None => {}
         }
     }

@@ -45,7 +45,7 @@ impl World {
     fn cancellation_intent(&self, id: MemberId, operation: &Operation) -> Option<Intent> {
         let (name, indexes) = match operation {
             Operation::Queue(operation) => match &operation.action {
-                QueueAction::Jobs(_, indexes) => (&operation.name, indexes),
+                QueueAction::Jobs { indexes, .. } => (&operation.name, indexes),
                 _ => return None,
             },
             _ => operation.as_append()?.withdrawal().map(|jobs| (&jobs.queue, &jobs.indexes))?,

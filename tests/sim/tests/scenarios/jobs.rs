@@ -254,6 +254,30 @@ fn a_report_revives_no_stream_that_ends_after_its_search() {
     assert!(workers.log.view().stored(workers.log.state.last_index()).unwrap().tags().eq(["a:1"]));
 }
 
+/// Regression: it cancelled the job that had the same index by then.
+#[test]
+fn a_delayed_cancellation_does_not_reach_the_next_generation_of_its_queue() {
+    for is_recreated in [false, true] {
+        let mut workers = Workers::new(|_| {});
+        workers.enqueue("a:1", 1);
+        let leases = workers.claim(1);
+        workers.settle(&leases, Settlement::Release);
+        let Queue { id, last_seek, config, .. } = queue(&workers.log).clone();
+        let delayed =
+            Withdrawal { id, last_seek, ..Withdrawal::new("jobs".into(), JobAction::Cancel, vec![Index(1)]) };
+        if is_recreated {
+            workers.log.on_queue(QueueAction::Delete).unwrap();
+            workers.log.on_queue(QueueAction::Create { config, after: None }).unwrap();
+        } else {
+            workers.seek(0);
+        }
+        let leases = workers.claim(1);
+        workers.settle(&leases, Settlement::Release);
+        assert_eq!(workers.log.apply(delayed.into()), Err(ApplyError::Recheck));
+        assert_eq!(workers.drain(&Settlement::Ack), [1]);
+    }
+}
+
 #[test]
 fn a_seek_repeats_finished_jobs_but_no_cancelled_ones() {
     let mut workers = Workers::new(|_| {});
@@ -261,7 +285,10 @@ fn a_seek_repeats_finished_jobs_but_no_cancelled_ones() {
     workers.log.append(entry("job").with_due(Due::After(DAY)));
     workers.log.apply(workers.withdrawal(JobAction::Cancel, [5])).unwrap();
     let leases = workers.claim(4);
-    workers.log.on_queue(QueueAction::Jobs(JobAction::Cancel, vec![Index(3)])).unwrap();
+    workers
+        .log
+        .on_queue(QueueAction::Jobs { action: JobAction::Cancel, indexes: vec![Index(3)], generation: 0 })
+        .unwrap();
     workers.settle(&leases, Settlement::Ack);
     assert!(workers.claim(1).is_empty());
     workers.seek(1);

@@ -222,7 +222,8 @@ impl Queues {
             (QueueAction::Update(update), Some(_)) => {
                 QueueReply::Count(self.update(&name, &update, context)?.into())
             }
-            (QueueAction::Jobs(action, indexes), Some(queue)) => {
+            (QueueAction::Jobs { action, indexes, generation }, Some(queue)) => {
+                queue.check_generation(generation)?;
                 let count = queue.count_affected(action, &indexes);
                 queue.change_rows(action, &indexes);
                 QueueReply::Count(count)
@@ -268,7 +269,10 @@ impl Queues {
                 }
                 checked => Some(checked.map(|config| QueueReply::Count(config.is_some().into()))),
             },
-            (QueueAction::Jobs(action, indexes), Some(queue)) => {
+            (QueueAction::Jobs { action, indexes, generation }, Some(queue)) => {
+                if let Err(error) = queue.check_generation(*generation) {
+                    return Some(Err(error));
+                }
                 (queue.count_affected(*action, indexes) == 0).then_some(Ok(QueueReply::Count(0)))
             }
             (QueueAction::Settle(receipts, settlement), Some(queue)) => {

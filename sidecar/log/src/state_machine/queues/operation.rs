@@ -64,14 +64,10 @@ pub enum JobAction {
     RetryNow,
 }
 
-impl Stored for JobAction {
-    fn write(&self, w: &mut Writer) {
-        w.bool(*self == JobAction::RetryNow);
-    }
-
-    fn read(r: &mut Reader) -> Result<JobAction, DecodeError> {
-        Ok(if r.bool()? { JobAction::RetryNow } else { JobAction::Cancel })
-    }
+/// Reads an action and the number that [`write_extended`] has stored with it.
+fn read_job_action(r: &mut Reader) -> Result<(JobAction, u64), DecodeError> {
+    let (is_retry, extension) = read_extended(r)?;
+    Ok((if is_retry { JobAction::RetryNow } else { JobAction::Cancel }, extension))
 }
 
 /// A [`JobAction`], with what a member has found of the jobs that have no row. A marker withdraws those from the scans.
@@ -105,8 +101,7 @@ impl Stored for Withdrawal {
 
     fn read(r: &mut Reader) -> Result<Withdrawal, DecodeError> {
         let (queue, id) = (String::read(r)?, u64::read(r)?);
-        let (is_retry, last_seek) = read_extended(r)?;
-        let action = if is_retry { JobAction::RetryNow } else { JobAction::Cancel };
+        let (action, last_seek) = read_job_action(r)?;
         let (indexes, pending, checked) = (Vec::read(r)?, Vec::read(r)?, Index::read(r)?);
         Ok(Withdrawal { queue, id, last_seek, action, indexes, pending, checked })
     }
@@ -202,8 +197,15 @@ pub enum QueueAction {
     },
     /// Changes the queue. The reply is a count of 0 if it has another revision.
     Update(QueueUpdate),
-    /// Cancels or retries those of these jobs that have rows. The indexes are ascending.
-    Jobs(JobAction, Vec<Index>),
+    /// Cancels or retries those of these jobs that have rows.
+    Jobs {
+        /// What to do.
+        action: JobAction,
+        /// The jobs, ascending.
+        indexes: Vec<Index>,
+        /// The [`generation`](super::Queue::generation) of the queue for which they were selected; 0 for any.
+        generation: u64,
+    },
     /// Deletes the queue.
     Delete,
     /// Takes jobs from the scan as far as there is room, then leases the next available ones.
@@ -407,7 +409,7 @@ impl QueueOperation {
                         + MATCH_BYTES * (scan.main.matches.len() + in_groups)
                         + SEGMENT_BYTES * scan.groups.len()
                 }
-                QueueAction::Jobs(_, indexes) => 9 * indexes.len(),
+                QueueAction::Jobs { indexes, .. } => 10 + 9 * indexes.len(),
                 QueueAction::Settle(receipts, _) => limits::JOB_ERROR_BYTES + 20 * receipts.len(),
                 QueueAction::Requeue(indexes) | QueueAction::Discard(indexes) => {
                     8 * indexes.as_ref().map_or(0, Vec::len)
@@ -424,7 +426,7 @@ impl QueueOperation {
                 require(!is_too_high, "`after` is beyond the end of the log")?;
                 update.config.validate()
             }
-            QueueAction::Jobs(_, indexes) => check_indexes(indexes),
+            QueueAction::Jobs { indexes, .. } => check_indexes(indexes),
             QueueAction::Delete => Ok(()),
             QueueAction::Claim { max, scan, worker } => {
                 require(worker.len() <= limits::WORKER_BYTES, "`worker` has at most 64 bytes")?;
@@ -453,7 +455,7 @@ impl QueueOperation {
             QueueAction::Requeue(_) => REQUEUE,
             QueueAction::Discard(_) => DISCARD,
             QueueAction::Update(_) => UPDATE,
-            QueueAction::Jobs(..) => JOBS,
+            QueueAction::Jobs { .. } => JOBS,
         });
         w.short_bytes(self.name.as_bytes());
         match &self.action {
@@ -468,8 +470,8 @@ impl QueueOperation {
                 worker.write(w);
             }
             QueueAction::Update(update) => update.write(w),
-            QueueAction::Jobs(action, indexes) => {
-                action.write(w);
+            QueueAction::Jobs { action, indexes, generation } => {
+                write_extended(*action == JobAction::RetryNow, generation, w);
                 indexes.write(w);
             }
             QueueAction::Settle(receipts, settlement) => {
@@ -491,7 +493,10 @@ impl QueueOperation {
             DELETE => QueueAction::Delete,
             CLAIM => QueueAction::Claim { max: r.u32()?, scan: Scan::read(r)?, worker: read_worker(r)? },
             UPDATE => QueueAction::Update(Stored::read(r)?),
-            JOBS => QueueAction::Jobs(Stored::read(r)?, Stored::read(r)?),
+            JOBS => {
+                let (action, generation) = read_job_action(r)?;
+                QueueAction::Jobs { action, indexes: Stored::read(r)?, generation }
+            }
             SETTLE => QueueAction::Settle(read_receipts(r)?, Settlement::read(r)?),
             REQUEUE => QueueAction::Requeue(indexes(r)?),
             DISCARD => QueueAction::Discard(indexes(r)?),

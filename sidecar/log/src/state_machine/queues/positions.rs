@@ -21,6 +21,17 @@ impl Queue {
         self.id.max(self.last_seek)
     }
 
+    /// Rejects a decision that was made for an earlier generation; 0 stands for any.
+    ///
+    /// The queue may have another query by now. An entry that the former query lost with one of its streams can be a job of the new
+    /// query through another stream, so a delayed cancellation must not reach it.
+    pub(super) fn check_generation(&self, generation: u64) -> Result<(), ApplyError> {
+        if generation != 0 && generation != self.generation() {
+            return Err(ApplyError::Recheck);
+        }
+        Ok(())
+    }
+
     /// Whether scans may find jobs that the queue skips although no marker withdraws them, so that a count is too high.
     pub fn has_unmarked_skips(&self) -> bool {
         let has_cancelled_jobs = self.last_seek > 0 && !self.outcomes.records.is_empty();

@@ -37,7 +37,7 @@ fn describe(operation: &Operation) -> Option<(&'static str, String)> {
                 QueueAction::Create { .. } => "Queues.Create",
                 QueueAction::Delete => "Queues.Delete",
                 QueueAction::Update(_) => "Queues.Update",
-                QueueAction::Jobs(action, _) => job_rpc(action),
+                QueueAction::Jobs { action, .. } => job_rpc(action),
                 QueueAction::Requeue(_) => "Queues.Requeue",
                 QueueAction::Discard(_) => "Queues.Discard",
                 QueueAction::Claim { .. } | QueueAction::Settle(..) => return None,

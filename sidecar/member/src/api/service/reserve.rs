@@ -71,7 +71,7 @@ impl Exemption {
                     | QueueAction::Create { .. }
                     | QueueAction::Update(_)
                     | QueueAction::Requeue(_) => Exemption::Upkeep,
-                    QueueAction::Settle(..) | QueueAction::Jobs(..) | QueueAction::Discard(_) => {
+                    QueueAction::Settle(..) | QueueAction::Jobs { .. } | QueueAction::Discard(_) => {
                         Exemption::Settlement
                     }
                 }

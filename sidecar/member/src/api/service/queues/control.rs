@@ -274,7 +274,7 @@ impl Service {
     ) -> Result<JobsResponse> {
         let withdrawal = context.new_withdrawal(name, action, indexes)?;
         ensure_writable(&self.shared)?;
-        // Without a marker, apply would not notice that this member knows an earlier queue of the name.
+        // Apply rejects what was resolved for an earlier queue of the name, so this member catches up first.
         let state = self.current_queue(&withdrawal.queue, context.deadline).await?;
         if state.ok_or_else(|| unknown_queue(&withdrawal.queue))?.has_unreported_deaths {
             // A cancellation must succeed even if the report cannot, as on a full disk, so that gets only half of the time.
