@@ -8,7 +8,7 @@ import subprocess
 import sys
 import time
 from contextlib import contextmanager, suppress
-from datetime import timedelta
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import pytest
@@ -107,6 +107,13 @@ def test_another_connection_routes_by_a_binding_and_a_message_is_requeued(broker
         images.get(timeout=60).requeue()
         again = images.get(timeout=60)
         assert (again.payload, again.delivery_info["redelivered"]) == ("image.resize", True)
+
+
+def test_an_eta_without_a_time_zone_is_a_timer_in_utc(broker, synod_log):
+    eta = datetime.now(timezone.utc).replace(microsecond=0) + timedelta(days=1)
+    note.apply_async(["later"], eta=eta.replace(tzinfo=None), connection=broker)
+    (entry,) = synod_log.stream("celery:queue/celery/0").load().entries
+    assert entry.due_time == eta
 
 
 def test_the_url_needs_no_host(caplog):

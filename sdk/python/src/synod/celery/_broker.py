@@ -47,12 +47,14 @@ def decode_message(entry: dict[str, Any]) -> RawMessage | None:
 
 
 def _due_time(message: RawMessage) -> datetime | None:
-    """A future ETA. The worker interprets one without a time zone itself, and holds the task until then."""
+    """A future ETA. One without a time zone is in UTC, as it is for the worker."""
     try:
         eta = datetime.fromisoformat(message["headers"]["eta"])
     except (ValueError, KeyError, TypeError):
         return None
-    return eta.astimezone(timezone.utc) if eta.tzinfo and eta > datetime.now(timezone.utc) else None
+    if eta.tzinfo is None:
+        eta = eta.replace(tzinfo=timezone.utc)
+    return eta.astimezone(timezone.utc) if eta > datetime.now(timezone.utc) else None
 
 
 class Broker:
