@@ -116,6 +116,16 @@ def test_an_eta_without_a_time_zone_is_a_timer_in_utc(broker, synod_log):
     assert entry.due_time == eta
 
 
+def test_a_requeued_task_does_not_run_out_of_attempts(broker, synod_log):
+    with broker.SimpleQueue("celery") as queue:
+        synod_log.queue("celery/celery/0").update(max_attempts=3)
+        queue.put("task")
+        for delivery in range(6):
+            message = queue.get(timeout=30)
+            assert message.delivery_info["redelivered"] == (delivery > 0)
+            message.requeue()
+
+
 def test_the_url_needs_no_host(caplog):
     assert app.connection("synod:///shop").clone().info()["virtual_host"] == "shop"
     assert caplog.messages == []

@@ -86,13 +86,13 @@ class Consumer:
         claimed = self._broker.http.attempt("POST", f"{queue_path(first)}/claim", **parameters)
         messages = []
         for job in claimed["jobs"]:
-            lease = Lease(claimed.get("queue", first), job["receipt"])
+            lease = Lease(claimed.get("queue", first), job["receipt"], is_redelivery=job["attempt"] > 1)
             if (message := decode_message(job["entry"])) is None:
                 self._leases.settle(lease, "dead-letters")
                 continue
             # The publisher's tag would be the same for each delivery, and in each queue.
-            message["properties"]["delivery_tag"] = delivery_tag = "/".join(lease)
-            message["properties"]["delivery_info"]["redelivered"] = job["attempt"] > 1
+            message["properties"]["delivery_tag"] = delivery_tag = f"{lease.queue}/{lease.receipt}"
+            message["properties"]["delivery_info"]["redelivered"] = lease.is_redelivery
             self._leases.add(lease, claimed["lease_ms"] / 1_000)
             with self._changed:
                 self._unsettled[delivery_tag] = lease

@@ -25,6 +25,7 @@ _PARAMETERS: dict[Action, dict[str, Any]] = {
 class Lease(NamedTuple):
     queue: str
     receipt: str
+    is_redelivery: bool
 
 
 class Leases:
@@ -48,6 +49,9 @@ class Leases:
             self._changed.notify()
 
     def settle(self, lease: Lease, action: Action) -> None:
+        # One counted attempt marks a message as redelivered. Counting each requeue would make it a dead letter.
+        if action == "retry" and lease.is_redelivery:
+            action = "release"
         with self._changed:
             self._actions[lease] = action
             self._changed.notify()
