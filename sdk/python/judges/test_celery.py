@@ -126,6 +126,12 @@ def test_a_requeued_task_does_not_run_out_of_attempts(broker, synod_log):
             message.requeue()
 
 
+def test_a_queue_with_a_delayed_task_is_not_empty(broker, synod_log):
+    note.apply_async(["later"], countdown=86_400, connection=broker)
+    broker.default_channel.queue_delete("celery", if_empty=True)
+    assert synod_log.queue("celery/celery/0").get().scheduled == 1
+
+
 def test_the_url_needs_no_host(caplog):
     assert app.connection("synod:///shop").clone().info()["virtual_host"] == "shop"
     assert caplog.messages == []

@@ -92,27 +92,35 @@ class Broker:
             if (start := page["next"]) > page["last_index"]:
                 return
 
-    def _backlog(self, queue: str, step: int) -> int | None:
-        """The number of messages that wait for a worker; None if the queue does not exist."""
+    def _status(self, queue: str, step: int) -> dict[str, Any] | None:
+        """The counts of one of the log's queues; None if it does not exist."""
         try:
-            status = self.http.request("GET", queue_path(self.queue_name(queue, step)))
+            return dict(self.http.request("GET", queue_path(self.queue_name(queue, step))))
         except SynodError as error:
             if error.reason is Reason.UNKNOWN_QUEUE:
                 return None
             raise
-        return int(status["backlog"] - status["leased"])
+
+    def _statuses(self, queue: str) -> list[dict[str, Any]]:
+        return [status for step in self.steps if (status := self._status(queue, step)) is not None]
 
     def has_queue(self, queue: str) -> bool:
-        return self._backlog(queue, self.steps[0]) is not None
+        return self._status(queue, self.steps[0]) is not None
 
     def size(self, queue: str) -> int:
-        return sum(self._backlog(queue, step) or 0 for step in self.steps)
+        """The number of messages that wait for a worker."""
+        return sum(status["backlog"] - status["leased"] for status in self._statuses(queue))
+
+    def has_unfinished_messages(self, queue: str) -> bool:
+        return any(
+            status["backlog"] or status["scheduled"] or status["dead_letters"] for status in self._statuses(queue)
+        )
 
     def create_queue(self, queue: str) -> None:
         """Creates what is missing. A queue that exists keeps the options that an administrator has given it."""
         options: dict[str, Any] = {"lease_ms": round(self._lease * 1_000), **_QUEUE_OPTIONS}
         for step in self.steps:
-            if self._backlog(queue, step) is None:
+            if self._status(queue, step) is None:
                 path = queue_path(self.queue_name(queue, step))
                 self.http.request("PUT", path, tag=self.queue_tag(queue, step), **options)
 
@@ -121,7 +129,7 @@ class Broker:
         count, end = 0, self.tail()
         for step in self.steps:
             path = queue_path(self.queue_name(queue, step))
-            after = end if self._backlog(queue, step) is None else 0
+            after = end if self._status(queue, step) is None else 0
             while after < end:
                 page = self.http.request("GET", f"{path}/jobs", after=after, limit=MAX_JOBS)
                 if waiting := [job["entry"]["index"] for job in page["jobs"] if job["state"] != "leased"]:

@@ -61,7 +61,7 @@ class Channel(virtual.Channel):
         return 0
 
     def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any) -> None:
-        if if_empty and self._size(queue):
+        if if_empty and queue not in self._temporary and self._broker.has_unfinished_messages(queue):
             return
         for exchange, routing_key, arguments in list(self.state.queue_bindings(queue)):
             self.queue_unbind(queue, exchange, routing_key, arguments)
