@@ -132,6 +132,31 @@ def test_a_queue_with_a_delayed_task_is_not_empty(broker, synod_log):
     assert synod_log.queue("celery/celery/0").get().scheduled == 1
 
 
+def test_a_deleted_queue_is_freed_and_can_be_declared_again(broker, synod_log):
+    note.apply_async(["old"], connection=broker)
+    broker.default_channel.queue_delete("celery")
+    with pytest.raises(synod.SynodError, match="UNKNOWN_QUEUE"):
+        synod_log.queue("celery/celery/9").get()
+    note.apply_async(["new"], connection=broker, retry=False)
+    assert broker.default_channel.basic_get("celery").payload[0] == ["new"]
+
+
+def test_a_queue_that_an_administrator_deleted_repeats_no_finished_task(broker, synod_log):
+    note.apply_async(["finished"], connection=broker)
+    with app.connection() as other:
+        other.default_channel.basic_get("celery").ack()
+    synod_log.queue("celery/celery/0").delete()
+    # The producer has cached its declaration, and checks it once a second.
+    time.sleep(1)
+    note.apply_async(["new"], connection=broker, retry=False)
+    with app.connection() as other, other.SimpleQueue("celery") as queue:
+        assert queue.get(timeout=60).payload[0] == ["new"]
+        synod_log.queue("celery/celery/9").delete()
+        time.sleep(2)
+        note.apply_async(["newer"], connection=broker, retry=False)
+        assert queue.get(timeout=60).payload[0] == ["newer"]
+
+
 def test_the_url_needs_no_host(caplog):
     assert app.connection("synod:///shop").clone().info()["virtual_host"] == "shop"
     assert caplog.messages == []

@@ -6,10 +6,12 @@
 | a queue, for each step of priority | the queue `celery/NAME/STEP` of the tag `celery:queue/NAME/STEP` |
 | an exchange                        | the tag `celery:exchange/NAME`, to which temporary queues listen |
 | its bindings of durable queues     | the stream `celery.bindings:NAME`                                |
+| the steps that a queue has had     | the stream `celery.bindings:queue/NAME`                          |
 """
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator, Sequence
 from datetime import datetime, timezone
 from typing import Any
@@ -30,6 +32,8 @@ Binding = tuple[str, str | None, str]
 MAX_JOBS = 100
 #: Celery has its own time limits and retries, so the log's apply only to a task that keeps crashing its workers.
 _QUEUE_OPTIONS = {"job_timeout_ms": 30 * 86_400_000, "max_attempts": 1_000, "max_backoff_ms": 10_000}
+#: Seconds for which a producer assumes that a queue still exists.
+_QUEUE_CHECK_INTERVAL = 1
 
 
 def queue_path(name: str) -> str:
@@ -62,13 +66,17 @@ class Broker:
 
     def __init__(self, http: HttpClient, namespace: str, steps: Sequence[int], lease: float) -> None:
         self.http, self.namespace, self.steps, self._lease = http, namespace, sorted(steps), lease
+        #: When each queue that this connection has declared was last seen, by its name and step.
+        self._seen_at: dict[tuple[str, int], float] = {}
 
     def queue_name(self, queue: str, step: int) -> str:
         return f"{self.namespace}/{queue}/{step}"
 
+    def _step(self, priority: int) -> int:
+        return max((step for step in self.steps if step <= priority), default=self.steps[0])
+
     def queue_tag(self, queue: str, priority: int) -> str:
-        step = max((step for step in self.steps if step <= priority), default=self.steps[0])
-        return f"{self.namespace}:queue/{queue}/{step}"
+        return f"{self.namespace}:queue/{queue}/{self._step(priority)}"
 
     def exchange_tag(self, exchange: str) -> str:
         return f"{self.namespace}:exchange/{exchange}"
@@ -119,10 +127,39 @@ class Broker:
     def create_queue(self, queue: str) -> None:
         """Creates what is missing. A queue that exists keeps the options that an administrator has given it."""
         options: dict[str, Any] = {"lease_ms": round(self._lease * 1_000), **_QUEUE_OPTIONS}
+        steps_tag = self._bindings_tag(f"queue/{queue}")
+        records = (entry for entry in self.read([steps_tag], 0) if not entry.get("tombstone"))
+        former_steps = {step for entry in records for step in json.loads(entry["text"])}
         for step in self.steps:
             if self._status(queue, step) is None:
+                # A new queue gets the messages that were sent before its declaration. One that was deleted has
+                # forgotten which messages are finished, so it must skip them all.
+                start: dict[str, Any] = {"after": self.tail()} if step in former_steps else {}
                 path = queue_path(self.queue_name(queue, step))
-                self.http.request("PUT", path, tag=self.queue_tag(queue, step), **options)
+                self.http.request("PUT", path, tag=self.queue_tag(queue, step), **options, **start)
+            self._seen_at[queue, step] = time.monotonic()
+        if not former_steps.issuperset(self.steps):
+            self.http.request("POST", "entries", json.dumps(self.steps).encode(), uuid4().hex, tag=steps_tag)
+
+    def recreate_if_deleted(self, queue: str, priority: int) -> None:
+        """Celery declares a queue once for each connection, and would not notice that its tasks go nowhere."""
+        step, now = self._step(priority), time.monotonic()
+        seen_at = self._seen_at.get((queue, step))
+        if seen_at is None or now - seen_at < _QUEUE_CHECK_INTERVAL:
+            return
+        try:
+            # Unlike a request for the status, one for a job beyond the end of the log reads no entry.
+            self.http.request("GET", f"{queue_path(self.queue_name(queue, step))}/job", index=2**53)
+        except SynodError as error:
+            if error.reason is not Reason.UNKNOWN_QUEUE:
+                raise
+            self.create_queue(queue)
+        self._seen_at[queue, step] = now
+
+    def delete_queue(self, queue: str) -> None:
+        for step in self.steps:
+            self.http.request("DELETE", queue_path(self.queue_name(queue, step)))
+            self._seen_at.pop((queue, step), None)
 
     def purge(self, queue: str) -> int:
         """Cancels the messages so far that no worker has, delayed ones included, and returns their number."""

@@ -68,8 +68,9 @@ class Channel(virtual.Channel):
         if queue in self._temporary:
             self._positions.pop(queue, None)
         else:
-            # The log's queues stay: if they were created again, they would repeat the finished tasks.
-            self._broker.purge(queue)
+            self._broker.delete_queue(queue)
+            # Otherwise kombu would skip the queue's next declaration.
+            self.connection.client.declared_entities.clear()
 
     def _queue_bind(self, exchange: str, routing_key: str, pattern: str | None, queue: str) -> None:
         if queue not in self._temporary:
@@ -86,7 +87,10 @@ class Channel(virtual.Channel):
     def basic_publish(self, message: RawMessage, exchange: str, routing_key: str, **_: Any) -> None:
         self._inplace_augment_message(message, exchange, routing_key)
         queues = self._durable_queues(exchange, routing_key) if exchange else {routing_key}
-        tags = [self._broker.queue_tag(queue, self._get_message_priority(message)) for queue in queues]
+        priority = self._get_message_priority(message)
+        for queue in queues:
+            self._broker.recreate_if_deleted(queue, priority)
+        tags = [self._broker.queue_tag(queue, priority) for queue in queues]
         if exchange:
             tags.append(self._broker.exchange_tag(exchange))
         self._broker.publish(message, tags)

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from synod._errors import SynodError, is_final
+from synod._errors import Reason, SynodError, is_final
 from synod._job import WORKER_NAME
 from synod._retry import Backoff
 from synod._threads import logger
@@ -112,6 +112,18 @@ class Consumer:
         room = MAX_JOBS - len(self._inbox) if self._queues else 0
         return min(room, self._prefetch - len(self._unsettled)) if self._prefetch else room
 
+    def _fill_inbox(self, queues: Sequence[str], count: int) -> None:
+        try:
+            self._accept(self.claim(queues, count, _CLAIM_WAIT_MS))
+        except SynodError as error:
+            if error.reason is not Reason.UNKNOWN_QUEUE:
+                raise
+            # After an error Celery would reconnect, which repeats the running tasks of its other queues.
+            with self._changed:
+                still_consumed = list(self._queues)
+            for queue in still_consumed:
+                self._broker.create_queue(queue)
+
     def _run(self) -> None:
         backoff = Backoff()
         while self._error is None:
@@ -123,7 +135,7 @@ class Consumer:
                 # The queues take turns.
                 self._queues.rotate(-1)
             try:
-                self._accept(self.claim(queues, count, _CLAIM_WAIT_MS))
+                self._fill_inbox(queues, count)
                 backoff.reset()
             except Exception as error:
                 if isinstance(error, SynodError) and not is_final(error):

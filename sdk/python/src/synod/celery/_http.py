@@ -89,7 +89,7 @@ class HttpClient:
         with closing_on_error(connection):
             content = self.send(connection, method, path, parameters, headers, body).read()
         self._idle.append((os.getpid(), connection))
-        return json.loads(content)
+        return json.loads(content) if content else None
 
     def send(
         self,
