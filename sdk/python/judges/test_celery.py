@@ -17,6 +17,7 @@ from kombu.exceptions import OperationalError
 from tasks import LEASE, app, note
 
 import synod
+from synod.celery._http import HttpClient
 from synod.testing import Cluster
 
 
@@ -155,6 +156,20 @@ def test_a_queue_that_an_administrator_deleted_repeats_no_finished_task(broker, 
         time.sleep(2)
         note.apply_async(["newer"], connection=broker, retry=False)
         assert queue.get(timeout=60).payload[0] == ["newer"]
+
+
+def test_a_task_is_stored_once_if_celery_retries_an_unconfirmed_publication(broker, synod_log, monkeypatch):
+    request, failures = HttpClient.request, [synod.SynodError(synod.Reason.OUTCOME_UNKNOWN, "timed out")]
+
+    def lose_one_response(*arguments, **parameters):
+        response = request(*arguments, **parameters)
+        if parameters.get("type") == "celery.message" and failures:
+            raise failures.pop()
+        return response
+
+    monkeypatch.setattr(HttpClient, "request", lose_one_response)
+    note.apply_async(["once"], connection=broker)
+    assert (failures, synod_log.queue("celery/celery/0").get().backlog) == ([], 1)
 
 
 def test_the_url_needs_no_host(caplog):

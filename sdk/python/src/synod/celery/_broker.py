@@ -34,6 +34,8 @@ MAX_JOBS = 100
 _QUEUE_OPTIONS = {"job_timeout_ms": 30 * 86_400_000, "max_attempts": 1_000, "max_backoff_ms": 10_000}
 #: Seconds for which a producer assumes that a queue still exists.
 _QUEUE_CHECK_INTERVAL = 1
+#: The property in which a message keeps its idempotency key after a failed publication.
+_RETRY_KEY = "synod_retry_key"
 
 
 def queue_path(name: str) -> str:
@@ -89,7 +91,16 @@ class Broker:
         parameters: dict[str, Any] = {"type": f"{self.namespace}.message", "tag": tags}
         if (due := _due_time(message)) is not None:
             parameters["due_time"] = due.isoformat()
-        self.http.request("POST", "entries", json.dumps(message).encode(), uuid4().hex, **parameters)
+        key = message["properties"].pop(_RETRY_KEY, None) or uuid4().hex
+        try:
+            self.http.request("POST", "entries", json.dumps(message).encode(), key, **parameters)
+        except SynodError as error:
+            if error.reason is Reason.KEY_REUSED:
+                # The earlier publication has succeeded. This one differs from it in its delivery tag.
+                return
+            # kombu retries on a new connection, but with the same dictionary of properties.
+            message["properties"][_RETRY_KEY] = key
+            raise
 
     def read(self, tags: Sequence[str], after: int) -> Iterator[dict[str, Any]]:
         """The retained entries that have any of these tags."""
