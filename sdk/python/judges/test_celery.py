@@ -172,6 +172,15 @@ def test_a_task_is_stored_once_if_celery_retries_an_unconfirmed_publication(brok
     assert (failures, synod_log.queue("celery/celery/0").get().backlog) == ([], 1)
 
 
+def test_a_queue_beyond_the_limit_of_a_worker_is_rejected_without_harm(broker):
+    consumer = broker.Consumer([Queue(f"q{number}") for number in range(8)])
+    consumer.consume()
+    for name in ("ninth", "tenth"):
+        with pytest.raises(ValueError, match="priority_steps"):
+            consumer.add_queue(Queue(name)).consume(name)
+    consumer.cancel()
+
+
 def test_the_url_needs_no_host(caplog):
     assert app.connection("synod:///shop").clone().info()["virtual_host"] == "shop"
     assert caplog.messages == []

@@ -105,12 +105,13 @@ class Channel(virtual.Channel):
     def basic_consume(
         self, queue: str, no_ack: bool, callback: Callable[[Any], None], consumer_tag: str, **options: Any
     ) -> None:
+        if queue not in self._temporary:
+            # This comes first, because it may reject the queue.
+            self._update_consumer([*self._active_queues, queue])
         super().basic_consume(queue, no_ack, callback, consumer_tag, **options)
         self._no_ack[queue] = no_ack
         if queue in self._temporary:
             self._listen(queue)
-        else:
-            self._update_consumer()
 
     def basic_cancel(self, consumer_tag: str) -> None:
         queue = self._tag_to_queue.get(consumer_tag)
@@ -119,15 +120,15 @@ class Channel(virtual.Channel):
             self._listeners.pop(queue).close()
             self._positions.pop(queue, None)
         elif self._consumer is not None:
-            self._update_consumer()
+            self._update_consumer(self._active_queues)
 
     def _started_consumer(self) -> Consumer:
         if self._consumer is None:
             self._consumer = Consumer(self._broker, self.qos.prefetch_count, self.connection.wake)
         return self._consumer
 
-    def _update_consumer(self) -> None:
-        self._started_consumer().set_queues(sorted(set(self._active_queues) - self._temporary))
+    def _update_consumer(self, queues: list[str]) -> None:
+        self._started_consumer().set_queues(sorted(set(queues) - self._temporary))
 
     def _listen(self, queue: str) -> None:
         if queue in self._listeners:
