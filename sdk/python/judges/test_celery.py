@@ -181,6 +181,13 @@ def test_a_queue_beyond_the_limit_of_a_worker_is_rejected_without_harm(broker):
     consumer.cancel()
 
 
+def test_a_producer_need_not_declare_a_fanout_exchange(broker):
+    Queue("audit", Exchange("all", "fanout"))(broker).declare()
+    with app.connection() as other:
+        note.apply_async(["task"], exchange="all", routing_key="any", connection=other)
+    assert broker.default_channel.basic_get("audit") is not None
+
+
 def test_the_url_needs_no_host(caplog):
     assert app.connection("synod:///shop").clone().info()["virtual_host"] == "shop"
     assert caplog.messages == []

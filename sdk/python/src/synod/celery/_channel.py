@@ -74,7 +74,7 @@ class Channel(virtual.Channel):
 
     def _queue_bind(self, exchange: str, routing_key: str, pattern: str | None, queue: str) -> None:
         if queue not in self._temporary:
-            self._broker.set_binding(exchange, (routing_key, pattern, queue), True)
+            self._store_binding(exchange, (routing_key, pattern, queue), True)
         elif queue in self._listeners:
             self._listen(queue)
 
@@ -82,7 +82,14 @@ class Channel(virtual.Channel):
         super().queue_unbind(queue, exchange, routing_key, arguments)
         if queue not in self._temporary:
             binding = self.typeof(exchange).prepare_bind(queue, exchange, routing_key, arguments)
-            self._broker.set_binding(exchange, binding, False)
+            self._store_binding(exchange, binding, False)
+
+    def _store_binding(self, exchange: str, binding: Binding, is_bound: bool) -> None:
+        routing_key, pattern, queue = binding
+        if self.typeof(exchange).type == "fanout":
+            # For a producer that does not know the exchange's type.
+            pattern = ".*"
+        self._broker.set_binding(exchange, (routing_key, pattern, queue), is_bound)
 
     def basic_publish(self, message: RawMessage, exchange: str, routing_key: str, **_: Any) -> None:
         self._inplace_augment_message(message, exchange, routing_key)
@@ -98,7 +105,7 @@ class Channel(virtual.Channel):
     def _durable_queues(self, exchange: str, routing_key: str) -> set[str]:
         declared = self.state.exchanges.get(exchange, {})
         bindings: set[Binding] = set(declared.get("table", ())) | self._broker.bindings(exchange)
-        # A producer need not have declared the exchange. Only the bindings of a topic exchange have patterns.
+        # A producer need not have declared the exchange. Only the bindings of a direct exchange lack patterns.
         kind = self.typeof(exchange, "topic" if any(pattern for _, pattern, _ in bindings) else "direct")
         return set(kind.lookup(bindings, exchange, routing_key, None)) - self._temporary
 
