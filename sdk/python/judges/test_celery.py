@@ -188,6 +188,19 @@ def test_a_producer_need_not_declare_a_fanout_exchange(broker):
     assert broker.default_channel.basic_get("audit") is not None
 
 
+@pytest.mark.synod(retention={"maxAge": "1h"})
+def test_a_task_whose_binding_has_expired_is_rejected(synod_cluster, synod_log, broker):
+    Queue("images", Exchange("media", "topic"), "image.*")(broker).declare()
+    deadline = time.monotonic() + 120
+    while list(synod_log.stream("celery.bindings:media").read(retained_only=True)):
+        assert time.monotonic() < deadline
+        synod_log.append("newer")
+        synod_cluster.advance_time(timedelta(days=2))
+    with app.connection() as other, pytest.raises(OperationalError, match=r"celery\.bindings"):
+        note.apply_async(["task"], exchange="media", routing_key="image.cut", connection=other)
+    app.control.revoke("remote control needs no binding", connection=broker)
+
+
 def test_the_url_needs_no_host(caplog):
     assert app.connection("synod:///shop").clone().info()["virtual_host"] == "shop"
     assert caplog.messages == []

@@ -194,6 +194,22 @@ class Broker:
                 is_bound[tuple(change["binding"])] = change["bound"]
         return {binding for binding in is_bound if is_bound[binding]}
 
+    def require_all_bindings(self, exchange: str) -> None:
+        """Raises if the default retention may have removed a binding."""
+        parameters = {**selection([self._bindings_tag(exchange)], 1), "retained_only": "false"}
+        try:
+            self.http.request("GET", "entries", **parameters)
+        except SynodError as error:
+            if error.reason is not Reason.COMPACTED:
+                raise
+            category = f"{self.namespace}.bindings"
+            raise SynodError(
+                Reason.COMPACTED,
+                f"the bindings of the exchange {exchange} may have expired: add the retention rule "
+                f"{{category: {category}, keep: forever}}, restart the workers, "
+                f"and run `synod admin accept-loss --category {category}`",
+            ) from error
+
     def set_binding(self, exchange: str, binding: Binding, is_bound: bool) -> None:
         if (binding in self.bindings(exchange)) != is_bound:
             change = json.dumps({"binding": binding, "bound": is_bound}).encode()

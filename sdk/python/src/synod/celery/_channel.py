@@ -94,6 +94,8 @@ class Channel(virtual.Channel):
     def basic_publish(self, message: RawMessage, exchange: str, routing_key: str, **_: Any) -> None:
         self._inplace_augment_message(message, exchange, routing_key)
         queues = self._durable_queues(exchange, routing_key) if exchange else {routing_key}
+        if not queues and "task" in message["headers"]:
+            self._broker.require_all_bindings(exchange)
         priority = self._get_message_priority(message)
         for queue in queues:
             self._broker.recreate_if_deleted(queue, priority)
