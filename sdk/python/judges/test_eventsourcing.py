@@ -1,13 +1,15 @@
 """The test cases that the library `eventsourcing` publishes for persistence modules, and what they leave out."""
 
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from datetime import timedelta
 
 import pytest
 from eventsourcing.dcb import tests as dcb_cases
 from eventsourcing.dcb.api import DCBEvent
 from eventsourcing.dcb.application import DCBApplication
-from eventsourcing.persistence import IntegrityError, StoredEvent
+from eventsourcing.persistence import IntegrityError, OperationalError, StoredEvent
 from eventsourcing.tests import persistence as cases
 from eventsourcing.tests.application import BankAccounts
 
@@ -89,3 +91,36 @@ def test_applications_share_a_log_and_an_aggregate_can_be_erased(synod_log):
         with bank.recorder.subscribe() as notifications:
             assert next(notifications).originator_id == kept
         assert [one.event for one in dcb.recorder.read()] == events
+
+
+def test_readers_continue_past_a_purged_stream(synod_cluster, synod_log):
+    recorder, dcb = module.SynodApplicationRecorder(synod_log, "test"), module.SynodDCBRecorder(synod_log, "dcb")
+    names = ["seen", "erased", "kept"]
+    seen = recorder.insert_events([StoredEvent(name, 1, "t", b"") for name in names])[0]
+    kept = dcb.append([DCBEvent("t", b"", [name]) for name in names])
+    for category in ("test", "dcb"):
+        synod_log.stream(f"{category}:erased").delete(erase=True)
+    deadline = time.monotonic() + 120
+    while any(entry.tombstone for entry in synod_log.read()):
+        assert time.monotonic() < deadline
+        synod_cluster.advance_time(timedelta(days=20))
+    with recorder.subscribe(gt=seen) as notifications, dcb.subscribe(after=kept - 2) as events:
+        assert (next(notifications).originator_id, next(events).position) == ("kept", kept)
+        recorder.insert_events([StoredEvent("new", 1, "t", b"")])
+        assert next(notifications).originator_id == "new"
+    assert list(notifications) == []
+    assert [event.position for event in dcb.read(after=kept - 2)] == [kept]
+
+
+@pytest.mark.synod(retention={"maxAge": "1h"})
+def test_readers_do_not_skip_what_the_default_retention_has_removed(synod_cluster, synod_log):
+    dcb = module.SynodDCBRecorder(synod_log, "dcb")
+    dcb.append([DCBEvent("t", b"", ["a"])] * 3)
+    deadline = time.monotonic() + 120
+    while list(synod_log.stream("dcb:a").read(retained_only=True)):
+        assert time.monotonic() < deadline
+        synod_log.append("newer")
+        synod_cluster.advance_time(timedelta(days=2))
+    for read in (dcb.read, dcb.subscribe):
+        with pytest.raises(OperationalError, match="COMPACTED"):
+            next(read(after=1))

@@ -20,8 +20,9 @@ from eventsourcing.dcb.api import (
 from eventsourcing.dcb.popo import SimpleDCBReadResponse
 from eventsourcing.persistence import ProgrammingError
 
-from synod import AppendOptions, Client, Condition, Entry, NewEntry, Query
+from synod import AppendOptions, Client, CompactedError, Condition, Entry, NewEntry, Query
 from synod.eventsourcing._errors import translated_errors
+from synod.eventsourcing._follower import Follower, read_remaining
 
 #: The log sorts tags. This header has the position of each of the event's tags among the sorted ones.
 _TAG_ORDER = "tag-order"
@@ -39,7 +40,10 @@ class SynodDCBRecorder(DCBRecorder):
     ) -> DCBReadResponse:
         start = (after or 0) + 1
         if limit is None:
-            entries, head = self.client.load(self._query(query), start=start)
+            try:
+                entries, head = self.client.load(self._query(query), start=start)
+            except CompactedError:
+                entries, head = read_remaining(self.client, self._query(query), after or 0)
         else:
             entries = list(self.client.read(start, query=self._query(query), limit=limit, state=True)) if limit else []
             head = entries[-1].index if entries else 0
@@ -84,11 +88,11 @@ class SynodDCBRecorder(DCBRecorder):
 class _Events(DCBSubscription[SynodDCBRecorder]):
     def __init__(self, recorder: SynodDCBRecorder, query: DCBQuery | None, after: int | None) -> None:
         super().__init__(recorder, query, after)
-        self._entries = recorder.client.subscribe((after or 0) + 1, query=recorder._query(query))
+        self._entries = Follower(recorder.client, recorder._query(query), after or 0)
 
     def __next__(self) -> DCBSequencedEvent:
         with translated_errors():
-            return self._recorder._decode(next(entry for entry in self._entries if not entry.tombstone))
+            return self._recorder._decode(next(self._entries))
 
     def stop(self) -> None:
         super().stop()

@@ -28,6 +28,7 @@ from eventsourcing.persistence import (
 
 from synod import Client, Condition, ConditionFailedError, Consistency, Entry, NewEntry, Query
 from synod.eventsourcing._errors import translated_errors
+from synod.eventsourcing._follower import Follower
 
 _NUMBER, _ID_TYPE = "number", "id-type"
 #: Maximum number of alternatives in a query.
@@ -179,11 +180,11 @@ class SynodApplicationRecorder(SynodAggregateRecorder, ApplicationRecorder):
 class _Notifications(Subscription[SynodApplicationRecorder]):
     def __init__(self, recorder: SynodApplicationRecorder, gt: int | None, topics: Sequence[str]) -> None:
         super().__init__(recorder, gt, topics)
-        self._entries = recorder.client.subscribe((gt or 0) + 1, query=recorder._query(topics))
+        self._entries = Follower(recorder.client, recorder._query(topics), gt or 0)
 
     def __next__(self) -> Notification:
         with translated_errors():
-            return self._recorder._notification(next(entry for entry in self._entries if not entry.tombstone))
+            return self._recorder._notification(next(self._entries))
 
     def stop(self) -> None:
         super().stop()
