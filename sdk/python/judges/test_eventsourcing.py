@@ -124,3 +124,11 @@ def test_readers_do_not_skip_what_the_default_retention_has_removed(synod_cluste
     for read in (dcb.read, dcb.subscribe):
         with pytest.raises(OperationalError, match="COMPACTED"):
             next(read(after=1))
+
+
+@pytest.mark.parametrize("name", ["SYNOD_SOCKET", "BANKACCOUNTS_SYNOD_SOCKET"])
+def test_the_socket_of_an_application_overrides_the_endpoint_of_the_process(synod_cluster, monkeypatch, name):
+    monkeypatch.delenv("SYNOD_SOCKET")
+    monkeypatch.setenv("SYNOD_ENDPOINT", "https://another-log.invalid:1")
+    with closing(BankAccounts(env={**ENV, name: synod_cluster.sockets[0]})) as bank:
+        bank.open_account("Ann", "ann@example.com")

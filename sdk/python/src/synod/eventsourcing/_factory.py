@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 from eventsourcing.dcb.persistence import DCBInfrastructureFactory
 from eventsourcing.persistence import InfrastructureFactory
 from eventsourcing.utils import Environment, EnvType, resolve_topic
@@ -17,18 +19,31 @@ from synod.eventsourcing._recorders import (
 )
 
 
+def _address(env: Environment) -> tuple[str | None, str | None]:
+    """The endpoint and the socket, both from the most specific place that has either: they may name different logs."""
+    variables = dict(env)
+    # The library has merged the process's environment with the application's.
+    own_variables = {name: value for name, value in variables.items() if os.environ.get(name) != value}
+    for prefix in env.create_keys("SYNOD_"):
+        for source in (own_variables, variables):
+            url, socket = source.get(f"{prefix}ENDPOINT"), source.get(f"{prefix}SOCKET")
+            if url or socket:
+                return url, socket
+    return None, None
+
+
 class SynodFactory(InfrastructureFactory[SynodTrackingRecorder], DCBInfrastructureFactory[SynodTrackingRecorder]):
     """The recorders of one application, which share a client. Its name, in lower case, is the category of its streams."""
 
     def __init__(self, env: Environment | EnvType | None) -> None:
         super().__init__(env)
         self.category = self.env.name.lower() or "events"
-        url = self.env.get("SYNOD_ENDPOINT")
+        url, socket = _address(self.env)
         if url and not url.startswith("unix:"):
             files = (self.env.get(name) or None for name in ("SYNOD_TOKEN_FILE", "SYNOD_CA_FILE"))
             self.client = Client(endpoint=Endpoint(url, *files))
         else:
-            self.client = Client(self.env.get("SYNOD_SOCKET") or url or None)
+            self.client = Client(socket or url or None)
 
     def aggregate_recorder(self, purpose: str = "events") -> SynodAggregateRecorder:
         kind = SynodSnapshotRecorder if purpose == "snapshots" else SynodAggregateRecorder
