@@ -249,6 +249,7 @@ def test_the_grant_of_the_guide_is_enough_over_tls(remote_cluster):
             for number in range(2):
                 note.apply_async([f"a{number}"], countdown=1, link=note.si(f"b{number}"), connection=broker)
             runs(4)
+            broker.transport.broker.recreate_if_deleted("celery", 0)
             assert app.control.ping(connection=broker, limit=1, timeout=60)
             process.terminate()
             assert process.wait(120) == 0
