@@ -113,6 +113,21 @@ impl Directory {
         self.successors(listing).find(|(_, marker)| covers(marker, listing))
     }
 
+    /// The logs in this directory that have taken over from `source`, and are not superseded. They may have archived nothing yet.
+    pub(crate) fn current_local_successors(&self, source: ClusterId) -> Vec<ClusterId> {
+        let Some(listing) = self.archives.get(&source) else { return Vec::new() };
+        let mut current = Vec::new();
+        for (successor, marker) in listing.undismissed_markers() {
+            let is_local = marker.as_ref().is_ok_and(|marker| marker.is_local);
+            let is_superseded =
+                self.archives.get(successor).is_some_and(|own| self.successor_of(own).is_some());
+            if is_local && !is_superseded {
+                current.push(*successor);
+            }
+        }
+        current
+    }
+
     /// Whether a log is a copy that archives beside its source. In a directory of its own, a copy is a log like any other.
     pub(crate) fn is_copy(&self, cluster: ClusterId) -> bool {
         let source = self.archives.get(&cluster).and_then(|listing| listing.copy_of);

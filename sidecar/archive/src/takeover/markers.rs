@@ -100,6 +100,16 @@ impl<S: Sink> Takeover<S> {
                     .extend(put_marker(&backup.archive(*cluster), order.new_cluster, &marker).await?);
             }
         }
+        if !is_local {
+            // An earlier successor would remain the only candidate in this directory, although the applications may now use the new
+            // log. A marker without ends neither supersedes nor stops it, but makes the next restore ask.
+            let conflict =
+                TakeoverMarker { kind: MarkerKind::Unconfirmed, ends: Vec::new(), ..marker.clone() };
+            for rival in self.directory.current_local_successors(source.cluster()) {
+                let archive = self.repository.archive(rival);
+                self.warnings.extend(put_marker(&archive, order.new_cluster, &conflict).await?);
+            }
+        }
         self.warnings.extend(put_marker(source, order.new_cluster, &marker).await?);
         Ok(recoveries)
     }

@@ -112,6 +112,34 @@ fn one_manifest_restores_the_newest_log_after_each_disaster() {
     }
 }
 
+/// Regression: the restore took the first successor, and silently lacked the entries of the second.
+#[test]
+fn a_restore_asks_if_a_second_successor_archives_elsewhere() {
+    for has_archived in [false, true] {
+        let (log, bucket) = archived(Keys::default());
+        let mut first = Attempt::new(&bucket, forced(&log, 2)).finish(&log).unwrap();
+        if has_archived {
+            append(&bucket, &mut first);
+        }
+        let Attempt { mut takeover, order: second, now } = Attempt::new(&bucket, forced(&log, 3));
+        takeover.erasures = ErasurePolicy::SkipUnreadable;
+        let elsewhere = Repository::new(bucket.store.clone(), "elsewhere".into(), Keys::default());
+        let readiness = block_on(takeover.poll(&second, &|| Ok(Some(elsewhere.clone())), &|| now, &mut drop));
+        assert_eq!(readiness.unwrap(), Readiness::Ready);
+        if !has_archived {
+            append(&bucket, &mut first);
+        }
+        let error = Attempt::new(&bucket, order(Mode::Takeover, 4)).poll().unwrap_err();
+        assert_eq!(error.reason(), "SeveralArchives");
+
+        // A choice ends the conflict.
+        let mut choice = Attempt::new(&bucket, forced(&first, 4));
+        choice.takeover.erasures = ErasurePolicy::SkipUnreadable;
+        append(&bucket, &mut choice.finish(&first).unwrap());
+        assert_eq!(lineages(&bucket).last(), Some(&Lineage::Newest));
+    }
+}
+
 #[test]
 fn only_observed_silence_ends_the_wait() {
     let (log, bucket) = archived(Keys::default());
