@@ -342,17 +342,24 @@ fn error_defect(method: &Method, status: &Status) -> Option<&'static str> {
     }
 }
 
-/// The reason of a failed append on a stream.
-fn streamed_failure_reason(response: Bytes) -> Option<&'static str> {
-    match AppendStreamResponse::decode(response).unwrap().outcome.expect("an answer has an outcome") {
-        Response::Appended(_) => None,
-        Response::Group(group) => panic!("{group:?} for a single append"),
-        Response::Failure(failure) => {
-            assert_ne!(failure.outcome(), Outcome::Unspecified, "{failure:?}");
-            assert!(!matches!(failure.reason(), Reason::Unspecified | Reason::Internal), "{failure:?}");
-            Some(failure.reason().word())
+/// The reasons of the failed appends in one response of a stream.
+fn streamed_failure_reasons(response: Bytes) -> Vec<&'static str> {
+    let mut failures = Vec::new();
+    match AppendStreamResponse::decode(response).unwrap().outcome.expect("a response has an outcome") {
+        Response::Appended(_) => {}
+        Response::Group(group) => {
+            for outcome in group.outcomes {
+                assert_ne!(outcome.appended.is_some(), outcome.failure.is_some(), "{outcome:?}");
+                failures.extend(outcome.failure);
+            }
         }
+        Response::Failure(failure) => failures.push(failure),
     }
+    for failure in &failures {
+        assert_ne!(failure.outcome(), Outcome::Unspecified, "{failure:?}");
+        assert!(!matches!(failure.reason(), Reason::Unspecified | Reason::Internal), "{failure:?}");
+    }
+    failures.iter().map(|failure| failure.reason().word()).collect()
 }
 
 /// Replaces the queues that random requests name, and often delete.
@@ -405,7 +412,7 @@ async fn random_requests_fail_only_with_a_reason() {
                     if method.path.path().ends_with("/AppendStream") {
                         status
                             .into_iter()
-                            .for_each(|response| reasons.extend(streamed_failure_reason(response)));
+                            .for_each(|response| reasons.extend(streamed_failure_reasons(response)));
                     }
                     judged += 1;
                 }
