@@ -189,13 +189,16 @@ def test_a_producer_need_not_declare_a_fanout_exchange(broker):
 
 
 @pytest.mark.synod(retention={"maxAge": "1h"})
-def test_a_task_whose_binding_has_expired_is_rejected(synod_cluster, synod_log, broker):
+@pytest.mark.parametrize("another_matches", [False, True])
+def test_a_task_whose_binding_has_expired_is_rejected(synod_cluster, synod_log, broker, another_matches):
     Queue("images", Exchange("media", "topic"), "image.*")(broker).declare()
     deadline = time.monotonic() + 120
     while list(synod_log.stream("celery.bindings:media").read(retained_only=True)):
         assert time.monotonic() < deadline
         synod_log.append("newer")
         synod_cluster.advance_time(timedelta(days=2))
+    if another_matches:
+        Queue("audit", Exchange("media", "topic"), "#")(broker).declare()
     with app.connection() as other, pytest.raises(OperationalError, match=r"celery\.bindings"):
         note.apply_async(["task"], exchange="media", routing_key="image.cut", connection=other)
     app.control.revoke("remote control needs no binding", connection=broker)

@@ -102,11 +102,11 @@ class Broker:
             message["properties"][_RETRY_KEY] = key
             raise
 
-    def read(self, tags: Sequence[str], after: int) -> Iterator[dict[str, Any]]:
-        """The retained entries that have any of these tags."""
+    def read(self, tags: Sequence[str], after: int, retained_only: bool = True) -> Iterator[dict[str, Any]]:
+        """The entries that have any of these tags. Without `retained_only`, raises if some may have expired."""
         start = after + 1
         while True:
-            page = self.http.request("GET", "entries", **selection(tags, start))
+            page = self.http.request("GET", "entries", **selection(tags, start, retained_only))
             yield from page["entries"]
             if (start := page["next"]) > page["last_index"]:
                 return
@@ -185,20 +185,19 @@ class Broker:
                 after = page.get("next", end)
         return count
 
-    def bindings(self, exchange: str) -> set[Binding]:
+    def bindings(self, exchange: str, retained_only: bool = True) -> set[Binding]:
         """The bindings that any process has declared."""
         is_bound: dict[Binding, bool] = {}
-        for entry in self.read([self._bindings_tag(exchange)], 0):
+        for entry in self.read([self._bindings_tag(exchange)], 0, retained_only):
             if not entry.get("tombstone"):
                 change = json.loads(entry["text"])
                 is_bound[tuple(change["binding"])] = change["bound"]
         return {binding for binding in is_bound if is_bound[binding]}
 
-    def require_all_bindings(self, exchange: str) -> None:
-        """Raises if the default retention may have removed a binding."""
-        parameters = {**selection([self._bindings_tag(exchange)], 1), "retained_only": "false"}
+    def all_bindings(self, exchange: str) -> set[Binding]:
+        """Like `bindings`, but raises if the default retention may have removed one."""
         try:
-            self.http.request("GET", "entries", **parameters)
+            return self.bindings(exchange, retained_only=False)
         except SynodError as error:
             if error.reason is not Reason.COMPACTED:
                 raise
@@ -219,6 +218,7 @@ class Broker:
         return f"{self.namespace}.bindings:{exchange}"
 
 
-def selection(tags: Sequence[str], start: int) -> dict[str, Any]:
-    """The parameters of a read or a subscription of the retained entries that have any of these tags."""
-    return {"from": start, "query": json.dumps([{"streams": [tag]} for tag in tags]), "retained_only": "true"}
+def selection(tags: Sequence[str], start: int, retained_only: bool = True) -> dict[str, Any]:
+    """The parameters of a read or a subscription of the entries that have any of these tags."""
+    query = [{"streams": [tag]} for tag in tags]
+    return {"from": start, "query": json.dumps(query), "retained_only": json.dumps(retained_only)}

@@ -93,9 +93,8 @@ class Channel(virtual.Channel):
 
     def basic_publish(self, message: RawMessage, exchange: str, routing_key: str, **_: Any) -> None:
         self._inplace_augment_message(message, exchange, routing_key)
-        queues = self._durable_queues(exchange, routing_key) if exchange else {routing_key}
-        if not queues and "task" in message["headers"]:
-            self._broker.require_all_bindings(exchange)
+        is_task = "task" in message["headers"]
+        queues = self._durable_queues(exchange, routing_key, is_task) if exchange else {routing_key}
         priority = self._get_message_priority(message)
         for queue in queues:
             self._broker.recreate_if_deleted(queue, priority)
@@ -104,9 +103,12 @@ class Channel(virtual.Channel):
             tags.append(self._broker.exchange_tag(exchange))
         self._broker.publish(message, tags)
 
-    def _durable_queues(self, exchange: str, routing_key: str) -> set[str]:
+    def _durable_queues(self, exchange: str, routing_key: str, is_task: bool) -> set[str]:
+        # A task must not miss a queue whose binding has expired. Remote control and events go to temporary queues, whose
+        # bindings are not stored, so they keep working.
+        stored = self._broker.all_bindings(exchange) if is_task else self._broker.bindings(exchange)
         declared = self.state.exchanges.get(exchange, {})
-        bindings: set[Binding] = set(declared.get("table", ())) | self._broker.bindings(exchange)
+        bindings: set[Binding] = set(declared.get("table", ())) | stored
         # A producer need not have declared the exchange. Only the bindings of a direct exchange lack patterns.
         kind = self.typeof(exchange, "topic" if any(pattern for _, pattern, _ in bindings) else "direct")
         return set(kind.lookup(bindings, exchange, routing_key, None)) - self._temporary
