@@ -4,7 +4,7 @@ use super::append;
 use crate::common::lab::{CLUSTER, Lab, m};
 use std::time::Duration;
 use synod_log::configuration::Change;
-use synod_log::value::Operation;
+use synod_log::value::{Append, Entry, Operation};
 use synod_paxos::space::{DiskFull, SpaceEvent, SpaceLevel, Volume};
 use synod_paxos::status::Role;
 use synod_paxos::{AdminCommand, Index, Input, Notice, Output, Rejection};
@@ -108,6 +108,37 @@ fn spent_member_votes_for_a_proposal_that_stalls() {
     }
     assert!(matches!(lab.response(1, 1), Some(Ok(_))));
     assert_eq!(lab.member(1).node.disk_full(), Some(DiskFull::Quorum));
+}
+
+/// The disks fill while an append waits at the leader, so its batch is never proposed. The append has enough terms to use up
+/// the leader's share of the conflict window.
+#[test]
+fn rejected_batch_holds_back_neither_later_batches_nor_log_time() {
+    let mut lab = Lab::with_leader(3);
+    let mut settings = lab.status(1).settings.unwrap();
+    settings.conflict_window = 8;
+    lab.submit(1, 9_000, Operation::ChangeSettings { expected_version: settings.version, settings });
+    let start = lab.now;
+    lab.settle();
+    let log_time_at_start = lab.member(1).node.system().unwrap().log_time();
+    lab.run_heartbeat_intervals(20);
+
+    lab.input(1, append(1, None, "keeps the leader's disk busy"));
+    let entries = vec![Entry::default().with_tags("placed", &["order:1".into()]).unwrap()];
+    lab.submit(1, 2, Operation::Append(Append { entries, ..Append::plain(Vec::new()) }));
+    set_space(&mut lab, &[2, 3], SpaceLevel::Spent, 0);
+    lab.advance(SECOND / 5);
+    assert_eq!(lab.response(1, 2), None);
+    lab.settle();
+    assert_eq!(lab.response(1, 2), Some(Err(Rejection::QuorumFull)));
+
+    set_space(&mut lab, &[], SpaceLevel::Plenty, 0);
+    lab.run_for(SECOND);
+    lab.input(1, append(3, None, "x"));
+    let elapsed = lab.now.since(start);
+    lab.run_for(SECOND);
+    assert!(matches!(lab.response(1, 3), Some(Ok(_))));
+    assert_eq!(lab.member(1).node.system().unwrap().log_time() - log_time_at_start, elapsed);
 }
 
 /// Followers exchange no messages, so each knows only of its own disk and the leader's.

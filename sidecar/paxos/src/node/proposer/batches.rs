@@ -4,11 +4,10 @@ use super::window_budget::WindowBudget;
 use crate::bounds;
 use crate::io::Rejection;
 use crate::node::Node;
-use crate::types::{Ballot, Instant, RequestId, Slot, Time};
+use crate::types::{Instant, RequestId, Slot, Time};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
-use core::time::Duration;
 use synod_log::limits;
 use synod_log::state_machine::SystemState;
 use synod_log::value::{Command, Fields, Operation, Origin, Value};
@@ -125,7 +124,9 @@ impl Node {
     /// Forms a batch of waiting commands, within the bounds of a slot. Returns `None` if none of them may be
     /// proposed.
     pub(crate) fn build_batch(&mut self, now: Instant, slot: Slot) -> Option<Bytes> {
-        let (ballot, advance, mut commands) = self.take_commands(now, slot)?;
+        let (mut commands, terms) = self.take_commands(slot)?;
+        let proposer = self.proposer.as_ref()?;
+        let (ballot, advance) = (proposer.ballot, proposer.log_time_advance(now, self.shared.state()));
         let mut fields = Fields::with_time(self.next_entry_time());
         // Commands may have waited since they were checked: a member may have been added, the level may have
         // changed, or disks may have filled.
@@ -168,6 +169,11 @@ impl Node {
         }
         let (bytes, read) = encoded?;
         self.decode_cache.insert(slot, &bytes, read);
+        // Only a batch that is proposed counts. The terms of a rejected one would never be applied, and so block all later
+        // batches, and its advance of log time would be lost.
+        let proposer = self.proposer.as_mut()?;
+        proposer.terms.note_proposed(slot, terms);
+        proposer.last_batch_at = Some(now);
         Some(bytes)
     }
 
@@ -202,8 +208,8 @@ impl Node {
         Some(time)
     }
 
-    /// Takes the commands of the next batch, and the time by which it advances log time.
-    fn take_commands(&mut self, now: Instant, slot: Slot) -> Option<(Ballot, Duration, Vec<Command>)> {
+    /// Takes the commands of the next batch, and returns them with their number of terms.
+    fn take_commands(&mut self, slot: Slot) -> Option<(Vec<Command>, usize)> {
         let proposer = self.proposer.as_mut()?;
         let system = self.shared.system.as_ref()?;
         if !proposer.terms.has_capacity(system) {
@@ -213,7 +219,6 @@ impl Node {
             proposer.queue.refresh_checks(system);
         }
         let (mut commands, terms) = proposer.queue.take_batch(WindowBudget::per_batch(system));
-        proposer.terms.note_proposed(slot, terms);
         for (position, command) in commands.iter_mut().enumerate() {
             if let Operation::FencedAppend { fence, .. } = &mut command.operation {
                 *fence = system.slot_of_fence(*fence);
@@ -223,7 +228,6 @@ impl Node {
                     .strip_rejected(&mut command.operation, position == 0 && slot == system.applied().next());
             }
         }
-        let advance = proposer.advance_log_time(now, system);
-        Some((proposer.ballot, advance, commands))
+        Some((commands, terms))
     }
 }

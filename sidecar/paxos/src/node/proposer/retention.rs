@@ -108,9 +108,8 @@ fn due_forced_trim(shared: &Shared, ballot: Ballot) -> Option<Value> {
 impl Proposer {
     /// The time by which the next batch advances log time: that since the last one. A leader that saw no earlier leader's
     /// batch applied counts from its own start, since no clock measured the time before it.
-    pub(crate) fn advance_log_time(&mut self, now: Instant, system: &SystemState) -> Duration {
-        let passed =
-            self.last_batch_at.replace(now).map_or(Duration::ZERO, |last_batch_at| now.since(last_batch_at));
+    pub(crate) fn log_time_advance(&self, now: Instant, system: &SystemState) -> Duration {
+        let passed = self.last_batch_at.map_or(Duration::ZERO, |last_batch_at| now.since(last_batch_at));
         system.limit_time_advance(passed)
     }
 
@@ -122,7 +121,8 @@ impl Proposer {
         {
             return None;
         }
-        let advance = self.advance_log_time(now, system);
+        let advance = self.log_time_advance(now, system);
+        self.last_batch_at = Some(now);
         Some(Value::Batch { ballot: self.ballot, advance, fields: Fields::NONE, commands: Vec::new() })
     }
 }
