@@ -315,6 +315,22 @@ fn a_seek_keeps_the_timers_that_a_marker_hides_from_the_scan() {
 }
 
 #[test]
+fn a_running_job_counts_against_max_leased_after_its_purge() {
+    let mut workers = Workers::new(|config| config.max_leased = 1);
+    workers.enqueue("a:1", 1);
+    workers.enqueue("a:2", 1);
+    let running = workers.claim(1);
+    workers.log.append(tombstone("a:1", SystemEntryKind::Delete));
+    workers.log.follow_up();
+    workers.log.apply(HistoryOperation::Purge.into()).unwrap();
+    workers.log.seal();
+    assert!(workers.log.view().stored(Index(1)).is_none());
+    assert!(workers.claim(1).is_empty());
+    workers.settle(&running, Settlement::Ack);
+    assert_eq!(workers.drain(&Settlement::Ack), [2]);
+}
+
+#[test]
 fn after_wrong_clocks_each_timer_fires_once_and_the_rest_on_time() {
     let mut workers = Workers::new(|_| {});
     for days in [10, 20, 60] {
