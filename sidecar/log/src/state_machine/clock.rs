@@ -133,7 +133,12 @@ impl SystemState {
         self.timers.next_tick = Some(end.timer.tick);
         self.queues.rewind(end);
         // A timer keeps an idle stream alive only until these cursors pass it.
-        for floor in Arc::make_mut(&mut self.history.removals.floors).categories.values_mut() {
+        let floors = Arc::make_mut(&mut self.history.removals.floors);
+        if floors.categories.values().any(|floor| floor.timers.due > end.timer) {
+            // An expiry that is in flight has taken timers for released that are now pending again.
+            floors.note_change(self.last_index);
+        }
+        for floor in floors.categories.values_mut() {
             floor.timers.scanned = floor.timers.scanned.min(end.timer);
             floor.timers.due = floor.timers.due.min(end.timer);
         }

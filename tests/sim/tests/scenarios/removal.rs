@@ -176,6 +176,23 @@ fn a_timer_delays_max_idle_but_not_max_age() {
 }
 
 #[test]
+fn a_rewind_voids_the_expiry_of_a_stream_whose_timer_is_pending_again() {
+    let mut log = Log::with_rules(&[category("a", Lifetime::MaxIdle(HOUR))]);
+    log.append(event("job", "a:1").with_due(Due::After(10 * HOUR)));
+    log.age(11 * HOUR);
+    log.advance_clock(11 * HOUR);
+    log.age(HOUR);
+    log.skip(HOUR);
+    let step = expiry_step(&log.view(), &log.state, 0, 100).unwrap();
+    assert!(matches!(step, Operation::Markers { .. }), "{step:?}");
+    log.now = START;
+    log.apply(Operation::Clock(ClockOperation::Rewind(START))).unwrap();
+    assert_eq!(log.apply(step), Err(ApplyError::Recheck));
+    log.age(2 * HOUR);
+    assert_eq!(log.load("a:1"), [1]);
+}
+
+#[test]
 fn a_purge_waits_for_the_markers_which_also_find_purged_tags() {
     let mut log = Log::with_rules(&[category("b", Lifetime::Forever)]);
     log.append(shared_job());
