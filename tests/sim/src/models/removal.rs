@@ -340,7 +340,12 @@ impl RemovalModel {
         let record = self.record(index);
         if record.original.is_tombstone() {
             let mut earlier = self.records[..index.0 as usize - 1].iter().flat_map(|other| &other.stored);
-            let left = earlier.find(|entry| entry.tags().any(|tag| record.was_in_stream(tag)));
+            // Two deletions of one stream may leave in any order: the stream is as empty after the first as after the second.
+            let is_repeated = |entry: &Entry| {
+                record.is_deletion() && entry.system_kind().is_some_and(SystemEntryKind::is_deletion)
+            };
+            let left = earlier
+                .find(|entry| !is_repeated(entry) && entry.tags().any(|tag| record.was_in_stream(tag)));
             ensure!(left.is_none(), "a tombstone outlives its stream", "{record:?} goes before {left:?}");
             return Ok(());
         }
