@@ -23,8 +23,9 @@ const MAX_IN_FLIGHT: usize = 12;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// The longest delays of late proposals, in milliseconds.
 const LONGEST_DELAYS: [u64; 3] = [100, 500, 3_000];
-/// The log time that the cleanup skips at once, and the simulated time between two skips.
-const AGE_STEP: Duration = Duration::from_secs(3_600);
+/// The log time that the cleanup skips at once, and the simulated time between two skips. Together the skips must exceed the 90
+/// days for which a large history file may keep the entries of an ended stream.
+const AGE_STEP: Duration = Duration::from_hours(4);
 const AGE_INTERVAL: Duration = Duration::from_millis(400);
 
 /// The state of the workloads that belongs to no member.
