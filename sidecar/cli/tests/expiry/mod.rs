@@ -103,8 +103,12 @@ impl Log {
     }
 
     fn history_files(&self) -> Vec<PathBuf> {
-        let files =
-            std::fs::read_dir(self.data_dir().join(synod_history::FOLDER)).unwrap().map(Result::unwrap);
+        let folder = self.data_dir().join(synod_history::FOLDER);
+        // It is created with the first file.
+        if !folder.exists() {
+            return Vec::new();
+        }
+        let files = std::fs::read_dir(folder).unwrap().map(Result::unwrap);
         files.filter(|file| file.file_name().len() == 64).map(|file| file.path()).collect()
     }
 }
