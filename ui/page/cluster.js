@@ -146,6 +146,13 @@ function peersOf(member) {
   }));
 }
 
+/** Whether a member has run since the last sample with a leader. One that has just started knows no leader even if there is one. */
+function hasLostLeader(previous) {
+  const wasRunning = ({ name, status, isUp }) =>
+    isUp && status && previous.members.some((before) => before.name === name && before.status?.incarnation === status.incarnation);
+  return Boolean(previous.leader) && cluster.members.some(wasRunning);
+}
+
 function recordEvents(previous) {
   const add = (text, tone, isElection = false) => cluster.events.unshift({ time: Date.now(), text, tone, isElection });
   if (previous.logId && previous.logId !== cluster.logId) {
@@ -160,7 +167,8 @@ function recordEvents(previous) {
   }
   // While no member responds, the leader is unknown: it may not have changed.
   const leadership = cluster.leader ? `${cluster.leader.id} ${cluster.reference.status.fencing_epoch}` : "none";
-  if (cluster.reference && leadership !== knownLeadership) {
+  const isKnown = cluster.leader || hasLostLeader(previous);
+  if (cluster.reference && isKnown && leadership !== knownLeadership) {
     knownLeadership = leadership;
     if (!cluster.leader) add("There is no leader", "warning");
     else if (!cluster.events.length) add(`${cluster.leader.name} is the leader`, "accent");
