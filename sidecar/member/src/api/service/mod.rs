@@ -25,6 +25,7 @@ pub(super) mod scope;
 mod session_quota;
 pub(super) mod tables;
 mod trace_headers;
+mod undo;
 
 use super::failure::{self, Result};
 use crate::maintenance::checkpoints::Checkpoints;

@@ -2,7 +2,7 @@
 
 use super::to_proto;
 use crate::api::failure::{self, Result};
-use crate::api::service::{RequestContext, Service};
+use crate::api::service::{RequestContext, Service, undo};
 use crate::replica::driver::LockChanges;
 use crate::runtime::clock;
 use crate::runtime::task::spawn;
@@ -47,7 +47,8 @@ impl Acquisition {
         let has_failed = result.is_err() && !self.keep_waiting;
         if (responder.send(result).is_err() || has_failed) && self.renewed.is_some() {
             self.context.deadline = Instant::now() + ABANDON_TIMEOUT;
-            if let Err(failure) = self.update(LockAction::Abandon(self.request.nonce)).await {
+            let abandon = || self.update(LockAction::Abandon(self.request.nonce));
+            if let Err(failure) = undo::retry_until(self.context.deadline, abandon).await {
                 tracing::debug!(lock = self.name, error = failure.message, "a lock was not given up");
             }
         }

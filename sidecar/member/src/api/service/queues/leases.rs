@@ -5,7 +5,7 @@
 
 use super::operation;
 use crate::api::failure::{self, Result};
-use crate::api::service::{Permit, RequestContext, Service};
+use crate::api::service::{Permit, RequestContext, Service, undo};
 use crate::replica::driver::{Handle, RequestError};
 use crate::runtime::task::spawn;
 use std::sync::Arc;
@@ -55,9 +55,14 @@ impl Drop for PendingLeases {
         let (handle, permit) = (self.handle.clone(), self.permit.clone());
         spawn(async move {
             let _permit = permit;
-            if let Err(error) = handle.propose_and_wait(release, Some(Instant::now() + RELEASE_TIMEOUT)).await
-            {
-                tracing::debug!(%error, "cannot release undelivered jobs, so their leases will expire");
+            let deadline = Instant::now() + RELEASE_TIMEOUT;
+            // A release invalidates its receipts, so a second one changes nothing.
+            let propose = || async { Ok(handle.propose_and_wait(release.clone(), Some(deadline)).await?) };
+            if let Err(failure) = undo::retry_until(deadline, propose).await {
+                tracing::debug!(
+                    error = failure.message,
+                    "cannot release undelivered jobs, so their leases will expire"
+                );
             }
         });
     }
