@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::common::mounts::{Filler, Mounts};
+use crate::history::await_metric;
 use synod_client::{DeadLetter, Selection};
 
 /// Claims what is available now.
@@ -209,11 +210,23 @@ async fn a_claim_that_is_chosen_after_its_client_has_left_uses_no_attempt() {
     let client = connect(&cluster.members[leader]);
     let lease = Some(Duration::from_hours(1));
     let queue = create_queue(&client, QueueOptions { lease, ..QueueOptions::default() }).await;
-    add_jobs(&client, &["resize"]).await;
+    // The append stream of a client counts as a request, so this one is closed at once.
+    add_jobs(&connect(&cluster.members[leader]), &["resize"]).await;
+    let await_requests =
+        |count| await_metric(&cluster.members[leader], "synod_requests_in_flight", move |open| open == count);
+    await_requests(0).await;
 
     followers.iter().for_each(|member| member.pause());
-    let abandoned = tokio::time::timeout(Duration::from_millis(500), queue.claim(1, TIMEOUT)).await;
-    assert!(abandoned.is_err(), "a claim has ended without a quorum");
+    let give_up = async {
+        await_requests(1).await;
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    };
+    tokio::select! {
+        _ = queue.claim(1, TIMEOUT) => panic!("a claim has ended without a quorum"),
+        () = give_up => {}
+    }
+    // The cancellation reaches the member asynchronously. Until then, it would deliver the job.
+    await_requests(0).await;
     followers.iter().for_each(|member| member.signal(rustix::process::Signal::CONT));
     // This comes after the abandoned claim in the log.
     client.append("no job").await.unwrap();
