@@ -321,13 +321,26 @@ fn a_running_job_counts_against_max_leased_after_its_purge() {
     workers.enqueue("a:2", 1);
     let running = workers.claim(1);
     workers.log.append(tombstone("a:1", SystemEntryKind::Delete));
-    workers.log.follow_up();
-    workers.log.apply(HistoryOperation::Purge.into()).unwrap();
-    workers.log.seal();
+    workers.log.purge();
     assert!(workers.log.view().stored(Index(1)).is_none());
     assert!(workers.claim(1).is_empty());
     workers.settle(&running, Settlement::Ack);
     assert_eq!(workers.drain(&Settlement::Ack), [2]);
+}
+
+#[test]
+fn a_running_job_counts_against_max_leased_after_the_log_starts_behind_it() {
+    let mut workers = Workers::new(|config| config.max_leased = 1);
+    workers.enqueue("a:1", 1);
+    let running = workers.claim(1);
+    workers.log.append(tombstone("a:1", SystemEntryKind::Delete));
+    workers.log.purge();
+    workers.log.outgrow_retention();
+    assert!(workers.log.state.history().manifest.min_reader_position() >= Index(1));
+    workers.enqueue("a:2", 1);
+    assert!(workers.claim(1).is_empty());
+    workers.settle(&running, Settlement::Ack);
+    assert_eq!(workers.claim(1).len(), 1);
 }
 
 #[test]

@@ -129,6 +129,12 @@ impl Log {
         self.choose(&Value::Trim { through: point });
     }
 
+    fn purge(&mut self) {
+        self.follow_up();
+        self.apply(HistoryOperation::Purge.into()).unwrap();
+        self.seal();
+    }
+
     fn view(&self) -> LogView<'_> {
         LogView::of(&self.slots, &self.files, &self.state).unwrap()
     }

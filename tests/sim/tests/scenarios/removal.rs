@@ -50,12 +50,6 @@ impl Log {
         self.follow_up();
     }
 
-    fn purge(&mut self) {
-        self.follow_up();
-        self.apply(HistoryOperation::Purge.into()).unwrap();
-        self.seal();
-    }
-
     fn load(&self, tag: &str) -> Vec<u64> {
         let (view, items) = (self.view(), query(&[], tag).items);
         let Ok(filter) = StateFilter::load(&view, &items);

@@ -61,7 +61,6 @@ use crate::types::Index;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::time::Duration;
 
 /// All queues of the log.
@@ -131,13 +130,7 @@ impl Queues {
                     queue.forget_outcomes_through(lost);
                 }
             }
-            // A deleted job may still be running when it is purged. Its row counts against `max_leased` until its lease ends.
-            // Version 0.2 dropped the row, and a replay of its slots must lease the same jobs.
-            let is_running = |index: &Index| {
-                !queue.is_v0_2 && queue.jobs.rows().get(index).is_some_and(|job| job.is_cancelled)
-            };
-            let running = Vec::from_iter(indexes.iter().copied().filter(is_running));
-            queue.drop_rows(|index| had_row(index) && running.binary_search(index).is_err());
+            queue.drop_rows(had_row);
         }
     }
 

@@ -158,9 +158,17 @@ impl Queue {
         self.jobs.backlogs().values().fold(self.scanned, |cursor, backlog| cursor.meet(backlog.after))
     }
 
+    /// The rows that need their entries, ascending.
+    ///
+    /// A job that was cancelled while it ran does not. Its row outlives its entry, and counts against its group and
+    /// `max_leased` until its lease ends. Version 0.2 made no such exception, and a replay of its slots must lease the same jobs.
+    fn rows_needing_entries(&self) -> impl Iterator<Item = &Index> {
+        self.jobs.rows().iter().filter(|(_, job)| !job.is_cancelled || self.is_v0_2).map(|(index, _)| index)
+    }
+
     /// The highest index that the queue no longer needs, except for timers without a row.
     pub fn trim_limit(&self) -> Index {
-        let oldest_job = self.jobs.rows().keys().next();
+        let oldest_job = self.rows_needing_entries().next();
         inject!(TrimPastJob, oldest_job = None);
         let oldest_dead_letter = self.dead_letters.keys().next();
         inject!(TrimPastDeadLetter, oldest_dead_letter = None);
@@ -222,7 +230,7 @@ impl Queue {
     /// Forgets the jobs and dead letters whose entries are gone.
     pub(super) fn drop_rows(&mut self, is_gone: impl Fn(&Index) -> bool) {
         self.expedited.retain(|index, _| !is_gone(index));
-        let rows = self.jobs.rows().keys().chain(self.dead_letters.keys());
+        let rows = self.rows_needing_entries().chain(self.dead_letters.keys());
         for index in Vec::from_iter(rows.copied().filter(is_gone)) {
             self.take(index);
         }

@@ -101,7 +101,7 @@ impl QueueState {
             has_unreported_deaths: !queue.unreported_deaths.is_empty(),
             dead_letters: queue.dead_letters.len(),
             acknowledged: queue.acknowledged,
-            oldest: jobs.rows().keys().next().copied(),
+            oldest: jobs.rows().iter().find(|(_, job)| !job.is_cancelled).map(|(index, _)| *index),
             cancelled: queue.cancelled,
             is_paused: queue.is_paused,
             revision: queue.revision,
