@@ -343,6 +343,28 @@ fn a_running_job_counts_against_max_leased_after_the_log_starts_behind_it() {
     assert_eq!(workers.claim(1).len(), 1);
 }
 
+/// A queue that runs one job at a time, and whose first job was cancelled while it ran.
+fn with_a_cancelled_running_job() -> Workers {
+    let mut workers = Workers::new(|config| config.max_leased = 1);
+    workers.enqueue("a:1", 1);
+    assert_eq!(workers.claim(1).len(), 1);
+    let cancel = QueueAction::Jobs { action: JobAction::Cancel, indexes: vec![Index(1)], generation: 0 };
+    workers.log.on_queue(cancel).unwrap();
+    // A file of its own, which the next job does not hold.
+    workers.log.seal();
+    workers.enqueue("a:2", 1);
+    workers
+}
+
+#[test]
+fn a_cancelled_running_job_holds_its_lease_but_not_its_entry() {
+    let mut workers = with_a_cancelled_running_job();
+    workers.log.outgrow_retention();
+    assert_eq!(workers.log.stored_through(2), [2]);
+    assert_eq!(queue(&workers.log).finished_through(), Index(1));
+    assert!(workers.claim(1).is_empty());
+}
+
 #[test]
 fn after_wrong_clocks_each_timer_fires_once_and_the_rest_on_time() {
     let mut workers = Workers::new(|_| {});

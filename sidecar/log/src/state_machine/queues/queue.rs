@@ -17,6 +17,7 @@ use crate::types::Index;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::ops::RangeBounds;
 use core::time::Duration;
 
 /// A queue with a `rate` leases at most the jobs of this time at once.
@@ -158,17 +159,21 @@ impl Queue {
         self.jobs.backlogs().values().fold(self.scanned, |cursor, backlog| cursor.meet(backlog.after))
     }
 
-    /// The rows that need their entries, ascending.
+    /// The jobs in `range` that have rows and need their entries, ascending.
     ///
     /// A job that was cancelled while it ran does not. Its row outlives its entry, and counts against its group and
     /// `max_leased` until its lease ends. Version 0.2 made no such exception, and a replay of its slots must lease the same jobs.
-    fn rows_needing_entries(&self) -> impl Iterator<Item = &Index> {
-        self.jobs.rows().iter().filter(|(_, job)| !job.is_cancelled || self.is_v0_2).map(|(index, _)| index)
+    fn unfinished_rows(&self, range: impl RangeBounds<Index>) -> impl Iterator<Item = &Index> {
+        self.jobs
+            .rows()
+            .range(range)
+            .filter(|(_, job)| !job.is_cancelled || self.is_v0_2)
+            .map(|(index, _)| index)
     }
 
     /// The highest index that the queue no longer needs, except for timers without a row.
     pub fn trim_limit(&self) -> Index {
-        let oldest_job = self.rows_needing_entries().next();
+        let oldest_job = self.unfinished_rows(..).next();
         inject!(TrimPastJob, oldest_job = None);
         let oldest_dead_letter = self.dead_letters.keys().next();
         inject!(TrimPastDeadLetter, oldest_dead_letter = None);
@@ -183,7 +188,7 @@ impl Queue {
     /// The index up to which workers have nothing left to do.
     pub fn finished_through(&self) -> Index {
         let scanned = self.min_cursor().index;
-        match self.jobs.rows().keys().next() {
+        match self.unfinished_rows(..).next() {
             Some(oldest) => scanned.min(oldest.previous()),
             None => scanned,
         }
@@ -195,7 +200,7 @@ impl Queue {
             return Vec::new();
         }
         let indexes = || range.after.next()..=range.through;
-        let mut rows = Vec::from_iter(self.jobs.rows().range(indexes()).map(|(index, _)| *index));
+        let mut rows = Vec::from_iter(self.unfinished_rows(indexes()).copied());
         rows.extend(self.dead_letters.range(indexes()).map(|(index, _)| *index));
         rows.extend(self.expedited.range(indexes()).map(|(index, _)| *index));
         rows.sort_unstable();
@@ -230,7 +235,7 @@ impl Queue {
     /// Forgets the jobs and dead letters whose entries are gone.
     pub(super) fn drop_rows(&mut self, is_gone: impl Fn(&Index) -> bool) {
         self.expedited.retain(|index, _| !is_gone(index));
-        let rows = self.rows_needing_entries().chain(self.dead_letters.keys());
+        let rows = self.unfinished_rows(..).chain(self.dead_letters.keys());
         for index in Vec::from_iter(rows.copied().filter(is_gone)) {
             self.take(index);
         }
