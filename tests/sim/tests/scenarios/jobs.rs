@@ -366,6 +366,13 @@ fn a_cancelled_running_job_holds_its_lease_but_not_its_entry() {
 }
 
 #[test]
+fn a_recovery_ends_the_lease_of_a_cancelled_job() {
+    let mut workers = with_a_cancelled_running_job();
+    workers.log.choose(&Value::Recovered { members: [(MemberId(2), "m2".to_owned())].into() });
+    assert_eq!(workers.drain(&Settlement::Ack), [2]);
+}
+
+#[test]
 fn after_wrong_clocks_each_timer_fires_once_and_the_rest_on_time() {
     let mut workers = Workers::new(|_| {});
     for days in [10, 20, 60] {

@@ -182,6 +182,7 @@ impl Queues {
     pub(super) fn release_leases(&mut self) {
         for queue in self.by_name.values_mut() {
             queue.refund_leased_jobs(|job, _| Job { state: JobState::Ready, token: None, ..job });
+            queue.drop_cancelled_rows();
         }
     }
 

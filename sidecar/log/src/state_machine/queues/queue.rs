@@ -241,6 +241,14 @@ impl Queue {
         }
     }
 
+    /// Ends the leases of the jobs that were cancelled while they ran. Version 0.2 let them expire.
+    pub(super) fn drop_cancelled_rows(&mut self) {
+        let cancelled = self.jobs.rows().iter().filter(|(_, job)| job.is_cancelled && !self.is_v0_2);
+        for index in Vec::from_iter(cancelled.map(|(index, _)| *index)) {
+            self.jobs.remove(index);
+        }
+    }
+
     /// Removes a job or a dead letter.
     pub(super) fn take(&mut self, index: Index) -> Option<Job> {
         let Some(job) = self.dead_letters.remove(&index) else { return self.jobs.remove(index) };
