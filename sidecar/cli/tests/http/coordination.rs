@@ -1,7 +1,7 @@
 //! Locks and tables over HTTP.
 
 use super::*;
-use crate::coordination::await_waiters;
+use crate::coordination::{await_waiters, lasting};
 
 const POST: [&str; 2] = ["-X", "POST"];
 
@@ -25,6 +25,22 @@ async fn waiter_that_disconnects_is_not_given_the_lock() {
     assert_eq!(curl_ok(socket, "/v1/locks/l", &[]).await["token"], 0);
     assert_eq!(curl(socket, row, &put).await.reason(), (409, "LOCK_LOST"));
     assert_eq!(curl_ok(socket, "/v1/tables/t/row?key=a/b", &[]).await["text"], "{}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn acquisition_that_is_chosen_after_its_timeout_is_given_up() {
+    let cluster = Cluster::start_formed(3).await;
+    let leader = cluster.leader().await;
+    let followers = [1, 2].map(|offset| &cluster.members[(leader + offset) % 3]);
+    let socket = &cluster.members[leader].socket;
+    followers.iter().for_each(|member| member.pause());
+    let response = curl(socket, "/v1/locks/l/acquire?ttl_ms=3600000&timeout_ms=300", &POST).await;
+    // The second if this machine is so slow that the leader has stepped down by then.
+    assert!(matches!(response.reason().1, "OUTCOME_UNKNOWN" | "NO_LEADER"), "{:?}", response.reason());
+    followers.iter().for_each(|member| member.signal(rustix::process::Signal::CONT));
+    let lock = crate::streams::connect(&cluster.members[leader]).lock("l");
+    assert!(lock.try_acquire(lasting("next"), TIMEOUT).await.unwrap().is_some());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,13 +3,16 @@
 use super::to_proto;
 use crate::api::failure::{self, Result};
 use crate::api::service::{RequestContext, Service, undo};
-use crate::replica::driver::LockChanges;
+use crate::replica::driver::{LockChanges, RequestError};
 use crate::runtime::clock;
 use crate::runtime::task::spawn;
 use futures::future::OptionFuture;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_log::state_machine::locks::{LockAction, LockRequest, LockStatus};
+use synod_log::Reply;
+use synod_log::state_machine::locks::{LockAction, LockOperation, LockRequest, LockStatus};
+use synod_log::value::Operation;
+use synod_paxos::Rejection;
 use synod_proto::v1::{AcquireLockRequest, AcquireLockResponse, Reason};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -20,7 +23,7 @@ const MAX_WAIT: Duration = Duration::from_secs(300);
 /// A request stops waiting at most this long before its deadline, so that it has time to leave the queue.
 const PROPOSAL_TIME: Duration = Duration::from_secs(1);
 /// Timeout for giving up a lock. After a failure, its TTL ends.
-const ABANDON_TIMEOUT: Duration = Duration::from_secs(5);
+const ABANDON_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Responder = oneshot::Sender<Result<AcquireLockResponse>>;
 
@@ -35,6 +38,8 @@ struct Acquisition {
     keep_waiting: bool,
     /// When it began the last proposal that succeeded, and so restarted the TTL.
     renewed: Option<Instant>,
+    /// Whether a proposal has succeeded, or has an unknown outcome.
+    may_be_in_log: bool,
 }
 
 impl Acquisition {
@@ -45,17 +50,48 @@ impl Acquisition {
             waited: self.renewed.map(|renewed| synod_proto::duration(renewed - self.began)),
         });
         let has_failed = result.is_err() && !self.keep_waiting;
-        if (responder.send(result).is_err() || has_failed) && self.renewed.is_some() {
-            self.context.deadline = Instant::now() + ABANDON_TIMEOUT;
-            let abandon = || self.update(LockAction::Abandon(self.request.nonce));
-            if let Err(failure) = undo::retry_until(self.context.deadline, abandon).await {
-                tracing::debug!(lock = self.name, error = failure.message, "a lock was not given up");
-            }
+        let has_client_left = responder.send(result).is_err();
+        if (has_client_left || has_failed) && self.may_be_in_log {
+            self.abandon().await;
         }
     }
 
-    async fn update(&self, action: LockAction) -> Result<LockStatus> {
-        Ok(self.service.update_lock(&self.context, &self.name, action).await?.status)
+    /// Gives up the lock, or the place in its queue.
+    ///
+    /// The acquisition may still be in flight, so a dry run could find nothing to give up. A proposal follows it in the log.
+    /// It needs no admission control, because there is at most one for each acquisition that was admitted.
+    async fn abandon(&self) {
+        let operation = self.operation(LockAction::Abandon(self.request.nonce));
+        let (handle, deadline) = (self.service.shared.handle(), Instant::now() + ABANDON_TIMEOUT);
+        let propose = || async { Ok(handle.propose_and_wait(operation.clone(), Some(deadline)).await?) };
+        if let Err(failure) = undo::retry_until(deadline, propose).await {
+            tracing::debug!(lock = self.name, error = failure.message, "a lock was not given up");
+        }
+    }
+
+    fn operation(&self, action: LockAction) -> Operation {
+        let lock = LockOperation { name: self.name.clone(), action };
+        Operation::Lock(Box::new(lock)).with_grant(self.context.share())
+    }
+
+    async fn acquire(&mut self, waits: bool) -> Result<LockStatus> {
+        let operation = self.operation(LockAction::Acquire { request: self.request.clone(), waits });
+        let handle = self.service.shared.handle();
+        let reply = match self.service.admit_operation(&self.context, &handle, &operation).await? {
+            Some(unchanged) => unchanged,
+            None => {
+                let outcome = handle.propose_and_wait(operation, Some(self.context.deadline)).await;
+                self.may_be_in_log |= matches!(
+                    outcome,
+                    Ok(_) | Err(RequestError::Deadline | RequestError::Rejected(Rejection::OutcomeUnknown))
+                );
+                outcome?
+            }
+        };
+        match reply {
+            Reply::Lock(reply) => Ok(reply.status),
+            other => unreachable!("the core replied to an acquisition with {other:?}"),
+        }
     }
 
     async fn run(&mut self, responder: &mut Responder) -> Result<LockStatus> {
@@ -63,9 +99,8 @@ impl Acquisition {
         let (mut changes, _tail_reader) = (handle.watch_lock(&self.name), handle.tail_reader());
         loop {
             let now = Instant::now();
-            let (is_waiting, request) = (now < self.wait_until, self.request.clone());
-            let status =
-                self.update(LockAction::Acquire { request, waits: is_waiting || self.keep_waiting }).await?;
+            let is_waiting = now < self.wait_until;
+            let status = self.acquire(is_waiting || self.keep_waiting).await?;
             self.renewed = Some(now);
             if status.holder == self.request.holder || !is_waiting {
                 return Ok(status);
@@ -123,6 +158,7 @@ impl Service {
             wait_until: began + wait.min(left - PROPOSAL_TIME.min(left / 2)),
             keep_waiting,
             renewed: None,
+            may_be_in_log: false,
         };
         let (responder, response) = oneshot::channel();
         let serve = async move {
