@@ -133,12 +133,19 @@ async fn report_copies(job: &Job, archive: &Archive) -> Result<()> {
     Ok(())
 }
 
-/// Tells the log how far deletions have left the archive, until all have. In an idle log, these requests also advance the log
-/// time by which the objects expire.
+/// Whether the archive of a former log only waits for `keep` to pass.
+async fn has_expiring_predecessor(archive: &Archive) -> Result<bool> {
+    Ok(!synod_archive::expired_predecessors(archive, Duration::ZERO).await?.is_empty())
+}
+
+/// Tells the log how far deletions have left the archive, until they have left it and the archives of former logs. In an idle log,
+/// these requests also advance the log time by which the objects expire.
 async fn report_purge(job: &Job, archive: &Archive) -> Result<()> {
     let handle = job.state.shared().handle();
     let deletions = handle.watch_history().borrow().deletions;
-    if deletions.archive_purged < deletions.trimmed {
+    let is_pending = deletions.archive_purged < deletions.trimmed;
+    let is_demoted = handle.summary().demotion.is_some();
+    if is_pending || deletions.last > Index(0) && !is_demoted && has_expiring_predecessor(archive).await? {
         let through = synod_archive::purged_through(archive).await?;
         let operation = HistoryOperation::ArchivePurged {
             destination: job.config.location.destination(job.cluster),
