@@ -242,6 +242,7 @@ async fn the_leader_merges_and_expires() {
     let mut cluster = start(3, &backup).await;
     let member = &cluster.members[cluster.leader().await];
     change_settings(member, "--retain-entries=40");
+    archived(member, append_numbers(&member.client(), 1).await).await;
     until("old objects are gone", || async {
         member.client().append("entry").await.unwrap();
         let first_index = &run_json(&["backup", "list", &bucket.url()])[0]["restorable"][0]["first_index"];
