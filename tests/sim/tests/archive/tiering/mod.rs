@@ -317,7 +317,7 @@ fn simulate(seeds: u64) {
 #[test]
 #[ignore = "suite: simulation"]
 fn no_evicted_file_is_lost() {
-    simulate(60);
+    simulate(200);
 }
 
 #[test]
