@@ -129,14 +129,13 @@ pub struct ServeOptions {
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for RequestExecutor {
     fn execute(&self, call: F) {
         let token = self.0.lock().take();
-        spawn(async move {
-            let mut call = pin!(call);
-            std::future::poll_fn(|context| match &token {
-                Some(token) if token.poll(context).is_ready() => Poll::Ready(()),
-                _ => call.as_mut().poll(context),
-            })
-            .await;
+        let cancelled = std::future::poll_fn(move |context| match &token {
+            Some(token) => token.poll(context),
+            None => Poll::Pending,
         });
+        // An async block has room for a future twice: where it captures it, and where it awaits it. With thousands of open
+        // requests that costs megabytes.
+        spawn(call.into_stream().take_until(cancelled).collect::<()>());
     }
 }
 
@@ -251,8 +250,9 @@ impl ConnectionService {
         let mut routes = http_api.map_or_else(|| self.routes.clone(), |http_api| http_api.routes);
         let responding = routes.call(Request::from_parts(parts, body));
         let (budgets, account, detector) = (self.budgets.clone(), self.account, self.detector.clone());
-        Box::pin(async move {
-            let mut response = responding.await?;
+        // Not an async block, which would double the memory of `responding`.
+        Box::pin(responding.map(move |result| {
+            let mut response = result?;
             observation.on_response(response.headers(), response.extensions());
             let memory = response.extensions_mut().remove::<ResponseMemory>();
             let page_permit = response.extensions_mut().remove::<PagePermitExtension>();
@@ -264,7 +264,7 @@ impl ConnectionService {
             // The response is counted from here on.
             drop(page_permit);
             Ok(response)
-        })
+        }))
     }
 }
 
