@@ -3,18 +3,32 @@
 //! Clients retry all other operations themselves. They often leave during an election, which is also when a proposal fails.
 
 use crate::api::failure::Result;
+use crate::replica::driver::Handle;
 use std::time::Duration;
+use synod_log::value::Operation;
 use synod_proto::RetryClass;
 use synod_proto::v1::Reason;
 use tokio::time::{Instant, sleep};
 
+/// After this time, the leases or the lock are left to expire.
+const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Retries `attempt` after transient errors. It must be idempotent, and end by `deadline`.
+/// Proposes an idempotent `operation` until it is applied.
 ///
 /// # Errors
-/// The last attempt's error, if it is not transient, this member is stopping, or no time is left.
-pub(super) async fn retry_until<T, F>(deadline: Instant, mut attempt: impl FnMut() -> F) -> Result<T>
+/// The last attempt's error, if it is not transient, this member is stopping, or [`TIMEOUT`] has passed.
+pub(super) async fn propose(handle: &Handle, operation: Operation) -> Result<()> {
+    let deadline = Instant::now() + TIMEOUT;
+    let attempt = || async {
+        handle.propose_and_wait(operation.clone(), Some(deadline)).await?;
+        Ok(())
+    };
+    retry_until(deadline, attempt).await
+}
+
+/// Retries `attempt` after transient errors. Each attempt must end by `deadline`.
+async fn retry_until<T, F>(deadline: Instant, mut attempt: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
 {

@@ -22,8 +22,6 @@ const DEFAULT_TTL: Duration = Duration::from_secs(15);
 const MAX_WAIT: Duration = Duration::from_secs(300);
 /// A request stops waiting at most this long before its deadline, so that it has time to leave the queue.
 const PROPOSAL_TIME: Duration = Duration::from_secs(1);
-/// Timeout for giving up a lock. After a failure, its TTL ends.
-const ABANDON_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Responder = oneshot::Sender<Result<AcquireLockResponse>>;
 
@@ -62,9 +60,7 @@ impl Acquisition {
     /// It needs no admission control, because there is at most one for each acquisition that was admitted.
     async fn abandon(&self) {
         let operation = self.operation(LockAction::Abandon(self.request.nonce));
-        let (handle, deadline) = (self.service.shared.handle(), Instant::now() + ABANDON_TIMEOUT);
-        let propose = || async { Ok(handle.propose_and_wait(operation.clone(), Some(deadline)).await?) };
-        if let Err(failure) = undo::retry_until(deadline, propose).await {
+        if let Err(failure) = undo::propose(&self.service.shared.handle(), operation).await {
             tracing::debug!(lock = self.name, error = failure.message, "a lock was not given up");
         }
     }

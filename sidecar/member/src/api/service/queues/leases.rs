@@ -13,9 +13,9 @@ use std::time::Duration;
 use synod_log::Reply;
 use synod_log::state_machine::grants::Share;
 use synod_log::state_machine::queues::{Lease, QueueAction, QueueReply, Settlement};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout_at;
 
-/// How long this member follows a claim after its deadline, and how long it tries to release jobs. After that, the leases expire.
+/// How long this member follows a claim after its deadline, to release its jobs. After that, the leases expire.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The jobs that a claim has leased. Dropping this releases them, unless they are [delivered](PendingLeases::mark_delivered).
@@ -55,10 +55,8 @@ impl Drop for PendingLeases {
         let (handle, permit) = (self.handle.clone(), self.permit.clone());
         spawn(async move {
             let _permit = permit;
-            let deadline = Instant::now() + RELEASE_TIMEOUT;
             // A release invalidates its receipts, so a second one changes nothing.
-            let propose = || async { Ok(handle.propose_and_wait(release.clone(), Some(deadline)).await?) };
-            if let Err(failure) = undo::retry_until(deadline, propose).await {
+            if let Err(failure) = undo::propose(&handle, release).await {
                 tracing::debug!(
                     error = failure.message,
                     "cannot release undelivered jobs, so their leases will expire"
