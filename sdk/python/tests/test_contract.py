@@ -9,6 +9,7 @@ import queue
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import datetime
 
 import pytest
@@ -29,8 +30,9 @@ def eventually(condition: Callable[[], object]) -> None:
 def sockets() -> set[str]:
     links = set()
     for descriptor in os.listdir("/proc/self/fd"):
-        if os.path.exists(path := f"/proc/self/fd/{descriptor}"):
-            links.add(os.path.realpath(path))
+        # Another thread may have closed it since the listing.
+        with suppress(FileNotFoundError):
+            links.add(os.readlink(f"/proc/self/fd/{descriptor}"))
     return {link for link in links if "socket:" in link}
 
 
