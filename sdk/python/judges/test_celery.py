@@ -142,13 +142,12 @@ def test_a_deleted_queue_is_freed_and_can_be_declared_again(broker, synod_log):
     assert broker.default_channel.basic_get("celery").payload[0] == ["new"]
 
 
-def test_a_queue_that_an_administrator_deleted_repeats_no_finished_task(broker, synod_log):
+def test_a_queue_that_an_administrator_deleted_repeats_no_task_and_drops_no_later_one(broker, synod_log):
     note.apply_async(["finished"], connection=broker)
     with app.connection() as other:
         other.default_channel.basic_get("celery").ack()
     synod_log.queue("celery/celery/0").delete()
-    # The producer has cached its declaration, and checks it once a second.
-    time.sleep(1)
+    # Celery has cached the declaration, and does not repeat it.
     note.apply_async(["new"], connection=broker, retry=False)
     with app.connection() as other, other.SimpleQueue("celery") as queue:
         assert queue.get(timeout=60).payload[0] == ["new"]

@@ -11,7 +11,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Sequence
 from datetime import datetime, timezone
 from typing import Any
@@ -32,8 +31,6 @@ Binding = tuple[str, str | None, str]
 MAX_JOBS = 100
 #: Celery has its own time limits and retries, so the log's apply only to a task that keeps crashing its workers.
 _QUEUE_OPTIONS = {"job_timeout_ms": 30 * 86_400_000, "max_attempts": 1_000, "max_backoff_ms": 10_000}
-#: Seconds for which a producer assumes that a queue still exists.
-_QUEUE_CHECK_INTERVAL = 1
 #: The property in which a message keeps its idempotency key after a failed publication.
 _RETRY_KEY = "synod_retry_key"
 
@@ -68,8 +65,8 @@ class Broker:
 
     def __init__(self, http: HttpClient, namespace: str, steps: Sequence[int], lease: float) -> None:
         self.http, self.namespace, self.steps, self._lease = http, namespace, sorted(steps), lease
-        #: When each queue that this connection has declared was last seen, by its name and step.
-        self._seen_at: dict[tuple[str, int], float] = {}
+        #: The durable queues that this connection has declared.
+        self._declared: set[str] = set()
 
     def queue_name(self, queue: str, step: int) -> str:
         return f"{self.namespace}/{queue}/{step}"
@@ -148,16 +145,18 @@ class Broker:
                 start: dict[str, Any] = {"after": self.tail()} if step in former_steps else {}
                 path = queue_path(self.queue_name(queue, step))
                 self.http.request("PUT", path, tag=self.queue_tag(queue, step), **options, **start)
-            self._seen_at[queue, step] = time.monotonic()
+        self._declared.add(queue)
         if not former_steps.issuperset(self.steps):
             self.http.request("POST", "entries", json.dumps(self.steps).encode(), uuid4().hex, tag=steps_tag)
 
     def recreate_if_deleted(self, queue: str, priority: int) -> None:
-        """Celery declares a queue once for each connection, and would not notice that its tasks go nowhere."""
-        step, now = self._step(priority), time.monotonic()
-        seen_at = self._seen_at.get((queue, step))
-        if seen_at is None or now - seen_at < _QUEUE_CHECK_INTERVAL:
+        """Celery declares a queue once for each connection, and would not notice that its tasks go nowhere.
+
+        The result must not be cached: a queue that is created again skips every earlier task.
+        """
+        if queue not in self._declared:
             return
+        step = self._step(priority)
         try:
             # Unlike a request for the status, one for a job beyond the end of the log reads no entry.
             self.http.request("GET", f"{queue_path(self.queue_name(queue, step))}/job", index=2**53)
@@ -165,12 +164,11 @@ class Broker:
             if error.reason is not Reason.UNKNOWN_QUEUE:
                 raise
             self.create_queue(queue)
-        self._seen_at[queue, step] = now
 
     def delete_queue(self, queue: str) -> None:
         for step in self.steps:
             self.http.request("DELETE", queue_path(self.queue_name(queue, step)))
-            self._seen_at.pop((queue, step), None)
+        self._declared.discard(queue)
 
     def purge(self, queue: str) -> int:
         """Cancels the messages so far that no worker has, delayed ones included, and returns their number."""
