@@ -9,9 +9,10 @@ import pytest
 from eventsourcing.dcb import tests as dcb_cases
 from eventsourcing.dcb.api import DCBEvent
 from eventsourcing.dcb.application import DCBApplication
-from eventsourcing.persistence import IntegrityError, OperationalError, StoredEvent
+from eventsourcing.persistence import IntegrityError, OperationalError, ProgrammingError, StoredEvent
 from eventsourcing.tests import persistence as cases
 from eventsourcing.tests.application import BankAccounts
+from eventsourcing.utils import Environment
 
 from synod import eventsourcing as module
 
@@ -124,6 +125,25 @@ def test_readers_do_not_skip_what_the_default_retention_has_removed(synod_cluste
     for read in (dcb.read, dcb.subscribe):
         with pytest.raises(OperationalError, match="COMPACTED"):
             next(read(after=1))
+
+
+@pytest.mark.synod(
+    retention={
+        "rules": [
+            {"category": "aged", "maxAge": "1h"},
+            {"category": "compacted.dcb", "keepLast": 5},
+            {"category": "idle.tracking", "maxIdle": "1h"},
+            {"category": "safe", "keep": "forever"},
+            {"category": "safe.snapshots", "maxAge": "1h"},
+            {"category": "safe.tracking", "keepLast": 1},
+        ]
+    }
+)
+def test_a_rule_that_removes_events_or_positions_is_rejected(synod_cluster):
+    for name in ("aged", "compacted", "idle"):
+        with pytest.raises(ProgrammingError, match=f"category: {name}"):
+            module.SynodFactory(Environment(name))
+    module.SynodFactory(Environment("safe")).close()
 
 
 @pytest.mark.parametrize("name", ["SYNOD_SOCKET", "BANKACCOUNTS_SYNOD_SOCKET"])

@@ -17,6 +17,7 @@ from synod.eventsourcing._recorders import (
     SynodSnapshotRecorder,
     SynodTrackingRecorder,
 )
+from synod.eventsourcing._retention import check_retention
 
 
 def _address(env: Environment) -> tuple[str | None, str | None]:
@@ -44,6 +45,11 @@ class SynodFactory(InfrastructureFactory[SynodTrackingRecorder], DCBInfrastructu
             self.client = Client(endpoint=Endpoint(url, *files))
         else:
             self.client = Client(socket or url or None)
+        try:
+            check_retention(self.client, self.category)
+        except BaseException:
+            self.client.close()
+            raise
 
     def aggregate_recorder(self, purpose: str = "events") -> SynodAggregateRecorder:
         kind = SynodSnapshotRecorder if purpose == "snapshots" else SynodAggregateRecorder

@@ -1,0 +1,29 @@
+"""Rejects retention rules that would remove an application's data without an error.
+
+The log takes a rule as a promise that its streams make sense without their expired entries. The library's streams do not:
+a follower would skip expired events, and repeat events after its tracking record has expired.
+"""
+
+from __future__ import annotations
+
+from eventsourcing.persistence import ProgrammingError
+
+from synod import Client
+from synod.eventsourcing._errors import translated_errors
+
+
+@translated_errors()
+def check_retention(client: Client, category: str) -> None:
+    """Raises ProgrammingError for such a rule. A grant without `allConsumers` sees no rules, and always passes."""
+    connection = client._connection
+    status, _ = connection.retry(connection.status, None)
+    for rule in status.history.policy.rules:
+        if rule.forever:
+            continue
+        removes_events = rule.category in (category, f"{category}.dcb")
+        removes_position = rule.category == f"{category}.tracking" and not rule.keep_last
+        if removes_events or removes_position:
+            raise ProgrammingError(
+                f"the retention rule for the category {rule.category} removes entries that the application needs: "
+                f"replace it with {{category: {rule.category}, keep: forever}}"
+            )
