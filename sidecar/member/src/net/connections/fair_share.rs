@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -34,6 +34,8 @@ pub(super) struct CancelToken {
     /// 0 while the work may continue.
     reason: AtomicU8,
     waker: AtomicWaker,
+    /// Whether the task has a response body, which it can drop only when it runs.
+    has_body: AtomicBool,
     /// The connection whose transport may still hold results of the work.
     detector: Option<Arc<StallDetector>>,
 }
@@ -42,6 +44,10 @@ impl CancelToken {
     /// For work whose results go through a connection.
     pub(super) fn for_connection(detector: &Arc<StallDetector>) -> Arc<CancelToken> {
         Arc::new(CancelToken { detector: Some(detector.clone()), ..CancelToken::default() })
+    }
+
+    pub(super) fn set_has_body(&self, has_body: bool) {
+        self.has_body.store(has_body, Ordering::Release);
     }
 
     /// Cancels the work. Returns `false` if it was already cancelled, and keeps the first reason.
@@ -97,6 +103,8 @@ struct State {
     used: usize,
     /// Size of the cancelled shares whose content is still in memory.
     lingering: usize,
+    /// Evicted shares above [`MAX_LEFTOVER_BYTES`] whose tasks may not have run since.
+    large_evictions: Vec<Share>,
     next: u64,
     by_account: HashMap<Account, Holder>,
 }
@@ -135,6 +143,12 @@ impl FairBudget {
         token: &Arc<CancelToken>,
     ) -> Result<SharePermit, BudgetExhausted> {
         let mut state = self.state.lock();
+        // In a flood, a cancelled task runs only after thousands of others. If they could all evict, they would fill the budget
+        // a second time before anything is freed.
+        if state.used + amount > self.limit && state.evicted_body_bytes() > self.limit / 8 {
+            self.rejected.inc();
+            return Err(BudgetExhausted);
+        }
         while state.used + amount > self.limit {
             match state.victim(account, amount) {
                 Some(victim) if state.lingering <= self.max_lingering => state.evict_oldest(victim),
@@ -203,7 +217,16 @@ impl State {
             if let Some(detector) = &share.token.detector {
                 detector.on_cancelled();
             }
+            if share.amount > MAX_LEFTOVER_BYTES {
+                self.large_evictions.push(share);
+            }
         }
+    }
+
+    /// The size of the large responses that are evicted, but still in memory as a whole.
+    fn evicted_body_bytes(&mut self) -> usize {
+        self.large_evictions.retain(|share| share.token.has_body.load(Ordering::Acquire));
+        self.large_evictions.iter().map(|share| share.amount).sum()
     }
 
     fn release(&mut self, account: Account, id: u64) -> Option<Share> {
@@ -297,6 +320,20 @@ mod tests {
         // Grant 2 has the largest connection now, but grant 1 still holds more.
         assert_eq!(budget.acquire(account(1, 11), 1, &Arc::default()).map(drop), Err(BudgetExhausted));
         assert_eq!((reason(&token), budget.usage()), (None, (10, 4, 1)));
+    }
+
+    /// Regression: unread responses took 37 MiB of a budget of 20.
+    #[test]
+    fn no_eviction_until_evicted_bodies_are_dropped() {
+        const MIB: usize = 1 << 20;
+        let budget = FairBudget::new(16 * MIB, 8 * MIB, None, &Counter::default(), &Counter::default());
+        let token = Arc::<CancelToken>::default();
+        token.set_has_body(true);
+        let _unread: Vec<_> = (0..16).map(|_| budget.acquire(local(1), MIB, &token).unwrap()).collect();
+        let _large = budget.acquire(local(2), 4 * MIB, &Arc::default()).unwrap();
+        assert_eq!(budget.acquire(local(3), MIB, &Arc::default()).map(drop), Err(BudgetExhausted));
+        token.set_has_body(false);
+        assert_eq!(budget.acquire(local(3), MIB, &Arc::default()).map(drop), Ok(()));
     }
 
     /// An evicted share stays in memory until its holder has dropped it.

@@ -76,6 +76,7 @@ impl<B> ResponseBody<B> {
         call: Option<SharePermit>,
         open: Option<OpenRequest>,
     ) -> ResponseBody<B> {
+        token.set_has_body(true);
         let budgets = budgets.clone();
         ResponseBody {
             body: Some(body),
@@ -160,6 +161,12 @@ impl<B> ResponseBody<B> {
             Ok(()) => Ok(Frame::trailers(trailers)),
             Err(_) => Err(status),
         }))
+    }
+}
+
+impl<B> Drop for ResponseBody<B> {
+    fn drop(&mut self) {
+        self.token.set_has_body(false);
     }
 }
 
