@@ -23,6 +23,8 @@ struct Contender {
     renewed: (Duration, Clocks),
     /// The RPCs that have reached the log, of which one may have told it that it holds the lock.
     nonces: Vec<u64>,
+    /// Whether a renewal has told it that it holds the lock.
+    is_confirmed: bool,
 }
 
 #[derive(Debug, Default)]
@@ -157,11 +159,15 @@ impl LockModel {
                         ttl: *ttl,
                         renewed,
                         nonces: vec![*nonce],
+                        is_confirmed: false,
                     });
                 }
                 self.remove(&|position, other| position > 0 && !waits && other.holder == *holder);
             }
-            LockAction::Renew(token) if current == Some(*token) => self.contenders[0].renewed = renewed,
+            LockAction::Renew(token) if current == Some(*token) => {
+                self.contenders[0].renewed = renewed;
+                self.contenders[0].is_confirmed = true;
+            }
             LockAction::Renew(_) => return Err(ApplyError::LockLost),
             LockAction::Release(token) => {
                 self.remove(&|position, _| position == 0 && current == Some(*token))
@@ -169,7 +175,7 @@ impl LockModel {
             LockAction::Leave(holder) => self.remove(&|_, other| other.holder == *holder),
             LockAction::Abandon(nonce) => {
                 self.remove(&|position, other| match position {
-                    0 => other.nonces.iter().all(|own| own == nonce),
+                    0 => !other.is_confirmed && other.nonces.iter().all(|own| own == nonce),
                     _ => other.nonces.last() == Some(nonce),
                 });
                 coverage.count_case_if(self.token != current, Case::LockAbandoned);

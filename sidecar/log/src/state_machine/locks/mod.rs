@@ -33,8 +33,8 @@ struct Contender {
     request: LockRequest,
     owner: Owner,
     expires_at: Duration,
-    /// Whether it has had several RPCs. One may then have reported the acquisition that another abandons.
-    is_retried: bool,
+    /// Whether it has had several RPCs, including renewals. One may then have reported the acquisition that another abandons.
+    has_other_requests: bool,
 }
 
 impl Contender {
@@ -46,7 +46,7 @@ impl Contender {
         self.request.write(w);
         write_owner(&self.owner, w);
         w.u64(nanos(self.expires_at));
-        w.bool(self.is_retried);
+        w.bool(self.has_other_requests);
     }
 
     fn read(r: &mut Reader) -> Result<Contender, DecodeError> {
@@ -54,7 +54,7 @@ impl Contender {
             request: copied(&LockRequest::read(r)?),
             owner: read_owner(r)?,
             expires_at: Duration::from_nanos(r.u64()?),
-            is_retried: r.bool()?,
+            has_other_requests: r.bool()?,
         })
     }
 }
@@ -183,7 +183,7 @@ impl Locks {
             LockAction::Leave(holder) => remove(find(holder)),
             LockAction::Abandon(nonce) => {
                 let position = contenders.iter().position(|other| other.request.nonce == *nonce);
-                let may_be_in_use = position == Some(0) && contenders[0].is_retried;
+                let may_be_in_use = position == Some(0) && contenders[0].has_other_requests;
                 inject!(RetriedLockAbandoned, may_be_in_use = false);
                 if may_be_in_use { Change::None } else { remove(position) }
             }
@@ -223,7 +223,8 @@ impl Locks {
             Change::Add(request) => {
                 let (request, owner) = (copied(request), context.owner());
                 *self.rows.entry(owner.clone()).or_default() += 1;
-                let mut contender = Contender { request, owner, expires_at: context.now, is_retried: false };
+                let mut contender =
+                    Contender { request, owner, expires_at: context.now, has_other_requests: false };
                 contender.renew(context.now);
                 let end = lock.contenders.len();
                 inject!(LastWaiterFirst, end = end.min(1));
@@ -232,9 +233,11 @@ impl Locks {
             Change::Renew { position, nonce } => {
                 let contender = &mut lock.contenders[position];
                 contender.renew(context.now);
-                if let Some(nonce) = nonce {
-                    contender.is_retried |= core::mem::replace(&mut contender.request.nonce, nonce) != nonce;
-                }
+                contender.has_other_requests |= match nonce {
+                    Some(nonce) => core::mem::replace(&mut contender.request.nonce, nonce) != nonce,
+                    // A client can read its token after a timeout. The renewal then promises it a whole TTL.
+                    None => !context.is_v0_2,
+                };
             }
             Change::Remove { position } => self.remove(name, &mut lock, |at, _| at == position),
         }
