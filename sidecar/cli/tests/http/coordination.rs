@@ -45,6 +45,34 @@ async fn acquisition_that_is_chosen_after_its_timeout_is_given_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
+async fn request_whose_waiter_was_removed_or_replaced_is_proposed_again() {
+    let cluster = Cluster::start_formed(1).await;
+    let (socket, lock) = (&cluster.members[0].socket, cluster.members[0].client().lock("l"));
+    let acquire = "/v1/locks/l/acquire?holder=second&ttl_ms=3600000&wait_ms=300000&timeout_ms=300000";
+    for is_replaced in [false, true] {
+        curl_ok(socket, "/v1/locks/l/acquire?holder=first&ttl_ms=3600000", &POST).await;
+        let other_attempts = async {
+            await_waiters(&lock, 1).await;
+            // This removes the waiter, as the undo of an earlier attempt does.
+            curl_ok(socket, "/v1/locks/l/release?holder=second", &POST).await;
+            let attempt = is_replaced.then(|| curl_command(socket, acquire, &POST).spawn().unwrap());
+            await_waiters(&lock, is_replaced.into()).await;
+            curl_ok(socket, "/v1/locks/l/release?holder=first", &POST).await;
+            if let Some(mut attempt) = attempt {
+                attempt.wait().await.unwrap();
+            }
+        };
+        let waiting = tokio::time::timeout(TIMEOUT, curl_ok(socket, acquire, &POST));
+        let response = tokio::join!(waiting, other_attempts).0.unwrap();
+        assert_eq!(response["acquired"], true);
+        // It is the time from the request's first proposal to its last.
+        assert_ne!(response["waited_ms"].as_u64().unwrap(), 0);
+        curl_ok(socket, "/v1/locks/l/release?holder=second", &POST).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn lock_expires_in_an_idle_log() {
     let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;

@@ -116,6 +116,12 @@ impl Locks {
         self.by_name.get(name).map(|lock| lock.token)
     }
 
+    /// Whether the lock is held under `token`, and the holder's last acquisition had `nonce`. No other request can then abandon it.
+    pub fn is_held_by_request(&self, name: &str, token: u64, nonce: u64) -> bool {
+        let Some(lock) = self.by_name.get(name) else { return false };
+        lock.token == token && lock.contenders.first().is_some_and(|holder| holder.request.nonce == nonce)
+    }
+
     /// The names of the held locks that begin with `prefix` and sort after `after`, in order.
     pub fn names<'a>(&'a self, prefix: &'a str, after: &str) -> impl Iterator<Item = &'a String> {
         let start = if after < prefix { Bound::Included(prefix) } else { Bound::Excluded(after) };

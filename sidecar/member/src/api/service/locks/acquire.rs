@@ -3,7 +3,7 @@
 use super::to_proto;
 use crate::api::failure::{self, Result};
 use crate::api::service::{RequestContext, Service, undo};
-use crate::replica::driver::{LockChanges, RequestError};
+use crate::replica::driver::{Handle, LockChanges, RequestError};
 use crate::runtime::clock;
 use crate::runtime::task::spawn;
 use futures::future::OptionFuture;
@@ -105,7 +105,11 @@ impl Acquisition {
             tokio::select! {
                 biased;
                 () = responder.closed() => return Ok(status),
-                Some(status) = self.wait_for_handover(&mut changes, status.token) => return Ok(status),
+                Some(status) = self.wait_for_turn(&mut changes, status.token) => {
+                    if self.has_acquired(&handle, status.token).await? {
+                        return Ok(status);
+                    }
+                }
                 Some(why) = drained => return Err(why.into()),
                 () = self.service.shared.stopped() => return Err(failure::stopping().into()),
                 () = handle.stopped() => return Err(failure::stopping().into()),
@@ -115,9 +119,27 @@ impl Acquisition {
         }
     }
 
-    async fn wait_for_handover(&self, changes: &mut LockChanges, token: u64) -> Option<LockStatus> {
-        let is_own = |status: &LockStatus| status.token > token && status.holder == self.request.holder;
-        changes.wait_for(|status| status.as_ref().is_some_and(is_own)).await.ok()?.clone()
+    /// Waits until the lock has passed to this holder id since `token`, or becomes free. It can become free although this request
+    /// waits, because the undo of an earlier attempt removes the waiter that both share.
+    async fn wait_for_turn(&self, changes: &mut LockChanges, token: u64) -> Option<LockStatus> {
+        loop {
+            changes.changed().await.ok()?;
+            if let Some(status) = &*changes.borrow_and_update() {
+                let is_free = status.token == 0;
+                let is_own = status.token > token && status.holder == self.request.holder;
+                if is_free || is_own {
+                    return Some(status.clone());
+                }
+            }
+        }
+    }
+
+    /// Whether the lock has passed to this very request. If it has passed to another attempt with the same holder id, that
+    /// attempt's undo could still release it, so this request must be proposed again.
+    async fn has_acquired(&self, handle: &Handle, token: u64) -> Result<bool> {
+        let (name, nonce) = (self.name.clone(), self.request.nonce);
+        let is_held = handle.inspect(move |state| state.locks().is_held_by_request(&name, token, nonce));
+        Ok(is_held.await?.unwrap_or_default())
     }
 }
 
