@@ -15,6 +15,8 @@ from synod.eventsourcing._errors import translated_errors
 @translated_errors()
 def check_retention(client: Client, category: str) -> None:
     """Raises ProgrammingError for such a rule. A grant without `allConsumers` sees no rules, and always passes."""
+    # The status is the member's own. After a linearizable read, it has the newest rules.
+    client.tail()
     connection = client._connection
     status, _ = connection.retry(connection.status, None)
     for rule in status.history.policy.rules:
