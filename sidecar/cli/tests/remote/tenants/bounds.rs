@@ -23,9 +23,13 @@ async fn exceed_retention(lab: &Lab, tenant: &Tenant) {
 /// Leaves `left` bytes free, and waits until the member reports a full disk.
 async fn fill_disk(member: &Member, left: u64) -> Filler {
     let filler = Filler::new(&member.data_dir, left);
+    grow_until_full(&filler, member).await;
+    filler
+}
+
+async fn grow_until_full(filler: &Filler, member: &Member) {
     let is_full = || async { (member.metric("synod_disk_full") == 1).then_some(()).ok_or(()) };
     filler.grow_until(until("the disk is full", is_full)).await;
-    filler
 }
 
 async fn wait_for_trim(tenant: &Tenant) {
@@ -92,8 +96,19 @@ async fn workers_use_the_reserve() {
     let lab = Lab::start(1, &[grant("app", &ALL)]).await;
     let (app, member) = (lab.tenant("app", 0), &lab.members()[0]);
     app.create_queue(None).await.unwrap();
-    let (jobs, _) = app.fill("job", 100 << 10).await;
-    let _filler = fill_disk(member, RESERVE - (1 << 20)).await;
+    let (mut jobs, _) = app.fill("job", 100 << 10).await;
+    let filler = fill_disk(member, RESERVE - (1 << 20)).await;
+    // A seal may free space at any time. A result has used the reserve only if a producer is still rejected after it.
+    loop {
+        let result = app.result(&app.claim(1).await.unwrap(), 100);
+        until("the result is appended", || app.append(result.clone())).await;
+        jobs -= 1;
+        if app.append(append_of("other", 1)).await.is_err_and(|failure| failure.reason() == Reason::DiskFull)
+        {
+            break;
+        }
+        grow_until_full(&filler, member).await;
+    }
     work_off(&app, jobs, 100).await;
 }
 
