@@ -22,6 +22,14 @@ pub struct PeerStatus {
     pub silent: Option<Duration>,
     /// At the leader: whether the peer is within one window of the leader's own prefix.
     pub caught_up: bool,
+    /// The recent round-trip time; `None` while it is not connected, or has answered no ping.
+    pub round_trip: Option<Duration>,
+    /// Number of entries that this member has applied and the peer has not, by the peer's last ping.
+    pub lag_entries: Option<u64>,
+    /// At the leader: how long the peer takes to store what is chosen. It grows without bound while the peer falls behind.
+    pub lag: Option<Duration>,
+    /// At the leader: whether the peer recently gave up leadership because of its disk or its links.
+    pub gave_up_leadership: bool,
 }
 
 /// A removed member.
@@ -56,6 +64,8 @@ pub struct Status {
     pub promised: Ballot,
     /// The ballot of the leader that it follows, or its own if it leads.
     pub leader: Option<Ballot>,
+    /// See [`crate::Node::unreachable_leader`].
+    pub unreachable_leader: Option<MemberId>,
     /// The slot of the newest applied LeaderStart.
     pub fencing_epoch: Slot,
     /// How often the cluster was recovered from a lost quorum. Fencing epochs are ordered by (recoveries,

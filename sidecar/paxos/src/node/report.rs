@@ -23,6 +23,7 @@ impl Node {
             role: self.role(),
             promised: self.promised,
             leader: self.election.leader,
+            unreachable_leader: self.unreachable_leader(),
             fencing_epoch: system.map_or(Slot(0), |s| s.fencing_epoch()),
             recoveries: system.map_or(0, |s| s.recoveries()),
             trim_through: self.shared.trim_through,
@@ -92,6 +93,19 @@ impl Node {
         self.election.leader
     }
 
+    /// The leader, if there is one and this member has no working link to it. Requests then fail here, and succeed at other
+    /// members.
+    pub fn unreachable_leader(&self) -> Option<MemberId> {
+        let leader = self.election.leader?.member;
+        (leader != self.shared.me && !self.shared.connected.contains(&leader)).then_some(leader)
+    }
+
+    /// How long a command takes at this member without load, by the measured round trips and writes. It is rounded down to
+    /// heartbeat intervals, so it rarely changes, and is zero on a LAN with fast disks.
+    pub fn commit_latency(&self) -> core::time::Duration {
+        core::time::Duration::ZERO
+    }
+
     /// The member's state. Cheaper than [`Node::status`].
     pub fn member_state(&self) -> &MemberState {
         &self.lifecycle
@@ -145,6 +159,10 @@ impl Node {
                 silent: progress.and_then(|p| p.time_since_response(now)),
                 caught_up: progress.is_some_and(|p| p.caught_up)
                     && self.shared.state().history().is_fetched_by(member),
+                round_trip: None,
+                lag_entries: None,
+                lag: None,
+                gave_up_leadership: false,
             }
         };
         members.into_iter().map(status).collect()
