@@ -11,6 +11,7 @@ package synodpb
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -439,9 +440,17 @@ type PeerStatus struct {
 	// Leader only: milliseconds since its last response.
 	SilentMs uint64 `protobuf:"varint,6,opt,name=silent_ms,json=silentMs,proto3" json:"silent_ms,omitempty"`
 	// Leader only: whether it has nearly all chosen entries.
-	CaughtUp      bool `protobuf:"varint,7,opt,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	CaughtUp bool `protobuf:"varint,7,opt,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`
+	// The recent round-trip time to it; unset while it is not connected, or has answered no ping.
+	RoundTrip *durationpb.Duration `protobuf:"bytes,8,opt,name=round_trip,json=roundTrip,proto3" json:"round_trip,omitempty"`
+	// Number of entries that the responding member has applied and the peer has not, as of the last ping; unset if unknown.
+	LagEntries *uint64 `protobuf:"varint,9,opt,name=lag_entries,json=lagEntries,proto3,oneof" json:"lag_entries,omitempty"`
+	// Leader only: how long it takes to store what is chosen. It grows without bound while the peer falls behind or is down.
+	Lag *durationpb.Duration `protobuf:"bytes,10,opt,name=lag,proto3" json:"lag,omitempty"`
+	// Leader only: whether it recently gave up leadership because of its disk or its links.
+	GaveUpLeadership bool `protobuf:"varint,11,opt,name=gave_up_leadership,json=gaveUpLeadership,proto3" json:"gave_up_leadership,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *PeerStatus) Reset() {
@@ -519,6 +528,34 @@ func (x *PeerStatus) GetSilentMs() uint64 {
 func (x *PeerStatus) GetCaughtUp() bool {
 	if x != nil {
 		return x.CaughtUp
+	}
+	return false
+}
+
+func (x *PeerStatus) GetRoundTrip() *durationpb.Duration {
+	if x != nil {
+		return x.RoundTrip
+	}
+	return nil
+}
+
+func (x *PeerStatus) GetLagEntries() uint64 {
+	if x != nil && x.LagEntries != nil {
+		return *x.LagEntries
+	}
+	return 0
+}
+
+func (x *PeerStatus) GetLag() *durationpb.Duration {
+	if x != nil {
+		return x.Lag
+	}
+	return nil
+}
+
+func (x *PeerStatus) GetGaveUpLeadership() bool {
+	if x != nil {
+		return x.GaveUpLeadership
 	}
 	return false
 }
@@ -701,6 +738,10 @@ type StatusResponse struct {
 	// Whether version 0.2 has created the log, so that it hashes names without a secret. Clients can then choose names that
 	// collide, and members confirm each conflict by name.
 	UnkeyedHashes bool `protobuf:"varint,40,opt,name=unkeyed_hashes,json=unkeyedHashes,proto3" json:"unkeyed_hashes,omitempty"`
+	// The id of the leader, if this member has no working link to it. `leader` may be unset then. It is ready all the same.
+	UnreachableLeader *uint64 `protobuf:"fixed64,41,opt,name=unreachable_leader,json=unreachableLeader,proto3,oneof" json:"unreachable_leader,omitempty"`
+	// Whether it lags so far that it rejects writes with BEHIND. It is ready all the same.
+	Behind        bool `protobuf:"varint,42,opt,name=behind,proto3" json:"behind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -955,6 +996,20 @@ func (x *StatusResponse) GetHistory() *HistoryStatus {
 func (x *StatusResponse) GetUnkeyedHashes() bool {
 	if x != nil {
 		return x.UnkeyedHashes
+	}
+	return false
+}
+
+func (x *StatusResponse) GetUnreachableLeader() uint64 {
+	if x != nil && x.UnreachableLeader != nil {
+		return *x.UnreachableLeader
+	}
+	return 0
+}
+
+func (x *StatusResponse) GetBehind() bool {
+	if x != nil {
+		return x.Behind
 	}
 	return false
 }
@@ -2792,7 +2847,7 @@ var File_synod_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x16synod/v1/cluster.proto\x12\bsynod.v1\"6\n" +
+	"\x16synod/v1/cluster.proto\x12\bsynod.v1\x1a\x1egoogle/protobuf/duration.proto\"6\n" +
 	"\x06Ballot\x12\x14\n" +
 	"\x05round\x18\x01 \x01(\x04R\x05round\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\x06R\x06member\"T\n" +
@@ -2805,7 +2860,7 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x04slot\x18\x02 \x01(\x04R\x04slot\x12%\n" +
 	"\x0eeffective_from\x18\x03 \x01(\x04R\reffectiveFrom\x124\n" +
 	"\amembers\x18\x04 \x03(\v2\x1a.synod.v1.ConfiguredMemberR\amembers\x12!\n" +
-	"\foperation_id\x18\x05 \x01(\fR\voperationId\"\xdb\x01\n" +
+	"\foperation_id\x18\x05 \x01(\fR\voperationId\"\xa6\x03\n" +
 	"\n" +
 	"PeerStatus\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x06R\x06member\x12\x12\n" +
@@ -2814,13 +2869,22 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\tconnected\x18\x04 \x01(\bR\tconnected\x12'\n" +
 	"\x0fdurable_through\x18\x05 \x01(\x04R\x0edurableThrough\x12\x1b\n" +
 	"\tsilent_ms\x18\x06 \x01(\x04R\bsilentMs\x12\x1b\n" +
-	"\tcaught_up\x18\a \x01(\bR\bcaughtUp\"o\n" +
+	"\tcaught_up\x18\a \x01(\bR\bcaughtUp\x128\n" +
+	"\n" +
+	"round_trip\x18\b \x01(\v2\x19.google.protobuf.DurationR\troundTrip\x12$\n" +
+	"\vlag_entries\x18\t \x01(\x04H\x00R\n" +
+	"lagEntries\x88\x01\x01\x12+\n" +
+	"\x03lag\x18\n" +
+	" \x01(\v2\x19.google.protobuf.DurationR\x03lag\x12,\n" +
+	"\x12gave_up_leadership\x18\v \x01(\bR\x10gaveUpLeadershipB\x0e\n" +
+	"\f_lag_entries\"o\n" +
 	"\rRemovedMember\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x06R\x06member\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x18\n" +
 	"\aretired\x18\x04 \x01(\bR\aretired\"\x0f\n" +
-	"\rStatusRequest\"\xc1\t\n" +
+	"\rStatusRequest\"\xa4\n" +
+	"\n" +
 	"\x0eStatusResponse\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x06R\x06member\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -2856,8 +2920,11 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\ademoted\x18\x1d \x01(\bR\ademoted\x12\x16\n" +
 	"\x06damage\x18\x1e \x01(\tR\x06damage\x121\n" +
 	"\ahistory\x18\x1f \x01(\v2\x17.synod.v1.HistoryStatusR\ahistory\x12%\n" +
-	"\x0eunkeyed_hashes\x18( \x01(\bR\runkeyedHashesB\t\n" +
-	"\a_leader\"\xc2\x03\n" +
+	"\x0eunkeyed_hashes\x18( \x01(\bR\runkeyedHashes\x122\n" +
+	"\x12unreachable_leader\x18) \x01(\x06H\x01R\x11unreachableLeader\x88\x01\x01\x12\x16\n" +
+	"\x06behind\x18* \x01(\bR\x06behindB\t\n" +
+	"\a_leaderB\x15\n" +
+	"\x13_unreachable_leader\"\xc2\x03\n" +
 	"\rHistoryStatus\x12\x14\n" +
 	"\x05files\x18\x01 \x01(\x04R\x05files\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12%\n" +
@@ -3073,87 +3140,90 @@ func file_synod_v1_cluster_proto_rawDescGZIP() []byte {
 var file_synod_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
 var file_synod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_synod_v1_cluster_proto_goTypes = []any{
-	(MemberState)(0),           // 0: synod.v1.MemberState
-	(Role)(0),                  // 1: synod.v1.Role
-	(SpaceLevel)(0),            // 2: synod.v1.SpaceLevel
-	(*Ballot)(nil),             // 3: synod.v1.Ballot
-	(*ConfiguredMember)(nil),   // 4: synod.v1.ConfiguredMember
-	(*Configuration)(nil),      // 5: synod.v1.Configuration
-	(*PeerStatus)(nil),         // 6: synod.v1.PeerStatus
-	(*RemovedMember)(nil),      // 7: synod.v1.RemovedMember
-	(*StatusRequest)(nil),      // 8: synod.v1.StatusRequest
-	(*StatusResponse)(nil),     // 9: synod.v1.StatusResponse
-	(*HistoryStatus)(nil),      // 10: synod.v1.HistoryStatus
-	(*TieringStatus)(nil),      // 11: synod.v1.TieringStatus
-	(*MissingFile)(nil),        // 12: synod.v1.MissingFile
-	(*PurgeStatus)(nil),        // 13: synod.v1.PurgeStatus
-	(*CopyStatus)(nil),         // 14: synod.v1.CopyStatus
-	(*RetentionPolicy)(nil),    // 15: synod.v1.RetentionPolicy
-	(*RetentionRule)(nil),      // 16: synod.v1.RetentionRule
-	(*Disk)(nil),               // 17: synod.v1.Disk
-	(*HistoryRequest)(nil),     // 18: synod.v1.HistoryRequest
-	(*LeadershipRecord)(nil),   // 19: synod.v1.LeadershipRecord
-	(*HistoryResponse)(nil),    // 20: synod.v1.HistoryResponse
-	(*Settings)(nil),           // 21: synod.v1.Settings
-	(*Election)(nil),           // 22: synod.v1.Election
-	(*Reads)(nil),              // 23: synod.v1.Reads
-	(*Limits)(nil),             // 24: synod.v1.Limits
-	(*Retention)(nil),          // 25: synod.v1.Retention
-	(*WatchRoleRequest)(nil),   // 26: synod.v1.WatchRoleRequest
-	(*WatchRoleResponse)(nil),  // 27: synod.v1.WatchRoleResponse
-	(*MembersRequest)(nil),     // 28: synod.v1.MembersRequest
-	(*Member)(nil),             // 29: synod.v1.Member
-	(*MembersResponse)(nil),    // 30: synod.v1.MembersResponse
-	(*ServerInfoRequest)(nil),  // 31: synod.v1.ServerInfoRequest
-	(*ServerInfoResponse)(nil), // 32: synod.v1.ServerInfoResponse
-	(*ServerLimits)(nil),       // 33: synod.v1.ServerLimits
+	(MemberState)(0),            // 0: synod.v1.MemberState
+	(Role)(0),                   // 1: synod.v1.Role
+	(SpaceLevel)(0),             // 2: synod.v1.SpaceLevel
+	(*Ballot)(nil),              // 3: synod.v1.Ballot
+	(*ConfiguredMember)(nil),    // 4: synod.v1.ConfiguredMember
+	(*Configuration)(nil),       // 5: synod.v1.Configuration
+	(*PeerStatus)(nil),          // 6: synod.v1.PeerStatus
+	(*RemovedMember)(nil),       // 7: synod.v1.RemovedMember
+	(*StatusRequest)(nil),       // 8: synod.v1.StatusRequest
+	(*StatusResponse)(nil),      // 9: synod.v1.StatusResponse
+	(*HistoryStatus)(nil),       // 10: synod.v1.HistoryStatus
+	(*TieringStatus)(nil),       // 11: synod.v1.TieringStatus
+	(*MissingFile)(nil),         // 12: synod.v1.MissingFile
+	(*PurgeStatus)(nil),         // 13: synod.v1.PurgeStatus
+	(*CopyStatus)(nil),          // 14: synod.v1.CopyStatus
+	(*RetentionPolicy)(nil),     // 15: synod.v1.RetentionPolicy
+	(*RetentionRule)(nil),       // 16: synod.v1.RetentionRule
+	(*Disk)(nil),                // 17: synod.v1.Disk
+	(*HistoryRequest)(nil),      // 18: synod.v1.HistoryRequest
+	(*LeadershipRecord)(nil),    // 19: synod.v1.LeadershipRecord
+	(*HistoryResponse)(nil),     // 20: synod.v1.HistoryResponse
+	(*Settings)(nil),            // 21: synod.v1.Settings
+	(*Election)(nil),            // 22: synod.v1.Election
+	(*Reads)(nil),               // 23: synod.v1.Reads
+	(*Limits)(nil),              // 24: synod.v1.Limits
+	(*Retention)(nil),           // 25: synod.v1.Retention
+	(*WatchRoleRequest)(nil),    // 26: synod.v1.WatchRoleRequest
+	(*WatchRoleResponse)(nil),   // 27: synod.v1.WatchRoleResponse
+	(*MembersRequest)(nil),      // 28: synod.v1.MembersRequest
+	(*Member)(nil),              // 29: synod.v1.Member
+	(*MembersResponse)(nil),     // 30: synod.v1.MembersResponse
+	(*ServerInfoRequest)(nil),   // 31: synod.v1.ServerInfoRequest
+	(*ServerInfoResponse)(nil),  // 32: synod.v1.ServerInfoResponse
+	(*ServerLimits)(nil),        // 33: synod.v1.ServerLimits
+	(*durationpb.Duration)(nil), // 34: google.protobuf.Duration
 }
 var file_synod_v1_cluster_proto_depIdxs = []int32{
 	4,  // 0: synod.v1.Configuration.members:type_name -> synod.v1.ConfiguredMember
-	0,  // 1: synod.v1.StatusResponse.state:type_name -> synod.v1.MemberState
-	1,  // 2: synod.v1.StatusResponse.role:type_name -> synod.v1.Role
-	3,  // 3: synod.v1.StatusResponse.promised:type_name -> synod.v1.Ballot
-	3,  // 4: synod.v1.StatusResponse.leader_ballot:type_name -> synod.v1.Ballot
-	5,  // 5: synod.v1.StatusResponse.configuration:type_name -> synod.v1.Configuration
-	6,  // 6: synod.v1.StatusResponse.peers:type_name -> synod.v1.PeerStatus
-	7,  // 7: synod.v1.StatusResponse.removed:type_name -> synod.v1.RemovedMember
-	21, // 8: synod.v1.StatusResponse.settings:type_name -> synod.v1.Settings
-	17, // 9: synod.v1.StatusResponse.disk:type_name -> synod.v1.Disk
-	10, // 10: synod.v1.StatusResponse.history:type_name -> synod.v1.HistoryStatus
-	15, // 11: synod.v1.HistoryStatus.policy:type_name -> synod.v1.RetentionPolicy
-	13, // 12: synod.v1.HistoryStatus.purge:type_name -> synod.v1.PurgeStatus
-	12, // 13: synod.v1.HistoryStatus.missing_files:type_name -> synod.v1.MissingFile
-	11, // 14: synod.v1.HistoryStatus.tiering:type_name -> synod.v1.TieringStatus
-	12, // 15: synod.v1.TieringStatus.damaged_files:type_name -> synod.v1.MissingFile
-	14, // 16: synod.v1.PurgeStatus.copies:type_name -> synod.v1.CopyStatus
-	16, // 17: synod.v1.RetentionPolicy.rules:type_name -> synod.v1.RetentionRule
-	2,  // 18: synod.v1.Disk.space_level:type_name -> synod.v1.SpaceLevel
-	3,  // 19: synod.v1.LeadershipRecord.ballot:type_name -> synod.v1.Ballot
-	5,  // 20: synod.v1.HistoryResponse.configurations:type_name -> synod.v1.Configuration
-	19, // 21: synod.v1.HistoryResponse.leaders:type_name -> synod.v1.LeadershipRecord
-	22, // 22: synod.v1.Settings.election:type_name -> synod.v1.Election
-	23, // 23: synod.v1.Settings.reads:type_name -> synod.v1.Reads
-	24, // 24: synod.v1.Settings.limits:type_name -> synod.v1.Limits
-	25, // 25: synod.v1.Settings.retention:type_name -> synod.v1.Retention
-	1,  // 26: synod.v1.WatchRoleResponse.role:type_name -> synod.v1.Role
-	29, // 27: synod.v1.MembersResponse.members:type_name -> synod.v1.Member
-	33, // 28: synod.v1.ServerInfoResponse.limits:type_name -> synod.v1.ServerLimits
-	0,  // 29: synod.v1.ServerInfoResponse.state:type_name -> synod.v1.MemberState
-	8,  // 30: synod.v1.Cluster.Status:input_type -> synod.v1.StatusRequest
-	18, // 31: synod.v1.Cluster.History:input_type -> synod.v1.HistoryRequest
-	28, // 32: synod.v1.Cluster.Members:input_type -> synod.v1.MembersRequest
-	26, // 33: synod.v1.Cluster.WatchRole:input_type -> synod.v1.WatchRoleRequest
-	31, // 34: synod.v1.Cluster.ServerInfo:input_type -> synod.v1.ServerInfoRequest
-	9,  // 35: synod.v1.Cluster.Status:output_type -> synod.v1.StatusResponse
-	20, // 36: synod.v1.Cluster.History:output_type -> synod.v1.HistoryResponse
-	30, // 37: synod.v1.Cluster.Members:output_type -> synod.v1.MembersResponse
-	27, // 38: synod.v1.Cluster.WatchRole:output_type -> synod.v1.WatchRoleResponse
-	32, // 39: synod.v1.Cluster.ServerInfo:output_type -> synod.v1.ServerInfoResponse
-	35, // [35:40] is the sub-list for method output_type
-	30, // [30:35] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	34, // 1: synod.v1.PeerStatus.round_trip:type_name -> google.protobuf.Duration
+	34, // 2: synod.v1.PeerStatus.lag:type_name -> google.protobuf.Duration
+	0,  // 3: synod.v1.StatusResponse.state:type_name -> synod.v1.MemberState
+	1,  // 4: synod.v1.StatusResponse.role:type_name -> synod.v1.Role
+	3,  // 5: synod.v1.StatusResponse.promised:type_name -> synod.v1.Ballot
+	3,  // 6: synod.v1.StatusResponse.leader_ballot:type_name -> synod.v1.Ballot
+	5,  // 7: synod.v1.StatusResponse.configuration:type_name -> synod.v1.Configuration
+	6,  // 8: synod.v1.StatusResponse.peers:type_name -> synod.v1.PeerStatus
+	7,  // 9: synod.v1.StatusResponse.removed:type_name -> synod.v1.RemovedMember
+	21, // 10: synod.v1.StatusResponse.settings:type_name -> synod.v1.Settings
+	17, // 11: synod.v1.StatusResponse.disk:type_name -> synod.v1.Disk
+	10, // 12: synod.v1.StatusResponse.history:type_name -> synod.v1.HistoryStatus
+	15, // 13: synod.v1.HistoryStatus.policy:type_name -> synod.v1.RetentionPolicy
+	13, // 14: synod.v1.HistoryStatus.purge:type_name -> synod.v1.PurgeStatus
+	12, // 15: synod.v1.HistoryStatus.missing_files:type_name -> synod.v1.MissingFile
+	11, // 16: synod.v1.HistoryStatus.tiering:type_name -> synod.v1.TieringStatus
+	12, // 17: synod.v1.TieringStatus.damaged_files:type_name -> synod.v1.MissingFile
+	14, // 18: synod.v1.PurgeStatus.copies:type_name -> synod.v1.CopyStatus
+	16, // 19: synod.v1.RetentionPolicy.rules:type_name -> synod.v1.RetentionRule
+	2,  // 20: synod.v1.Disk.space_level:type_name -> synod.v1.SpaceLevel
+	3,  // 21: synod.v1.LeadershipRecord.ballot:type_name -> synod.v1.Ballot
+	5,  // 22: synod.v1.HistoryResponse.configurations:type_name -> synod.v1.Configuration
+	19, // 23: synod.v1.HistoryResponse.leaders:type_name -> synod.v1.LeadershipRecord
+	22, // 24: synod.v1.Settings.election:type_name -> synod.v1.Election
+	23, // 25: synod.v1.Settings.reads:type_name -> synod.v1.Reads
+	24, // 26: synod.v1.Settings.limits:type_name -> synod.v1.Limits
+	25, // 27: synod.v1.Settings.retention:type_name -> synod.v1.Retention
+	1,  // 28: synod.v1.WatchRoleResponse.role:type_name -> synod.v1.Role
+	29, // 29: synod.v1.MembersResponse.members:type_name -> synod.v1.Member
+	33, // 30: synod.v1.ServerInfoResponse.limits:type_name -> synod.v1.ServerLimits
+	0,  // 31: synod.v1.ServerInfoResponse.state:type_name -> synod.v1.MemberState
+	8,  // 32: synod.v1.Cluster.Status:input_type -> synod.v1.StatusRequest
+	18, // 33: synod.v1.Cluster.History:input_type -> synod.v1.HistoryRequest
+	28, // 34: synod.v1.Cluster.Members:input_type -> synod.v1.MembersRequest
+	26, // 35: synod.v1.Cluster.WatchRole:input_type -> synod.v1.WatchRoleRequest
+	31, // 36: synod.v1.Cluster.ServerInfo:input_type -> synod.v1.ServerInfoRequest
+	9,  // 37: synod.v1.Cluster.Status:output_type -> synod.v1.StatusResponse
+	20, // 38: synod.v1.Cluster.History:output_type -> synod.v1.HistoryResponse
+	30, // 39: synod.v1.Cluster.Members:output_type -> synod.v1.MembersResponse
+	27, // 40: synod.v1.Cluster.WatchRole:output_type -> synod.v1.WatchRoleResponse
+	32, // 41: synod.v1.Cluster.ServerInfo:output_type -> synod.v1.ServerInfoResponse
+	37, // [37:42] is the sub-list for method output_type
+	32, // [32:37] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_cluster_proto_init() }
@@ -3161,6 +3231,7 @@ func file_synod_v1_cluster_proto_init() {
 	if File_synod_v1_cluster_proto != nil {
 		return
 	}
+	file_synod_v1_cluster_proto_msgTypes[3].OneofWrappers = []any{}
 	file_synod_v1_cluster_proto_msgTypes[6].OneofWrappers = []any{}
 	file_synod_v1_cluster_proto_msgTypes[7].OneofWrappers = []any{}
 	file_synod_v1_cluster_proto_msgTypes[8].OneofWrappers = []any{}

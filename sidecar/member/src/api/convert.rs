@@ -118,6 +118,10 @@ pub(super) fn status_to_proto(
         durable_through: peer.durable_through.0,
         silent_ms: peer.silent.map_or(0, millis),
         caught_up: peer.caught_up,
+        round_trip: peer.round_trip.map(synod_proto::duration),
+        lag_entries: peer.lag_entries,
+        lag: peer.lag.map(synod_proto::duration),
+        gave_up_leadership: peer.gave_up_leadership,
     });
     let removed = status.removed.iter().map(|removed| v1::RemovedMember {
         member: removed.member.0,
@@ -126,6 +130,7 @@ pub(super) fn status_to_proto(
         retired: removed.retired,
     });
     let ready = readiness(status);
+    let behind = shared.handle().summary().is_behind;
     v1::StatusResponse {
         member: status.member.0,
         name: identity.name.clone(),
@@ -137,6 +142,8 @@ pub(super) fn status_to_proto(
         promised: Some(ballot_to_wire(status.promised)),
         leader: status.leader.map(|ballot| ballot.member.0),
         leader_ballot: status.leader.map(ballot_to_wire),
+        unreachable_leader: status.unreachable_leader.map(|leader| leader.0),
+        behind,
         fencing_epoch: status.fencing_epoch.0,
         trim_through: status.trim_through.0,
         chosen_through: status.chosen_through.0,

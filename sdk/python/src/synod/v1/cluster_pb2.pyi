@@ -1,3 +1,6 @@
+import datetime
+
+from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
@@ -87,7 +90,7 @@ class Configuration(_message.Message):
     def __init__(self, version: _Optional[int] = ..., slot: _Optional[int] = ..., effective_from: _Optional[int] = ..., members: _Optional[_Iterable[_Union[ConfiguredMember, _Mapping]]] = ..., operation_id: _Optional[bytes] = ...) -> None: ...
 
 class PeerStatus(_message.Message):
-    __slots__ = ("member", "name", "incarnation", "connected", "durable_through", "silent_ms", "caught_up")
+    __slots__ = ("member", "name", "incarnation", "connected", "durable_through", "silent_ms", "caught_up", "round_trip", "lag_entries", "lag", "gave_up_leadership")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
@@ -95,6 +98,10 @@ class PeerStatus(_message.Message):
     DURABLE_THROUGH_FIELD_NUMBER: _ClassVar[int]
     SILENT_MS_FIELD_NUMBER: _ClassVar[int]
     CAUGHT_UP_FIELD_NUMBER: _ClassVar[int]
+    ROUND_TRIP_FIELD_NUMBER: _ClassVar[int]
+    LAG_ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    LAG_FIELD_NUMBER: _ClassVar[int]
+    GAVE_UP_LEADERSHIP_FIELD_NUMBER: _ClassVar[int]
     member: int
     name: str
     incarnation: int
@@ -102,7 +109,11 @@ class PeerStatus(_message.Message):
     durable_through: int
     silent_ms: int
     caught_up: bool
-    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., incarnation: _Optional[int] = ..., connected: bool = ..., durable_through: _Optional[int] = ..., silent_ms: _Optional[int] = ..., caught_up: bool = ...) -> None: ...
+    round_trip: _duration_pb2.Duration
+    lag_entries: int
+    lag: _duration_pb2.Duration
+    gave_up_leadership: bool
+    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., incarnation: _Optional[int] = ..., connected: bool = ..., durable_through: _Optional[int] = ..., silent_ms: _Optional[int] = ..., caught_up: bool = ..., round_trip: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., lag_entries: _Optional[int] = ..., lag: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., gave_up_leadership: bool = ...) -> None: ...
 
 class RemovedMember(_message.Message):
     __slots__ = ("member", "name", "version", "retired")
@@ -121,7 +132,7 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("member", "name", "incarnation", "state", "cluster_id", "genesis_digest", "role", "promised", "leader", "leader_ballot", "fencing_epoch", "trim_through", "chosen_through", "durable_through", "applied_slot", "last_index", "configuration", "configuration_in_force", "peers", "removed", "ready", "reason", "version", "settings", "lease", "reads_under_lease", "disk", "access_version", "demoted", "damage", "history", "unkeyed_hashes")
+    __slots__ = ("member", "name", "incarnation", "state", "cluster_id", "genesis_digest", "role", "promised", "leader", "leader_ballot", "fencing_epoch", "trim_through", "chosen_through", "durable_through", "applied_slot", "last_index", "configuration", "configuration_in_force", "peers", "removed", "ready", "reason", "version", "settings", "lease", "reads_under_lease", "disk", "access_version", "demoted", "damage", "history", "unkeyed_hashes", "unreachable_leader", "behind")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
@@ -154,6 +165,8 @@ class StatusResponse(_message.Message):
     DAMAGE_FIELD_NUMBER: _ClassVar[int]
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     UNKEYED_HASHES_FIELD_NUMBER: _ClassVar[int]
+    UNREACHABLE_LEADER_FIELD_NUMBER: _ClassVar[int]
+    BEHIND_FIELD_NUMBER: _ClassVar[int]
     member: int
     name: str
     incarnation: int
@@ -186,7 +199,9 @@ class StatusResponse(_message.Message):
     damage: str
     history: HistoryStatus
     unkeyed_hashes: bool
-    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., incarnation: _Optional[int] = ..., state: _Optional[_Union[MemberState, str]] = ..., cluster_id: _Optional[bytes] = ..., genesis_digest: _Optional[bytes] = ..., role: _Optional[_Union[Role, str]] = ..., promised: _Optional[_Union[Ballot, _Mapping]] = ..., leader: _Optional[int] = ..., leader_ballot: _Optional[_Union[Ballot, _Mapping]] = ..., fencing_epoch: _Optional[int] = ..., trim_through: _Optional[int] = ..., chosen_through: _Optional[int] = ..., durable_through: _Optional[int] = ..., applied_slot: _Optional[int] = ..., last_index: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_in_force: bool = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[RemovedMember, _Mapping]]] = ..., ready: bool = ..., reason: _Optional[str] = ..., version: _Optional[str] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., lease: bool = ..., reads_under_lease: _Optional[int] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., access_version: _Optional[str] = ..., demoted: bool = ..., damage: _Optional[str] = ..., history: _Optional[_Union[HistoryStatus, _Mapping]] = ..., unkeyed_hashes: bool = ...) -> None: ...
+    unreachable_leader: int
+    behind: bool
+    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., incarnation: _Optional[int] = ..., state: _Optional[_Union[MemberState, str]] = ..., cluster_id: _Optional[bytes] = ..., genesis_digest: _Optional[bytes] = ..., role: _Optional[_Union[Role, str]] = ..., promised: _Optional[_Union[Ballot, _Mapping]] = ..., leader: _Optional[int] = ..., leader_ballot: _Optional[_Union[Ballot, _Mapping]] = ..., fencing_epoch: _Optional[int] = ..., trim_through: _Optional[int] = ..., chosen_through: _Optional[int] = ..., durable_through: _Optional[int] = ..., applied_slot: _Optional[int] = ..., last_index: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_in_force: bool = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[RemovedMember, _Mapping]]] = ..., ready: bool = ..., reason: _Optional[str] = ..., version: _Optional[str] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., lease: bool = ..., reads_under_lease: _Optional[int] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., access_version: _Optional[str] = ..., demoted: bool = ..., damage: _Optional[str] = ..., history: _Optional[_Union[HistoryStatus, _Mapping]] = ..., unkeyed_hashes: bool = ..., unreachable_leader: _Optional[int] = ..., behind: bool = ...) -> None: ...
 
 class HistoryStatus(_message.Message):
     __slots__ = ("files", "bytes", "sealed_through", "compacted_through", "removed_through", "policy", "grace_left_ms", "purge", "missing_files", "tiering")
