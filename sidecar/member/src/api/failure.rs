@@ -2,7 +2,7 @@
 //! human-readable message.
 
 use crate::net::connections::SocketRejection;
-use crate::replica::driver::RequestError;
+use crate::replica::driver::{RequestError, StatusSummary};
 use crate::replica::log_view::{ColdError, ReadError};
 use crate::replica::shared::Shared;
 use crate::replica::tag_index::Behind;
@@ -121,6 +121,12 @@ pub fn not_active(state: &MemberState, why: &str) -> Failure {
 pub(super) fn impaired() -> Failure {
     let message = "this member is behind the log, or its disk is full: retry, or use another member";
     rejected(Reason::Behind, message).retry_after(IMPAIRED_RETRY_HINT)
+}
+
+/// This member has no working link to the leader; `None` if it has one, or there is no leader.
+pub(super) fn leader_unreachable(summary: &StatusSummary) -> Option<Failure> {
+    let link = summary.broken_link.clone()?;
+    Some(request_error(&RequestError::LeaderUnreachable { link, is_unconfirmed_read: false }))
 }
 
 /// Too little disk space for appends.
@@ -264,6 +270,10 @@ pub fn rejection(rejection: &Rejection) -> Failure {
 pub fn request_error(error: &RequestError) -> Failure {
     match error {
         RequestError::Rejected(inner) => rejection(inner),
+        RequestError::LeaderUnreachable { is_unconfirmed_read, .. } => {
+            let reason = if *is_unconfirmed_read { Reason::Deadline } else { Reason::NoLeader };
+            rejected(reason, error).retry_after(NO_LEADER_RETRY_HINT)
+        }
         RequestError::Deadline => {
             rejected(Reason::Deadline, "the deadline passed before this member could respond")
         }
@@ -394,5 +404,14 @@ mod tests {
             assert_eq!(failure.state(), super::state_to_proto(&state));
             assert!(!failure.message.is_empty());
         }
+    }
+
+    #[test]
+    fn a_request_that_cannot_reach_the_leader_names_the_link() {
+        let link = crate::replica::driver::BrokenLink { member: "n1".into(), leader: "n0".into() };
+        let error = RequestError::LeaderUnreachable { link: link.into(), is_unconfirmed_read: false };
+        let failure = append_error(&error);
+        assert_eq!((failure.reason(), failure.outcome()), (Reason::NoLeader, Outcome::NotAppended));
+        assert_eq!(failure.message, "n1 cannot reach the leader n0: retry, or use another member");
     }
 }

@@ -115,6 +115,9 @@ impl ClientGate {
     async fn ensure_preferred(&self, principal: &Principal) -> Result<()> {
         let report = self.shared.handle().status().await?;
         let status = &report.status;
+        if let Some(failure) = self.leader_unreachable() {
+            return Err(failure.into());
+        }
         if status.leader.is_none() || !status.caught_up_once {
             return Err(failure::rejection(&Rejection::NoLeader).into());
         }
@@ -140,6 +143,10 @@ impl ClientGate {
             .into());
         }
         Ok(())
+    }
+
+    fn leader_unreachable(&self) -> Option<Failure> {
+        failure::leader_unreachable(&self.shared.handle().summary())
     }
 
     /// Resolves when this member is not active, but not before the client has sent a request, whose error says why.
@@ -215,8 +222,12 @@ impl Gate for ClientGate {
             biased;
             () = self.clients.wait_until_all_ended() => token_expired(),
             failure = self.wait_until_inactive() => failure,
-            () = self.wait_for_lasting(|summary| summary.leader.is_none()) => failure::rejection(&Rejection::NoLeader),
-            () = self.wait_for_lasting(StatusSummary::is_impaired) => failure::impaired(),
+            () = self.wait_for_lasting(|summary| summary.leader.is_none()) => {
+                self.leader_unreachable().unwrap_or_else(|| failure::rejection(&Rejection::NoLeader))
+            }
+            () = self.wait_for_lasting(StatusSummary::is_impaired) => {
+                self.leader_unreachable().unwrap_or_else(failure::impaired)
+            }
         };
         self.draining.send_replace(Some(why));
     }

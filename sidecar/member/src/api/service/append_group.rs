@@ -124,7 +124,7 @@ impl AdmittedGroup {
                         .and_then(|state| stored_entries(context, handle, &state, response, &mut bytes_left));
                     succeeded(response, stored.unwrap_or_default())
                 }
-                Some(Err(rejection)) => failed(failure::append_rejection(&rejection)),
+                Some(Err(rejection)) => failed(failure::append_error(&handle.explain(rejection))),
                 None => failed(failure::stopping()),
             },
         };

@@ -6,7 +6,7 @@ use super::in_flight::{APPENDS_IN_FLIGHT_BYTES, InFlight, InFlightPermit};
 use super::lock_watches::{LockChanges, LockWatches};
 use super::peers::Link;
 use super::queue_watches::{QueueChanges, QueueWatches};
-use super::reports::{ApplicationState, ClusterHistory, StatusReport, StatusSummary};
+use super::reports::{ApplicationState, BrokenLink, ClusterHistory, StatusReport, StatusSummary};
 use crate::replica::entry_cache::{EntryCache, Position};
 use crate::replica::history::applied::AppliedHistory;
 use crate::replica::history::store::HistoryStore;
@@ -96,6 +96,14 @@ pub enum RequestError {
     /// The core rejected it.
     #[error(transparent)]
     Rejected(#[from] Rejection),
+    /// The core rejected it for lack of a response from the leader, to which this member has no working link.
+    #[error("{link}: retry, or use another member")]
+    LeaderUnreachable {
+        /// The link that does not work.
+        link: Arc<BrokenLink>,
+        /// Whether it was a read that has waited for a known leader until its deadline.
+        is_unconfirmed_read: bool,
+    },
     /// The deadline passed before the response.
     #[error("the deadline passed")]
     Deadline,
@@ -280,7 +288,18 @@ impl Handle {
             },
         };
         waiting.completed = true;
-        Ok(outcome.map_err(|_| RequestError::Stopping)??)
+        outcome.map_err(|_| RequestError::Stopping)?.map_err(|rejection| self.explain(rejection))
+    }
+
+    /// Converts a rejection to an error, which names the link to the leader if that is the cause.
+    pub(crate) fn explain(&self, rejection: Rejection) -> RequestError {
+        let is_unconfirmed_read = matches!(rejection, Rejection::NotConfirmed);
+        if (is_unconfirmed_read || matches!(rejection, Rejection::NoLeader))
+            && let Some(link) = self.summary().broken_link.clone()
+        {
+            return RequestError::LeaderUnreachable { link, is_unconfirmed_read };
+        }
+        RequestError::Rejected(rejection)
     }
 
     /// Returns a read point: what this member has applied by then is as fresh as `consistency` asks for.

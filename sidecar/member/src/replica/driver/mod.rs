@@ -21,6 +21,7 @@ mod queue_watches;
 mod reports;
 mod responses;
 mod slot_reads;
+mod warnings;
 
 pub use crate::replica::entry_cache::{EntryCache, Position};
 pub(crate) use groups::GroupOutcome;
@@ -31,7 +32,7 @@ pub use in_flight::APPENDS_IN_FLIGHT_BYTES;
 pub(crate) use lock_watches::LockChanges;
 pub use peers::Identity;
 pub(crate) use peers::Link;
-pub use reports::{ApplicationState, ClusterHistory, StatusReport, StatusSummary};
+pub use reports::{ApplicationState, BrokenLink, ClusterHistory, StatusReport, StatusSummary};
 pub use slot_reads::PageSize;
 use synod_log::query::TermKey;
 
@@ -227,7 +228,7 @@ impl Driver {
         cache.reset_history(node.system());
         let checkpoints = node.system().map(|system| system.checkpoints().clone()).unwrap_or_default();
         let checkpoints = watch::Sender::new(checkpoints);
-        let summary = watch::Sender::new(StatusSummary::of(&node));
+        let summary = watch::Sender::new(StatusSummary::of(&node, &identity));
         let healed = watch::Sender::new(0);
         let (commands, command_queue) = mpsc::unbounded_channel();
         let (messages, message_queue) = mpsc::channel(MAX_INPUTS);
@@ -297,7 +298,7 @@ impl Driver {
     /// Halts the core before it runs; see [`Node::halt`].
     pub fn halt(&mut self, why: String) {
         self.node.halt(why);
-        self.summary.send_replace(StatusSummary::of(&self.node));
+        self.summary.send_replace(StatusSummary::of(&self.node, &self.identity));
     }
 
     /// Runs until it is stopped or fails, then waits for the write in progress, so that the disk is closed by
@@ -323,6 +324,7 @@ impl Driver {
         let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         // Deadline the timer is armed for; `None` after it fired, since polling it again would spin.
         let mut armed_for: Option<Option<Instant>> = None;
+        let mut warnings = warnings::Warnings::new(clock::now());
         while !self.stopping {
             let deadline = self.node.next_deadline();
             if armed_for != Some(deadline) {
@@ -345,11 +347,15 @@ impl Driver {
                 self.handle_command(command)?;
             }
             self.take_messages();
-            if deadline.is_some_and(|deadline| deadline <= clock::now()) {
+            let now = clock::now();
+            if deadline.is_some_and(|deadline| deadline <= now) {
                 self.handle(Input::Tick);
                 self.check_entry_time();
             }
             self.drain_outputs()?;
+            if warnings.is_check_due(now) {
+                warnings.check(now, &self.report(), self.node.is_behind());
+            }
         }
         self.node.close();
         self.drain_outputs()
@@ -598,7 +604,7 @@ impl Driver {
             self.queue_watches.publish(system);
             self.lock_watches.publish(system.locks());
         }
-        let now = StatusSummary::of(&self.node);
+        let now = StatusSummary::of(&self.node, &self.identity);
         self.summary.send_if_modified(|summary| {
             let is_new = *summary != now;
             *summary = now;

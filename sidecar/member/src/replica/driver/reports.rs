@@ -1,6 +1,8 @@
 //! The driver's reports on the state of its core.
 
+use super::peers::Identity;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use synod_log::Settings;
 use synod_log::configuration::Configuration;
@@ -8,6 +10,7 @@ use synod_log::state_machine::{ArchiveHold, Checkpoints, Demotion, Succession};
 use synod_paxos::space::DiskFull;
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::{Ballot, Index, MemberId, Node, Slot, Status};
+use tokio::sync::watch;
 
 /// The core's status, with the newest configuration that it has applied.
 #[derive(Clone, Debug)]
@@ -20,6 +23,33 @@ pub struct StatusReport {
     pub entry_time_ahead: Duration,
     /// The same for the schedule that has ticked furthest.
     pub schedule_ahead: Duration,
+}
+
+impl StatusReport {
+    /// A member's name in the newest configuration, or else its id.
+    pub(crate) fn name_of(&self, member: MemberId) -> String {
+        name_in(self.configuration.as_ref().map(|(latest, _)| latest), member)
+    }
+}
+
+fn name_in(configuration: Option<&Configuration>, member: MemberId) -> String {
+    let configured = configuration.and_then(|configuration| configuration.members.get(&member));
+    configured.map_or_else(|| member.to_string(), |configured| configured.name.clone())
+}
+
+/// A link from a member to the leader that does not work, by the names of its ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BrokenLink {
+    /// The member that cannot reach the leader.
+    pub member: String,
+    /// The leader.
+    pub leader: String,
+}
+
+impl std::fmt::Display for BrokenLink {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} cannot reach the leader {}", self.member, self.leader)
+    }
 }
 
 /// The configurations and leaderships so far.
@@ -44,6 +74,8 @@ pub struct StatusSummary {
     pub leads: bool,
     /// The leader, if it is known.
     pub leader: Option<MemberId>,
+    /// See [`Node::unreachable_leader`].
+    pub broken_link: Option<Arc<BrokenLink>>,
     /// How often the log was recovered from the loss of a quorum.
     pub recoveries: u32,
     /// The settings in force; `None` if the member does not know them yet.
@@ -65,9 +97,13 @@ pub struct StatusSummary {
 }
 
 impl StatusSummary {
-    pub(super) fn of(node: &Node) -> StatusSummary {
+    pub(super) fn of(node: &Node, identity: &watch::Sender<Identity>) -> StatusSummary {
         let system = node.system();
         let newest = system.and_then(|system| system.newest_leader());
+        let broken_link = node.unreachable_leader().map(|leader| {
+            let leader = name_in(system.map(|system| system.configurations().latest()), leader);
+            Arc::new(BrokenLink { member: identity.borrow().name.clone(), leader })
+        });
         StatusSummary {
             state: node.member_state().clone(),
             role: node.role(),
@@ -75,6 +111,7 @@ impl StatusSummary {
             // A leader may apply the first entry of its successor before it learns that it was replaced.
             leads: node.role() == Role::Leader && newest.map(|(_, ballot)| ballot) == node.leader(),
             leader: node.leader().map(|ballot| ballot.member),
+            broken_link,
             recoveries: system.map_or(0, |system| system.recoveries()),
             settings: system.map(|system| *system.settings()),
             readable_level: node.readable_level(),
@@ -89,7 +126,7 @@ impl StatusSummary {
 
     /// Whether the member rejects writes that other members accept.
     pub fn is_impaired(&self) -> bool {
-        self.is_behind || self.is_full_alone
+        self.is_behind || self.is_full_alone || self.broken_link.is_some()
     }
 
     /// Why the member is inactive; `None` if it is active or about to become so.
