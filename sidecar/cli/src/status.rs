@@ -79,6 +79,7 @@ pub(super) async fn status(options: Options) -> anyhow::Result<()> {
         (None, _) => "none known".to_owned(),
     };
     row("Leader", leader);
+    replication_rows(&status, &mut row);
     row("Fencing epoch", status.fencing_epoch.to_string());
     row("Cluster", status.cluster_id.unwrap_or_else(|| "none".to_owned()));
     if let Some(configuration) = &status.configuration {
@@ -112,6 +113,38 @@ pub(super) async fn status(options: Options) -> anyhow::Result<()> {
     row("Starts", status.incarnation.to_string());
     row("Version", status.version);
     print(&table)
+}
+
+/// Adds a row for each peer, after those that say why this member cannot serve.
+fn replication_rows(status: &Status, row: &mut impl FnMut(&str, String)) {
+    if let Some(leader) = &status.unreachable_leader {
+        row("Link", format!("{} cannot reach the leader {}", status.name, leader.name));
+    }
+    if status.behind {
+        row("Behind", "this member rejects writes until it has caught up".to_owned());
+    }
+    for peer in status.members.iter().filter(|member| !member.this) {
+        row("Peer", describe_peer(peer));
+    }
+}
+
+fn describe_peer(peer: &views::Member) -> String {
+    let mut parts = vec![match (peer.connected, peer.round_trip_ms) {
+        (false, _) => "not connected".to_owned(),
+        (true, None) => "connected".to_owned(),
+        (true, Some(millis)) => format!("round trip {millis:.1} ms"),
+    }];
+    parts.extend(
+        peer.lag_ms.map(|millis| format!("lag {:.1} s", Duration::from_millis(millis).as_secs_f64())),
+    );
+    parts.extend(peer.lag_entries.map(|entries| match entries {
+        1 => "1 entry behind".to_owned(),
+        _ => format!("{entries} entries behind"),
+    }));
+    if peer.gave_up_leadership == Some(true) {
+        parts.push("gave up leadership".to_owned());
+    }
+    format!("{}: {}", peer.name, parts.join(", "))
 }
 
 /// Adds the rows about history that have something to say.
@@ -244,4 +277,56 @@ pub(super) async fn history(options: Options) -> anyhow::Result<()> {
 
 fn pluralize(number: usize, what: &str) -> String {
     format!("{number} {what}{}", if number == 1 { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use synod_proto::v1::{Configuration, ConfiguredMember, PeerStatus, StatusResponse};
+
+    /// The status of n1 in a cluster of three.
+    fn status_with(peers: Vec<PeerStatus>) -> StatusResponse {
+        let members =
+            (0..3).map(|member| ConfiguredMember { member, name: format!("n{member}"), voter: true });
+        let configuration = Some(Configuration { members: members.collect(), ..Configuration::default() });
+        StatusResponse { member: 1, name: "n1".into(), configuration, peers, ..StatusResponse::default() }
+    }
+
+    fn rows(response: &StatusResponse) -> Vec<String> {
+        let mut rows = Vec::new();
+        replication_rows(&Status::from(response), &mut |name, value| rows.push(format!("{name} {value}")));
+        rows
+    }
+
+    #[test]
+    fn the_leader_shows_each_peers_round_trip_and_lag() {
+        let distant = PeerStatus {
+            member: 2,
+            connected: true,
+            round_trip: Some(synod_proto::duration(Duration::from_micros(80_400))),
+            lag: Some(synod_proto::duration(Duration::from_secs(45))),
+            lag_entries: Some(900),
+            gave_up_leadership: true,
+            ..PeerStatus::default()
+        };
+        let response = StatusResponse { leader: Some(1), ..status_with(vec![distant]) };
+        let expected = "Peer n2: round trip 80.4 ms, lag 45.0 s, 900 entries behind, gave up leadership";
+        assert_eq!(rows(&response), ["Peer n0: not connected", expected]);
+        let json = &views::status(&response).unwrap()["members"][2];
+        assert_eq!(json["round_trip_ms"], 80.4);
+        assert_eq!(json["lag_ms"], 45_000);
+        assert_eq!(json["lag_entries"], 900);
+    }
+
+    #[test]
+    fn a_member_says_why_it_cannot_serve() {
+        let response =
+            StatusResponse { unreachable_leader: Some(0), behind: true, ..status_with(Vec::new()) };
+        let expected = [
+            "Link n1 cannot reach the leader n0",
+            "Behind this member rejects writes until it has caught up",
+        ];
+        assert_eq!(rows(&response)[..2], expected);
+        assert_eq!(views::status(&response).unwrap()["unreachable_leader"]["name"], "n0");
+    }
 }

@@ -92,3 +92,30 @@ async fn requests_are_counted_by_name_and_reason() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_peer_has_a_round_trip_and_a_lag_until_it_is_removed() {
+    let cluster = Cluster::start_formed(2).await;
+    let leads = cluster.leader().await;
+    let (leader, follower) = (&cluster.members[leads], &cluster.members[1 - leads]);
+    let id = crate::common::id(follower.status().await.member);
+    let labels = format!("{{peer=\"{}\",peer_id=\"{id}\"}}", follower.name);
+    until("the peer is measured", || async {
+        let (metrics, peer) = (scrape(leader), leader.status().await.peers.remove(0));
+        let is_exported = ["peer_round_trip_seconds", "peer_lag_seconds", "peer_lag_entries"]
+            .iter()
+            .all(|name| metrics.contains_key(&format!("synod_{name}{labels}")));
+        let is_reported = peer.round_trip.is_some() && peer.lag.is_some() && peer.lag_entries == Some(0);
+        if is_exported && is_reported { Ok(()) } else { Err(peer) }
+    })
+    .await;
+    assert_eq!(scrape(leader)[&format!("synod_leader_unreachable{labels}")], 0);
+
+    let removed = leader.admin(&["remove", "--member", &id]);
+    assert!(removed.status.success(), "{}", crate::common::stderr(&removed));
+    until("its series are gone", || async {
+        scrape(leader).into_keys().find(|series| series.contains(&id)).map_or(Ok(()), Err)
+    })
+    .await;
+}

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
-use crate::common::free_address;
+use crate::common::{free_address, id, stderr};
 use crate::remote::{SecuredCluster, entry, grant, with_token};
 use live::{Prometheus, dashboard, document, get, metrics_in, programs, root};
 use synod_client::AppendOptions;
@@ -68,14 +68,20 @@ fn the_dashboard_shows_what_the_guide_names() {
     assert!(named.len() > 30 && hidden.is_empty(), "{hidden:?} of {}", named.len());
 }
 
-/// A member with everything that has metrics: certificates, requests that succeed and fail, a consumer, and a remote client.
+/// A member with everything that has metrics: certificates, requests that succeed and fail, a consumer, a remote client,
+/// and a peer that follows it.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_member_exports_what_the_page_the_alerts_and_the_dashboard_name() {
     let dir = tempfile::tempdir().unwrap();
     let mut billing = grant("billing", &["append", "read"]);
     billing["quota"] = serde_json::json!({"retentionHoldSeconds": 600});
-    let secured = SecuredCluster::start(1, &[billing]).await;
+    let secured = SecuredCluster::start(2, &[billing]).await;
+    if secured.cluster.leader().await != 0 {
+        let first = id(secured.cluster.members[0].status().await.member);
+        let transfer = secured.cluster.members[1].admin(&["transfer-leader", "--to", &first]);
+        assert!(transfer.status.success(), "{}", stderr(&transfer));
+    }
     secured.log().append(with_token(&secured.token("billing"), entry("remote"))).await.unwrap();
     let start = Some(synod_proto::v1::subscribe_request::Start::From(1));
     let subscribe = synod_proto::v1::SubscribeRequest { start, ..Default::default() };

@@ -57,6 +57,14 @@ pub struct Member {
     /// Known at the leader, and for the responding member itself.
     pub durable_through: Option<u64>,
     pub caught_up: Option<bool>,
+    /// From the responding member, with fractions. Known for connected peers.
+    pub round_trip_ms: Option<f64>,
+    /// Entries that the responding member has applied and this one has not. Known for connected peers.
+    pub lag_entries: Option<u64>,
+    /// How long it takes to store what is chosen. Known at the leader.
+    pub lag_ms: Option<u64>,
+    /// Known at the leader.
+    pub gave_up_leadership: Option<bool>,
 }
 
 #[derive(Debug, Serialize)]
@@ -164,6 +172,10 @@ pub struct Status {
     pub leader: Option<String>,
     pub leader_name: Option<String>,
     pub leader_ballot: Option<String>,
+    /// The leader, if the responding member has no working link to it.
+    pub unreachable_leader: Option<Named>,
+    /// Whether it lags so far that it rejects writes with `BEHIND`.
+    pub behind: bool,
     pub promised: Option<String>,
     pub fencing_epoch: u64,
     pub trim_through: u64,
@@ -247,6 +259,10 @@ impl From<&v1::StatusResponse> for Status {
             leader: wire.leader.map(member),
             leader_name: wire.leader.and_then(named),
             leader_ballot: ballot(wire.leader_ballot),
+            unreachable_leader: wire
+                .unreachable_leader
+                .map(|id| Named { member: member(id), name: named(id).unwrap_or_else(|| member(id)) }),
+            behind: wire.behind,
             promised: ballot(wire.promised),
             fencing_epoch: wire.fencing_epoch,
             trim_through: wire.trim_through,
@@ -369,6 +385,8 @@ pub fn members(wire: &v1::StatusResponse) -> Vec<Member> {
     let of = |configured: &v1::ConfiguredMember| {
         let this = configured.member == wire.member;
         let peer = wire.peers.iter().find(|peer| peer.member == configured.member);
+        let round_trip = peer.and_then(|peer| synod_proto::span(&peer.round_trip?));
+        let lag = peer.and_then(|peer| synod_proto::span(&peer.lag?));
         Member {
             member: member(configured.member),
             name: configured.name.clone(),
@@ -387,6 +405,10 @@ pub fn members(wire: &v1::StatusResponse) -> Vec<Member> {
                 Some(peer) if leads => Some(peer.caught_up),
                 _ => None,
             },
+            round_trip_ms: round_trip.map(|round_trip| round_trip.as_micros() as f64 / 1_000.0),
+            lag_entries: peer.and_then(|peer| peer.lag_entries),
+            lag_ms: lag.map(|lag| u64::try_from(lag.as_millis()).unwrap_or(u64::MAX)),
+            gave_up_leadership: peer.filter(|_| leads).map(|peer| peer.gave_up_leadership),
         }
     };
     wire.configuration.iter().flat_map(|c| &c.members).map(of).collect()

@@ -5,6 +5,7 @@ mod coordination;
 mod disk_usage;
 mod grants;
 mod history;
+mod peers;
 mod queues;
 mod tag_index;
 
@@ -178,6 +179,7 @@ async fn metrics(State(health): State<Health>) -> Response {
     queues::register_queues(&mut now, &health.queue_stats.lock());
     grants::register_grants(&mut now, &super::grants::usage(&running.shared).await.unwrap_or_default());
     register_replicated_state(&mut now, &report);
+    peers::register_peers(&mut now, &report);
     backup::register_backup(&mut now, &running.backup);
     history::register_history(&mut now, &running.shared).await;
     tag_index::register_tag_index(&mut now, &running.shared.handle());
