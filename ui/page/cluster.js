@@ -89,6 +89,12 @@ export async function refresh() {
     // Without the leader's last index, a member would only be compared with itself.
     member.lag = leader && !leader.source ? null : Math.max(0, lastIndex - member.lastIndex);
     member.problem ??= replicationProblem(member);
+    if (isLinkBroken(member)) member.detail = `${member.name} cannot reach the leader ${member.status.unreachable_leader.name}`;
+  }
+  for (const member of members) {
+    const peer = reference?.status.members.find((peer) => peer.member === member.id);
+    member.roundTripMs = peer?.round_trip_ms;
+    member.lagMs = peer?.lag_ms;
   }
   if (reference?.source !== previous.reference?.source) {
     referenceChange.abort();
@@ -128,13 +134,20 @@ function ownProblem({ state, ready, disk }) {
   return ready ? null : "Not ready";
 }
 
-function replicationProblem(member) {
-  if (member.faults?.is_cut) return "Cut off";
-  const peer = cluster.leader?.status?.members.find((peer) => peer.member === member.id);
-  return peer && !peer.connected ? "Disconnected" : null;
+/** Whether a member cannot reach the leader. If the page cannot either, the leader has failed, and not the link. */
+function isLinkBroken({ isUp, status: { unreachable_leader: leader } }) {
+  return isUp && Boolean(leader) && !cluster.members.some((other) => other.id === leader.member && other.source && !other.isUp);
 }
 
-/** The other members, as one member sees them. Only a leader knows their lag, in slots. */
+function replicationProblem(member) {
+  if (member.faults?.is_cut) return "Cut off";
+  if (isLinkBroken(member)) return "No link to the leader";
+  const peer = cluster.leader?.status?.members.find((peer) => peer.member === member.id);
+  if (peer && !peer.connected) return "Disconnected";
+  return member.status.behind ? "Behind" : null;
+}
+
+/** The other members, as one member sees them. */
 function peersOf(member) {
   if (!member) return [];
   const { status } = member;
@@ -142,7 +155,7 @@ function peersOf(member) {
     name: peer.name || peer.member, id: peer.member, isUp: peer.connected, metrics: {},
     problem: peer.connected ? null : "Disconnected",
     role: !peer.connected ? null : peer.leader ? "leader" : peer.voter ? "follower" : "learner",
-    slotLag: peer.durable_through === null ? null : Math.max(0, status.durable_through - peer.durable_through),
+    lag: peer.lag_entries,
   }));
 }
 

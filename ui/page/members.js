@@ -4,13 +4,13 @@ import { isDev } from "./actions.js";
 import { injectFault } from "./api.js";
 import { cluster } from "./cluster.js";
 import { badge, element, meter, notice, panel, table } from "./dom.js";
-import { bytes, count, printable } from "./format.js";
+import { bytes, count, duration, printable } from "./format.js";
 
 let faultError = null;
 
 /** `onFault` is called when a fault was injected, or has failed. */
 export function membersPanel(onFault) {
-  const columns = ["Member", "Role", "State", "Last index.number", "Lag.number", "Data.number", "Disk"];
+  const columns = ["Member", "Role", "State", "Last index.number", "Lag.number", "Round trip.number", "Data.number", "Disk"];
   const rows = cluster.members.map((member) => row(member, isDev() && faultButtons(member, onFault)));
   const isPartial = cluster.members.filter((member) => member.source).length === 1 && cluster.members.length > 1;
   return panel("Members",
@@ -33,7 +33,9 @@ function row(member, buttons) {
       faults?.slow_ms > 0 && element("span.note", {}, `Links delayed by ${faults.slow_ms} ms`),
       detail && element("span.note", {}, printable(detail))),
     cell("number", "Last index", count(member.lastIndex)),
-    cell("number", "Lag", Number.isFinite(member.slotLag) ? `${count(member.slotLag)} slots` : count(member.lag)),
+    cell("number", "Lag", count(member.lag),
+      Number.isFinite(member.lagMs) && element("span.note", { title: "Time to store what is chosen" }, duration(member.lagMs / 1000))),
+    cell("number", "Round trip", duration((member.roundTripMs ?? NaN) / 1000)),
     cell("number", "Data", bytes(sizes.length ? sizes.reduce((sum, [, size]) => sum + size, 0) : null)),
     cell("disk", "Disk", status?.disk?.total_bytes ? diskUsage(status.disk) : "–"),
     buttons && cell("actions", null, buttons));

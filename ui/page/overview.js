@@ -34,7 +34,7 @@ export function overview(root, refreshCluster) {
     const hasMetrics = cluster.members.some((member) => member.hasMetrics);
     charts.rate.draw(cluster.history, "rate", ["Entries"], options());
     charts.latency.draw(cluster.history, "latency", ["Mean", "p99"], options(hasMetrics ? "No appends" : NO_METRICS));
-    charts.lag.draw(cluster.history, "lag", names, options("Only the leader knows the lag."));
+    charts.lag.draw(cluster.history, "lag", names, options("The lag is not known."));
     charts.sync.draw(cluster.history, "sync", names, options(hasMetrics ? "No writes" : NO_METRICS));
     render(details, backupPanel(hasMetrics), eventsPanel());
   }

@@ -42,6 +42,7 @@ test("the overview follows a failover and each fault", async (t) => {
   await expectText(page, "#health", "Healthy");
   const leader = await page.locator(tileValue("Leader")).textContent();
   const writer = (Number(leader.at(-1)) + 1) % 3;
+  await expectText(page, `[data-member="dev-${writer}"] [data-label="Round trip"]`, /\d m?s$/);
   repeat(t, 50, (round) => dev.append(shopEntries(round * 40, 4 * Math.round(8 + 2 * Math.sin(round / 50))), writer));
   await expectText(page, tileValue("Append rate"), POSITIVE);
   await expectText(page, tileValue("Append latency"), /\d m?s$/);
