@@ -1,6 +1,7 @@
 //! State that all reconciles share: the clients, the settings, the metrics, and caches that may be lost at any time.
 
 mod cache;
+mod lag_trend;
 mod leader_return;
 mod leases;
 pub mod metrics;
@@ -19,7 +20,8 @@ use uuid::Uuid;
 use crate::build::Kind;
 use crate::crd::{PaxosCluster, PaxosClusterStatus};
 use crate::members::{GrpcMembers, Members};
-use crate::model::observation::ObservedNode;
+use crate::model::names::MemberId;
+use crate::model::observation::{ObservedNode, Peer};
 use crate::validate::Desired;
 use metrics::Metrics;
 
@@ -143,6 +145,8 @@ struct Memory {
     leaderless_since: Option<Timestamp>,
     /// When leadership may return to a preferred zone.
     leader_return: LeaderReturn,
+    /// Whether the members that lag are gaining on the leader.
+    lag_trend: lag_trend::LagTrend,
     /// The last time at which no pod was missing.
     complete_at: Option<Timestamp>,
     /// The state of the connection ConfigMaps. Losing it makes a CA rotation wait longer.
@@ -321,6 +325,12 @@ impl Context {
             m.leaderless_since = is_leaderless.then(|| m.leaderless_since.unwrap_or(now));
             m.leaderless_since.map_or(0, |since| now.duration_since(since).as_secs())
         })
+    }
+
+    /// Records the leader's view of its peers. Returns those that are falling behind.
+    pub(crate) fn track_lag(&self, uid: &str, peers: &[Peer]) -> BTreeSet<MemberId> {
+        let now = self.now();
+        self.with_memory(uid, |m| m.lag_trend.track(peers, now))
     }
 
     /// Updates the timer for the return of leadership to a preferred zone.

@@ -472,6 +472,8 @@ pub enum Reason {
     MemberQuarantined,
     /// A voter is not active.
     VoterDown,
+    /// A voter is connected, but falls ever further behind the leader.
+    VoterLagging,
     /// A member's PVC is terminating: its data is deleted with its pod.
     PvcTerminating,
     /// A member's disk has no space for appends.

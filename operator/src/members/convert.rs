@@ -57,6 +57,7 @@ pub(crate) fn report(response: wire::StatusResponse) -> Result<Report, MemberErr
         leads: response.role() == wire::Role::Leader,
         leader: response.leader.map(MemberId),
         ballot: response.leader_ballot.as_ref().map_or(Ballot::ZERO, ballot),
+        unreachable_leader: response.unreachable_leader.map(MemberId),
         chosen_through: response.chosen_through,
         last_index: response.last_index,
         config: response.configuration.as_ref().map(config),
@@ -145,7 +146,15 @@ fn config(c: &wire::Configuration) -> Config {
 }
 
 fn peer(p: &wire::PeerStatus) -> Peer {
-    Peer { member: MemberId(p.member), connected: p.connected, caught_up: p.caught_up }
+    Peer {
+        member: MemberId(p.member),
+        connected: p.connected,
+        caught_up: p.caught_up,
+        round_trip: p.round_trip.as_ref().and_then(synod_proto::span),
+        lag: p.lag.as_ref().and_then(synod_proto::span).unwrap_or_default(),
+        lag_entries: p.lag_entries,
+        gave_up_leadership: p.gave_up_leadership,
+    }
 }
 
 fn removed_member(r: &wire::RemovedMember) -> Removed {

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Taint, Toleration};
 use k8s_openapi::jiff::Timestamp;
@@ -89,6 +90,8 @@ pub struct Observed {
     pub leaderless_seconds: i64,
     /// Whether a voter in a better zone than the leader's has been fit to lead for long enough.
     pub is_leader_return_due: bool,
+    /// The members that lag far, and have not gained on the leader for a while.
+    pub falling_behind: BTreeSet<MemberId>,
     /// Why pods could not be created (FailedCreate events), newest first.
     pub failed_creates: Vec<String>,
     /// Those nodes of the pods that exist, by name; `None` if the operator may not read them.
@@ -347,6 +350,8 @@ pub struct Report {
     pub leader: Option<MemberId>,
     /// That leader's ballot.
     pub ballot: Ballot,
+    /// The leader, if this member has no working link to it.
+    pub unreachable_leader: Option<MemberId>,
     /// Last slot up to which it knows every slot to be chosen.
     pub chosen_through: u64,
     /// The last application index that it has applied.
@@ -456,6 +461,38 @@ pub struct Peer {
     pub connected: bool,
     /// Whether it is caught up with the log.
     pub caught_up: bool,
+    /// The recent round-trip time to it, if that is known.
+    pub round_trip: Option<Duration>,
+    /// How long it takes to store what is chosen; zero from sidecars that do not say.
+    pub lag: Duration,
+    /// Number of entries that it has yet to apply, if that is known.
+    pub lag_entries: Option<u64>,
+    /// Whether it recently gave up leadership because of its disk or its links.
+    pub gave_up_leadership: bool,
+}
+
+impl Peer {
+    /// Twice the lag of a healthy member when every sync takes 2 s.
+    const MAX_LAG: Duration = Duration::from_secs(30);
+
+    /// Whether its lag is more than slow disks explain.
+    pub(crate) fn lags_far(&self) -> bool {
+        self.lag > Peer::MAX_LAG
+    }
+
+    /// A peer about which nothing was measured.
+    pub fn new(member: MemberId, connected: bool, caught_up: bool) -> Peer {
+        let lag = Duration::ZERO;
+        Peer {
+            member,
+            connected,
+            caught_up,
+            round_trip: None,
+            lag,
+            lag_entries: None,
+            gave_up_leadership: false,
+        }
+    }
 }
 
 /// A removed member.

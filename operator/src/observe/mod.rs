@@ -76,7 +76,7 @@ pub async fn observe(
     desired: &Desired,
     cluster_objects: ClusterObjects,
 ) -> Observation {
-    let name = &desired.name;
+    let (name, now) = (&desired.name, ctx.now());
     let ClusterObjects {
         set,
         is_foreign,
@@ -89,7 +89,6 @@ pub async fn observe(
         mut rejections,
         inherited: _,
     } = cluster_objects;
-    let now = ctx.now();
     let StatusReports { reports, unreachable, disk_full } = query_all(ctx, desired, &pods, &access).await;
     let failed_creates = pod_creation_failures(ctx, name, set.as_ref(), pods.len()).await;
     add_warnings(ctx, name, &mut pods).await;
@@ -139,6 +138,7 @@ pub async fn observe(
         partitioned: BTreeSet::new(),
         leaderless_seconds: 0,
         is_leader_return_due: false,
+        falling_behind: BTreeSet::new(),
         template_rejected: ctx.was_recently_rejected(&name.uid, &stateful_set_key(desired)),
         failed_creates,
     };
@@ -213,6 +213,8 @@ pub(crate) fn add_durations(ctx: &Context, desired: &Desired, observed: &mut Obs
         ballot: leader.ballot,
         observed_since: observed.observed_since,
     });
+    let peers = view.leader.map_or(&[][..], |(_, leader)| &leader.peers);
+    observed.falling_behind = ctx.track_lag(&desired.name.uid, peers);
     observed.is_leader_return_due =
         ctx.with_leader_return(&desired.name.uid, |timer| timer.track(candidate, observed.now));
     observed.partitioned = ctx.track_partitioned_pods(&desired.name.uid, partitioned);

@@ -5,6 +5,7 @@ mod bootstrapped;
 mod demotion;
 mod disks;
 mod outage;
+mod replication;
 mod unplanned;
 mod voters;
 
@@ -475,12 +476,16 @@ fn degraded_condition(view: &View<'_>) -> ConditionValue {
     if let Some((reason, message)) = disks::full_disks(view).or_else(|| disks::hung_disks(view)) {
         return condition_value(true, reason, message);
     }
+    let is_down =
+        |member: MemberId| !view.live.contains(&member) || replication::broken_link(view, member).is_some();
     let down: Vec<String> =
-        voters.iter().filter(|m| !view.live.contains(*m)).map(|m| describe_down_voter(view, *m)).collect();
+        voters.iter().filter(|m| is_down(**m)).map(|m| describe_down_voter(view, *m)).collect();
     if !down.is_empty() && view.desired.replicas > 0 {
         return condition_value(true, Reason::VoterDown, format!("inactive voters: {}", down.join(", ")));
     }
-    if let Some((reason, message)) = disks::nearly_full_disks(view) {
+    if let Some((reason, message)) =
+        replication::lagging_voters(view).or_else(|| disks::nearly_full_disks(view))
+    {
         return condition_value(true, reason, message);
     }
     if let Some(value) =
@@ -525,7 +530,10 @@ fn describe_down_voter(view: &View<'_>, member: MemberId) -> String {
             ),
             _ => match view.cause(*ordinal) {
                 Some(Cause { problem, .. }) => format!("{pod} ({problem})"),
-                None => pod,
+                None => match replication::broken_link(view, member) {
+                    Some(link) => format!("{pod} ({link})"),
+                    None => pod,
+                },
             },
         },
     }

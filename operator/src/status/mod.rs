@@ -267,5 +267,9 @@ fn without_positions(status: &PaxosClusterStatus) -> PaxosClusterStatus {
         member.chosen_through = None;
         member.applied_index = None;
     }
+    // This message has measurements, which differ in each reconcile.
+    for condition in status.conditions.iter_mut().filter(|c| c.reason == Reason::VoterLagging.as_str()) {
+        condition.message.clear();
+    }
     status
 }

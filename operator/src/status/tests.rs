@@ -356,6 +356,52 @@ fn hung_disks_are_reported() {
     assert_eq!(condition_of(&f.status(), "Ready"), ("False", "DiskStalled"));
 }
 
+#[test]
+fn voter_that_falls_behind_is_reported_until_it_has_caught_up() {
+    use std::time::Duration;
+    let mut f = Fixture::formed(3);
+    f.make_lagging(2);
+    let peer = f.peer(2);
+    (peer.lag, peer.lag_entries) = (Duration::from_secs(95), Some(7_000));
+    peer.round_trip = Some(Duration::from_millis(80));
+    let member = peer.member;
+    assert_eq!(condition_of(&f.status(), "Degraded"), ("False", "Healthy"), "it may be catching up");
+
+    f.observed.falling_behind.insert(member);
+    let message = f.condition("Degraded").message;
+    assert!(message.contains("demo-2 (lag 95 s, 7000 entries, round trip 80.0 ms)"), "{message}");
+    f.observed.status = f.status();
+
+    // A new leader and a new operator measure from the start.
+    f.observed.falling_behind.clear();
+    f.peer(2).lag = Duration::from_secs(1);
+    assert_eq!(condition_of(&f.status(), "Degraded"), ("True", "VoterLagging"));
+    let now = f.observed.now;
+    assert!(!needs_write(&f.observed.status, &f.status(), Some(now), now), "only a number has changed");
+    f.report(0).leads = false;
+    assert_eq!(condition_of(&f.status(), "Degraded"), ("True", "VoterLagging"), "during an election");
+    f.report(0).leads = true;
+
+    f.peer(2).caught_up = true;
+    assert_eq!(condition_of(&f.status(), "Degraded"), ("False", "Healthy"));
+}
+
+#[test]
+fn voter_that_cannot_reach_the_leader_is_reported_with_its_link() {
+    let mut f = Fixture::formed(3);
+    let [leader, former] = [0, 2].map(|ordinal| f.report(ordinal).member);
+    f.report(1).unreachable_leader = Some(former);
+    assert_eq!(condition_of(&f.status(), "Degraded"), ("False", "Healthy"));
+    f.report(1).unreachable_leader = Some(leader);
+    // The leader may not have noticed.
+    for connected in [true, false] {
+        f.peer(1).connected = connected;
+        let degraded = f.condition("Degraded");
+        assert_eq!(degraded.reason, "VoterDown");
+        assert!(degraded.message.contains("demo-1 (it cannot reach the leader demo-0"), "{degraded:?}");
+    }
+}
+
 /// A starting voter does not compensate for a hung disk (seeds 648 and 882).
 #[test]
 fn not_available_with_a_hung_disk_and_a_starting_voter() {

@@ -69,6 +69,7 @@ pub(crate) fn empty_observation() -> Observed {
         partitioned: BTreeSet::new(),
         leaderless_seconds: 0,
         is_leader_return_due: false,
+        falling_behind: BTreeSet::new(),
         template_rejected: false,
         failed_creates: Vec::new(),
         nodes: None,
@@ -86,6 +87,7 @@ pub(crate) fn report(member: MemberId, cluster: Option<ClusterId>) -> Report {
         leads: false,
         leader: None,
         ballot: Ballot { round: 1, member },
+        unreachable_leader: None,
         chosen_through: 0,
         last_index: 0,
         config: None,
@@ -278,6 +280,13 @@ impl Fixture {
         self.observed.reports.get_mut(&ordinal).unwrap()
     }
 
+    /// What the leader reports about the member at an ordinal.
+    pub(crate) fn peer(&mut self, ordinal: u32) -> &mut Peer {
+        let member = self.report(ordinal).member;
+        let leader = self.observed.reports.values_mut().find(|report| report.leads).unwrap();
+        leader.peers.iter_mut().find(|peer| peer.member == member).unwrap()
+    }
+
     /// The plan once role labels, PVC annotations and the budget are up to date.
     pub(crate) fn next_plan(&mut self) -> Plan {
         loop {
@@ -421,7 +430,7 @@ impl Fixture {
             .map(|m| (m.member, running.contains(&m.member) && !self.cut.contains(&m.member)))
             .map(|(member, connected)| {
                 let caught_up = !self.lagging.contains(&member);
-                Peer { member, connected, caught_up }
+                Peer::new(member, connected, caught_up)
             })
             .collect();
         for report in self.observed.reports.values_mut() {

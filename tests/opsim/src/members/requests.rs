@@ -272,6 +272,7 @@ impl Members {
             leads,
             leader: leader.filter(|_| log.is_some()),
             ballot: Ballot { round: ballot.unwrap_or(0), member: leader.unwrap_or(process.member) },
+            unreachable_leader: None,
             chosen_through: disk.position,
             last_index: disk.position,
             in_force: !leads || log.is_none_or(|l| now >= l.pending_until),
@@ -307,7 +308,7 @@ impl Members {
             let position = self.disks.get(&p.volume).map_or(0, |d| d.position);
             end - position.min(end) <= 3 && !self.hung.contains(other) && p.state == MemberState::Active
         });
-        Peer { member: member.member, connected: present.is_some(), caught_up }
+        Peer::new(member.member, present.is_some(), caught_up)
     }
 
     fn removed_members(&self, log: &Log, disk: &Disk, leads: bool) -> Vec<Removed> {
