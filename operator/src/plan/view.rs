@@ -392,20 +392,34 @@ impl<'a> View<'a> {
         self.voters().contains(&member) && self.is_healthy(member) && self.is_reachable(member)
     }
 
+    /// Whether the leader reports that a member recently gave up leadership. It would probably give it up again.
+    pub(super) fn gave_up_leadership(&self, member: MemberId) -> bool {
+        self.leader.is_some_and(|(_, r)| r.peers.iter().any(|p| p.member == member && p.gave_up_leadership))
+    }
+
     /// Whether the member at an ordinal is about to leave, or to restart: others are preferred as leaders, in this order.
     pub(super) fn is_leaving_or_restarting(&self, ordinal: u32) -> (bool, bool) {
         (ordinal >= self.desired.replicas, self.is_outdated(ordinal) == Some(true))
     }
 
     /// The voter that should take over leadership from the member at `from`: one that appends can rely on,
-    /// preferably with space on its disk, with the newest revision and one that stays; then by zone and ordinal.
+    /// preferably with space on its disk, one that did not give up leadership, with the newest revision and one that stays; then by
+    /// zone and ordinal.
     pub fn next_leader(&self, from: u32) -> Option<(u32, MemberId)> {
         let fit = self.voters().into_iter().filter(|m| self.can_lead(*m));
         let candidates =
             fit.filter_map(|m| self.member_ordinals.get(&m).map(|o| (*o, m))).filter(|(o, _)| *o != from);
         let is_full = |o| self.observed.reports.get(&o).is_some_and(|r| r.disk_space == DiskSpace::Full);
-        candidates
-            .min_by_key(|(o, m)| (is_full(*o), self.is_leaving_or_restarting(*o), self.zone_rank(*o), *o, *m))
+        candidates.min_by_key(|&(o, m)| {
+            (
+                is_full(o),
+                self.gave_up_leadership(m),
+                self.is_leaving_or_restarting(o),
+                self.zone_rank(o),
+                o,
+                m,
+            )
+        })
     }
 
     /// The zone of an ordinal. While its pod has no node, that is where its volume was last used.

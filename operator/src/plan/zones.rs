@@ -13,6 +13,7 @@ impl<'a> View<'a> {
                 && self.can_lead(report.member)
                 && report.disk_space != DiskSpace::Full
                 && !report.disk_hangs
+                && !self.gave_up_leadership(report.member)
         });
         let best = candidates.min_by_key(|(ordinal, _)| self.zone_rank(**ordinal));
         best.map(|(ordinal, report)| (*ordinal, report))

@@ -7,7 +7,7 @@ use k8s_openapi::jiff::SignedDuration;
 use super::fixture::{Fixture, report};
 use crate::crd::OperationType;
 use crate::model::names::{ClusterId, MemberId};
-use crate::model::observation::{DiskSpace, FailureKind, MemberState, ObservedPod, ObservedPvc};
+use crate::model::observation::{DiskSpace, FailureKind, MemberState, ObservedPod, ObservedPvc, Transfer};
 use crate::plan::{BlockerKind, Step, View, repair};
 
 /// With two voters, each restart stops the appends. If a third one is wanted, it comes first, unless no node can run it.
@@ -75,6 +75,27 @@ fn leadership_goes_to_a_member_with_space() {
     assert_eq!(successor(&f), Some(2));
     f.report(2).disk_space = DiskSpace::Full;
     assert_eq!(successor(&f), Some(1), "as long as there is one");
+}
+
+#[test]
+fn only_a_user_returns_leadership_to_a_member_that_gave_it_up() {
+    let mut f = Fixture::formed(3);
+    f.desired.spec.leader = serde_json::from_value(serde_json::json!({ "preferredZones": ["a"] })).unwrap();
+    f.pod(1).zone = Some("a".into());
+    f.observed.is_leader_return_due = true;
+    assert_eq!(f.step(), "return to 1");
+    f.peer(1).gave_up_leadership = true;
+    assert_eq!(f.next_plan().step, None);
+
+    let successor =
+        |f: &Fixture| View::new(&f.desired, &f.observed).next_leader(0).map(|(ordinal, _)| ordinal);
+    assert_eq!(successor(&f), Some(2));
+    f.peer(2).gave_up_leadership = true;
+    assert_eq!(successor(&f), Some(1), "a restart of the leader needs a successor all the same");
+
+    f.peer(2).gave_up_leadership = false;
+    f.observed.transfer = Some(Transfer { ballot: f.report(0).ballot, to: Some("demo-1".into()) });
+    assert_eq!(f.step(), "transfer 0->1");
 }
 
 /// Pods of a kubelet that is unreachable for five minutes are marked for deletion, but their containers keep running.
