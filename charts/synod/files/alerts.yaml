@@ -48,15 +48,18 @@ groups:
           description: This needs manual action; the condition Stalled says which.
       - alert: SynodMemberNotReady
         expr: >-
-          max by (namespace, paxoscluster, pod) (synod_ready) == 0
+          (max by (namespace, paxoscluster, pod) (synod_ready) == 0
+          or max by (namespace, paxoscluster, pod) (synod_leader_unreachable) == 1
+          or max by (namespace, paxoscluster, pod) (label_replace(
+          synod_peer_lag_seconds > 30 and synod_peer_round_trip_seconds, "pod", "$1", "peer", "(.*)")))
           unless on (namespace, paxoscluster) synod_operator_cluster_condition{condition="Ready",
           reason=~"Standby|Restoring"}
           or on (namespace, paxoscluster) max by (namespace, paxoscluster) (
-          synod_operator_cluster_condition{condition="Degraded", reason=~"VoterDown|DiskFull|DiskStalled"}) == 1
+          synod_operator_cluster_condition{condition="Degraded", reason=~"VoterDown|VoterLagging|DiskFull|DiskStalled"}) == 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: A member of {{ $labels.namespace }}/{{ $labels.paxoscluster }} is not active.
+          summary: A member of {{ $labels.namespace }}/{{ $labels.paxoscluster }} is not active, lags, or cannot reach the leader.
           description: The log continues without it. The next loss may stop the log.
       - alert: SynodMemberStopped
         expr: max by (namespace, paxoscluster, pod, state) (synod_member_state{state=~"QUARANTINED|HALTED"}) == 1

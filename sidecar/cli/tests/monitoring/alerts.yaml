@@ -116,7 +116,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, namespace: ns, paxoscluster: web}
             exp_annotations:
-              summary: "A member of ns/web is not active."
+              summary: "A member of ns/web is not active, lags, or cannot reach the leader."
               description: "The log continues without it. The next loss may stop the log."
   - name: "SynodRequestsFailing: a failed condition is the caller's business; a missing leader is not"
     interval: 1m
@@ -159,7 +159,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, pod: shop-0}
             exp_annotations:
-              summary: "A member of ns/shop is not active."
+              summary: "A member of ns/shop is not active, lags, or cannot reach the leader."
               description: "The log continues without it. The next loss may stop the log."
   - name: "SynodMemberNotReady: its pod is gone, and the operator says it"
     interval: 1m
@@ -173,7 +173,53 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop}
             exp_annotations:
-              summary: "A member of ns/shop is not active."
+              summary: "A member of ns/shop is not active, lags, or cannot reach the leader."
+              description: "The log continues without it. The next loss may stop the log."
+  - name: "SynodMemberNotReady: one peer falls behind, one has slow syncs, and one catches up after a restart"
+    interval: 1m
+    input_series:
+      - {series: 'synod_peer_lag_seconds{namespace="ns", paxoscluster="shop", pod="shop-0", peer="shop-1"}', values: '0+20x22'}
+      - {series: 'synod_peer_lag_seconds{namespace="ns", paxoscluster="shop", pod="shop-0", peer="shop-2"}', values: '15x22'}
+      - {series: 'synod_peer_lag_seconds{namespace="ns", paxoscluster="shop", pod="shop-0", peer="shop-3"}', values: '600 660 720 0x19'}
+      - {series: 'synod_peer_round_trip_seconds{namespace="ns", paxoscluster="shop", pod="shop-0", peer="shop-1"}', values: '0.08x22'}
+      - {series: 'synod_peer_round_trip_seconds{namespace="ns", paxoscluster="shop", pod="shop-0", peer="shop-2"}', values: '0.08x22'}
+      - {series: 'synod_peer_round_trip_seconds{namespace="ns", paxoscluster="shop", pod="shop-0", peer="shop-3"}', values: '0.08x22'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: SynodMemberNotReady, exp_alerts: []}
+      - eval_time: 13m
+        alertname: SynodMemberNotReady
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, pod: shop-1}
+            exp_annotations:
+              summary: "A member of ns/shop is not active, lags, or cannot reach the leader."
+              description: "The log continues without it. The next loss may stop the log."
+  - name: "SynodMemberNotReady: a ready member cannot reach the leader"
+    interval: 1m
+    input_series:
+      - {series: 'synod_ready{namespace="ns", paxoscluster="shop", pod="shop-1"}', values: '1x22'}
+      - {series: 'synod_leader_unreachable{namespace="ns", paxoscluster="shop", pod="shop-1", peer="shop-0"}', values: '0 0 1x20'}
+      - {series: 'synod_leader_unreachable{namespace="ns", paxoscluster="shop", pod="shop-1", peer="shop-2"}', values: '0x22'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: SynodMemberNotReady, exp_alerts: []}
+      - eval_time: 13m
+        alertname: SynodMemberNotReady
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, pod: shop-1}
+            exp_annotations:
+              summary: "A member of ns/shop is not active, lags, or cannot reach the leader."
+              description: "The log continues without it. The next loss may stop the log."
+  - name: "SynodMemberNotReady: the operator says that a voter lags"
+    interval: 1m
+    input_series:
+      - {series: 'synod_operator_cluster_condition{namespace="ns", paxoscluster="shop", condition="Degraded", reason="VoterLagging"}', values: '_ _ 1x20'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: SynodMemberNotReady, exp_alerts: []}
+      - eval_time: 13m
+        alertname: SynodMemberNotReady
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop}
+            exp_annotations:
+              summary: "A member of ns/shop is not active, lags, or cannot reach the leader."
               description: "The log continues without it. The next loss may stop the log."
   - name: "SynodMemberNotReady: a standby has no log to be ready for"
     interval: 1m
