@@ -36,7 +36,6 @@ async fn member(dir: &std::path::Path) -> (Member, PathBuf) {
         disk_reserve: 0,
         max_subscriptions: 1_024,
         memory_budget: Default::default(),
-        election: None,
         readable_level: synod_log::Settings::FORMAT_LEVEL,
         dial_from: None,
         scrub: synod_member::maintenance::scrub::Options::default(),

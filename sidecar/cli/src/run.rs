@@ -10,7 +10,7 @@ use rustix::process::{Signal, getppid};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
-use synod_log::{ElectionSettings, Settings};
+use synod_log::Settings;
 use synod_member::api::{dev_clock, listen};
 use synod_member::maintenance::backup::ConfigSource;
 use synod_member::maintenance::scrub;
@@ -103,10 +103,6 @@ pub(super) struct Options {
     disk_reserve: Option<u64>,
     #[command(flatten)]
     limits: ClientLimits,
-    /// Use this election timing instead of the log's own, such as 100ms:1s, for a log under whose timing no member can
-    /// lead. Give it to every member, change the settings, and start the members without it (docs/settings.md).
-    #[arg(long, env = "SYNOD_ELECTION_OVERRIDE", value_parser = parse_election, value_name = "HEARTBEAT:TIMEOUT")]
-    election_override: Option<ElectionSettings>,
     /// Interval between scrubs of the whole log, which find and repair corruption, such as 6h.
     #[arg(long, env = "SYNOD_SCRUB_EVERY", default_value = "6h", value_name = "DURATION", value_parser = units::parse_positive)]
     scrub_every: Duration,
@@ -165,18 +161,6 @@ fn parse_uid(text: &str) -> Result<u32, String> {
     }
 }
 
-/// A heartbeat and an election timeout within the bounds of settings.
-fn parse_election(text: &str) -> Result<ElectionSettings, String> {
-    let (heartbeat, timeout) =
-        text.split_once(':').ok_or("write it as HEARTBEAT:TIMEOUT, such as 100ms:1s")?;
-    let election = ElectionSettings {
-        heartbeat: units::parse_duration(heartbeat)?,
-        timeout: units::parse_duration(timeout)?,
-    };
-    let settings = Settings { election, ..Settings::default() };
-    settings.validate().map(|()| election).map_err(|why| why.to_string())
-}
-
 /// The default of `--max-subscriptions`.
 const MAX_SUBSCRIPTIONS: u32 = 1_024;
 
@@ -232,7 +216,6 @@ impl Options {
             disk_reserve,
             max_subscriptions: self.limits.max_subscriptions,
             memory_budget: self.limits.memory_budget,
-            election: self.election_override,
             readable_level,
             scrub: scrub::Options { every: self.scrub_every, rate: self.scrub_rate << 20 },
             backup,

@@ -44,7 +44,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use supervisor::Supervisor;
-use synod_log::ElectionSettings;
 use synod_paxos::{AdminCommand, ClusterId};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -113,8 +112,6 @@ pub struct Config {
     pub max_subscriptions: u32,
     /// The memory of the caches.
     pub memory_budget: MemoryBudget,
-    /// Election timing that replaces the log's own, for a log whose settings do not let it elect a leader.
-    pub election: Option<ElectionSettings>,
     /// The newest format level that the member reads: `Settings::FORMAT_LEVEL`, except in tests of upgrades.
     pub readable_level: u32,
     /// Settings of the scrubber, which rereads the log in the background.
@@ -130,7 +127,7 @@ impl Config {
         identity: watch::Sender<Identity>,
         metrics: Arc<Metrics>,
     ) -> Result<(Driver, Handle), Fatal> {
-        Driver::start(disk, identity, metrics, self.election, self.readable_level, self.memory_budget)
+        Driver::start(disk, identity, metrics, self.readable_level, self.memory_budget)
     }
 }
 

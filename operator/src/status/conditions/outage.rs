@@ -94,7 +94,7 @@ fn stuck_election(view: &View<'_>) -> Option<(Reason, String)> {
     let limit = (i64::from(timeout_ms) * ELECTION_TIMEOUTS / 1_000).max(MIN_ELECTION_SECONDS);
     let message = format!(
         "a quorum is reachable, but has elected no leader for over {limit} s: the members do not reach or do not \
-         accept each other, or the election timeout is too short"
+         accept each other, or their disks are very slow"
     );
     let message = append_unreadable_wal_reasons(view, message);
     (view.observed.leaderless_seconds > limit).then_some((Reason::ElectionStuck, message))

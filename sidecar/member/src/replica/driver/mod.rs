@@ -50,7 +50,6 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, mpsc as blocking};
 use std::thread::JoinHandle;
 use std::time::Duration;
-use synod_log::ElectionSettings;
 use synod_log::codec::DecodeError;
 use synod_log::resolver::{Resolver, Search, Step};
 use synod_log::state_machine::Checkpoints;
@@ -94,11 +93,7 @@ pub enum Fatal {
 }
 
 /// Starts the core with the randomness that it cannot draw itself.
-fn new_node(
-    state: DurableState,
-    election: Option<ElectionSettings>,
-    readable_level: u32,
-) -> Result<Node, Fatal> {
+fn new_node(state: DurableState, readable_level: u32) -> Result<Node, Fatal> {
     let is_undecided = state.undecided;
     let mut node = Node::new(state, clock::now(), clock::random_seed()?)?;
     node.offer_term_key(TermKey(clock::random_bytes()?));
@@ -111,7 +106,6 @@ fn new_node(
         node.halt(format!("{why}: replace this member"));
     }
     limit_format_level(&mut node, readable_level)?;
-    override_election(&mut node, election);
     Ok(node)
 }
 
@@ -200,16 +194,9 @@ pub struct Driver {
     stopping: bool,
 }
 
-fn override_election(node: &mut Node, election: Option<ElectionSettings>) {
-    if let Some(election) = election {
-        tracing::warn!(?election, "overriding the log's election timing");
-        node.override_election(clock::now(), election);
-    }
-}
-
 impl Driver {
-    /// Starts the core on an open disk, and the threads that use the disk. `election` replaces the log's own
-    /// election timing, and `readable_level` is the newest format level that the member reads.
+    /// Starts the core on an open disk, and the threads that use the disk. `readable_level` is the newest format
+    /// level that the member reads.
     ///
     /// # Errors
     /// If the stored state cannot be read or a thread cannot be started.
@@ -217,13 +204,12 @@ impl Driver {
         disk: Opened,
         identity: watch::Sender<Identity>,
         metrics: Arc<Metrics>,
-        election: Option<ElectionSettings>,
         readable_level: u32,
         budget: MemoryBudget,
     ) -> Result<(Driver, Handle), Fatal> {
         let Opened { state, storage, reader } = disk;
         let position = stored_position(&state.system)?;
-        let node = new_node(state, election, readable_level)?;
+        let node = new_node(state, readable_level)?;
         let cache = Arc::new(EntryCache::new(position, node.first_slot_index(), budget));
         cache.reset_history(node.system());
         let checkpoints = node.system().map(|system| system.checkpoints().clone()).unwrap_or_default();
