@@ -34,7 +34,7 @@ use crate::runtime::descriptors;
 use crate::runtime::space::Space;
 use crate::runtime::task::spawn;
 use crate::storage::{self, Opened, StorageError};
-use crate::transport::{Context, Dialer, PeerService, PeerSource};
+use crate::transport::{self, Context, Dialer, PeerService, PeerSource};
 use consensus_thread::ConsensusThread;
 use disk_space::DiskOpener;
 use futures::future::LocalBoxFuture;
@@ -60,14 +60,14 @@ pub use client_port::ClientPort;
 pub const ADMIN_SOCKET: &str = "admin.sock";
 /// File mode of the admin socket: only the sidecar's own user may open it.
 const ADMIN_MODE: u32 = 0o600;
-/// Longest time that a leadership transfer may take before a stop.
+/// Longest time that a leadership transfer may take before a stop. It is constant, like the pod's grace period.
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Grace period for open requests at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// Largest HTTP/2 frame from a peer, in bytes. Each frame takes a system call, and the default is 16 KiB.
 const PEER_FRAME_BYTES: u32 = 128 << 10;
-/// Timeout of a ping to a peer. It is long because the response may queue behind data on a slow link.
+/// Timeout of a ping to an administrator. It is long because the response may queue behind data on a slow link.
 const PING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Settings of a member.
@@ -397,11 +397,18 @@ impl Member {
         let transfers = PeerCheckpointsService::server(checkpoints.clone());
         let peer = server()
             .max_frame_size(PEER_FRAME_BYTES)
+            .initial_stream_window_size(transport::WINDOW_BYTES)
+            .initial_connection_window_size(transport::WINDOW_BYTES)
+            .http2_keepalive_timeout(Some(transport::BULK_PING_TIMEOUT))
             .add_service(streams)
             .add_service(Offload::new(transfers))
             .add_service(Offload::new(PeerHistoryService::server(context.clone())))
             .add_service(Offload::new(PeerDiskService::server(context.clone())));
         let shared = self.shared.clone();
+        // The dialling side knows the round trip, and closes a stalled connection sooner. This frees the other end.
+        if let Err(error) = transport::set_stall_timeout(&peer_listener, transport::MAX_STALL) {
+            tracing::warn!(%error, "the peer port has no TCP user timeout");
+        }
         let incoming = secured(peer_listener, listener_limits.peer);
         self.tasks.push(self.consensus.spawn(serve(peer, incoming, async move { shared.closed().await })));
         if let Some(address) = self.config.admin_listen {

@@ -13,8 +13,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Timeout for the greeting on a new stream.
-const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for the greeting on a new stream. It is constant, because it bounds what a stranger can hold.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The peer service of one member.
 #[derive(Clone)]

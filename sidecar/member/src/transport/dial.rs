@@ -1,35 +1,30 @@
 //! The outgoing side: one task for each address, which keeps three streams to the member at that address.
 
+use super::connection::{connect_tcp, open_channel};
 use super::link::{Frames, Lanes, Link};
 use super::port_probe::is_refused;
-use super::{
-    CONNECTION_WINDOW, Contact, Context, GreetingError, LinkedPeer, PeerSource, STREAM_WINDOW, check_greeting,
-};
+use super::resolver::{Resolved, Resolver};
+use super::timeouts::{KeepAlive, Timeouts};
+use super::{Contact, Context, GreetingError, LinkedPeer, PeerSource, check_greeting};
 use crate::error_chain;
-use crate::net::tls::Tls;
 use crate::replica::driver::{Command, Identity, Link as _};
 use crate::runtime::backoff::Backoff;
 use crate::runtime::task::spawn;
 use futures::{Stream, StreamExt};
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioIo;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use synod_paxos::{Incarnation, MemberId};
 use synod_proto::peer::v1::peer_client::PeerClient;
 use synod_proto::peer::v1::{Greeting, PeerFrame, peer_frame::Frame};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, oneshot, watch};
 use tokio::task::JoinHandle;
-use tonic::codegen::http::Uri;
-use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 use tracing::Instrument;
 
@@ -39,15 +34,6 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// corrected; later attempts would only cost queries and handshakes.
 const MIN_REDUNDANT_BACKOFF: Duration = Duration::from_secs(10);
 const MAX_REDUNDANT_BACKOFF: Duration = Duration::from_mins(10);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A connection on which nothing arrived for an election timeout is dialled again, without waiting for TCP's
-/// own retransmission (docs: operator-rules.md, "Network").
-const CONTROL_KEEP_ALIVE: KeepAlive =
-    KeepAlive { interval: Duration::from_millis(500), timeout: Duration::from_secs(1) };
-/// The same for a connection that carries values, where a ping may queue behind data on a slow link. The control
-/// stream's connection detects that the peer is gone.
-pub(super) const BULK_KEEP_ALIVE: KeepAlive =
-    KeepAlive { interval: Duration::from_secs(10), timeout: Duration::from_secs(30) };
 /// Interval between checks of the list of peers.
 const PEER_LIST_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of different reasons that are logged while a peer is unreachable.
@@ -59,18 +45,21 @@ const LEARNED_ADDRESS_TTL: Duration = Duration::from_secs(60);
 
 static NEXT_LINK: AtomicU64 = AtomicU64::new(1);
 
-/// The HTTP/2 pings of an idle connection.
-#[derive(Clone, Copy)]
-pub(super) struct KeepAlive {
-    interval: Duration,
-    timeout: Duration,
-}
-
 /// Reasons why a connection could not be made, or ended.
 #[derive(Debug, thiserror::Error)]
 enum DialError {
-    #[error("{0}")]
-    Connect(#[from] tonic::transport::Error),
+    #[error("dns error: {0}")]
+    Resolve(io::Error),
+    #[error("tcp connect error: {0}")]
+    Connect(io::Error),
+    #[error(transparent)]
+    Handshake(io::Error),
+    #[error(
+        "the peer accepts connections, but its handshake timed out: it hangs, or the path drops large packets (check the MTU)"
+    )]
+    HandshakeTimeout,
+    #[error("the name does not resolve, and its last address leads to another member")]
+    Moved,
     #[error("{0}")]
     Rpc(Box<Status>),
     #[error("the peer {0}")]
@@ -190,6 +179,7 @@ async fn dial_loop(context: Context, address: String, list: watch::Receiver<Hash
     let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
     let mut redundant_backoff = Backoff::new(MIN_REDUNDANT_BACKOFF, MAX_REDUNDANT_BACKOFF);
     let mut logged = HashSet::new();
+    let (mut resolver, mut timeouts) = (Resolver::default(), Timeouts::default());
     let (mut reached, mut was_listed) = (Instant::now(), false);
     loop {
         let is_listed = list.borrow().contains(&address);
@@ -198,7 +188,7 @@ async fn dial_loop(context: Context, address: String, list: watch::Receiver<Hash
         }
         was_listed = is_listed;
         let (began, mut unlinked) = (Instant::now(), context.unlinked.subscribe());
-        let ended = connect(&context, &address, is_listed).await;
+        let ended = connect(&context, &address, is_listed, &mut resolver, &mut timeouts).await;
         let is_spare = matches!(ended, Err(DialError::AlreadyLinked));
         let wait = match ended {
             Ok(()) => {
@@ -257,63 +247,6 @@ fn with_jitter(span: Duration) -> Duration {
     span * (512 + u32::try_from(random).unwrap_or(0)) / 1_024
 }
 
-fn endpoint(tls: Option<&Tls>, address: &str) -> Result<Endpoint, tonic::transport::Error> {
-    // The connector below secures the connection, so tonic must not do it as well.
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))?
-        .connect_timeout(CONNECT_TIMEOUT * 2)
-        .keep_alive_while_idle(true)
-        .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW);
-    match (tls, Uri::try_from(format!("https://{address}"))) {
-        (Some(_), Ok(origin)) => Ok(endpoint.origin(origin)),
-        _ => Ok(endpoint),
-    }
-}
-
-trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Duplex for S {}
-
-/// Opens a connection to the host at `address`, secured with the current certificates, and returns
-/// the address that it reached. If `listed`, the address belongs to a member, whose incoming
-/// connections are then preferred.
-pub(super) async fn connect_to(
-    context: &Context,
-    address: &str,
-    listed: bool,
-    keep_alive: KeepAlive,
-) -> Result<(Channel, Option<SocketAddr>), tonic::transport::Error> {
-    let (tls, known) = (context.tls.clone(), context.known.clone());
-    let reached = Arc::new(OnceLock::new());
-    let reaches = reached.clone();
-    let mut tcp = HttpConnector::new();
-    tcp.set_nodelay(true);
-    tcp.set_local_address(context.dial_from);
-    let connector = tower::service_fn(move |uri: Uri| {
-        let (tcp, tls, known, reaches) = (tcp.clone(), tls.clone(), known.clone(), reaches.clone());
-        async move {
-            let stream = tower::ServiceExt::oneshot(tcp, uri).await.map_err(io::Error::other)?.into_inner();
-            if let Ok(remote) = stream.peer_addr() {
-                // The channel connects only once: when its stream ends, it is not used again.
-                let _ = reaches.set(remote);
-                if listed {
-                    known.add(remote.ip());
-                }
-            }
-            let stream: Box<dyn Duplex> = match tls {
-                Some(tls) => Box::new(tls.connect(stream).await?),
-                None => Box::new(stream),
-            };
-            Ok::<_, io::Error>(TokioIo::new(stream))
-        }
-    });
-    let endpoint = endpoint(context.tls.as_ref(), address)?
-        .http2_keep_alive_interval(keep_alive.interval)
-        .keep_alive_timeout(keep_alive.timeout);
-    let channel = endpoint.connect_with_connector(connector).await?;
-    Ok((channel, reached.get().copied()))
-}
-
 /// The greeting, and then the queued frames once the peer has greeted: a peer that does not know the service
 /// must not consume any.
 fn outgoing_frames(greeting: Greeting, greeted: oneshot::Receiver<Frames>) -> impl Stream<Item = PeerFrame> {
@@ -337,74 +270,94 @@ enum StreamKind {
 
 /// A stream on which the peer has greeted.
 struct GreetedStream {
-    greeting: Option<Greeting>,
+    greeting: Greeting,
     responses: Streaming<Greeting>,
-    remote: Option<SocketAddr>,
     /// Takes the queue of frames for the peer.
     greeted: oneshot::Sender<Frames>,
 }
 
-/// Opens one stream on a separate connection, so that neither HTTP/2 nor TCP delays one
-/// stream because of another.
-async fn open_greeted_stream(
+impl GreetedStream {
+    /// Starts to send `frames`. The result reports the end of the stream.
+    fn start(self, frames: Frames) -> Streaming<Greeting> {
+        // If the stream has ended in the meantime, its responses report it.
+        drop(self.greeted.send(frames));
+        self.responses
+    }
+}
+
+/// A TCP connection for each stream, so that neither HTTP/2 nor TCP delays one stream because of another.
+struct Connections {
+    remote: SocketAddr,
+    round_trip: Duration,
+    streams: [TcpStream; 3],
+}
+
+/// Connects to the first of the addresses that accepts.
+async fn connect_lanes(context: &Context, addresses: &[SocketAddr]) -> Result<Connections, DialError> {
+    let mut failure = io::ErrorKind::AddrNotAvailable.into();
+    for &remote in addresses {
+        let (began, connect) = (Instant::now(), || connect_tcp(remote, context.dial_from));
+        match tokio::try_join!(connect(), connect(), connect()) {
+            Ok(streams) => {
+                // A whole second is the wait for the retransmission of a lost SYN.
+                let round_trip = Duration::new(0, began.elapsed().subsec_nanos());
+                return Ok(Connections { remote, round_trip, streams: streams.into() });
+            }
+            Err(error) => failure = error,
+        }
+    }
+    Err(DialError::Connect(failure))
+}
+
+/// Opens a stream on a connection, and checks the greeting of the peer.
+async fn open_stream(
     context: &Context,
     address: &str,
-    listed: bool,
-    kind: StreamKind,
     own: &Identity,
+    kind: StreamKind,
+    connection: TcpStream,
+    keep_alive: KeepAlive,
 ) -> Result<GreetedStream, DialError> {
-    let keep_alive = match kind {
-        StreamKind::Control => CONTROL_KEEP_ALIVE,
-        StreamKind::Data | StreamKind::Bulk => BULK_KEEP_ALIVE,
-    };
-    let (channel, remote) = connect_to(context, address, listed, keep_alive).await?;
-    let mut client = PeerClient::new(channel);
+    let channel = open_channel(context, address, connection, keep_alive).await;
+    let mut client = PeerClient::new(channel.map_err(DialError::Handshake)?);
     let (greeted, queued) = oneshot::channel();
     let frames = outgoing_frames(context.greeting(own), queued);
-    let opening = async {
-        let responses = match kind {
-            StreamKind::Control => client.control(frames).await,
-            StreamKind::Data => client.data(frames).await,
-            StreamKind::Bulk => client.bulk(frames).await,
-        };
-        let mut responses = responses?.into_inner();
-        let greeting = responses.message().await?;
-        Ok::<_, Status>(GreetedStream { greeting, responses, remote, greeted })
+    let responses = match kind {
+        StreamKind::Control => client.control(frames).await,
+        StreamKind::Data => client.data(frames).await,
+        StreamKind::Bulk => client.bulk(frames).await,
     };
-    let opened = tokio::time::timeout(CONNECT_TIMEOUT * 2, opening).await;
-    Ok(opened.map_err(|_| Status::deadline_exceeded("the peer's handshake timed out"))??)
+    let mut responses = responses?.into_inner();
+    let greeting = responses.message().await?.ok_or(GreetingError::Malformed)?;
+    check_greeting(own, &greeting)?;
+    Ok(GreetedStream { greeting, responses, greeted })
 }
 
-/// The process at the other end of a stream.
-struct Peer {
-    member: MemberId,
-    incarnation: Incarnation,
-    name: String,
-    remote: Option<SocketAddr>,
-    process: u64,
-}
-
-/// Opens a stream, and checks the greeting of the peer.
-async fn open(
+/// Opens the control, data and bulk streams at the same time, and checks that they lead to one process.
+async fn open_streams(
     context: &Context,
     address: &str,
-    listed: bool,
-    kind: StreamKind,
     own: &Identity,
-    frames: Frames,
-) -> Result<(Peer, Streaming<Greeting>), DialError> {
-    let GreetedStream { greeting, responses, remote, greeted } =
-        open_greeted_stream(context, address, listed, kind, own).await?;
-    let greeting = greeting.ok_or(GreetingError::Malformed)?;
-    let member = check_greeting(own, &greeting)?;
-    if greeting.quarantined && !listed {
-        // A quarantined copy must not hold the only connection to its member id when the original returns.
-        return Err(DialError::Quarantined);
+    Connections { streams: [control, data, bulk], round_trip, .. }: Connections,
+    timeouts: &mut Timeouts,
+) -> Result<[GreetedStream; 3], DialError> {
+    let (began, keep_alive) = (Instant::now(), timeouts.keep_alive(round_trip));
+    let opening = futures::future::try_join3(
+        open_stream(context, address, own, StreamKind::Control, control, keep_alive),
+        open_stream(context, address, own, StreamKind::Data, data, keep_alive.for_values()),
+        open_stream(context, address, own, StreamKind::Bulk, bulk, keep_alive.for_values()),
+    );
+    let Ok(opened) = tokio::time::timeout(timeouts.handshake(round_trip), Box::pin(opening)).await else {
+        timeouts.on_handshake_timeout();
+        return Err(DialError::HandshakeTimeout);
+    };
+    let (control, data, bulk) = opened?;
+    let speaker = |stream: &GreetedStream| (stream.greeting.member, stream.greeting.process);
+    if speaker(&data) != speaker(&control) || speaker(&bulk) != speaker(&control) {
+        return Err(DialError::Mixed);
     }
-    // If the stream has ended in the meantime, its responses report it.
-    drop(greeted.send(frames));
-    let incarnation = Incarnation(greeting.incarnation);
-    Ok((Peer { member, incarnation, name: greeting.name, remote, process: greeting.process }, responses))
+    timeouts.on_handshake(control.greeting.process, began.elapsed());
+    Ok([control, data, bulk])
 }
 
 /// A guard that ensures a single connection to a member when several addresses lead to it.
@@ -436,15 +389,32 @@ impl Drop for LinkClaim<'_> {
 }
 
 /// Connects, and returns when the connection ends; `Ok` if it was established.
-async fn connect(context: &Context, address: &str, listed: bool) -> Result<(), DialError> {
-    let mut identity = context.identity();
-    let own = identity.borrow_and_update().clone();
-    // Each connection resolves the name again, and uses the certificates that are current then.
-    let (outbox, space) = (context.outbox.clone(), context.shared.space().clone());
-    let (link, Lanes { control, data, bulk }) =
-        Link::new(NEXT_LINK.fetch_add(1, Ordering::Relaxed), outbox, space);
-    let (peer, mut control) = open(context, address, listed, StreamKind::Control, &own, control).await?;
-    let Peer { member, incarnation, name, remote, process } = peer;
+async fn connect(
+    context: &Context,
+    address: &str,
+    listed: bool,
+    resolver: &mut Resolver,
+    timeouts: &mut Timeouts,
+) -> Result<(), DialError> {
+    let Resolved { addresses, expected } = resolver.resolve(address).await.map_err(DialError::Resolve)?;
+    let connections = connect_lanes(context, &addresses).await?;
+    let (remote, keep_alive) = (connections.remote, timeouts.keep_alive(connections.round_trip));
+    if listed && expected.is_none() {
+        // The address belongs to a member, whose incoming connections are then preferred.
+        context.known.add(remote.ip());
+    }
+    let own = context.identity().borrow().clone();
+    let streams = open_streams(context, address, &own, connections, timeouts).await?;
+    let Greeting { member, incarnation, process, quarantined, .. } = streams[0].greeting;
+    let member = MemberId(member);
+    if expected.is_some_and(|expected| expected != member) {
+        resolver.forget();
+        return Err(DialError::Moved);
+    }
+    if quarantined && !listed {
+        // A quarantined copy must not hold the only connection to its member id when the original returns.
+        return Err(DialError::Quarantined);
+    }
     // Also for an address that is not listed yet: a peer may dial this member before the list is read, and the connection
     // that is made in return then stays.
     let other = (member != own.member).then_some(member);
@@ -452,38 +422,45 @@ async fn connect(context: &Context, address: &str, listed: bool) -> Result<(), D
     if member == own.member {
         return Err(DialError::Own);
     }
-    let _claim = LinkClaim::take(context, member, LinkedPeer { address: address.to_owned(), process })
-        .ok_or(DialError::AlreadyLinked)?;
-    let (on_data, mut data) = open(context, address, listed, StreamKind::Data, &own, data).await?;
-    let (on_bulk, mut bulk) = open(context, address, listed, StreamKind::Bulk, &own, bulk).await?;
-    if on_data.member != member || on_bulk.member != member {
-        return Err(DialError::Mixed);
-    }
-    let handle = context.handle();
-    let id = link.id();
+    resolver.remember(remote, member);
+    let peer = LinkedPeer { address: address.to_owned(), remote, process, keep_alive };
+    let _claim = LinkClaim::take(context, member, peer).ok_or(DialError::AlreadyLinked)?;
+    let began = Instant::now();
+    run_link(context, address, own.member, streams).await;
+    timeouts.on_link_end(began.elapsed());
+    // In a separate task, because a lost node would delay the next attempt to connect.
+    let (handle, from) = (context.handle(), context.dial_from);
+    let probe = async move {
+        if is_refused(remote, from).await {
+            tracing::info!(%member, %remote, "the peer's address refuses connections");
+            handle.send_command(Command::PeerGone(member, Incarnation(incarnation)));
+        }
+    };
+    spawn(probe.in_current_span());
+    Ok(())
+}
+
+/// Gives the streams to the core as a link, until one of them ends.
+async fn run_link(context: &Context, address: &str, own: MemberId, streams: [GreetedStream; 3]) {
+    let (member, name) = (MemberId(streams[0].greeting.member), streams[0].greeting.name.clone());
+    let (outbox, space) = (context.outbox.clone(), context.shared.space().clone());
+    let (link, Lanes { control, data, bulk }) =
+        Link::new(NEXT_LINK.fetch_add(1, Ordering::Relaxed), outbox, space);
+    let [on_control, on_data, on_bulk] = streams;
+    let (mut control, mut data, mut bulk) =
+        (on_control.start(control), on_data.start(data), on_bulk.start(bulk));
+    let (handle, mut identity, id) = (context.handle(), context.identity(), link.id());
     tracing::info!(address, %member, name, "connected to a peer");
     handle.send_command(Command::LinkUp(member, Box::new(link)));
     let why = tokio::select! {
         end = control.message() => close_reason(end),
         end = data.message() => close_reason(end),
         end = bulk.message() => close_reason(end),
-        () = wait_for_identity_change(&mut identity, own.member) => "this member was renewed".to_owned(),
+        () = wait_for_identity_change(&mut identity, own) => "this member was renewed".to_owned(),
         () = context.shared.closed() => "stopping".to_owned(),
     };
     handle.send_command(Command::LinkDown(member, id));
     tracing::info!(address, %member, why, "the connection to a peer ended");
-    if let Some(remote) = remote {
-        // In a separate task, because a lost node would delay the next attempt to connect.
-        let from = context.dial_from;
-        let probe = async move {
-            if is_refused(remote, from).await {
-                tracing::info!(%member, %remote, "the peer's address refuses connections");
-                handle.send_command(Command::PeerGone(member, incarnation));
-            }
-        };
-        spawn(probe.in_current_span());
-    }
-    Ok(())
 }
 
 fn close_reason(end: Result<Option<Greeting>, Status>) -> String {

@@ -7,9 +7,11 @@ use synod_paxos::MemberId;
 use synod_proto::peer::v1::Greeting;
 use tonic::Status;
 
-/// How long a new process waits for the connection to its predecessor to end. This is longer than the pings on
-/// that connection take to fail, and shorter than the new process waits for a greeting.
-const PREDECESSOR_TIMEOUT: Duration = Duration::from_millis(1_700);
+/// A new process waits for the connection to its predecessor to end: for as long as the pings on that connection take to
+/// fail, and this much longer.
+const PREDECESSOR_MARGIN: Duration = Duration::from_millis(200);
+/// The longest wait. The listener closes a connection that is not admitted in time, and the new process would get no reason.
+const MAX_PREDECESSOR_WAIT: Duration = Duration::from_secs(7);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Checks the greeting of a process that has dialled member `own`.
@@ -26,7 +28,9 @@ pub(super) async fn check(context: &Context, own: MemberId, greeting: &Greeting)
             let linked = context.linked.lock();
             linked.get(&member).filter(|peer| is_other(peer.process)).map(|peer| peer.address.clone())
         };
-        let deadline = tokio::time::Instant::now() + PREDECESSOR_TIMEOUT;
+        let keep_alive = context.linked.lock().get(&member).map(|peer| peer.keep_alive);
+        let silence = keep_alive.map_or(Duration::ZERO, |pings| pings.interval + pings.timeout);
+        let deadline = tokio::time::Instant::now() + (silence + PREDECESSOR_MARGIN).min(MAX_PREDECESSOR_WAIT);
         while linked().is_some() && tokio::time::Instant::now() < deadline {
             tokio::time::sleep(POLL_INTERVAL).await;
         }

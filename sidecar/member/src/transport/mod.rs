@@ -7,17 +7,22 @@
 
 mod accept;
 mod auth;
+mod connection;
 mod dial;
 mod duplicate;
 mod link;
 mod peers;
 mod port_probe;
+mod resolver;
+mod timeouts;
 pub mod wire;
 
 pub use accept::PeerService;
+pub(crate) use connection::set_stall_timeout;
 pub use dial::Dialer;
 pub(crate) use link::Outbox;
 pub use peers::{PeerSource, parse_peers};
+pub(crate) use timeouts::{BULK_PING_TIMEOUT, MAX_STALL};
 
 use crate::net::connections::KnownPeers;
 use crate::net::tls::Tls;
@@ -25,11 +30,12 @@ use crate::replica::driver::{Handle, Identity};
 use crate::replica::shared::Shared;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use synod_paxos::status::MemberState;
 use synod_paxos::{ClusterId, MemberId};
 use synod_proto::peer::v1::Greeting;
+use timeouts::{KeepAlive, MAX_HANDSHAKE};
 use tokio::sync::{broadcast, watch};
 use tonic::Status;
 use tonic::transport::Channel;
@@ -37,9 +43,13 @@ use tonic::transport::Channel;
 /// Largest encoding of a message, in bytes: a chunk of rows, whose last row may exceed the bound
 /// by a full batch.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 8 << 20;
-/// Bytes that one stream may have in transit before the receiver has read them.
-const STREAM_WINDOW: u32 = 2 << 20;
-const CONNECTION_WINDOW: u32 = 4 << 20;
+/// Bytes that a connection, and its one stream, may have in transit before the receiver has read them. The core keeps up to
+/// 8 MiB in flight on a lane, and HTTP/2 returns credit only once a third of the window is used. The window holds memory only
+/// while the receiver does not read, and the requests of a client that is not authenticated are read or rejected at once.
+pub(crate) const WINDOW_BYTES: u32 = 12 << 20;
+/// Makes a greeting larger than a jumbo frame, and leaves it within TCP's initial window. So a link is up only if full-size
+/// packets pass in both directions. Otherwise heartbeats would cross an MTU black hole, and values would not.
+static PADDING: [u8; 9_216] = [0; 9_216];
 
 fn build_greeting(identity: &Identity) -> Greeting {
     let (cluster, digest) = match &identity.cluster {
@@ -55,6 +65,7 @@ fn build_greeting(identity: &Identity) -> Greeting {
         genesis_digest: bytes::Bytes::copy_from_slice(digest),
         address: identity.address.clone(),
         namespace: identity.namespace.clone(),
+        padding: bytes::Bytes::from_static(&PADDING),
         ..Greeting::default()
     }
 }
@@ -140,8 +151,12 @@ struct Contact {
 #[derive(Debug)]
 struct LinkedPeer {
     address: String,
+    /// What `address` has resolved to.
+    remote: SocketAddr,
     /// Its process id; 0 if it sends none.
     process: u64,
+    /// The timeouts of the control connection.
+    keep_alive: KeepAlive,
 }
 
 /// State that dialling and accepting share.
@@ -217,12 +232,16 @@ impl Context {
     /// # Errors
     /// If the member is not connected, or the new connection fails.
     pub(crate) async fn channel(&self, member: MemberId) -> Result<Channel, Status> {
-        let address = self.linked.lock().get(&member).map(|peer| peer.address.clone());
-        let address = address.ok_or_else(|| Status::unavailable(format!("{member} is not connected")))?;
-        dial::connect_to(self, &address, false, dial::BULK_KEEP_ALIVE)
-            .await
-            .map(|(channel, _)| channel)
-            .map_err(|error| Status::unavailable(error.to_string()))
+        let linked =
+            self.linked.lock().get(&member).map(|peer| (peer.address.clone(), peer.remote, peer.keep_alive));
+        let (address, remote, keep_alive) =
+            linked.ok_or_else(|| Status::unavailable(format!("{member} is not connected")))?;
+        let opening = async {
+            let stream = connection::connect_tcp(remote, self.dial_from).await?;
+            let securing = connection::open_channel(self, &address, stream, keep_alive.for_values());
+            tokio::time::timeout(MAX_HANDSHAKE, securing).await?
+        };
+        Box::pin(opening).await.map_err(|error| Status::unavailable(error.to_string()))
     }
 
     fn identity(&self) -> watch::Receiver<Identity> {
@@ -248,6 +267,12 @@ mod tests {
             namespace: "prod".into(),
             cluster: cluster.map(|id| (ClusterId([id; 16]), Digest([id; 32]))),
         }
+    }
+
+    #[test]
+    fn greeting_fills_a_jumbo_frame_within_the_initial_window() {
+        let bytes = prost::Message::encoded_len(&build_greeting(&identity(2, Some(7))));
+        assert!((9_216..10 * 1_200).contains(&bytes), "{bytes}");
     }
 
     #[test]

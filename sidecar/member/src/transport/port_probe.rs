@@ -1,10 +1,10 @@
 //! Finds out whether anything still listens where a connection to a peer broke: a killed process resets its
 //! connections and refuses new ones at once, while a lost node or a cut link does not respond at all.
 
-use std::io::{self, ErrorKind};
+use super::connection::connect_tcp;
+use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
-use tokio::net::{TcpSocket, TcpStream};
 
 /// Pauses before the attempts. A dying process may close its connections a moment before its listener.
 const ATTEMPT_DELAYS: [Duration; 4] =
@@ -16,7 +16,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) async fn is_refused(remote: SocketAddr, from: Option<IpAddr>) -> bool {
     for pause in ATTEMPT_DELAYS {
         tokio::time::sleep(pause).await;
-        match tokio::time::timeout(PROBE_TIMEOUT, dial(remote, from)).await {
+        match tokio::time::timeout(PROBE_TIMEOUT, connect_tcp(remote, from)).await {
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return true,
             // A listener that is about to close still accepts, or resets what it had accepted.
             Ok(Ok(_)) => {}
@@ -25,14 +25,6 @@ pub(super) async fn is_refused(remote: SocketAddr, from: Option<IpAddr>) -> bool
         }
     }
     false
-}
-
-async fn dial(remote: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStream> {
-    let socket = if remote.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    if let Some(from) = from.filter(|from| from.is_ipv4() == remote.is_ipv4()) {
-        socket.bind(SocketAddr::new(from, 0))?;
-    }
-    socket.connect(remote).await
 }
 
 #[cfg(test)]
