@@ -4,7 +4,7 @@
 use crate::runtime::rate_limit::RateLimiter;
 use crate::transport::Context;
 use bytes::Bytes;
-use futures::Stream;
+use futures::{Stream, TryStreamExt};
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,7 +19,9 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(super) const MAX_REQUEST_BYTES: usize = 4 << 10;
 /// Number of simultaneous transfers of one sender; further ones wait.
 const MAX_TRANSFERS: usize = 16;
-/// Timeout for a peer's next chunk; its rate limiter never delays one that long.
+/// Largest chunk, in bytes. Chunks are small so that the receiver sees the progress of a narrow link.
+const MAX_CHUNK_BYTES: usize = 128 << 10;
+/// Timeout for a peer's next chunk; its rate limiter never delays one that long. It is constant, because 9 kB/s suffice for it.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) type Chunks = Pin<Box<dyn Stream<Item = Result<FileChunk, Status>> + Send>>;
@@ -69,10 +71,18 @@ impl Transfer {
                     reading.await.ok_or_else(|| Status::data_loss("this member's copy is damaged"))?;
                 this.limiter.acquire(bytes.len()).await;
                 let offset = offset + bytes.len() as u64;
-                Ok(Some((FileChunk { checksum: xxh3_64(&bytes), bytes }, (offset, this, read))))
+                Ok::<_, Status>(Some((futures::stream::iter(split(bytes).map(Ok)), (offset, this, read))))
             });
-        Response::new(Box::pin(chunks))
+        Response::new(Box::pin(chunks.try_flatten()))
     }
+}
+
+/// Divides bytes into chunks. No bytes give one empty chunk, which the receiver rejects.
+fn split(bytes: Bytes) -> impl Iterator<Item = FileChunk> {
+    (0..bytes.len().max(1)).step_by(MAX_CHUNK_BYTES).map(move |start| {
+        let bytes = bytes.slice(start..bytes.len().min(start + MAX_CHUNK_BYTES));
+        FileChunk { checksum: xxh3_64(&bytes), bytes }
+    })
 }
 
 /// Reachable members that may have a file: `first`, then the others, with the leader last because it has the most work.
@@ -101,5 +111,18 @@ pub(super) async fn next_chunk(chunks: &mut Streaming<FileChunk>) -> Result<Opti
         }
         Some(_) => Err(Status::data_loss("the received data fails its checksum")),
         None => Ok(None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_reads_are_sent_in_small_chunks() {
+        let bytes = Bytes::from_iter((0..=250).cycle().take(2 * MAX_CHUNK_BYTES + 1));
+        let chunks = Vec::from_iter(split(bytes.clone()).map(|chunk| chunk.bytes));
+        assert_eq!(Vec::from_iter(chunks.iter().map(Bytes::len)), [MAX_CHUNK_BYTES, MAX_CHUNK_BYTES, 1]);
+        assert_eq!(chunks.concat(), bytes);
     }
 }
