@@ -38,6 +38,12 @@ use tonic::transport::server::Connected;
 
 /// Receive window of a request. A larger one would gain nothing over a local socket.
 const STREAM_WINDOW_BYTES: u32 = 64 << 10;
+/// The same on the client port. The transport returns credit once a third of a window is used, so at least 512 KiB cross in
+/// each round trip, and 1 MB in two.
+const REMOTE_STREAM_WINDOW_BYTES: u32 = 768 << 10;
+/// Smallest receive window of a connection to the client port: the most that its unread requests hold. It exceeds that of a
+/// request, so that one which waits does not block the others.
+const REMOTE_CONNECTION_WINDOW_BYTES: u32 = 1 << 20;
 /// Receive window of a connection, for each request that it may have open. The transport holds back small frames until half of
 /// the window is used, and counts 256 bytes for each: this is exactly enough for all of them at once.
 const WINDOW_BYTES_PER_STREAM: u32 = 512;
@@ -334,6 +340,11 @@ fn connection_builder(
     is_remote: bool,
     max_streams: u32,
 ) -> auto::Builder<RequestExecutor> {
+    let window = WINDOW_BYTES_PER_STREAM * max_streams;
+    let (stream_window, connection_window) = match is_remote {
+        true => (REMOTE_STREAM_WINDOW_BYTES, window.max(REMOTE_CONNECTION_WINDOW_BYTES)),
+        false => (STREAM_WINDOW_BYTES, window),
+    };
     let mut builder = auto::Builder::new(requests);
     if !serves_http {
         builder = builder.http2_only();
@@ -347,8 +358,8 @@ fn connection_builder(
     builder
         .http2()
         .timer(TokioTimer::new())
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(WINDOW_BYTES_PER_STREAM * max_streams)
+        .initial_stream_window_size(stream_window)
+        .initial_connection_window_size(connection_window)
         .max_concurrent_streams(max_streams)
         // The default, 20, ends the connection of a client that cancels many requests at once on a busy machine.
         .max_pending_accept_reset_streams(max_streams as usize)
@@ -502,5 +513,48 @@ pub async fn serve<L: Accept>(
             _ = connections.join_next() => {}
             _ = expiry.tick() => socket.budgets.expire(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    /// The windows of a request and of the connection, as the first frames announce them (RFC 9113, sections 6.5 and 6.9).
+    async fn announced_windows(is_remote: bool) -> (u32, u32) {
+        let (mut client, server) = tokio::io::duplex(4 << 10);
+        let service =
+            hyper::service::service_fn(|_| ready(Ok::<_, Infallible>(Response::new(Body::empty()))));
+        let builder = connection_builder(RequestExecutor::default(), false, is_remote, 1_280);
+        let read = async {
+            client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.unwrap();
+            let number = |bytes: &[u8]| bytes.iter().fold(0, |number, byte| number << 8 | u32::from(*byte));
+            let mut stream_window = 0;
+            loop {
+                let mut head = [0; 9];
+                client.read_exact(&mut head).await.unwrap();
+                let mut payload = vec![0; number(&head[..3]) as usize];
+                client.read_exact(&mut payload).await.unwrap();
+                if head[3] == 8 {
+                    return (stream_window, 65_535 + number(&payload));
+                }
+                if let Some(setting) = payload.chunks(6).find(|setting| setting.starts_with(&[0, 4])) {
+                    stream_window = number(&setting[2..]);
+                }
+            }
+        };
+        tokio::select! {
+            windows = read => windows,
+            ended = builder.serve_connection(TokioIo::new(server), service) => panic!("{ended:?}"),
+        }
+    }
+
+    /// Regression: with the window of the socket, a remote append of 1 MB took 17 round trips.
+    #[tokio::test]
+    async fn only_the_client_port_has_windows_for_distant_clients() {
+        let (stream, connection) = announced_windows(true).await;
+        assert!(stream >= 750_000 && connection > stream && connection <= 1 << 20, "{stream}, {connection}");
+        assert_eq!(announced_windows(false).await, (64 << 10, 640 << 10));
     }
 }
