@@ -98,7 +98,9 @@ pub(crate) async fn monitor(shared: Arc<Shared>) {
             .collect();
         if wanted != in_force {
             let operation = Operation::Grants(GrantOperation::SetHoldLimits(wanted));
-            if let Err(error) = handle.propose_and_wait(operation, Some(Instant::now() + TIMEOUT)).await {
+            if let Err(error) =
+                handle.propose_and_wait(operation, Some(Instant::now() + handle.extend(TIMEOUT))).await
+            {
                 tracing::debug!(%error, "the limits of retention holds were not changed");
             }
         }

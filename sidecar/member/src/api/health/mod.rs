@@ -41,7 +41,8 @@ use synod_paxos::bounds;
 use synod_paxos::status::{MemberState, Role};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Timeout for one iteration of the driver's loop, after which the member counts as hung.
+/// Timeout for one iteration of the driver's loop, after which the member counts as hung. It is constant, because the
+/// loop waits neither for the disk nor for peers.
 const LOOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of consumers that have a metric of their own.
 const MAX_CONSUMER_METRICS: usize = 20;

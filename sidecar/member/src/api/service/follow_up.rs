@@ -127,13 +127,15 @@ impl Worker<'_> {
         if operation.as_append().is_some() && self.shared.space().level() >= SpaceLevel::Spent {
             return Err(failure::rejected(Reason::DiskFull, "the disk's reserve is used up").into());
         }
-        let is_accepted =
-            match handle.propose_and_wait(operation, Some(Instant::now() + PROPOSAL_TIMEOUT)).await {
-                Err(RequestError::Rejected(Rejection::State(
-                    ApplyError::Recheck | ApplyError::NoSuchQueue { .. },
-                ))) => false,
-                outcome => outcome.map(|_| true)?,
-            };
+        let is_accepted = match handle
+            .propose_and_wait(operation, Some(Instant::now() + handle.extend(PROPOSAL_TIMEOUT)))
+            .await
+        {
+            Err(RequestError::Rejected(Rejection::State(
+                ApplyError::Recheck | ApplyError::NoSuchQueue { .. },
+            ))) => false,
+            outcome => outcome.map(|_| true)?,
+        };
         self.step_size =
             if is_accepted { MAX_STEP.min(2 * self.step_size) } else { self.step_size.div_ceil(2) };
         Ok(is_accepted)

@@ -19,7 +19,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// # Errors
 /// The last attempt's error, if it is not transient, this member is stopping, or [`TIMEOUT`] has passed.
 pub(super) async fn propose(handle: &Handle, operation: Operation) -> Result<()> {
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + handle.extend(TIMEOUT);
     let attempt = || async {
         handle.propose_and_wait(operation.clone(), Some(deadline)).await?;
         Ok(())

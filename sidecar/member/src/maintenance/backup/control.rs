@@ -36,7 +36,8 @@ pub(super) async fn run(state: Arc<State>, source: ConfigSource) {
             }
             let config = state.config.borrow().clone();
             sample(&state, config.as_deref()).await;
-            successor::enforce(&state, takeover, Instant::now() + PROPOSAL_TIMEOUT).await;
+            let deadline = Instant::now() + state.shared().handle().extend(PROPOSAL_TIMEOUT);
+            successor::enforce(&state, takeover, deadline).await;
             // An unreadable file must not be taken for the wish to release the hold.
             if is_known {
                 moves.check(&state, config.as_ref().map(|config| &config.location)).await;
@@ -134,7 +135,7 @@ async fn update_hold(state: &State, config: Option<&BackupConfig>) {
         )
     };
     let Some(operation) = operation else { return };
-    let deadline = Instant::now() + PROPOSAL_TIMEOUT;
+    let deadline = Instant::now() + handle.extend(PROPOSAL_TIMEOUT);
     match (handle.propose_and_wait(Operation::Archive(operation), Some(deadline)).await, operation) {
         (Ok(_), ArchiveOperation::Release) => tracing::warn!("trimming no longer waits for the archive"),
         (Ok(_), ArchiveOperation::Hold { .. }) => tracing::info!("trimming waits for the archive"),
@@ -153,7 +154,8 @@ async fn report_history(state: &State) {
     let reported = handle.watch_history().borrow().archived;
     if let Some(destination) = held.filter(|_| held == own && version > reported) {
         let operation = HistoryOperation::Archived { destination, version }.into();
-        let outcome = handle.propose_and_wait(operation, Some(Instant::now() + PROPOSAL_TIMEOUT)).await;
+        let outcome =
+            handle.propose_and_wait(operation, Some(Instant::now() + handle.extend(PROPOSAL_TIMEOUT))).await;
         tracing::debug!(version, ?outcome, "reported the archived history files");
     }
 }

@@ -126,7 +126,7 @@ async fn report_copies(job: &Job, archive: &Archive) -> Result<()> {
     if has_changed || !known.destroyed_standbys.is_empty() {
         let operation = HistoryOperation::Inventory(inventory).into();
         handle
-            .propose_and_wait(operation, Some(Instant::now() + PROPOSAL_TIMEOUT))
+            .propose_and_wait(operation, Some(Instant::now() + handle.extend(PROPOSAL_TIMEOUT)))
             .await
             .map_err(Error::local)?;
     }
@@ -152,7 +152,7 @@ async fn report_purge(job: &Job, archive: &Archive) -> Result<()> {
             through,
         };
         handle
-            .propose_and_wait(operation.into(), Some(Instant::now() + PROPOSAL_TIMEOUT))
+            .propose_and_wait(operation.into(), Some(Instant::now() + handle.extend(PROPOSAL_TIMEOUT)))
             .await
             .map_err(Error::local)?;
     }

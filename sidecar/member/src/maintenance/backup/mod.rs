@@ -49,7 +49,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tracing::Instrument;
 
-/// How long a member that shuts down may take to upload what the archive lacks.
+/// How long a member that shuts down may take to upload what the archive lacks. It is constant, like the pod's grace period.
 const FINAL_UPLOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The backup of one member; clones share it.

@@ -152,7 +152,11 @@ impl Verifier<'_> {
             let check =
                 HistoryOperation::Checked(RemoteCheck { destination, version: file.version, is_intact });
             // Without a leader, the file stays a candidate. That is no failure of the backup.
-            if handle.propose_and_wait(check.into(), Some(Instant::now() + PROPOSAL_TIMEOUT)).await.is_err() {
+            if handle
+                .propose_and_wait(check.into(), Some(Instant::now() + handle.extend(PROPOSAL_TIMEOUT)))
+                .await
+                .is_err()
+            {
                 return Ok(());
             }
             if !is_intact {

@@ -59,7 +59,7 @@ impl MemberSource {
             }
             Ok(())
         };
-        timeout(TIMEOUT, durable)
+        timeout(self.handle.extend(TIMEOUT), durable)
             .await
             .map_err(|_| Error::local("this member's disk does not keep up"))??;
         Ok(view)
@@ -102,7 +102,7 @@ impl MemberSource {
     /// Like [`MemberSource::view`], with every entry that was acknowledged before the call.
     pub(crate) async fn linearizable_view(&self) -> Result<LogView> {
         self.handle
-            .read_point(Consistency::Linearizable, Instant::now() + TIMEOUT)
+            .read_point(Consistency::Linearizable, Instant::now() + self.handle.extend(TIMEOUT))
             .await
             .map_err(Error::local)?;
         self.view().await

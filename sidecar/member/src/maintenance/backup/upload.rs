@@ -304,7 +304,7 @@ async fn apply_required_operation(job: &Job, uploader: &Uploader, source: &Membe
     };
     let demotes = matches!(operation, Operation::Demotion(_));
     handle
-        .propose_and_wait(operation, Some(Instant::now() + PROPOSAL_TIMEOUT))
+        .propose_and_wait(operation, Some(Instant::now() + handle.extend(PROPOSAL_TIMEOUT)))
         .await
         .map_err(Error::local)?;
     if demotes {

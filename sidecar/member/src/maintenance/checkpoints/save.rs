@@ -151,10 +151,9 @@ impl Checkpoints {
         });
         if is_short.await && listed.len() > 1 {
             let operation = Operation::Checkpoint(CheckpointOperation::Prune { name: target.name.clone() });
-            self.0
-                .shared
-                .handle()
-                .propose_and_wait(operation, Some(Instant::now() + CATCH_UP_TIMEOUT))
+            let handle = self.0.shared.handle();
+            handle
+                .propose_and_wait(operation, Some(Instant::now() + handle.extend(CATCH_UP_TIMEOUT)))
                 .await?;
         }
         Ok(())
@@ -165,7 +164,10 @@ impl Checkpoints {
     /// forgotten what it had applied.
     async fn caught_up(&self) -> Result<Index, Error> {
         let handle = self.0.shared.handle();
-        match handle.read_point(Consistency::Linearizable, Instant::now() + CATCH_UP_TIMEOUT).await {
+        match handle
+            .read_point(Consistency::Linearizable, Instant::now() + handle.extend(CATCH_UP_TIMEOUT))
+            .await
+        {
             Ok(last) => Ok(last),
             Err(error) => match handle.status().await?.status.state {
                 MemberState::Joining | MemberState::Recovering => Err(Error::Behind),

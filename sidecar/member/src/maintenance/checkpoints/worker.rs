@@ -88,7 +88,11 @@ impl CheckpointWorker {
         // These were saved here or pulled for another member, and the log has not named them for long. This
         // member may just have been cut off: a linearizable read point shows what a quorum has chosen by now.
         let handle = self.checkpoints.0.shared.handle();
-        if handle.read_point(Consistency::Linearizable, Instant::now() + READ_POINT_TIMEOUT).await.is_err() {
+        if handle
+            .read_point(Consistency::Linearizable, Instant::now() + handle.extend(READ_POINT_TIMEOUT))
+            .await
+            .is_err()
+        {
             return;
         }
         let Ok(named) = self.checkpoints.list().await else { return };

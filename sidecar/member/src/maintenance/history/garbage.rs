@@ -92,7 +92,10 @@ impl Collector {
                 || file.range.is_some_and(|range| range.through <= manifest.empty_through())
         };
         if !garbage.iter().all(is_replaced) {
-            match handle.read_point(Consistency::Linearizable, Instant::now() + READ_POINT_TIMEOUT).await {
+            match handle
+                .read_point(Consistency::Linearizable, Instant::now() + handle.extend(READ_POINT_TIMEOUT))
+                .await
+            {
                 Ok(_) => spare_protected(&mut garbage).await,
                 Err(_) => garbage.retain(is_replaced),
             }
@@ -122,7 +125,7 @@ pub(super) async fn collect_while_out_of_space(context: &Context, handle: &Handl
         if context.shared.space().level() == SpaceLevel::Spent
             && !own.files.is_empty()
             && let Ok(Some(replaced)) =
-                tokio::time::timeout(LIST_INTERVAL, replaced_at_leader(context, &own)).await
+                tokio::time::timeout(handle.extend(LIST_INTERVAL), replaced_at_leader(context, &own)).await
         {
             for digest in replaced {
                 remove(handle.history_store(), digest).await;

@@ -97,7 +97,10 @@ impl PeerHistory for PeerHistoryService {
 pub(super) async fn read_evictable(handle: &Handle) -> Vec<Digest> {
     let is_tiered = handle.watch_history().borrow().tiering.is_enabled;
     if !is_tiered
-        || handle.read_point(Consistency::Linearizable, Instant::now() + READ_POINT_TIMEOUT).await.is_err()
+        || handle
+            .read_point(Consistency::Linearizable, Instant::now() + handle.extend(READ_POINT_TIMEOUT))
+            .await
+            .is_err()
     {
         return Vec::new();
     }
@@ -122,7 +125,8 @@ async fn list_at_leader(context: &Context) -> Option<ListHistoryFilesResponse> {
 
 /// The leader's [`read_evictable`].
 pub(super) async fn evictable_at_leader(context: &Context) -> Vec<Digest> {
-    let response = tokio::time::timeout(2 * READ_POINT_TIMEOUT, list_at_leader(context)).await;
+    let timeout = 2 * context.shared.handle().extend(READ_POINT_TIMEOUT);
+    let response = tokio::time::timeout(timeout, list_at_leader(context)).await;
     let listed = response.ok().flatten().unwrap_or_default().evictable;
     listed.iter().filter_map(|digest| digest[..].try_into().ok().map(Digest)).collect()
 }

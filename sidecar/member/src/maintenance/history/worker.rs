@@ -69,7 +69,8 @@ pub(super) async fn run(context: &Context, handle: &Handle, evictor: &Evictor, l
             }
             // The next step follows from the state, whatever the response.
             Some(Step::Propose(operation)) => {
-                drop(handle.propose_and_wait(operation.into(), Some(Instant::now() + TIMEOUT)).await);
+                let deadline = Instant::now() + handle.extend(TIMEOUT);
+                drop(handle.propose_and_wait(operation.into(), Some(deadline)).await);
             }
             Some(Step::Evict(_)) => {
                 evictor.wake();
@@ -124,7 +125,7 @@ async fn run_task(
         let tombstones = match task.purge.0 {
             0 => Arc::default(),
             _ => {
-                let deadline = Instant::now() + TIMEOUT;
+                let deadline = Instant::now() + handle.extend(TIMEOUT);
                 handle.applied(task.purge, deadline).await.map_err(|error| error.to_string())?;
                 log_view::tombstones(handle, deadline).await.map_err(|error| error.to_string())?
             }

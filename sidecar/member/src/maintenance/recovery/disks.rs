@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status};
 const PART_BYTES: usize = 1 << 20;
 /// Number of messages that wait for the network.
 const MAX_QUEUED_PARTS: usize = 2;
-/// Timeout for a survivor's next message.
+/// Timeout for a survivor's next message. It is constant, because a survivor waits for no quorum and no sync.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns this member's disk with its rows above the chosen prefix, a view of the others, and the slot through which

@@ -34,7 +34,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Timeout for a connection's handshakes and its first call.
+/// Timeout for a connection's handshakes and its first call. It is constant, because it bounds what a stranger can hold.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Descriptors that all listeners need together for their full limits.
 const FULL_DESCRIPTORS: usize = 3_200;
@@ -42,7 +42,7 @@ const FULL_DESCRIPTORS: usize = 3_200;
 const MAX_REMOTE_CONNECTIONS: usize = 2_048;
 /// Largest number of connections to the client port that are not authenticated yet.
 const MAX_REMOTE_WAITING: usize = 512;
-/// Time in which a remote client must authenticate.
+/// Time in which a remote client must authenticate. It is constant for the same reason, and covers two round trips and no sync.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Smallest limit of a kind, however few descriptors there are.
 const MIN_LIMIT: usize = 4;

@@ -28,9 +28,9 @@ const BASE_SUBSCRIPTIONS: u32 = 1_024;
 pub const MAX_INCOMING_BYTES: usize = 48 << 20;
 /// Largest total size of responses that callers have not read yet, of all connections together, in bytes.
 pub const MAX_OUTGOING_BYTES: usize = 20 << 20;
-/// Time in which a message must be complete.
+/// Time in which a message must be complete. It is constant, because it bounds how long a slow client holds shared memory.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time in which a caller must read a response.
+/// Time in which a caller must read a response; constant for the same reason.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Length of the prefix of a gRPC message in bytes: the compression flag and the length.
 const PREFIX_BYTES: usize = 5;

@@ -35,8 +35,12 @@ use tokio::time::Instant;
 /// Largest total size of values in peers' messages that wait for the driver, in bytes; further messages wait
 /// on their connections.
 pub(super) const INBOX_BYTES: usize = 32 << 20;
-/// How long to wait for the driver's response to a request that was cancelled at its deadline.
+/// How long to wait for the driver's response to a request that was cancelled at its deadline. It is constant, because
+/// the driver responds without the disk or the network.
 const CANCEL_GRACE: Duration = Duration::from_secs(1);
+
+/// Commit latencies by which a timeout is extended: for a read point, the write in progress, the command itself, and a margin.
+const LATENCIES_PER_TIMEOUT: u32 = 4;
 
 /// The log's reply to a request, or why the request was rejected.
 pub type CommandOutcome = Result<Reply, Rejection>;
@@ -432,6 +436,12 @@ impl Handle {
         self.0.summary.borrow()
     }
 
+    /// Extends a timeout that suits a LAN with fast disks by the measured time of a few commands. Every timeout that waits for
+    /// a quorum goes through this (docs: settings.md, "How timeouts adapt").
+    pub(crate) fn extend(&self, timeout: Duration) -> Duration {
+        timeout + LATENCIES_PER_TIMEOUT * self.summary().commit_latency
+    }
+
     /// The position up to which this member has applied the log.
     pub fn position(&self) -> Position {
         self.0.cache.position()
@@ -537,11 +547,11 @@ impl Handle {
         self.0.lock_watches.holders.subscribe()
     }
 
-    /// Waits until a condition has held for two election timeouts. Returns false if the core has ended first.
+    /// Waits until a condition has held for two extended election timeouts. Returns false if the core has ended first.
     pub(crate) async fn wait_for_lasting(&self, condition: fn(&StatusSummary) -> bool) -> bool {
         let mut summary = self.watch_summary();
         while let Ok(settings) = summary.wait_for(condition).await.map(|summary| summary.settings) {
-            let timeout = 2 * settings.unwrap_or_default().election.timeout;
+            let timeout = 2 * self.extend(settings.unwrap_or_default().election.timeout);
             match tokio::time::timeout(timeout, summary.wait_for(|summary| !condition(summary))).await {
                 Ok(Ok(_)) => {}
                 Ok(Err(_)) => return false,

@@ -94,6 +94,8 @@ pub struct StatusSummary {
     pub demotion: Option<Demotion>,
     /// The switchovers that have led to this log.
     pub succession: Succession,
+    /// See [`Node::commit_latency`].
+    pub commit_latency: Duration,
 }
 
 impl StatusSummary {
@@ -121,6 +123,7 @@ impl StatusSummary {
             archive: system.and_then(|system| system.archive()),
             demotion: system.and_then(|system| system.demotions().current),
             succession: system.map(|system| system.provenance().succession.clone()).unwrap_or_default(),
+            commit_latency: node.commit_latency(),
         }
     }
 

@@ -135,7 +135,7 @@ impl Handle {
             healed.mark_unchanged();
             let found = attempt().await;
             let Err(StorageError::DamagedRow { .. }) = found else { return found };
-            let until = *until.get_or_insert_with(|| Instant::now() + HEAL_TIMEOUT);
+            let until = *until.get_or_insert_with(|| Instant::now() + self.extend(HEAL_TIMEOUT));
             match tokio::time::timeout_at(until, healed.changed()).await {
                 Ok(Ok(())) => {}
                 // No peer has the row, or the driver has ended.

@@ -173,7 +173,7 @@ impl Service {
             name,
             request: LockRequest { holder, value, ttl, nonce },
             began,
-            wait_until: began + wait.min(left - PROPOSAL_TIME.min(left / 2)),
+            wait_until: began + wait.min(left - self.shared.handle().extend(PROPOSAL_TIME).min(left / 2)),
             keep_waiting,
             renewed: None,
             may_be_in_log: false,

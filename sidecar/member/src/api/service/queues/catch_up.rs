@@ -52,7 +52,7 @@ pub(super) async fn run(shared: &Shared) {
 
 /// Returns whether there may be more to do.
 async fn step(handle: &Handle, state: &QueueState, lookahead: &mut Lookahead) -> Result<bool> {
-    let (queue, deadline) = (&state.progress, Instant::now() + TIMEOUT);
+    let (queue, deadline) = (&state.progress, Instant::now() + handle.extend(TIMEOUT));
     while Instant::now() + TIMEOUT / 2 < deadline {
         match lookahead.catch_up(queue) {
             ClaimStep::NoJob => return Ok(false),

@@ -194,7 +194,7 @@ impl Claim<'_> {
 
     /// The time after which no further proposal is started.
     fn last_attempt(&self) -> Instant {
-        self.wait_until.max(self.context.deadline - PROPOSAL_TIME)
+        self.wait_until.max(self.context.deadline - self.handle.extend(PROPOSAL_TIME))
     }
 
     /// Applies what was acknowledged before the request. Returns false if that was done before.
@@ -436,7 +436,7 @@ impl Service {
         let log = self.shared.cluster().ok_or_else(|| log_id::no_log_failure(&self.shared))?;
         let now = Instant::now();
         let left = context.deadline.saturating_duration_since(now);
-        let wait_until = now + wait.min(left - PROPOSAL_TIME.min(left / 2));
+        let wait_until = now + wait.min(left - self.shared.handle().extend(PROPOSAL_TIME).min(left / 2));
         let (shared, handle) = (&*self.shared, self.shared.handle());
         let _tail_reader = (!wait.is_zero()).then(|| handle.tail_reader());
         let mut claim = Claim {

@@ -263,7 +263,12 @@ impl Service {
         Cancellation { queue, indexes }: Cancellation,
     ) -> Result<Withdrawal> {
         let withdrawal = context.new_withdrawal(queue, JobAction::Cancel, indexes)?;
-        self.resolve_withdrawal(context, withdrawal, Instant::now() + CANCEL_TIMEOUT).await
+        self.resolve_withdrawal(
+            context,
+            withdrawal,
+            Instant::now() + self.shared.handle().extend(CANCEL_TIMEOUT),
+        )
+        .await
     }
 
     async fn change_jobs(

@@ -36,7 +36,7 @@ pub(super) async fn report_all(shared: &Shared) {
         positions.mark_unchanged();
         let is_active = handle.summary().leads && shared.space().rejection_reason().is_none();
         let scans = if is_active { handle.inspect(due).await.ok().flatten() } else { None };
-        let (deadline, mut steps) = (Instant::now() + TIMEOUT, Vec::new());
+        let (deadline, mut steps) = (Instant::now() + handle.extend(TIMEOUT), Vec::new());
         for scan in scans.unwrap_or_default() {
             steps.push(report(shared, &handle, scan, deadline));
         }

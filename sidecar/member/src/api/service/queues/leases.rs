@@ -88,7 +88,7 @@ impl Service {
         if let Some(reply) = self.admit_operation(context, &pending.handle, &claim).await? {
             return Ok(pending.with_reply(reply));
         }
-        let give_up_at = context.deadline + RELEASE_TIMEOUT;
+        let give_up_at = context.deadline + pending.handle.extend(RELEASE_TIMEOUT);
         // If nobody awaits the task any more, the runtime drops its result.
         let proposal = spawn(async move {
             let outcome = pending.handle.propose_and_wait(claim, Some(give_up_at)).await;

@@ -48,7 +48,7 @@ async fn follow_grants(shared: &Shared) {
         }
         for state in QueueState::read_all(shared, &handle).await.unwrap_or_default() {
             let Some(update) = state.grant_update().filter(|_| state.compacted.is_none()) else { continue };
-            let deadline = Some(Instant::now() + TIMEOUT);
+            let deadline = Some(Instant::now() + handle.extend(TIMEOUT));
             if let Err(error) = handle.propose_and_wait(operation(&state.name, update), deadline).await {
                 tracing::debug!(queue = state.name, %error, "the queue's grant was not recorded");
                 break;
@@ -70,7 +70,8 @@ async fn maintain_queues(shared: Arc<Shared>, stats: QueueStats) {
             tracing::debug!(error = failure.message, "the next timer was not found");
         }
         for (state, point) in states {
-            let (state, deadline) = (state.within_grant(&shared), Instant::now() + TIMEOUT);
+            let (state, deadline) =
+                (state.within_grant(&shared), Instant::now() + shared.handle().extend(TIMEOUT));
             if state.may_scan()
                 && let Err(failure) = advance(&shared, &state, point, deadline).await
             {
@@ -107,7 +108,8 @@ fn next_timer_search(system: &SystemState) -> Option<TimerSearch> {
 
 /// Lets the due clock rest until the next timer. Without this report, no timer is late, but the log is not idle.
 async fn report_next_timer(shared: &Shared, search: TimerSearch) -> Result<()> {
-    let (handle, deadline, checked) = (shared.handle(), Instant::now() + TIMEOUT, search.range.through);
+    let (handle, deadline, checked) =
+        (shared.handle(), Instant::now() + shared.handle().extend(TIMEOUT), search.range.through);
     handle.applied(checked, deadline).await?;
     let from = search.after.tick;
     let until =

@@ -46,7 +46,7 @@ pub(crate) async fn read_point(
 /// commit. Returns the last applied index.
 pub(crate) async fn wait_for_follow_up(handle: &Handle, deletion: Index, deadline: Instant) -> Index {
     let now = Instant::now();
-    let until = now + FOLLOW_UP_WAIT.min(deadline.saturating_duration_since(now) / 2);
+    let until = now + handle.extend(FOLLOW_UP_WAIT).min(deadline.saturating_duration_since(now) / 2);
     let mut history = handle.watch_history();
     let last_marker = async {
         let followed = history.wait_for(|history| history.removals.followed.through >= deletion).await;

@@ -116,7 +116,7 @@ impl Service {
             allowed.iter().any(|(_, schedule, _)| schedule.cursor.next.is_some_and(|next| next <= now));
         if is_any_due && clock::wall_time().0.saturating_sub(now.0) > MAX_CLOCK_AGE {
             let advance = Operation::Clock(ClockOperation::Advance(Time(0)));
-            handle.propose_and_wait(advance, Some(Instant::now() + TIMEOUT)).await?;
+            handle.propose_and_wait(advance, Some(Instant::now() + handle.extend(TIMEOUT))).await?;
             now = handle.inspect(tick_clock).await?.unwrap_or(now);
         }
         let mut steps = Vec::new();
@@ -146,7 +146,7 @@ impl Service {
                 &self.shared,
                 queue,
                 schedule.last_index,
-                Instant::now() + TIMEOUT,
+                Instant::now() + handle.extend(TIMEOUT),
             )
             .await?;
             let schedule = schedule.clone();
@@ -158,7 +158,7 @@ impl Service {
             // It does not wait for a short delay, which would hold up the schedules of other grants.
             grant.quota.reserve(RateClass::General, Cost::Bytes(operation.size()))?;
         }
-        let context = RequestContext::new(&Extensions::new(), Some(TIMEOUT));
+        let context = RequestContext::new(&Extensions::new(), Some(handle.extend(TIMEOUT)));
         self.admit_append(&context, handle, &operation).await?;
         handle.propose_and_wait(operation, Some(context.deadline)).await?;
         Ok(())

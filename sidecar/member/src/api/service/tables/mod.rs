@@ -74,7 +74,9 @@ pub(super) async fn check_protected(handle: &Handle, table: &str) -> Result<()> 
         return Ok(());
     }
     // The rule may have been set through another member a moment ago.
-    handle.read_point(synod_paxos::Consistency::Linearizable, Instant::now() + RULE_TIMEOUT).await?;
+    handle
+        .read_point(synod_paxos::Consistency::Linearizable, Instant::now() + handle.extend(RULE_TIMEOUT))
+        .await?;
     if is_protected() {
         return Ok(());
     }

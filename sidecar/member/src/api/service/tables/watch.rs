@@ -75,7 +75,7 @@ impl Watcher {
             limit: u32::MAX,
             consistency: Some(at_least(self.position)),
         };
-        self.context.deadline = Instant::now() + PAGE_TIMEOUT;
+        self.context.deadline = Instant::now() + self.service.shared.handle().extend(PAGE_TIMEOUT);
         let mut page = loop {
             match self.service.list_rows(&self.context, request.clone()).await {
                 // A failure would make the client start over.
