@@ -28,6 +28,10 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout of a fetch, including discovery. A request that waits for it has 5 s to authenticate.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same after a failed fetch, because DNS may be slow or the issuer distant. Requests do not wait that long.
+const RETRY_FETCH_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a request waits for a fetch.
+const MAX_FETCH_WAIT: Duration = Duration::from_secs(4);
 /// Largest number of requests that wait for a fetch; further ones fail at once, and are retried.
 const MAX_WAITERS: usize = 64;
 /// Largest JWKS or discovery document, in bytes.
@@ -103,7 +107,7 @@ impl KeySet {
             let _permit = permit;
             keys.refresh(MIN_FETCH_INTERVAL).await
         });
-        let is_fresh = refresh.await.unwrap_or(false);
+        let is_fresh = matches!(tokio::time::timeout(MAX_FETCH_WAIT, refresh).await, Ok(Ok(true)));
         self.cached_key(id).ok_or(is_fresh)
     }
 
@@ -119,9 +123,11 @@ impl KeySet {
             return false;
         }
         let (began, was_ok) = (Instant::now(), last_fetch.is_none_or(|(_, ok)| ok));
+        let timeout = if was_ok { FETCH_TIMEOUT } else { RETRY_FETCH_TIMEOUT };
         let fetched =
-            tokio::time::timeout(FETCH_TIMEOUT, self.fetch()).await.unwrap_or_else(|late| Err(late.into()));
-        *last_fetch = Some((began, fetched.is_ok()));
+            tokio::time::timeout(timeout, self.fetch()).await.unwrap_or_else(|late| Err(late.into()));
+        // The pause after a slow failure counts from its end, so that the requests which have waited for it start no further fetch.
+        *last_fetch = Some((if fetched.is_ok() || was_ok { began } else { Instant::now() }, fetched.is_ok()));
         if let Err(error) = &fetched {
             self.failures.inc();
             if was_ok {
