@@ -70,7 +70,8 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     let mut signal = Ok(());
     let stop = async { signal = stop_signal().await };
     let zone = options.zone.filter(|zone| !zone.is_empty());
-    let upstream = Upstream { endpoint, token_file, ca_file, paxos_cluster, zone };
+    let upstream =
+        Upstream { endpoint, token_file, ca_file, paxos_cluster, zone, last_addresses: Default::default() };
     proxy::serve(&socket, options.socket_mode, upstream, stop).await?;
     signal
 }

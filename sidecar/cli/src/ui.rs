@@ -120,7 +120,14 @@ pub(super) async fn run(Options { socket, port, metrics }: Options) -> anyhow::R
     };
     // A proxy on a private socket adds TLS and the token, as it does for an application.
     let endpoint = EndpointSource::Fixed(title.parse().map_err(anyhow::Error::msg)?);
-    let upstream = Upstream { endpoint, token_file, ca_file, paxos_cluster: None, zone: None };
+    let upstream = Upstream {
+        endpoint,
+        token_file,
+        ca_file,
+        paxos_cluster: None,
+        zone: None,
+        last_addresses: Default::default(),
+    };
     let directory = tempfile::Builder::new().prefix("synod-ui-").tempdir()?;
     let path = directory.path().join("synod.sock");
     let mut result = Ok(());

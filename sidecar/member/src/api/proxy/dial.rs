@@ -4,12 +4,15 @@ use crate::error_chain;
 use crate::net::connections::tunnel::{self, Preference};
 use crate::net::tls;
 use crate::runtime::clock;
+use crate::runtime::task::spawn;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use hyper::Uri;
+use parking_lot::Mutex;
 use rustix::net::sockopt;
 use rustls::pki_types::ServerName;
+use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -19,7 +22,7 @@ use std::time::Duration;
 use synod_proto::v1::{Failure, Reason};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -30,12 +33,14 @@ const ZONE_ATTEMPT_DELAY: Duration = Duration::from_millis(50);
 /// The part of the first pass in which only members in the proxy's zone accept.
 const ZONE_TIMEOUT: Duration = Duration::from_millis(750);
 /// Timeout of name resolution. With the two passes it stays below the 10 s in which a request must fail, and below
-/// the SDKs' timeouts for a connection.
+/// the SDKs' timeouts for a connection. A slower lookup continues, and serves the next connection.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout of the first pass, in which members may decline.
 const FIRST_PASS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout of the second pass, in which every active member accepts.
 const SECOND_PASS_TIMEOUT: Duration = Duration::from_secs(4);
+/// Round trips of TCP, TLS and `CONNECT`, by which a pass is extended once a member has accepted a TCP connection.
+const HANDSHAKE_ROUND_TRIPS: u32 = 3;
 /// Idle time before a TCP keepalive probe, and between two.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Retry hint when no tunnel can be opened.
@@ -50,7 +55,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Tunnel for S {}
 #[derive(Clone, Debug)]
 pub struct Endpoint {
     /// Names, which may resolve to several members, or IP addresses; with their ports.
-    hosts: Vec<(String, u16)>,
+    hosts: Vec<Host>,
     is_tls: bool,
 }
 
@@ -78,16 +83,48 @@ impl FromStr for Endpoint {
 /// An address, and the name that its certificate must have.
 type Target<'a> = (SocketAddr, &'a str);
 
+/// A name and a port.
+type Host = (String, u16);
+
+/// The result of the last lookup of each name, for the times when DNS is slow. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct LastAddresses(Arc<Mutex<HashMap<Host, Vec<SocketAddr>>>>);
+
+impl LastAddresses {
+    /// The result of `lookup`, or the last one if it takes longer than `limit`.
+    async fn resolve(
+        &self,
+        host: Host,
+        lookup: impl Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
+        limit: Duration,
+    ) -> io::Result<Vec<SocketAddr>> {
+        let (last, name) = (self.clone(), host.clone());
+        let lookup = spawn(async move {
+            let addresses = lookup.await?;
+            last.0.lock().insert(name, addresses.clone());
+            Ok(addresses)
+        });
+        match timeout(limit, lookup).await {
+            Ok(finished) => finished?,
+            Err(late) => self.0.lock().get(&host).cloned().ok_or_else(|| late.into()),
+        }
+    }
+}
+
 impl Endpoint {
     /// All addresses, in random order, which spreads the clients over the members.
-    async fn resolve(&self) -> Result<Vec<Target<'_>>, Box<Failure>> {
-        let lookup = |host: (String, u16)| async { timeout(RESOLVE_TIMEOUT, lookup_host(host)).await? };
+    async fn resolve(&self, last: &LastAddresses) -> Result<Vec<Target<'_>>, Box<Failure>> {
+        let lookup = |host: Host| {
+            last.resolve(host.clone(), async { Ok(lookup_host(host).await?.collect()) }, RESOLVE_TIMEOUT)
+        };
         let (mut targets, mut why) = (Vec::new(), String::new());
         for ((host, _), resolved) in
             self.hosts.iter().zip(join_all(self.hosts.clone().into_iter().map(lookup)).await)
         {
             match resolved {
-                Ok(addresses) => targets.extend(addresses.map(|address| (address, host.as_str()))),
+                Ok(addresses) => {
+                    targets.extend(addresses.into_iter().map(|address| (address, host.as_str())))
+                }
                 Err(error) => {
                     why = format!(
                         "cannot resolve {host}: {error}. Check that the log has running pods; a pod with hostNetwork \
@@ -124,6 +161,8 @@ pub struct Upstream {
     pub paxos_cluster: Option<String>,
     /// The zone whose members are preferred, in printable ASCII.
     pub zone: Option<String>,
+    /// What the endpoint has resolved to; empty at first.
+    pub last_addresses: LastAddresses,
 }
 
 /// What an attempt needs besides an address.
@@ -131,6 +170,8 @@ struct Dialer {
     endpoint: Endpoint,
     token: Option<String>,
     tls: Option<TlsConnector>,
+    /// The longest round trip of a TCP handshake so far.
+    round_trip: Mutex<Duration>,
 }
 
 pub(super) fn unreachable_failure(why: impl Into<String>) -> Box<Failure> {
@@ -167,7 +208,7 @@ impl Upstream {
     /// Opens a tunnel. The failure is what the client's requests should fail with.
     pub(super) async fn open_tunnel(&self) -> Result<Box<dyn Tunnel>, Box<Failure>> {
         let dialer = self.dialer().await?;
-        let addresses = dialer.endpoint.resolve().await?;
+        let addresses = dialer.endpoint.resolve(&self.last_addresses).await?;
         let (host, port) = &dialer.endpoint.hosts[0];
         let mut failures = Vec::new();
         let first_pass = match &self.zone {
@@ -179,10 +220,14 @@ impl Upstream {
         };
         for (preference, limit) in first_pass.into_iter().chain([(Preference::Any, SECOND_PASS_TIMEOUT)]) {
             failures.clear();
-            if let Ok(Some(tunnel)) =
-                timeout(limit, dialer.race_addresses(&addresses, preference, &mut failures)).await
-            {
-                return Ok(tunnel);
+            tokio::select! {
+                biased;
+                tunnel = dialer.race_addresses(&addresses, preference, &mut failures) => {
+                    if let Some(tunnel) = tunnel {
+                        return Ok(tunnel);
+                    }
+                }
+                () = dialer.wait_for_end_of_pass(preference, limit) => {}
             }
         }
         // A member's own reason says more than a failed connection to another one.
@@ -231,7 +276,7 @@ impl Upstream {
             .into());
         }
         if !endpoint.is_tls {
-            return Ok(Dialer { endpoint, token, tls: None });
+            return Ok(Dialer { endpoint, token, tls: None, round_trip: Mutex::default() });
         }
         let path = self
             .ca_file
@@ -242,11 +287,31 @@ impl Upstream {
         let config = config.map_err(|error| {
             unreachable_failure(format!("{} is not a CA bundle: {error}", path.display()))
         })?;
-        Ok(Dialer { endpoint, token, tls: Some(TlsConnector::from(Arc::new(config))) })
+        Ok(Dialer {
+            endpoint,
+            token,
+            tls: Some(TlsConnector::from(Arc::new(config))),
+            round_trip: Mutex::default(),
+        })
     }
 }
 
 impl Dialer {
+    async fn wait_for_end_of_pass(&self, preference: Preference<'_>, limit: Duration) {
+        sleep(limit).await;
+        // A member in the proxy's own zone is not distant.
+        if !matches!(preference, Preference::Zone(_)) {
+            let round_trip = *self.round_trip.lock();
+            sleep(HANDSHAKE_ROUND_TRIPS * round_trip).await;
+        }
+    }
+
+    fn record_tcp_handshake(&self, elapsed: Duration) {
+        let mut longest = self.round_trip.lock();
+        // A whole second is the wait for the retransmission of a lost SYN.
+        *longest = Duration::new(0, elapsed.subsec_nanos()).max(*longest);
+    }
+
     /// Starts an attempt per address, the next one after a delay or a failure. Returns the first tunnel.
     async fn race_addresses(
         &self,
@@ -278,7 +343,9 @@ impl Dialer {
             if self.tls.is_none() && self.token.is_some() && !address.ip().is_loopback() {
                 return Err(io::Error::other("a token is not sent in plaintext: use an https endpoint"));
             }
+            let began = Instant::now();
             let stream = TcpStream::connect(address).await?;
+            self.record_tcp_handshake(began.elapsed());
             stream.set_nodelay(true)?;
             // An HTTP/1 client sends no pings, and would wait forever for a member whose node is gone.
             sockopt::set_socket_keepalive(&stream, true)?;
@@ -308,5 +375,25 @@ impl Dialer {
                 Err(unreachable_failure(format!("{address}: {}{advice}", error_chain(&error))))
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn slow_lookup_serves_the_next_connection() {
+        let (last, host) = (LastAddresses::default(), ("log".to_owned(), 7403));
+        let addresses = vec![SocketAddr::from(([10, 0, 0, 1], 7403))];
+        let (respond, response) = tokio::sync::oneshot::channel();
+        assert!(
+            last.resolve(host.clone(), async { Ok(response.await.unwrap()) }, Duration::ZERO).await.is_err()
+        );
+        respond.send(addresses.clone()).unwrap();
+        while last.0.lock().is_empty() {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(last.resolve(host, std::future::pending(), Duration::ZERO).await.unwrap(), addresses);
     }
 }

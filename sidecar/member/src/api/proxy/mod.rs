@@ -6,7 +6,7 @@
 mod dial;
 mod fallback;
 
-pub use dial::{Endpoint, EndpointSource, Upstream};
+pub use dial::{Endpoint, EndpointSource, LastAddresses, Upstream};
 
 use crate::api::listen::{self, ListenError};
 use fallback::FailedAttempt;
