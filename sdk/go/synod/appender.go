@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// openTimeout is how long a member may take to open a session. A member without a leader says so when this has
-	// passed, which is before the deadline of most appends that wait for the session.
+	// openTimeout is how long a member may take to open a session, at first. A member without a leader says so when
+	// this has passed, which is before the deadline of most appends that wait for the session.
 	openTimeout = 2 * time.Second
 	// closeTimeout is how long a member may take to close a session.
 	closeTimeout = 5 * time.Second
@@ -55,6 +55,7 @@ type appender struct {
 	stream      appendStream
 	connecting  bool
 	opening     bool
+	openTimeout time.Duration // zero until an attempt has failed
 	closing     bool
 	// retryAt: nothing of the session is sent before.
 	retryAt time.Time
@@ -385,7 +386,9 @@ func (a *appender) disconnect(err *Error) {
 }
 
 func (a *appender) openSession() {
-	ctx, cancel := context.WithTimeout(a.ctx, openTimeout)
+	// Only one attempt runs at a time, so the field needs no lock.
+	timeout := max(a.openTimeout, openTimeout)
+	ctx, cancel := context.WithTimeout(a.ctx, timeout)
 	defer cancel()
 	opened, err := a.log.OpenSession(ctx, &synodpb.OpenSessionRequest{})
 	a.mu.Lock()
@@ -397,6 +400,7 @@ func (a *appender) openSession() {
 		return
 	}
 	failure := failed(err)
+	a.openTimeout = nextTimeout(timeout, failure)
 	outcome := ErrNotAppended
 	if failure.Reason == ErrTransport || failure.Reason == ErrDeadline {
 		// The next attempt may succeed.

@@ -12,8 +12,10 @@ import (
 const (
 	firstDelay = 20 * time.Millisecond
 	maxDelay   = time.Second
-	// attemptTimeout bounds one attempt, so that a request to a member that hangs is sent again.
+	// attemptTimeout bounds a first attempt, so that a request to a member that hangs is sent again.
 	attemptTimeout = 10 * time.Second
+	// maxAttemptTimeout bounds any attempt.
+	maxAttemptTimeout = time.Minute
 	// A member may need longer than shortTimeout for a response.
 	shortTimeout = time.Second
 )
@@ -112,6 +114,15 @@ func retryIfValid[Q, A any](
 	return retry(ctx, c, rpc, request)
 }
 
+// nextTimeout returns the timeout of the attempt after a failed one. It doubles if time ran out, so that a log with slow
+// disks or distant members can respond at all.
+func nextTimeout(timeout time.Duration, failure *Error) time.Duration {
+	if failure.Reason == ErrDeadline || failure.Reason == ErrUndecided {
+		return min(2*timeout, maxAttemptTimeout)
+	}
+	return timeout
+}
+
 // retry sends an idempotent request until it succeeds, the context ends or the client is closed.
 func retry[Q, A any](
 	ctx context.Context, c *Client, rpc func(context.Context, Q, ...grpc.CallOption) (A, error), request Q,
@@ -126,8 +137,8 @@ func retry[Q, A any](
 	defer unlink()
 	delays := newBackoff()
 	var failure *Error
-	for {
-		attempt, end := context.WithTimeout(ctx, attemptTimeout)
+	for timeout := attemptTimeout; ; timeout = nextTimeout(timeout, failure) {
+		attempt, end := context.WithTimeout(ctx, timeout)
 		deadline, _ := attempt.Deadline()
 		left := time.Until(deadline)
 		response, err := rpc(attempt, request)

@@ -33,3 +33,16 @@ func TestConnectionErrorHasOnlyItsCause(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestTimeoutGrowsOnlyWhenTimeRanOut(t *testing.T) {
+	for reason, want := range map[Reason]time.Duration{
+		ErrDeadline: 2 * attemptTimeout, ErrUndecided: 2 * attemptTimeout, ErrNoLeader: attemptTimeout,
+	} {
+		if got := nextTimeout(attemptTimeout, &Error{Reason: reason}); got != want {
+			t.Errorf("after %v: %v, want %v", reason, got, want)
+		}
+	}
+	if got := nextTimeout(maxAttemptTimeout, &Error{Reason: ErrDeadline}); got != maxAttemptTimeout {
+		t.Errorf("%v exceeds the maximum", got)
+	}
+}

@@ -22,7 +22,7 @@ const (
 	// workerWait is how long a worker's claim waits. A cancelled claim could waste an attempt of a job, so a worker that
 	// stops waits for it.
 	workerWait = time.Second
-	// workerTimeout bounds such a claim.
+	// workerTimeout bounds such a claim, at first.
 	workerTimeout = 5 * time.Second
 	// outagePause precedes the release of a job after an outage, so that it does not run in a tight loop.
 	outagePause = time.Second
@@ -81,6 +81,8 @@ type worker struct {
 	concurrency int
 	// running has a token for each job in progress.
 	running chan struct{}
+	// claimTimeout is zero until a claim has failed. Only the goroutine that claims uses it.
+	claimTimeout time.Duration
 }
 
 // Work calls the handler for each job, each on its own goroutine, and extends the leases meanwhile.
@@ -136,7 +138,8 @@ func (w *worker) claim(ctx context.Context) ([]Job, error) {
 	<-w.running
 	for ctx.Err() == nil {
 		free := min(w.concurrency-len(w.running), requestJobs)
-		attempt, cancel := context.WithTimeout(client.ctx, workerTimeout)
+		timeout := max(w.claimTimeout, workerTimeout)
+		attempt, cancel := context.WithTimeout(client.ctx, timeout)
 		request := w.queues.claimRequest(free, workerWait)
 		sentAt := time.Now()
 		response, err := client.queues.Claim(attempt, request)
@@ -155,6 +158,7 @@ func (w *worker) claim(ctx context.Context) ([]Job, error) {
 			continue
 		}
 		failure := failed(err)
+		w.claimTimeout = nextTimeout(timeout, failure)
 		if failure.final() {
 			// An older member rejects a claim on several queues without saying why.
 			return nil, cmp.Or(client.checkPolicies(ctx, nil, len(w.queues.names) > 1), failure)

@@ -23,9 +23,11 @@ const STREAM_WINDOW: u32 = 1 << 20;
 /// The largest window of HTTP/2. Streams that are not read cannot use it up, so they never block other
 /// streams.
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
+/// Timeout of name resolution, TCP and TLS together. It is constant, so that it ends within a request's first attempt.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(9);
 /// How long a connection with requests in progress may be silent before a keep-alive is sent.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// How long the member may take to respond to a keep-alive.
+/// How long the member may take to respond to a keep-alive. It is constant, because that needs no disk and no quorum.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The connections of one client. Appends and checkpoints have separate ones, so that readers cannot block
@@ -103,7 +105,7 @@ pub(crate) fn channels(target: &Target, events: &EventSender, binding: &Arc<Bind
 pub(crate) fn channel(target: &Target, events: &EventSender, closed: &CancellationToken) -> Channel {
     // The address is not used: HTTP/2 needs an authority, but the connector opens the target.
     let endpoint = Channel::from_static("http://synod.socket")
-        .connect_timeout(Duration::from_secs(5))
+        .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW)

@@ -1,7 +1,7 @@
 //! Locks with fencing tokens, and leader elections.
 
 use crate::error::status_to_error;
-use crate::retry::{ATTEMPT_TIMEOUT, Backoff, deadline_after, with_retries};
+use crate::retry::{ATTEMPT_TIMEOUT, Backoff, deadline_after, next_timeout, with_retries};
 use crate::transport::Transport;
 use crate::{Client, Consistency, RequestError};
 use bytes::Bytes;
@@ -137,6 +137,7 @@ impl Lock {
         let deadline = deadline_after(wait.saturating_add(self.client.timeout));
         let mut contender =
             Contender { lock: self.clone(), holder: self.client.appender.unique_id(), has_left: false };
+        let mut attempt_timeout = ATTEMPT_TIMEOUT;
         loop {
             let sent = Instant::now();
             let left = until.saturating_duration_since(sent);
@@ -148,7 +149,7 @@ impl Lock {
                 wait: Some(duration(left.min(WAIT_ROUND))),
                 keep_waiting: left > WAIT_ROUND,
             });
-            request.set_timeout(ATTEMPT_TIMEOUT.min(deadline.saturating_duration_since(sent)));
+            request.set_timeout(attempt_timeout.min(deadline.saturating_duration_since(sent)));
             let response = match service(&self.client).acquire(request).await.map_err(status_to_error) {
                 Ok(response) => response.into_inner(),
                 Err(error) => {
@@ -156,6 +157,7 @@ impl Lock {
                     if error.is_final() || retry_at >= if error.is_retryable() { deadline } else { until } {
                         return Err(error);
                     }
+                    attempt_timeout = next_timeout(attempt_timeout, error.reason);
                     sleep_until(retry_at).await;
                     continue;
                 }

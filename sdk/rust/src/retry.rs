@@ -12,8 +12,10 @@ const MIN_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// Default timeout of a request, over all attempts.
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum time of one attempt, so that a request to a member that hangs is retried.
+/// Maximum time of a first attempt, so that a request to a member that hangs is retried.
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum time of any attempt.
+const MAX_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A member may need longer than this for a response.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A live member sends something on each stream every 10 s. After this much silence it counts as dead.
@@ -57,6 +59,15 @@ pub(crate) fn deadline_after(span: Duration) -> Instant {
     Instant::now() + span.min(MAX_TIMEOUT)
 }
 
+/// Returns the timeout of the attempt after one that has failed for `reason`. It doubles if time ran out, so that a log with
+/// slow disks or distant members can respond at all.
+pub(crate) fn next_timeout(timeout: Duration, reason: Reason) -> Duration {
+    match reason {
+        Reason::Deadline | Reason::OutcomeUnknown => (2 * timeout).min(MAX_ATTEMPT_TIMEOUT),
+        _ => timeout,
+    }
+}
+
 /// Retries an idempotent request, until it succeeds or `timeout` expires.
 pub(crate) async fn with_retries<Q: Clone, A, F>(
     timeout: Duration,
@@ -68,15 +79,16 @@ where
 {
     let deadline = deadline_after(timeout);
     let mut backoff = Backoff::default();
-    let mut previous = None;
+    let (mut previous, mut attempt_timeout) = (None, ATTEMPT_TIMEOUT);
     loop {
         let mut one = Request::new(request.clone());
         let left = deadline.saturating_duration_since(Instant::now());
-        one.set_timeout(left.min(ATTEMPT_TIMEOUT));
+        one.set_timeout(left.min(attempt_timeout));
         let error = match send(one).await {
             Ok(response) => return Ok(response.into_inner()),
             Err(status) => RequestError::from_status(&status),
         };
+        attempt_timeout = next_timeout(attempt_timeout, error.reason);
         // The last attempt may be too short for a response. Then the previous error is the more useful one, as is the
         // cause that a proxy has reported.
         let is_better =
@@ -152,6 +164,14 @@ pub(crate) fn finish_batch<A>(waiters: Vec<BatchWaiter<A>>, parts: Result<Vec<A>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn timeout_grows_only_when_time_ran_out() {
+        assert_eq!(next_timeout(ATTEMPT_TIMEOUT, Reason::Deadline), 2 * ATTEMPT_TIMEOUT);
+        assert_eq!(next_timeout(ATTEMPT_TIMEOUT, Reason::OutcomeUnknown), 2 * ATTEMPT_TIMEOUT);
+        assert_eq!(next_timeout(ATTEMPT_TIMEOUT, Reason::NoLeader), ATTEMPT_TIMEOUT);
+        assert_eq!(next_timeout(MAX_ATTEMPT_TIMEOUT, Reason::Deadline), MAX_ATTEMPT_TIMEOUT);
+    }
 
     #[tokio::test]
     async fn a_read_leaves_its_batches_only_after_a_permanent_error() {

@@ -4,8 +4,15 @@ import { now, type Signals, sleep, throwIfAborted } from "./wait.js";
 
 export const MIN_BACKOFF = 20;
 export const MAX_BACKOFF = 1_000;
-/** The timeout of one attempt, so that a request to a member that hangs is sent again. */
+/** The timeout of a first attempt, so that a request to a member that hangs is sent again. */
 export const ATTEMPT_TIMEOUT = 10_000;
+const MAX_ATTEMPT_TIMEOUT = 60_000;
+
+/** The timeout of the attempt after a failed one. It doubles if time ran out, so that a slow log can respond at all. */
+export function nextTimeout(timeout: number, error: SynodError): number {
+  const isLate = error.reason === "DEADLINE" || error.reason === "OUTCOME_UNKNOWN";
+  return isLate ? Math.min(2 * timeout, MAX_ATTEMPT_TIMEOUT) : timeout;
+}
 
 export interface RetryPolicy {
   /** By the clock of `now()`. It is read after each attempt, so progress may extend it. */
@@ -19,16 +26,18 @@ export interface RetryPolicy {
 export async function retry<T>(policy: RetryPolicy, attempt: (timeout: number) => Promise<T>): Promise<T> {
   const { signals, shouldRetry = isRetryable } = policy;
   let cause: SynodError | undefined;
+  let timeout = ATTEMPT_TIMEOUT;
   for (let backoff = MIN_BACKOFF; ; backoff = Math.min(backoff * 2, MAX_BACKOFF)) {
     try {
       throwIfAborted(signals);
-      return await attempt(Math.min(policy.deadline - now(), ATTEMPT_TIMEOUT));
+      return await attempt(Math.min(policy.deadline - now(), timeout));
     } catch (error) {
       throwIfAborted(signals);
       if (!(error instanceof SynodError)) throw error;
       // The stack of the gRPC callback says nothing; this one leads to the caller.
       Error.captureStackTrace(error, retry);
       if (!shouldRetry(error)) throw error;
+      timeout = nextTimeout(timeout, error);
       // The last attempt is often cut short; an earlier one says why the request did not succeed.
       if (!cause || error.reason !== "DEADLINE") cause = error;
       const delay = error.retryAfter ?? backoff;

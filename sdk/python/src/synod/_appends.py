@@ -23,7 +23,7 @@ from queue import SimpleQueue
 
 from synod import _group
 from synod._append_request import AppendRequest
-from synod._connection import Connection, log_id_in
+from synod._connection import Connection, log_id_in, next_timeout
 from synod._errors import (
     UNAVAILABLE,
     AttemptError,
@@ -39,8 +39,8 @@ from synod._retry import Backoff
 from synod._threads import CallbackQueue, Scope
 from synod.v1 import log_pb2
 
-#: Timeout of opening a session. A member without a leader reports that when it has passed, which is before the deadline
-#: of most appends that wait for the session.
+#: First timeout of opening a session. A member without a leader reports that when it has passed, which is before the
+#: deadline of most appends that wait for the session.
 _OPEN_TIMEOUT = 2.0
 #: Timeout of closing a session.
 _CLOSE_TIMEOUT = 5.0
@@ -114,6 +114,7 @@ class Appender:
         #: The requests of the stream, once the member has accepted it.
         self._requests: _Requests | None = None
         self._has_stream = self._has_timer = self._is_opening = self._is_closing = False
+        self._open_timeout = _OPEN_TIMEOUT
         #: The session sends nothing before this time.
         self._retry_at: float | None = None
         self._backoff = Backoff(FIRST_DELAY, MAX_DELAY)
@@ -222,9 +223,11 @@ class Appender:
         connection, session, failed = self._connection, 0, None
         try:
             request = log_pb2.OpenSessionRequest()
-            session = connection.attempt(self._scope, connection.appends.OpenSession, request, _OPEN_TIMEOUT)[0].session
+            opened = connection.attempt(self._scope, connection.appends.OpenSession, request, self._open_timeout)
+            session = opened[0].session
         except AttemptError as error:
             failed = error
+            self._open_timeout = next_timeout(self._open_timeout, failed.reason)
             # If the connection failed or time ran out, the next attempt may succeed.
             failed.not_appended = failed.reason not in (Reason.TRANSPORT, Reason.DEADLINE)
         except SynodError:

@@ -29,8 +29,10 @@ from synod.v1 import (
     tables_pb2,
 )
 
-#: Maximum duration of one attempt, in seconds.
+#: Maximum duration of a first attempt, in seconds.
 ATTEMPT_TIMEOUT = 10.0
+#: Maximum duration of any attempt, in seconds.
+_MAX_ATTEMPT_TIMEOUT = 60.0
 #: A member may need longer than this for a response, in seconds.
 _SHORT_TIMEOUT = 1.0
 _LOG_HEADER = "synod-log"
@@ -40,6 +42,13 @@ def _valid_log_id(log_id: str) -> str:
     if not _validate.text("log_id", log_id) or not all("!" <= character <= "~" for character in log_id):
         raise ValueError(f"log_id must be what log_id() returned, not {log_id!r}")
     return log_id
+
+
+def next_timeout(timeout: float, reason: Reason) -> float:
+    """The timeout of the attempt after a failed one. It doubles if time ran out, so that a slow log can respond."""
+    if reason in (Reason.DEADLINE, Reason.OUTCOME_UNKNOWN):
+        return min(2 * timeout, _MAX_ATTEMPT_TIMEOUT)
+    return timeout
 
 
 def log_id_in(metadata: Any) -> str | None:
@@ -257,12 +266,13 @@ class Connection:
     def retry(self, attempt: Callable[[Scope, float], Any], timeout: float | None) -> Any:
         """Retries an idempotent attempt, which gets its own timeout, until it succeeds or `timeout` has passed."""
         deadline = time.monotonic() + self.timeout(timeout)
-        scope, backoff, cause = self.scope(), Backoff(), None
+        scope, backoff, cause, limit = self.scope(), Backoff(), None, ATTEMPT_TIMEOUT
         while True:
             left = max(deadline - time.monotonic(), 0.001)
             try:
-                return attempt(scope, min(left, ATTEMPT_TIMEOUT))
+                return attempt(scope, min(left, limit))
             except AttemptError as failed:
+                limit = next_timeout(limit, failed.reason)
                 # The last attempt may be too short for a response. Then the previous one says why the request failed.
                 if cause is None or failed.reason is not Reason.DEADLINE or left >= _SHORT_TIMEOUT:
                     cause = failed.after(cause)

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 
 from synod import _validate
-from synod._connection import ATTEMPT_TIMEOUT, Connection
+from synod._connection import ATTEMPT_TIMEOUT, Connection, next_timeout
 from synod._errors import AttemptError, Reason, SynodError, closed, is_final, is_retryable
 from synod._reads import Consistency, consistency_of
 from synod._retry import Backoff
@@ -200,15 +200,14 @@ class Lock:
 
     def _poll(self, request: locks_pb2.AcquireLockRequest, end: float, deadline: float) -> HeldLock | None:
         """Repeats a long poll. The holder's id keeps its position among the waiters."""
-        connection, backoff = self._connection, Backoff()
+        connection, backoff, limit = self._connection, Backoff(), ATTEMPT_TIMEOUT
         while (sent_at := time.monotonic()) < deadline:
             request.keep_waiting = end - sent_at > _WAIT_ROUND
             request.wait.FromTimedelta(timedelta(seconds=max(min(end - sent_at, _WAIT_ROUND), 0)))
             try:
-                response = connection.request(
-                    connection.locks.Acquire, request, min(deadline - sent_at, ATTEMPT_TIMEOUT)
-                )
+                response = connection.request(connection.locks.Acquire, request, min(deadline - sent_at, limit))
             except SynodError as error:
+                limit = next_timeout(limit, error.reason)
                 delay, is_over = backoff.next(), is_final(error) if end == math.inf else not is_retryable(error)
                 if is_over or time.monotonic() + delay >= deadline:
                     raise

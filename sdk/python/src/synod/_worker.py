@@ -11,7 +11,7 @@ from typing import Any
 
 from synod import _validate
 from synod._claims import ClaimSources
-from synod._connection import Connection
+from synod._connection import Connection, next_timeout
 from synod._errors import (
     AttemptError,
     NotAppendedError,
@@ -72,6 +72,7 @@ class Worker:
 
     def _claim_until_stopped(self) -> None:
         connection, scope, backoff, is_failing = self._connection, self._connection.scope(), Backoff(), False
+        timeout = _CLAIM_TIMEOUT
         while True:
             with self._finished:
                 self._finished.wait_for(lambda: self._running < self._concurrency)
@@ -81,8 +82,9 @@ class Worker:
             request = self._sources.request(free, _CLAIM_WAIT)
             sent_at = time.monotonic()
             try:
-                response = connection.attempt(scope, connection.queues.Claim, request, _CLAIM_TIMEOUT)[0]
+                response = connection.attempt(scope, connection.queues.Claim, request, timeout)[0]
             except AttemptError as failed:
+                timeout = next_timeout(timeout, failed.reason)
                 if failed.is_final:
                     # An older member rejects a claim on several queues without saying why.
                     self._sources.require_support(connection, None)

@@ -6,7 +6,7 @@ use super::session::{Next, Ordered};
 use super::{Attempt, Command, IN_FLIGHT, Sessionless, append_backoff, retry_delay, transport_error};
 use crate::error::{RequestError, status_to_error};
 use crate::read::log;
-use crate::retry::Backoff;
+use crate::retry::{Backoff, next_timeout};
 use crate::transport::Transport;
 use futures::future::{BoxFuture, FutureExt, OptionFuture};
 use std::collections::{HashMap, VecDeque};
@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Request, Status, Streaming};
 
-/// How long a member may take to open a session. A member without a leader says so when this has passed, which is
+/// How long a member may take to open a session, at first. A member without a leader says so when this has passed, which is
 /// before the deadline of most appends that wait for the session.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a member may take to close a session.
@@ -48,6 +48,7 @@ struct StreamWorker {
     /// Set while a connection is being opened.
     connecting: Option<BoxFuture<'static, Result<Connection, RequestError>>>,
     opening: Option<BoxFuture<'static, Result<u64, RequestError>>>,
+    open_timeout: Duration,
     /// The appends of each message in flight.
     waiting: HashMap<u64, Vec<Waiting>>,
     /// The number of those appends.
@@ -115,9 +116,9 @@ async fn close_session(channel: Transport, session: Option<u64>) {
     drop(log(channel).close_session(request).await);
 }
 
-async fn open_session(channel: Transport) -> Result<u64, RequestError> {
+async fn open_session(channel: Transport, timeout: Duration) -> Result<u64, RequestError> {
     let mut request = Request::new(OpenSessionRequest {});
-    request.set_timeout(OPEN_TIMEOUT);
+    request.set_timeout(timeout);
     let opened = log(channel).open_session(request).await.map_err(|status| {
         let error = status_to_error(status);
         // Nothing was appended. After a connection failure or a timeout, the next attempt may succeed.
@@ -145,6 +146,7 @@ impl StreamWorker {
             connection: None,
             connecting: None,
             opening: None,
+            open_timeout: OPEN_TIMEOUT,
             waiting: HashMap::new(),
             in_flight: 0,
             lingers_until: None,
@@ -169,7 +171,7 @@ impl StreamWorker {
         let now = Instant::now();
         let is_paused = self.paused.is_some();
         if self.ordered.needs_session() && self.opening.is_none() && !is_paused {
-            self.opening = Some(open_session(self.channel.clone()).boxed());
+            self.opening = Some(open_session(self.channel.clone(), self.open_timeout).boxed());
         }
         let wants_stream = !self.sessionless.is_empty() || (self.ordered.has_work() && !is_paused);
         if wants_stream && self.connection.is_none() && self.connecting.is_none() {
@@ -322,6 +324,7 @@ impl StreamWorker {
         match opened {
             Ok(session) => self.ordered.opened(session),
             Err(error) => {
+                self.open_timeout = next_timeout(self.open_timeout, error.reason);
                 let hint = error.retry_after;
                 if self.ordered.on_open_failed(error) {
                     self.pause_session(hint);

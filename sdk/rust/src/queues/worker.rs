@@ -3,7 +3,7 @@
 use super::job::MAX_JOBS;
 use super::{JOB_POLICIES, Job, Queue, QueueSet, service, shorten};
 use crate::error::{AppendError, RequestError, status_to_error};
-use crate::retry::{ATTEMPT_TIMEOUT, Backoff};
+use crate::retry::{ATTEMPT_TIMEOUT, Backoff, next_timeout};
 use crate::{Reason, features};
 use std::any::Any;
 use std::fmt::Display;
@@ -191,13 +191,15 @@ impl Worker {
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
         let (mut running, mut backoff, mut result) = (JoinSet::new(), Backoff::default(), Ok(()));
+        // It is not reset, because a log that was slow for one claim is likely to be slow for the next.
+        let mut timeout = ATTEMPT_TIMEOUT;
         while !self.stopping.is_cancelled() {
             while running.try_join_next().is_some() {}
             if running.len() == concurrency {
                 running.join_next().await;
                 continue;
             }
-            match self.claim(concurrency - running.len()).await {
+            match self.claim(concurrency - running.len(), timeout).await {
                 Ok((jobs, leased_at)) => {
                     backoff.reset();
                     for job in jobs {
@@ -216,6 +218,7 @@ impl Worker {
                 }
                 Err(error) => {
                     tracing::warn!(queue = self.queues.names(), %error, "cannot claim jobs; retrying");
+                    timeout = next_timeout(timeout, error.reason);
                     let delay = backoff.next_delay().max(error.retry_after.unwrap_or_default());
                     self.stopping.run_until_cancelled(sleep(delay)).await;
                 }
@@ -226,11 +229,11 @@ impl Worker {
     }
 
     /// Makes a single attempt, so that the worker can stop during an outage. Also returns the earliest start of the leases.
-    async fn claim(&self, max: usize) -> Result<(Vec<Job>, Instant), RequestError> {
+    async fn claim(&self, max: usize, timeout: Duration) -> Result<(Vec<Job>, Instant), RequestError> {
         let max = u32::try_from(max.min(MAX_JOBS)).unwrap_or(1);
         let (mut request, sent_at) =
             (Request::new(self.queues.claim_request(max, CLAIM_WAIT)), Instant::now());
-        request.set_timeout(ATTEMPT_TIMEOUT);
+        request.set_timeout(timeout);
         let claimed =
             service(&self.queues.client).claim(request).await.map_err(status_to_error)?.into_inner();
         let waited = claimed.waited.as_ref().and_then(synod_proto::span).unwrap_or_default();

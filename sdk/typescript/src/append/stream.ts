@@ -12,6 +12,7 @@ import { type Channel, logIdOf, toError } from "../connect.js";
 import type { LogCheck } from "../context.js";
 import { Deque } from "../deque.js";
 import { closedError, isRetryable, noClusterError, type SynodError, transportError } from "../errors.js";
+import { nextTimeout } from "../retry.js";
 import { now, timer } from "../wait.js";
 import { toNumber } from "../wire/codec.js";
 import type { AppendRequest, AppendStreamRequest, AppendStreamResponse } from "../wire/messages.js";
@@ -22,7 +23,7 @@ import { type Outgoing, Session } from "./session.js";
 /** The backoff of appends, in milliseconds as all durations here. */
 export const MIN_BACKOFF = 10;
 export const MAX_BACKOFF = 500;
-/** The timeout of OpenSession. A member without a leader then says so, before most waiting appends time out. */
+/** The first timeout of OpenSession. A member without a leader then says so, before most waiting appends time out. */
 const OPEN_TIMEOUT = 2_000;
 const CLOSE_TIMEOUT = 5_000;
 /** An unused stream is ended after this time, because it would keep the process alive. */
@@ -62,6 +63,7 @@ export class AppendStream {
   /** The member has accepted the stream, and has the client's log. Nothing is sent before. */
   #isAccepted = false;
   #isOpeningSession = false;
+  #openTimeout = OPEN_TIMEOUT;
   /** The session sends nothing before this time. */
   #pausedUntil = 0;
   #backoff = MIN_BACKOFF;
@@ -256,10 +258,11 @@ export class AppendStream {
   async #openSession(): Promise<void> {
     this.#isOpeningSession = true;
     try {
-      const { response } = await this.#channel.unary("Log/OpenSession", {}, OPEN_TIMEOUT);
+      const { response } = await this.#channel.unary("Log/OpenSession", {}, this.#openTimeout);
       this.#session.onOpen(response.session ?? 0);
     } catch (thrown) {
       const error = thrown as SynodError;
+      this.#openTimeout = nextTimeout(this.#openTimeout, error);
       const willRetry = error.reason === "TRANSPORT" || isRetryable(error);
       this.#session.onOpenError(error, willRetry);
       if (willRetry) this.#pause(error.retryAfter);

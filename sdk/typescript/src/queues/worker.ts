@@ -11,7 +11,7 @@ import {
   warn,
 } from "../errors.js";
 import { JOB_POLICIES, missingFeature } from "../features.js";
-import { retry } from "../retry.js";
+import { nextTimeout, retry } from "../retry.js";
 import { Notifier, now, sleep } from "../wait.js";
 import { fromMilliseconds, toMilliseconds } from "../wire/codec.js";
 import type { SettleRequest } from "../wire/messages.js";
@@ -41,6 +41,7 @@ export class Worker {
   readonly #stop: AbortSignal | undefined;
   #hasEnded = false;
   #running = 0;
+  #claimTimeout = CLAIM_TIMEOUT;
 
   constructor(channel: Channel, sources: ClaimSources, handler: Handler, stop: AbortSignal | undefined) {
     this.#channel = channel;
@@ -77,6 +78,7 @@ export class Worker {
     let hasWarned = false;
     const shouldRetry = (error: SynodError): boolean => {
       if (!isReconnectable(error)) return false;
+      this.#claimTimeout = nextTimeout(this.#claimTimeout, error);
       if (!hasWarned) warn(`cannot claim jobs of the queue ${this.#sources.names}, retrying: ${error.message}`);
       hasWarned = true;
       return true;
@@ -85,7 +87,7 @@ export class Worker {
       if (this.#isStopping) return;
       context.throwIfClosing();
       const sentAt = now();
-      const { response } = await this.#channel.unary("Queues/Claim", request, CLAIM_TIMEOUT);
+      const { response } = await this.#channel.unary("Queues/Claim", request, this.#claimTimeout);
       const leasedAt = sentAt + toMilliseconds(response.waited ?? {});
       for (const job of decodeJobs(context, this.#sources.names, response)) void this.#process(job, leasedAt);
     });
