@@ -38,11 +38,12 @@ type AdminClient = synod_proto::admin::v1::admin_client::AdminClient<Channel>;
 
 /// Interval and timeout of HTTP/2 keepalive pings.
 const KEEPALIVE: Duration = Duration::from_secs(15);
-/// Timeout for connecting. Pods respond within milliseconds or not at all.
+/// Timeout of the TCP handshake, and again of TLS. It is constant: each takes one round trip, and needs neither DNS nor a disk.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of connections that are kept.
 const MAX_CONNECTIONS: usize = 4096;
-/// Timeout for a change, which a quorum has to accept.
+/// Timeout for a change, which a quorum has to accept. It is constant, so that a slow log does not hold up the reconcile: a
+/// change that was proposed takes effect all the same, and the next reconcile observes it.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a leadership transfer: 10 s for the transfer itself, plus a margin.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);

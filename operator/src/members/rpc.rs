@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-/// Timeout for a status request.
+/// Timeout for a status request. It is constant, because a member responds from memory, in one round trip.
 pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reasons why a request to a member failed.
