@@ -1,12 +1,26 @@
 //! Volumes that have forgotten acknowledged writes (docs: protocol.md, "Identity and amnesia").
 
-use crate::common::{Cluster, Member, TIMEOUT, copy_log, id, stderr, until};
+use crate::common::{Cluster, Member, TIMEOUT, copy_log, free_address, id, read_all, stderr, until};
 use synod_client::AppendOptions;
 use synod_proto::v1::MemberState;
 
 async fn append(member: &Member) {
     let options = AppendOptions { timeout: Some(TIMEOUT), ..AppendOptions::default() };
     member.client().append_with(vec!["entry".into()], options).await.unwrap();
+}
+
+/// Starts a member and makes it a voter, while member 0 leads.
+async fn add_voter(cluster: &mut Cluster) -> usize {
+    let new = cluster.add().await;
+    cluster.join(new, 0).await;
+    let (new_id, name) = (id(cluster.members[new].status().await.member), &cluster.members[new].name);
+    for change in
+        [&["add-learner", "--member", &new_id, "--name", name][..], &["add-voter", "--member", &new_id]]
+    {
+        let output = cluster.members[0].admin(change);
+        assert!(output.status.success(), "{change:?}: {}", stderr(&output));
+    }
+    new
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -20,15 +34,7 @@ async fn a_copy_of_a_sole_voter_is_quarantined_before_it_leads() {
     cluster.members[0].start();
     cluster.members[0].ready().await;
 
-    let new = cluster.add().await;
-    cluster.join(new, 0).await;
-    let new_id = id(cluster.members[new].status().await.member);
-    for change in
-        [&["add-learner", "--member", &new_id, "--name", "n1"][..], &["add-voter", "--member", &new_id]]
-    {
-        let output = cluster.members[0].admin(change);
-        assert!(output.status.success(), "{change:?}: {}", stderr(&output));
-    }
+    let new = add_voter(&mut cluster).await;
     append(&cluster.members[new]).await;
 
     // The peer cannot lead alone, so no heartbeat reveals the copy.
@@ -41,6 +47,70 @@ async fn a_copy_of_a_sole_voter_is_quarantined_before_it_leads() {
     })
     .await;
     assert_eq!(status.fencing_epoch, epoch);
+}
+
+/// Restarts a member at an address that no peer knows, with an empty list of peers.
+fn restart_in_isolation(member: &mut Member) {
+    member.kill();
+    member.peer = free_address();
+    member.peers_file = member.data_dir.with_extension("peers");
+    std::fs::write(&member.peers_file, "").unwrap();
+    member.start();
+}
+
+/// Property: a volume that is rolled back to when its member was the only voter, and that runs in isolation, forks the
+/// log. When it reconnects, the damage stays at that member.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_fork_of_a_sole_voter_is_quarantined_and_the_majority_continues() {
+    let mut cluster = Cluster::start_formed(1).await;
+    let copy = cluster.dir.path().join("copy");
+    cluster.members[0].terminate();
+    copy_log(&cluster.members[0].data_dir, &copy);
+    cluster.members[0].start();
+    cluster.members[0].ready().await;
+    for _ in 0..2 {
+        let new = add_voter(&mut cluster).await;
+        append(&cluster.members[new]).await;
+    }
+    cluster.members[0].kill();
+    append(&cluster.members[1]).await;
+
+    // The fork overtakes the majority in incarnations, ballots and slots, so that no counter reveals the rollback.
+    let (fork, majority) = cluster.members.split_first_mut().unwrap();
+    fork.data_dir = copy;
+    for _ in 0..10 {
+        restart_in_isolation(fork);
+        fork.ready().await;
+        let client = fork.client();
+        for _ in 0..30 {
+            client.append("forked").await.unwrap();
+        }
+    }
+
+    // Running members reread their lists.
+    let peers = format!("{}\n{}\n{}\n", fork.peer, majority[0].peer, majority[1].peer);
+    for file in [&fork.peers_file, &majority[0].peers_file] {
+        std::fs::write(file, &peers).unwrap();
+    }
+    until("the fork is quarantined", || async {
+        for member in majority.iter() {
+            assert_eq!(read_all(&member.client()).await, ["entry"; 3], "{}", member.name);
+        }
+        let state = fork.status().await.state();
+        if state == MemberState::Quarantined { Ok(()) } else { Err(state) }
+    })
+    .await;
+    for member in majority.iter() {
+        append(member).await;
+    }
+    for member in majority.iter() {
+        assert_eq!(read_all(&member.client()).await, ["entry"; 5], "{}", member.name);
+    }
+
+    // Without peers, only its own disk can tell it.
+    restart_in_isolation(fork);
+    assert_eq!(fork.status().await.state(), MemberState::Quarantined);
 }
 
 /// Makes every record of a killed member's WAL unreadable. As after a power cut, the unsynced witness does not help.
