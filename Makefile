@@ -3,9 +3,9 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-SUITES := test-workspace test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade test-backup test-streams test-judges test-ui test-tools
+SUITES := test-workspace test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade test-backup test-streams test-network test-judges test-ui test-tools
 .PHONY: help try demo demo-down cluster cluster-down test $(SUITES) test-all suites lint verify advisories fix tools rust
-.PHONY: sdks chaos bench-operator bench bench-applications bench-page bench-backup bench-celery bench-history bench-jobs bench-tiering sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
+.PHONY: sdks chaos bench-operator bench bench-applications bench-page bench-backup bench-celery bench-history bench-jobs bench-network bench-tiering sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
 .PHONY: archive-sim spec fault-pairs try-arm64 test-external external-suite
 .PHONY: cover docs sbom release dist install
 # Targets share target/ and the local Kubernetes.
@@ -192,6 +192,11 @@ test-streams: rust $(NEXTEST) ## Conditions, keys and queues under faults, Porcu
 	@tests/dcb/run --no-run
 	@$(call suite,streams)
 
+# These tests mostly wait for slow disks and links, so more of them run at once than there are cores.
+test-network: rust $(NEXTEST) ## Progress on slow disks, distant links and gray failures; needs root, Go and Python
+	@tests/linearizability/build > /dev/null
+	@$(call suite,network) -- --test-threads 4
+
 test-judges: rust $(NEXTEST) ## The tests of Celery, eventsourcing, Kubernetes and etcd, and a comparison with UmaDB; needs Go, Python and Redis
 	@for program in tests/tools/redis sdk/python/install sdk/python/judges/install; do "$$program" > /dev/null; done
 	@for judge in kubernetes robustness; do tests/etcd/build "$$judge" > /dev/null; done
@@ -309,6 +314,9 @@ bench-tiering: rust ## Measure tiering and distance; needs root, micromamba and 
 
 bench-jobs: ## Measure timers, jobs, locks and tables beside River and etcd; needs Go and Debian's postgresql
 	@$(MAKE) --no-print-directory bench BENCH_ARGS=jobs
+
+bench-network: rust ## Measure failover, reads and catch-up on slow disks and links; needs root and Python. SYNOD_TEST_PROGRAM=PATH measures another build
+	@$(TORTURE) --test-threads 1 network::benchmark::$(ONLY)
 
 bench-celery: rust ## Measure Celery with Synod and with Redis as its broker; needs Python and Redis
 	@cargo build --release --locked --package synod-cli

@@ -30,6 +30,7 @@ jobs:
           - test-upgrade
           - test-backup
           - test-streams
+          - test-network
           - test-judges
           - test-ui
           - sim FOR=1h
@@ -62,6 +63,8 @@ jobs:
           path: |
             target/*/report.json
             target/cluster/*/log
+            target/network/*/*.log
+            target/network/*/history.jsonl
             target/ui
             fuzz/artifacts
 

@@ -27,6 +27,7 @@ mod messages;
 mod metrics;
 mod monitoring;
 mod mutants;
+mod network;
 mod offline;
 mod peer_port;
 mod random_calls;

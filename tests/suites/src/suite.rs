@@ -45,6 +45,8 @@ pub(crate) enum Suite {
     Backup,
     /// Conditions, keys and queues under faults, and an outside suite for DCB stores
     Streams,
+    /// Real processes on slow disks, distant links and gray failures
+    Network,
     /// The test suites of other projects, run on Synod
     Judges,
     /// The web UI in a headless Chromium

@@ -12,7 +12,7 @@ pub(crate) mod load;
 mod pairs;
 mod powercut;
 pub(crate) mod readers;
-mod syncs;
+pub(crate) mod syncs;
 mod volumes;
 
 use crate::common::until;
