@@ -129,8 +129,11 @@ async fn checkpoints_are_for_members() {
         let mut peer = PeerCheckpointsClient::new(endpoint.connect().await.unwrap());
         match peer.read(request.clone()).await {
             Ok(chunks) => {
-                let first = chunks.into_inner().message().await.unwrap().unwrap();
-                assert!(let_in && first.bytes == state[..1 << 20], "{role}");
+                let (mut chunks, mut received) = (chunks.into_inner(), Vec::new());
+                while let Some(chunk) = chunks.message().await.unwrap() {
+                    received.extend_from_slice(&chunk.bytes);
+                }
+                assert!(let_in && received == state, "{role}");
             }
             Err(status) => assert!(!let_in && status.code() == Code::PermissionDenied, "{role}: {status}"),
         }
