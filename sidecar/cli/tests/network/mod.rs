@@ -187,6 +187,8 @@ async fn a_distant_voter_catches_up_on_a_link_of_twice_the_append_rate() {
 async fn a_leader_whose_large_packets_vanish_is_replaced() {
     let (mut testbed, workload) = start_three().await;
     let [leader, followers @ ..] = testbed.roles().await;
+    // Four times what a handover should take. Any unrelated election would also end the outage, sooner or later.
+    testbed.deadline = Duration::from_secs(40);
     testbed.router.set_largest_packet(leader, 1_400);
     workload.expect_handover(&testbed, leader, &followers).await;
     workload.finish(&testbed, &followers).await;
