@@ -125,6 +125,8 @@ pub struct Client {
     pub unresolved: Option<PendingRequest>,
     /// The last index that it has seen.
     pub seen: Index,
+    /// Number of its appends and reads that succeeded.
+    pub successes: u64,
     /// Its session, and the sequence number of the last call.
     pub session: Option<(u64, u64)>,
     /// The known position of its consumer.

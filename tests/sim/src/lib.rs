@@ -12,6 +12,8 @@
 //!                                                                                 every step     every response
 //! ```
 //!
+//! One seed in sixteen has [lasting conditions](director::environment) instead of faults, and requires progress during them.
+//!
 //! A seed may also select a [`mix`] of workloads. Each member then runs the real history worker and the leader's duties
 //! ([`maintenance`]), and a model of each feature checks every chosen command (docs: decisions/0200).
 //!
@@ -21,6 +23,7 @@
 #![forbid(unsafe_code)]
 
 pub mod action;
+mod availability;
 pub mod client;
 mod clocks;
 pub mod coverage;

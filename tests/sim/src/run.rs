@@ -1,7 +1,9 @@
 //! A run: first faults while clients work, then everything is healed and must converge.
 
 use crate::action::Step;
+use crate::availability;
 use crate::coverage::Coverage;
+use crate::director::environment::Conditions;
 use crate::director::swarm::{Mode, Swarm};
 use crate::director::{Event, FaultScheduler};
 use crate::history;
@@ -97,6 +99,10 @@ pub fn run_without_workloads(seed: u64, effort: Effort, keep: Keep) -> Outcome {
 
 /// The kind of run that a seed produces, and the generator with which it continues.
 pub fn draw_swarm(seed: u64) -> (Swarm, Random) {
+    if Conditions::are_selected_by(seed) {
+        let mut random = Random::new(seed);
+        return (Swarm::with_lasting_conditions(&mut random), random);
+    }
     let (swarm, random) = draw_core_swarm(seed);
     (swarm.with_random_workloads(seed), random)
 }
@@ -171,6 +177,10 @@ impl Outcome {
 }
 
 fn drive(director: &mut FaultScheduler, effort: Effort) -> Result<(), Violation> {
+    if let Some(conditions) = director.swarm.lasting_conditions {
+        availability::check(director, conditions)?;
+        return heal_and_converge(director);
+    }
     director.schedule(director.swarm.timeout * 3 / 2, Event::NextFault);
     director.start_operator();
     // Few operations succeed while every leader is hit, and elections among seven members are expensive.

@@ -40,6 +40,9 @@ pub struct Filter {
     /// Run only seeds without workloads.
     #[arg(long, conflicts_with = "workloads")]
     pub no_workloads: bool,
+    /// Run only seeds that require progress on slow disks and networks: one of sixteen.
+    #[arg(long, conflicts_with_all = ["files", "small_volumes", "streams", "workloads"])]
+    pub lasting: bool,
 }
 
 impl Filter {
@@ -51,6 +54,7 @@ impl Filter {
             (self.small_volumes, swarm.space.is_some()),
             (self.streams, swarm.streams.is_some()),
             (self.no_workloads, swarm.mix.is_none()),
+            (self.lasting, swarm.lasting_conditions.is_some()),
         ];
         let is_selected = |workload: &Workload| swarm.mix.as_ref().is_some_and(|mix| mix.has(*workload));
         demands.iter().all(|(is_demanded, holds)| !is_demanded || *holds)

@@ -18,10 +18,16 @@ impl FaultScheduler {
         self.schedule(pause, Event::Client(client));
     }
 
+    /// The client whose requests [`crate::availability`] makes. Only runs with lasting conditions have it.
+    pub(crate) fn probe_client(&self) -> usize {
+        self.swarm.clients + self.swarm.watchers
+    }
+
     /// Makes a client without an open operation start one at a running member.
     pub(crate) fn step_client(&mut self, client: usize) -> Result<(), Violation> {
         let state = &self.world.clients[client];
-        if state.open.is_some() || (self.settling && state.unresolved.is_none()) {
+        let is_finished = self.settling && state.unresolved.is_none();
+        if state.open.is_some() || is_finished || client == self.probe_client() {
             return Ok(());
         }
         let Some(at) = self.choose_member(client) else {
@@ -52,6 +58,10 @@ impl FaultScheduler {
 
     /// Chooses a member for a client. Some clients stay with a member as long as it runs; others use any.
     fn choose_member(&mut self, client: usize) -> Option<MemberId> {
+        if self.environment.is_some() {
+            // The load must not end because its clients wait at members that are cut off.
+            return self.serving_leader();
+        }
         // At the end of a run, only a member that is active can respond.
         let serves = |home: &MemberId| {
             let votes = || self.world.configurations().iter().any(|voters| voters.contains(home));

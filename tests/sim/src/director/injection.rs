@@ -207,7 +207,7 @@ impl FaultScheduler {
     }
 
     /// Ends a process. Any prefix of its unfinished writes may be on disk.
-    pub(super) fn crash(&mut self, victim: MemberId, torn: bool) -> Result<(), Violation> {
+    pub(crate) fn crash(&mut self, victim: MemberId, torn: bool) -> Result<(), Violation> {
         let syncing = self.world.members.get(&victim).map_or(0, |m| m.disk.syncing.len());
         let kept = match self.random.below(3) {
             0 => 0,
@@ -304,6 +304,7 @@ impl FaultScheduler {
         self.duels = Duels::default();
         self.release(|_| true);
         self.network.heal();
+        self.environment = None;
         let members: Vec<MemberId> = self.world.members.keys().copied().collect();
         for id in &members {
             *self.machine_faults_mut(*id) = Condition::default();

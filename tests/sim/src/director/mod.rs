@@ -7,6 +7,7 @@ mod amnesia;
 mod clients;
 mod disks;
 mod duels;
+pub mod environment;
 mod event;
 mod filters;
 mod injection;
@@ -28,6 +29,7 @@ use crate::violation::Violation;
 use crate::world::{Effect, World};
 use clients::DeduplicationMode;
 use duels::Duels;
+use environment::Environment;
 pub(crate) use event::Event;
 use event::Scheduled;
 use filters::Filters;
@@ -65,6 +67,8 @@ pub struct FaultScheduler {
     pub swarm: Swarm,
     pub(crate) random: Random,
     pub(crate) network: Network,
+    /// The lasting conditions, while they are in force.
+    pub(crate) environment: Option<Environment>,
     pub(crate) operator: Operator,
     /// Whether there are no more new faults and operations, so that everything can converge.
     pub(crate) settling: bool,
@@ -119,10 +123,14 @@ fn draw_setup(seed: u64, swarm: &Swarm, random: &mut Random) -> Setup {
             streams: streams.or(swarm.streams.map(|streams| streams.settings)),
             history,
         },
-        clients: swarm.clients + swarm.watchers,
+        clients: swarm.clients + swarm.watchers + usize::from(swarm.lasting_conditions.is_some()),
         padding: swarm.padding,
         volume: swarm.space.map(|space| space.size),
-        divisor: if swarm.padding > 0 { BOUNDS_DIVISOR } else { 1 },
+        divisor: match swarm.lasting_conditions {
+            Some(_) => environment::SCALE,
+            None if swarm.padding > 0 => BOUNDS_DIVISOR,
+            None => 1,
+        },
         files: seed.is_multiple_of(REAL_STORAGE_ONE_IN),
         mix: swarm.mix.clone(),
     }
@@ -150,6 +158,7 @@ impl FaultScheduler {
             network: Network::new(swarm.rate),
             swarm,
             random,
+            environment: None,
             operator: Operator::default(),
             settling: false,
             conditions: BTreeMap::new(),
@@ -277,6 +286,9 @@ impl FaultScheduler {
             Event::Connection { at, .. } | Event::ConnectionRefused { at, .. } => *at,
             _ => return None,
         };
+        if let Some(environment) = &self.environment {
+            return environment.stopped_until(self.world.now, member);
+        }
         let until = self.conditions.get(&member)?.paused_until;
         (until > self.world.now).then_some(until)
     }
@@ -382,7 +394,7 @@ impl FaultScheduler {
     }
 
     /// Schedules what the last step made possible.
-    fn schedule_effects(&mut self) {
+    pub(crate) fn schedule_effects(&mut self) {
         let mut effects = std::mem::take(&mut self.effects);
         std::mem::swap(&mut effects, &mut self.world.effects);
         for effect in effects.drain(..) {
@@ -395,7 +407,10 @@ impl FaultScheduler {
         match effect {
             Effect::Sent(incoming) => self.send(incoming),
             Effect::Syncing(member) => {
-                let latency = self.random.between(Duration::from_micros(60), self.swarm.sync);
+                let mut latency = self.random.between(Duration::from_micros(60), self.swarm.sync);
+                if let Some(environment) = &self.environment {
+                    latency += environment.draw_write_time(member, &mut self.random);
+                }
                 let condition = self.conditions.get(&member).copied().unwrap_or_default();
                 let at = self.world.now
                     + u64::try_from((latency + condition.sync_floor).as_nanos()).unwrap_or(u64::MAX);
@@ -454,6 +469,9 @@ impl FaultScheduler {
             }
             let queued = self.network.queue(self.world.now, &incoming, &mut self.world.coverage);
             delays = delays.map(|delay| delay.zip(queued).map(|(delay, queued)| delay + queued));
+        }
+        if let (Some(environment), Some(near)) = (&mut self.environment, delays[0]) {
+            delays = [environment.transit_time(self.world.now, &incoming, near), None];
         }
         let mut number = 0;
         if let Some(recorder) = &mut self.recorder {

@@ -3,6 +3,7 @@
 //! A run with a little of everything finds less than many runs that are each extreme in some direction (swarm
 //! testing). So each seed selects some of the faults, with random weights and rates.
 
+use super::environment::Conditions;
 use crate::action::StreamSettings;
 use crate::kinds::kinds;
 use crate::mix::Mix;
@@ -150,6 +151,8 @@ pub struct Swarm {
     /// Permille of new leaders that get a fault during or right after their recovery, and of faults that are
     /// aimed at the serving leader. Not with leases, which would delay the next election.
     pub leader_faults: u64,
+    /// Conditions during which progress is required; `None` in a run with faults.
+    pub lasting_conditions: Option<Conditions>,
     /// The weight of each fault, by its number; 0 if it never occurs in this run.
     pub weights: [u64; InjectedFault::ALL.len()],
 }
@@ -238,6 +241,7 @@ impl Swarm {
             refusals: random.one_of(&[0, 0, 100, 400]),
             duels: if leases { 0 } else { random.one_of(&[0, 0, 200]) },
             leader_faults: 0,
+            lasting_conditions: None,
             weights,
         };
         if !leases && random.chance(300) { swarm.with_leader_faults(random) } else { swarm }
@@ -303,6 +307,7 @@ impl Swarm {
             refusals: 0,
             duels: 0,
             leader_faults: 0,
+            lasting_conditions: None,
             weights: [0; InjectedFault::ALL.len()],
         }
     }

@@ -153,6 +153,7 @@ impl World {
     /// Updates what the client knows after a response.
     fn record_response(&mut self, client: usize, open: &PendingRequest, outcome: &Outcome) {
         let state = &mut self.clients[client];
+        state.successes += u64::from(matches!(outcome, Outcome::Appended(..) | Outcome::Read(_)));
         let seen = match outcome {
             Outcome::Appended(_, last) => *last,
             Outcome::Read(index) => *index,
