@@ -270,9 +270,15 @@ fn rare_messages(state: &Bytes) -> Vec<Seed> {
         ("promisemore", Wire::PromiseMore(peer::PromiseMore { ballot, view: 1, chunk: 2 })),
         ("watermark", Wire::Watermark(peer::Watermark { ballot, chosen_through: 4 })),
         ("alreadychosen", Wire::AlreadyChosen(peer::AlreadyChosen { ballot, trim_through: 4 })),
-        ("learnrequest", Wire::LearnRequest(peer::LearnRequest { from: 1, through: 9, retries: 0 })),
+        (
+            "learnrequest",
+            Wire::LearnRequest(peer::LearnRequest { from: 1, through: 9, ..Default::default() }),
+        ),
         ("learned", Wire::Learned(peer::Learned { from: 2, rows: vec![row], ..peer::Learned::default() })),
-        ("snapshotrequest", Wire::SnapshotRequest(peer::SnapshotRequest { slot: 5, offset: 64 })),
+        (
+            "snapshotrequest",
+            Wire::SnapshotRequest(peer::SnapshotRequest { slot: 5, offset: 64, window: None }),
+        ),
         (
             "snapshotchunk",
             Wire::SnapshotChunk(peer::SnapshotChunk {

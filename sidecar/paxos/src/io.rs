@@ -342,6 +342,25 @@ pub enum Notice {
         /// The member that shall lead.
         to: MemberId,
     },
+    /// This leader transfers leadership, because another voter reaches a quorum much sooner.
+    LinksSlow {
+        /// The ballot under which it leads.
+        ballot: Ballot,
+        /// The member that shall lead.
+        to: MemberId,
+    },
+    /// A quorum answers this leader's heartbeats, but not its Accept. It lets the others elect another leader.
+    Stalled {
+        /// The slot that is not chosen.
+        slot: Slot,
+    },
+    /// A peer's log has other configurations than this member's, so its messages are ignored.
+    Forked {
+        /// The peer.
+        peer: MemberId,
+        /// The logs differ at or before this slot.
+        slot: Slot,
+    },
     /// This leader has decided something because of full disks.
     Space(SpaceEvent),
     /// A configuration was applied.

@@ -108,9 +108,9 @@ pub struct Status {
     /// Number of appends that were taken and are not answered yet.
     pub waiting_appends: usize,
     /// Bytes of values that wait to be written to this disk: at most [`crate::bounds::ACCEPT_BACKLOG_BYTES`],
-    /// plus one part that is being learnt.
+    /// plus the window of catch-up.
     pub unwritten_bytes: usize,
-    /// Whether the disk has completed no write for five seconds, although one is in progress.
+    /// Whether the disk has completed no write for five seconds more than its recent writes explain.
     pub disk_hangs: bool,
     /// While the end of this member's WAL is undecided: the absent voters, with their names.
     pub undecided: Option<Vec<(MemberId, String)>>,

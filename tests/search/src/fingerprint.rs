@@ -28,6 +28,17 @@ const MASKED_FIELDS: &[&str] = &[
     // A member's load in bytes and heartbeat intervals only determines which member is asked, and how fast it
     // answers.
     "rate_limiter",
+    // Measurements, and the times of progress, only set timeouts.
+    "latency",
+    "write_time",
+    "write_pending",
+    "progress_at",
+    "timeouts",
+    "stall_monitor",
+    "last_in_flight",
+    "in_transit",
+    "last_accept",
+    "resend_timer",
 ];
 
 /// Write counters, which only a search of recovery reads.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_log::configuration::Change;
 use synod_log::value::{Append, Operation};
-use synod_paxos::messages::{Counters, PreVote, PreVoteReply, ViewId};
+use synod_paxos::messages::{Counters, Nack, PreVote, PreVoteReply, ViewId};
 use synod_paxos::status::Role;
 use synod_paxos::storage::counter_after_lost_tail;
 use synod_paxos::{
@@ -332,9 +332,17 @@ impl Member {
 
     /// Makes the member campaign: all others agree, and report no chosen slots.
     fn force_election(&mut self) {
+        let me = self.disk.state.member;
+        if self.node.role() == Role::Candidate && self.node.leader().is_none() {
+            // Phase 1 has no timeout, so a rival in the same round preempts the candidate.
+            let (from, ballot) = (MemberId(me.0 % 3 + 1), self.node.promised());
+            let message =
+                Message::Nack(Nack { ballot, promised: Ballot { member: MemberId(u64::MAX), ..ballot } });
+            let counters = self.known_counters(from);
+            self.input(Input::Message(Incoming { cluster: CLUSTER, from, counters, to: me, message }));
+        }
         self.now = self.now.after(PAST_ELECTION_TIMEOUT);
         self.input(Input::Tick);
-        let me = self.disk.state.member;
         let pre_vote = |i: &Incoming| match i.message {
             Message::PreVote(PreVote { id, .. }) => Some((i.to, id)),
             _ => None,

@@ -11,6 +11,7 @@ use crate::random::nanos;
 use crate::violation::{Violation, violation};
 use std::time::Duration;
 use synod_log::configuration::Configuration;
+use synod_paxos::status::Role;
 use synod_paxos::{MemberId, Slot};
 
 /// A bound on the duration of some work.
@@ -241,12 +242,15 @@ impl Run<'_> {
             while self.applied(member) < target && self.now() < round_ends {
                 self.director.run_for(POLL_INTERVAL)?;
             }
-            if self.applied(member) >= target {
+            // A member that has restarted waits for its peers' handshakes before it serves.
+            let is_active = self.director.world.node(member).is_some_and(|node| node.role() != Role::None);
+            if is_active && self.applied(member) >= target {
                 return Ok(());
             }
             if self.now() > deadline {
                 return self.missed(CATCH_UP, began, &format!("{member:?} lags"));
             }
+            self.director.run_for(POLL_INTERVAL)?;
         }
     }
 

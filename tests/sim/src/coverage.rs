@@ -40,6 +40,8 @@ kinds! {
         SnapshotChunk = "snapshot_chunk",
         Diverged = "diverged",
         Watermark = "watermark",
+        Ping = "ping",
+        Pong = "pong",
     }
 }
 
@@ -73,6 +75,8 @@ impl MessageKind {
             Message::SnapshotRequest(_) => MessageKind::SnapshotRequest,
             Message::SnapshotChunk(_) => MessageKind::SnapshotChunk,
             Message::Diverged(_) => MessageKind::Diverged,
+            Message::Ping(_) => MessageKind::Ping,
+            Message::Pong(_) => MessageKind::Pong,
         }
     }
 }
@@ -96,6 +100,10 @@ kinds! {
         SteppedDownOtherBatch = "stepped_down_on_another_batch",
         /// Any other reason.
         SteppedDownOtherwise = "stepped_down_otherwise",
+        /// Slow disks and networks: a leader's Accept stayed unanswered by a quorum that answered its heartbeats.
+        ReplicationStalled = "replication_stalled",
+        /// Leadership transfer: a leader was much slower than another voter.
+        SlowLeaderLeaves = "slow_leader_leaves",
         /// Leader 3: a recovered slot got a no-op.
         NoOpChosen = "no_op_chosen",
         /// A batch was chosen and counted.

@@ -20,6 +20,16 @@ fn first_64_seeds_pass() {
     }
 }
 
+/// Property: a majority that can sync and exchange messages makes progress, however slowly it does (docs: protocol.md, "Slow
+/// disks and networks"). The long sweep has 250 such seeds.
+#[test]
+fn first_32_seeds_with_lasting_conditions_pass() {
+    let coverage = sweep_with(32, Filter { lasting: true, ..Filter::default() }).coverage;
+    for rule in ["replication_stalled", "slow_leader_leaves"] {
+        assert!(coverage[&format!("rule.{rule}")] > 0, "no run reached {rule}");
+    }
+}
+
 #[test]
 fn a_long_sweep_must_reach_every_operation_that_is_not_exempt() {
     let report = |seeds| Totals { seeds, ..Totals::default() }.report();
@@ -41,12 +51,13 @@ fn first_4000_seeds_pass() {
 
 /// Runs `count` seeds on two threads. Every 64th seed is run twice, with equal hashes.
 fn sweep_from_first_seed(count: u64) -> Report {
+    sweep_with(count, Filter::default())
+}
+
+fn sweep_with(count: u64, filter: Filter) -> Report {
     let effort = Effort::default();
-    let checksums = sweep(
-        Seeds { first: 1, count, filter: Filter::default(), keep_going: false, end: None, threads: 2 },
-        effort,
-        &|_| {},
-    );
+    let checksums =
+        sweep(Seeds { first: 1, count, filter, keep_going: false, end: None, threads: 2 }, effort, &|_| {});
     let report = checksums.report();
     println!("{}", serde_json::to_string_pretty(&report).unwrap());
     if let Some((seed, violation)) = checksums.failed.first_key_value() {

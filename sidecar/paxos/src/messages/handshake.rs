@@ -1,6 +1,8 @@
 //! The handshake, with which a member finds out whether its disk was restored from an old copy.
 
+use super::Lineage;
 use crate::types::{Digest, Incarnation, MemberId, Slot, WriteCounter};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -14,7 +16,7 @@ pub struct Counters {
 }
 
 /// Asks which counters the receiver remembers of the sender; the first message on each connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     /// Echoed in the response, so that a response to an earlier incarnation is not taken for this one's.
     pub nonce: u64,
@@ -22,6 +24,8 @@ pub struct Hello {
     pub genesis: Digest,
     /// Whether the sender knows only the digest and asks for the full genesis.
     pub needs_genesis: bool,
+    /// The sender's chosen prefix; `None` without a genesis.
+    pub lineage: Option<Box<Lineage>>,
 }
 
 /// The response to [`Hello`]. With nonce 0 it only reports counters: to a sender whose messages are dropped, or from a
@@ -40,4 +44,6 @@ pub struct Welcome {
     pub full_genesis: Option<Bytes>,
     /// The end of the sender's chosen prefix.
     pub chosen_through: Slot,
+    /// The longest prefix that both members have, by the [`Hello`].
+    pub lineage: Option<Box<Lineage>>,
 }

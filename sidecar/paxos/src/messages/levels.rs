@@ -34,6 +34,8 @@ impl Message {
             | Message::ReadPointRequest(_)
             | Message::ReadPoint(_)
             | Message::LeaderTransfer(_)
+            | Message::Ping(_)
+            | Message::Pong(_)
             | Message::Retire(_) => Settings::MIN_FORMAT_LEVEL,
         }
     }

@@ -7,16 +7,18 @@ mod forwarding;
 mod handshake;
 mod levels;
 mod membership;
+mod pings;
 mod reads;
 mod replication;
 mod snapshots;
 
-pub use catch_up::{LearnRequest, Learned};
+pub use catch_up::{LearnRequest, Learned, Lineage, Window};
 pub use election::{Busy, Nack, PreVote, PreVoteReply, Prepare, Promise, PromiseMore, ViewId};
 pub use envelope::{Incoming, Outgoing};
 pub use forwarding::{Forward, ForwardOutcome, ForwardReply};
 pub use handshake::{Counters, Hello, Welcome};
 pub use membership::{LeaderTransfer, Retire};
+pub use pings::{Ping, Pong};
 pub use reads::{ReadPoint, ReadPointRequest};
 pub use replication::{
     Accept, Accepted, AlreadyChosen, ChainPoint, Diverged, ForwardsTaken, Heartbeat, HeartbeatReply,
@@ -76,7 +78,8 @@ macro_rules! messages {
 
 messages! {
     Control: Hello, Welcome, PreVote, PreVoteReply, Prepare, PromiseMore, Nack, Busy, AlreadyChosen, Heartbeat,
-        HeartbeatReply, Diverged, LearnRequest, SnapshotRequest, ReadPointRequest, ReadPoint, LeaderTransfer, Retire;
+        HeartbeatReply, Diverged, LearnRequest, SnapshotRequest, ReadPointRequest, ReadPoint, LeaderTransfer, Retire,
+        Ping, Pong;
     Data: Accept, Accepted, Watermark, Forward, ForwardReply;
     Bulk: Promise, Learned, SnapshotChunk;
 }

@@ -79,6 +79,9 @@ pub struct Heartbeat {
     pub quorum_full: bool,
     /// The last slot that the leader has proposed; `None` until it has applied its LeaderStart.
     pub last_proposed: Option<Slot>,
+    /// The last slot whose Accept the receiver has not answered, if so many bytes are in flight that this heartbeat may
+    /// overtake them.
+    pub last_in_flight: Option<Slot>,
 }
 
 /// The prefix of a member's forwarded commands that the leader has taken.
@@ -113,6 +116,14 @@ pub struct HeartbeatReply {
     pub load: u64,
     /// The time of the sender's wall clock.
     pub wall: crate::types::Time,
+    /// How long the sender's slowest recent write took.
+    pub write_time: Duration,
+    /// How long its write in progress has taken so far.
+    pub write_pending: Duration,
+    /// Whether the sender is so far behind that it drops Accepts. They would only take the link from its catch-up.
+    pub is_window_full: bool,
+    /// Whether the sender recently gave up leadership because of its disk or its links.
+    pub gave_up_leadership: bool,
 }
 
 /// The chain at one of the slots at which members compare their chains.

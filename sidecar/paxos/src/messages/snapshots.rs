@@ -1,5 +1,6 @@
 //! Fetching a snapshot.
 
+use super::Window;
 use crate::types::Slot;
 use bytes::Bytes;
 
@@ -10,6 +11,8 @@ pub struct SnapshotRequest {
     pub slot: Slot,
     /// The first byte to send.
     pub offset: u64,
+    /// How much of the snapshot may be in flight.
+    pub window: Window,
 }
 
 /// A part of a snapshot.

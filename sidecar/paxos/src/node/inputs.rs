@@ -1,7 +1,7 @@
 //! What a node does with each input: every message goes to the part of the node that handles it.
 
 use super::Node;
-use super::learner::catch_up_rate::CatchUpRequest;
+use super::learner::window::CatchUpRequest;
 use crate::io::{AdminCommand, Input, Output, Rejection};
 use crate::messages::{Incoming, Message};
 use crate::status::MemberState;
@@ -22,6 +22,7 @@ impl Node {
             Input::PeerConnected(member) => self.handle_connected(now, member),
             Input::PeerDisconnected(member) => {
                 self.shared.connected.remove(&member);
+                self.shared.latency.note_disconnected(member);
                 self.views.close_promises_to(&mut self.shared, member);
                 self.rate_limiter.forget_served(member);
                 self.catch_up.note_disconnected(member);
@@ -48,6 +49,7 @@ impl Node {
             return;
         }
         self.shared.connected.insert(member);
+        self.shared.latency.note_connected(now, member);
         self.election.evidence.withdraw(member);
         self.views.close_promises_to(&mut self.shared, member);
         self.rate_limiter.forget_served(member);
@@ -78,7 +80,7 @@ impl Node {
             }
             return;
         }
-        if !self.note_counters(from, counters, &message) {
+        if self.is_from_foreign_log(from, &message) || !self.note_counters(from, counters, &message) {
             return;
         }
         match message {
@@ -137,6 +139,8 @@ impl Node {
             Message::LeaderTransfer(leader_transfer) => {
                 self.handle_leader_transfer(now, from, leader_transfer)
             }
+            Message::Ping(ping) => self.handle_ping(now, from, ping),
+            Message::Pong(pong) => self.shared.latency.note_pong(now, from, pong),
             Message::Retire(retire) => self.handle_retire(retire),
         }
     }
@@ -163,9 +167,13 @@ impl Node {
                 self.shared.emit(to, message);
             }
             Gated::Promise { to, ballot, from, chosen } => {
+                self.note_promise_durable(now, ballot);
                 self.open_promise_view(now, to, ballot, from, chosen)
             }
-            Gated::OwnPromise(ballot) => self.handle_own_promise(now, ballot),
+            Gated::OwnPromise(ballot) => {
+                self.note_promise_durable(now, ballot);
+                self.handle_own_promise(now, ballot)
+            }
             Gated::OwnVote(ballot, slot) => self.handle_accepted(now, self.shared.me, ballot, &[slot]),
             Gated::Snapshot(slot) => self.snapshots.note_durable(slot),
             Gated::Lease(span) => self.leases.note_durable(span),

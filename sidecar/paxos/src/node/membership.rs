@@ -9,6 +9,7 @@ use crate::status::MemberState;
 use crate::types::{Ballot, ClusterId, Instant, MemberId, RequestId, Slot};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::time::Duration;
 use synod_log::configuration::{Change, ChangeRejected, Configuration, ConfigurationEntry, OperationId};
 
 /// A configuration entry that is not applied yet.
@@ -49,11 +50,17 @@ pub(crate) struct Membership {
     takeover_requests: Option<(Instant, Vec<RequestId>)>,
 }
 
+/// How long a leadership transfer may take: an election timeout, and the time of its five steps. The leader finishes its slots and
+/// tells the target, the target writes its promise, the voters write theirs, and the target announces itself.
+fn transfer_timeout(shared: &Shared) -> Duration {
+    shared.settings().timeout + 5 * shared.latency.commit
+}
+
 impl Membership {
-    /// Begins a leadership transfer, unless the same one is in progress. The target has an election timeout for it.
+    /// Begins a leadership transfer, unless the same one is in progress.
     fn begin_transfer(&mut self, shared: &Shared, now: Instant, ballot: Ballot, to: MemberId) {
         if self.leader_transfer.as_ref().is_none_or(|h| h.ballot != ballot || h.to != to) {
-            let deadline = now.after(shared.settings().timeout);
+            let deadline = now.after(transfer_timeout(shared));
             self.leader_transfer =
                 Some(Transfer { ballot, to, deadline, requested: false, announced: false });
         }
@@ -307,8 +314,8 @@ impl Node {
             let outcome = Err(Rejection::NotTransferred);
             return self.shared.output(Output::AdminReply { request, outcome });
         }
-        // The leader gives its successor one election timeout, and may first have to finish its slots.
-        let until = now.after(self.shared.settings().timeout * 2);
+        // The leader's own timeout begins later, and must end first.
+        let until = now.after(2 * transfer_timeout(&self.shared));
         let (timeout, requests) =
             self.membership.takeover_requests.get_or_insert_with(|| (until, Vec::new()));
         *timeout = until;
@@ -355,8 +362,8 @@ impl Node {
             && self.shared.state().configurations().from(next).all(|c| c.is_voter(member))
     }
 
-    /// Of the connected voters that `is_eligible` selects, one that keeps up, if possible with space on its disk, and
-    /// then the one that knows the most.
+    /// Of the connected voters that `is_eligible` selects, one that keeps up, if possible with space on its disk and
+    /// without having given up leadership, and then the one that knows the most.
     pub(crate) fn best_successor(&self, is_eligible: impl Fn(MemberId) -> bool) -> Option<MemberId> {
         let proposer = self.proposer.as_ref()?;
         let voters = self.shared.state().configurations().latest().voters();
@@ -365,7 +372,8 @@ impl Node {
         able.max_by_key(|m| {
             let progress = proposer.progress.get(m);
             let has_space = !self.shared.space.full_peers.contains(m);
-            (progress.is_some_and(|p| p.caught_up), has_space, progress.map(|p| p.chosen_through))
+            let is_fit = progress.is_some_and(|p| !p.gave_up_leadership);
+            (progress.is_some_and(|p| p.caught_up), has_space, is_fit, progress.map(|p| p.chosen_through))
         })
     }
 

@@ -7,14 +7,15 @@
 //!
 //! | folder | rules of docs: protocol.md | modules inside |
 //! |---|---|---|
-//! | `identity` | genesis, handshake, quarantining, tombstones | a peer's incarnations; an unreadable end of the WAL |
+//! | `identity` | genesis, handshake, quarantining, tombstones | a peer's incarnations; an unreadable end of the WAL; forks |
 //! | `election` | leader contact, pre-vote, Prepare, stepping down | evidence of a dead leader |
 //! | `acceptor` | promises and votes | rows; views of the disk; leases; undecodable values |
-//! | `proposer` | recovery, LeaderStart, the steady state | phase 1; batches; forwarded commands; flow control; heartbeats; read rounds; retention; slow disks; divergence |
-//! | `learner` | what is chosen, and applying it | catch-up and its rate limit; repair of rows; snapshots |
+//! | `proposer` | recovery, LeaderStart, the steady state | phase 1; batches; forwarded commands; flow control; heartbeats; read rounds; retention; stalls; slow leaders; divergence |
+//! | `learner` | what is chosen, and applying it | catch-up, its window and its rate limit; repair of rows; snapshots |
 //! | `clients` | the requests of this member's clients | commands; reads |
 //! | `membership` | changes, retirement, leadership transfer | |
-//! | `shared` | what all modules use: identity, applied state, outputs | the persist-before-send gate; full disks; recent chains |
+//! | `pings` | round trips, and a leader that cannot be reached | |
+//! | `shared` | what all modules use: identity, applied state, outputs | the persist-before-send gate; full disks; recent chains; measured timeouts |
 
 mod acceptor;
 mod clients;
@@ -24,6 +25,7 @@ mod inputs;
 mod invariants;
 mod learner;
 mod membership;
+mod pings;
 mod proposer;
 mod report;
 mod shared;
@@ -37,7 +39,7 @@ use bytes::Bytes;
 use synod_log::codec::DecodeError;
 use synod_log::genesis::Genesis;
 use synod_log::query::TermKey;
-use synod_log::settings::{ElectionSettings, Settings};
+use synod_log::settings::Settings;
 use synod_log::state_machine::SystemState;
 use synod_log::value::Value;
 
@@ -56,6 +58,7 @@ pub struct Node {
     genesis_confirmed: bool,
     handshake: identity::Handshake,
     peers: identity::Peers,
+    forks: identity::forks::Forks,
     /// Set while this disk may have forgotten its last votes.
     undecided: Option<identity::wal_recovery::Undecided>,
 
@@ -114,6 +117,7 @@ impl Node {
             genesis_confirmed: disk.genesis_confirmed,
             handshake: identity::Handshake::new(now, disk.written),
             peers: identity::Peers::new(disk.peers),
+            forks: identity::forks::Forks::default(),
             undecided: None,
             promised: if mutant!(PromiseForgotten) { Ballot::ZERO } else { disk.promised },
             rows: acceptor::rows::Rows::default(),
@@ -155,14 +159,6 @@ impl Node {
     /// Replaces the default bounds, for simulations: see [`bounds::Bounds::scaled_down`].
     pub fn set_bounds(&mut self, bounds: bounds::Bounds) {
         self.shared.bounds = bounds;
-    }
-
-    /// Replaces the log's election timing, for a log whose own timing does not let a leader lead. Nothing
-    /// that members must agree on depends on it: a heartbeat names the length of the lease that it asks for.
-    pub fn override_election(&mut self, now: Instant, election: ElectionSettings) {
-        self.shared.election_override = Some(election);
-        self.next_beat = now;
-        self.reset_election_timer(now);
     }
 
     /// Halts a member before its first input: it sends nothing, writes nothing more, and rejects requests with `why`. A
@@ -243,11 +239,15 @@ impl Node {
             | MemberState::Uninitialized => None,
             _ => {
                 let next = self.next_beat.min(self.election.deadline);
-                [self.rate_limiter.deadline(), self.election.evidence.pre_vote_deadline()]
-                    .into_iter()
-                    .flatten()
-                    .chain([next])
-                    .min()
+                [
+                    self.rate_limiter.deadline(),
+                    self.election.evidence.pre_vote_deadline(),
+                    self.reads.deadline,
+                ]
+                .into_iter()
+                .flatten()
+                .chain([next])
+                .min()
             }
         }
     }
@@ -276,6 +276,8 @@ impl Node {
     /// Runs periodic work once per heartbeat interval; nothing here is on a hot path.
     fn run_periodic_tasks(&mut self, now: Instant) {
         self.resend_hello(now);
+        self.send_pings(now);
+        self.estimate_commit_latency();
         self.views.expire(&mut self.shared, now);
         self.tick_proposer(now);
         self.tick_membership(now);
@@ -283,7 +285,6 @@ impl Node {
         self.tick_catch_up(now);
         self.snapshots.tick(&mut self.shared, now);
         self.appends.resend_overdue(&mut self.shared, now, self.election.leader);
-        self.reads.retry_if_stale(&self.shared, now, self.election.leader);
         self.shared.disk.note_heartbeat_interval();
         self.rate_limiter.end_heartbeat_interval(self.shared.take_sent_bytes());
     }

@@ -1,13 +1,14 @@
 //! Reports on the state of the core.
 
 use super::Node;
+use super::proposer::stall::WRITE_TIME_FACTOR;
 use crate::status::{MemberState, PeerStatus, RemovedMember, Role, Status};
 use crate::types::{Ballot, Index, Instant, MemberId, Slot};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use synod_log::genesis::Genesis;
 
-/// Time without a completed write after which a disk is reported as hanging. A disk that is only busy answers sooner.
+/// A disk is reported as hanging if a write takes this much longer than its recent ones explain.
 const DISK_HANG_TIMEOUT: core::time::Duration = core::time::Duration::from_secs(5);
 
 impl Node {
@@ -46,7 +47,10 @@ impl Node {
             removed: self.removed_members(),
             waiting_appends: self.appends.len(),
             unwritten_bytes: self.shared.disk.backlog_bytes(),
-            disk_hangs: self.shared.disk.is_stalled(now, DISK_HANG_TIMEOUT),
+            disk_hangs: self
+                .shared
+                .disk
+                .is_stalled(now, DISK_HANG_TIMEOUT + WRITE_TIME_FACTOR * self.shared.disk.write_time()),
             undecided: self.awaited_voters(),
         }
     }
@@ -91,19 +95,6 @@ impl Node {
     /// The ballot of the known leader. Cheaper than [`Node::status`].
     pub fn leader(&self) -> Option<Ballot> {
         self.election.leader
-    }
-
-    /// The leader, if there is one and this member has no working link to it. Requests then fail here, and succeed at other
-    /// members.
-    pub fn unreachable_leader(&self) -> Option<MemberId> {
-        let leader = self.election.leader?.member;
-        (leader != self.shared.me && !self.shared.connected.contains(&leader)).then_some(leader)
-    }
-
-    /// How long a command takes at this member without load, by the measured round trips and writes. It is rounded down to
-    /// heartbeat intervals, so it rarely changes, and is zero on a LAN with fast disks.
-    pub fn commit_latency(&self) -> core::time::Duration {
-        core::time::Duration::ZERO
     }
 
     /// The member's state. Cheaper than [`Node::status`].
@@ -159,10 +150,11 @@ impl Node {
                 silent: progress.and_then(|p| p.time_since_response(now)),
                 caught_up: progress.is_some_and(|p| p.caught_up)
                     && self.shared.state().history().is_fetched_by(member),
-                round_trip: None,
-                lag_entries: None,
-                lag: None,
-                gave_up_leadership: false,
+                round_trip: self.shared.latency.measured_round_trip(member),
+                lag_entries: self.shared.latency.report(member).map(|report| report.lag_entries),
+                lag: leader
+                    .map(|leader| progress.and_then(|p| p.lag(now)).unwrap_or(now.since(leader.since))),
+                gave_up_leadership: progress.is_some_and(|p| p.gave_up_leadership),
             }
         };
         members.into_iter().map(status).collect()

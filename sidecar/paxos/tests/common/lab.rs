@@ -37,6 +37,8 @@ pub(crate) struct Lab {
     pub(crate) log: Vec<String>,
     /// Maximum number of rows per read of a view.
     pub(crate) chunk_rows: usize,
+    /// Whether pings are sent. By default they are lost, so that they fill no trace, and every round trip counts as zero.
+    pub(crate) has_pings: bool,
     /// Members without a running process.
     pub(crate) down: BTreeSet<MemberId>,
     starts: u64,
@@ -115,6 +117,7 @@ impl Lab {
             messages: VecDeque::new(),
             log: Vec::new(),
             chunk_rows: usize::MAX,
+            has_pings: false,
             down: BTreeSet::new(),
             starts: 0,
         }
@@ -196,6 +199,11 @@ impl Lab {
         let mut responses = Vec::new();
         let chunk_rows = self.chunk_rows;
         while let Some(output) = self.member(n).node.poll_output(now) {
+            let is_ping =
+                matches!(&output, Output::Send(outgoing) if matches!(outgoing.message(), Message::Ping(_)));
+            if is_ping && !self.has_pings {
+                continue;
+            }
             self.log.extend(show::output(n, &output).map(|line| format!("  {line}")));
             let member = self.member(n);
             match output {

@@ -5,7 +5,7 @@ use crate::common::lab::{Lab, m};
 use bytes::Bytes;
 use std::time::Duration;
 use synod_log::value::{Append, Operation};
-use synod_paxos::messages::{HeartbeatReply, LearnRequest};
+use synod_paxos::messages::{HeartbeatReply, LearnRequest, Window};
 use synod_paxos::{Message, Slot};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
@@ -76,7 +76,12 @@ fn count_served_messages(lab: &mut Lab) -> usize {
 /// Member 3 asks for rows from `from` on. Each request has another position, since it has received the
 /// earlier ones.
 fn request_rows(lab: &mut Lab, from: u64, retries: u32) {
-    let message = Message::LearnRequest(LearnRequest { from: Slot(from), through: Slot(40), retries });
+    let message = Message::LearnRequest(LearnRequest {
+        from: Slot(from),
+        through: Slot(40),
+        retries,
+        window: Window::default(),
+    });
 
     crate::common::lab::inject(lab, 3, 2, message);
 }

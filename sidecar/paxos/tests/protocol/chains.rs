@@ -74,16 +74,34 @@ fn all_members_halt_without_an_agreeing_quorum() {
 
 #[test]
 fn only_the_leaders_report_of_a_divergence_stops_a_member() {
-    // The last is the quorum of a log that has forked, and has other voters by now.
-    for agreed in [Vec::new(), vec![MemberId(1), MemberId(3)], vec![MemberId(1), MemberId(7)]] {
+    // The last is the quorum of a log that has forked, and has other voters by now. It proves nothing.
+    let reports =
+        [(vec![], true), (vec![MemberId(1), MemberId(3)], true), (vec![MemberId(1), MemberId(7)], false)];
+    for (agreed, is_proof) in reports {
         let mut lab = lab(3, &[]);
         let state = lab.member(2).node.system().unwrap();
         let at = ChainPoint { slot: state.applied(), chain: state.chain().head ^ 1 };
-        for (from, stays_active) in [(3, true), (9, true), (1, false)] {
+        for (from, stays_active) in [(3, true), (9, true), (1, !is_proof)] {
             inject(&mut lab, from, 2, Diverged { at, agreed: agreed.clone(), history: Vec::new() });
             assert_eq!(lab.status(2).state == MemberState::Active, stays_active, "from {from}, {agreed:?}");
         }
     }
+}
+
+/// While the third voter is away, nobody can tell which of two chains is right. Neither member may stop for good.
+#[test]
+fn a_dispute_waits_for_the_missing_voter() {
+    let mut lab = lab(3, &[2]);
+    lab.crash(3);
+    keep_appending(&mut lab);
+    assert_eq!([1, 2].map(|n| lab.status(n).state), [MemberState::Active, MemberState::Active]);
+    lab.input(1, append(98, None, "waits"));
+    lab.run_heartbeat_intervals(5);
+    assert_eq!(lab.response(1, 98), None);
+    lab.restart(3);
+    lab.run_heartbeat_intervals(60);
+    assert!(matches!(lab.status(2).state, MemberState::Quarantined(_)), "{:?}", lab.status(2).state);
+    assert!(matches!(lab.response(1, 98), Some(Ok(_))));
 }
 
 #[test]

@@ -219,7 +219,7 @@ fn stale_row_in_an_applied_slot_is_not_reported() {
     }
     let older = accepted(slot.0, ballot(1, 3), &batch("old", 1, 3));
     lab.member(1).disk.rows.insert(slot, older);
-    let asks = LearnRequest { from: slot, through: slot, retries: 0 };
+    let asks = LearnRequest { from: slot, through: slot, retries: 0, window: Default::default() };
     crate::common::lab::inject(&mut lab, 3, 1, asks);
     for incoming in &lab.messages {
         if let synod_paxos::Message::Learned(Learned { rows, .. }) = &incoming.message {

@@ -83,7 +83,7 @@ fn a_leader_that_learns_another_batch_in_its_slot_steps_down() {
         let checksum = row::checksum(CLUSTER, slot, by, &value);
         let rows = vec![Row { slot, ballot: by, chosen: true, value, checksum }];
         let (trim_through, chosen_through) = (Slot(0), slot);
-        inject(&mut lab, 2, 1, Learned { from: slot, trim_through, chosen_through, rows });
+        inject(&mut lab, 2, 1, Learned { from: slot, trim_through, chosen_through, rows, lineage: None });
         assert_eq!(lab.status(1).role == Role::Leader, leads);
         assert_eq!(lab.status(1).chosen_through, slot);
         assert_eq!(payload_texts(&mut lab, 1), [text]);
@@ -216,7 +216,8 @@ fn chosen_slot_accepts_no_other_value() {
     let mut lab = Lab::new(3, |_, _| {});
     let (learnt, stale) = (batch("chosen", 6, 3), batch("stale", 5, 2));
     let rows = vec![Row { chosen: true, ..accepted(1, ballot(6, 3), &learnt) }];
-    let learned = Learned { from: Slot(1), trim_through: Slot(0), chosen_through: Slot(1), rows };
+    let learned =
+        Learned { from: Slot(1), trim_through: Slot(0), chosen_through: Slot(1), rows, lineage: None };
     inject(&mut lab, 3, 1, learned);
     lab.sync(1);
     lab.messages.clear();
@@ -371,7 +372,13 @@ fn a_recovering_leader_that_learns_a_higher_leader_start_steps_down() {
         } else {
             // Slot 1 is at member 2's trim point, so the promise counts only once the candidate has learnt it.
             inject(&mut lab, 2, 1, promise(ballot(1, 1), 1, 1, Vec::new()));
-            let learned = Learned { from: Slot(1), trim_through: Slot(0), chosen_through: Slot(1), rows };
+            let learned = Learned {
+                from: Slot(1),
+                trim_through: Slot(0),
+                chosen_through: Slot(1),
+                rows,
+                lineage: None,
+            };
             inject(&mut lab, 3, 1, learned);
         }
         assert_eq!(lab.status(1).chosen_through, Slot(1));
@@ -423,9 +430,15 @@ fn a_leader_outranks_the_highest_leader_start_after_a_disaster_recovery() {
 fn no_request_is_forwarded_to_a_superseded_leader() {
     for (started, forwards) in [(ballot(1, 1), 1), (ballot(2, 3), 0)] {
         let mut lab = Lab::with_leader(3);
+        lab.run_leader_heartbeat();
         let slot = Slot(2);
         let rows = vec![chosen_leader_start(slot.0, started)];
-        inject(&mut lab, 3, 2, Learned { from: slot, trim_through: Slot(0), chosen_through: slot, rows });
+        inject(
+            &mut lab,
+            3,
+            2,
+            Learned { from: slot, trim_through: Slot(0), chosen_through: slot, rows, lineage: None },
+        );
         lab.advance(Duration::from_millis(100));
         while lab.deliver(|i| i.to == m(2)) {}
         assert_eq!(lab.status(2).chosen_through, slot);

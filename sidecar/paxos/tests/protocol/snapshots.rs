@@ -485,7 +485,7 @@ fn snapshots_are_on_the_disk_and_not_in_memory() {
     // A snapshot is in memory while it is served.
     let trim = lab.status(1).trim_through;
     let largest = lab.member(1).disk.snapshots.values().map(bytes::Bytes::len).max().unwrap();
-    inject(&mut lab, 3, 1, SnapshotRequest { slot: Slot(0), offset: 0 });
+    inject(&mut lab, 3, 1, SnapshotRequest { slot: Slot(0), offset: 0, window: Default::default() });
     assert_eq!(
         lab.count_messages(
             |m| matches!(m, Message::SnapshotChunk(SnapshotChunk { slot, .. }) if *slot == trim)

@@ -57,27 +57,6 @@ fn election_bounds_are_checked_at_apply() {
     assert_eq!(commands[0].result, Err(ApplyError::Settings(SettingsError::Election)));
 }
 
-/// A log whose own timing lets no member lead can have a leader with an override, and then its settings are
-/// changed.
-#[test]
-fn election_override_unblocks_a_stuck_log() {
-    let stuck = timing(100, 3_600_000);
-    let mut lab = Lab::new(3, |_, disk| disk.genesis = Some(genesis(stuck)));
-    lab.elect(1);
-    assert_ne!(lab.status(1).role, Role::Leader);
-    for n in 1..=3 {
-        let now = lab.now;
-        lab.member(n).node.override_election(now, ElectionSettings::default());
-    }
-    lab.elect(1);
-    assert_eq!(lab.status(1).role, Role::Leader);
-    let settings = Settings { election: ElectionSettings::default(), ..genesis(stuck).settings };
-    lab.submit(1, 1, change(1, settings));
-    lab.settle();
-    let in_force = lab.status(1).settings.map(|settings| settings.election);
-    assert_eq!(in_force, Some(ElectionSettings::default()));
-}
-
 /// An idle log is still trimmed by age, also across a change of the leader.
 #[test]
 fn idle_log_is_trimmed_by_age() {

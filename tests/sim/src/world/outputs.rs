@@ -339,6 +339,9 @@ impl World {
             | Notice::Leading { .. }
             | Notice::SteppedDown { .. }
             | Notice::DiskSlow { .. }
+            | Notice::LinksSlow { .. }
+            | Notice::Stalled { .. }
+            | Notice::Forked { .. }
             | Notice::Configured(_)
             | Notice::Decided { .. }
             | Notice::Installed { .. } => self.effects.push(Effect::Transition(id)),
@@ -356,8 +359,8 @@ impl World {
                 "another batch was chosen in a slot of ours" => Rule::SteppedDownOtherBatch,
                 _ => Rule::SteppedDownOtherwise,
             },
-            // Runs are too short to meet it by chance. `slow_disks` among the core's own tests has it.
-            Notice::DiskSlow { .. } => return,
+            Notice::DiskSlow { .. } | Notice::LinksSlow { .. } => Rule::SlowLeaderLeaves,
+            Notice::Stalled { .. } => Rule::ReplicationStalled,
             Notice::Space(SpaceEvent::QuorumFull | SpaceEvent::QuorumHasSpace) => Rule::QuorumFull,
             Notice::Space(SpaceEvent::Transfer(_)) => Rule::FullLeaderLeaves,
             Notice::Configured(configuration) => {
@@ -378,7 +381,7 @@ impl World {
                 }
                 Rule::DamageMet
             }
-            Notice::Diverged { .. } => Rule::DivergenceFound,
+            Notice::Diverged { .. } | Notice::Forked { .. } => Rule::DivergenceFound,
             Notice::Damaged { .. }
             | Notice::Healed { .. }
             | Notice::DamagedSnapshot { .. }

@@ -15,6 +15,21 @@ pub(super) fn log_notice(notice: Notice) -> Result<(), Fatal> {
             %to,
             "transferring leadership: this member's disk is slower than those of the others, and delays appends"
         ),
+        Notice::LinksSlow { ballot, to } => tracing::warn!(
+            %ballot,
+            %to,
+            "transferring leadership: this member's links are much slower than those of another voter"
+        ),
+        Notice::Stalled { slot } => tracing::warn!(
+            slot = slot.0,
+            "a quorum answers heartbeats, but not proposals, so another member may take over: check the MTU and the \
+             bandwidth of this member's links"
+        ),
+        Notice::Forked { peer, slot } => tracing::error!(
+            %peer,
+            slot = slot.0,
+            "ignoring a peer whose log has forked from this member's: one of the volumes was restored from an old copy"
+        ),
         Notice::Space(event) => log_space(event),
         Notice::Configured(configuration) => tracing::info!(
             version = configuration.version,

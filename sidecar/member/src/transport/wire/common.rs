@@ -3,7 +3,7 @@
 use super::Malformed;
 use bytes::Bytes;
 use std::time::Duration;
-use synod_paxos::messages::{ChainPoint, Counters};
+use synod_paxos::messages::{ChainPoint, Counters, Lineage};
 use synod_paxos::{Ballot, ClusterId, Digest, Incarnation, MemberId, Row, Slot, WriteCounter};
 use synod_proto::peer::v1 as peer;
 use synod_proto::v1;
@@ -96,6 +96,29 @@ pub(super) fn chain_to_wire(point: ChainPoint) -> peer::ChainPoint {
 
 pub(super) fn chain_from_wire(wire: &peer::ChainPoint) -> Result<ChainPoint, Malformed> {
     Ok(ChainPoint { slot: slot_from_wire(wire.slot)?, chain: hash_from_wire(&wire.chain)? })
+}
+
+pub(super) fn lineage_to_wire(lineage: &Lineage) -> peer::Lineage {
+    peer::Lineage {
+        slot: lineage.slot.0,
+        chain: lineage.chain.map(hash_to_wire).unwrap_or_default(),
+        leader_start_slot: lineage.leader_start.map_or(0, |(slot, _)| slot.0),
+        leader_start_ballot: lineage.leader_start.map(|(_, ballot)| ballot_to_wire(ballot)),
+        configuration_slot: lineage.configuration.map_or(0, |(slot, _)| slot.0),
+        configuration_version: lineage.configuration.map(|(_, version)| version),
+    }
+}
+
+pub(super) fn lineage_from_wire(wire: peer::Lineage) -> Result<Box<Lineage>, Malformed> {
+    let (leader_start, configuration) =
+        (slot_from_wire(wire.leader_start_slot)?, slot_from_wire(wire.configuration_slot)?);
+    Ok(Box::new(Lineage {
+        slot: slot_from_wire(wire.slot)?,
+        chain: if wire.chain.is_empty() { None } else { Some(hash_from_wire(&wire.chain)?) },
+        leader_start: optional_ballot_from_wire(wire.leader_start_ballot)?
+            .map(|ballot| (leader_start, ballot)),
+        configuration: wire.configuration_version.map(|version| (configuration, version)),
+    }))
 }
 
 pub(super) fn nanos(span: Duration) -> u64 {

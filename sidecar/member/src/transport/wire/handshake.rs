@@ -1,7 +1,8 @@
 //! The handshake.
 
 use super::common::{
-    counters_from_wire, counters_to_wire, digest_from_wire, digest_to_wire, gossip_from_wire, slot_from_wire,
+    counters_from_wire, counters_to_wire, digest_from_wire, digest_to_wire, gossip_from_wire,
+    lineage_from_wire, lineage_to_wire, slot_from_wire,
 };
 use super::{Malformed, OnWire};
 use synod_paxos::MemberId;
@@ -16,6 +17,7 @@ impl OnWire for Hello {
             nonce: self.nonce,
             genesis_digest: digest_to_wire(self.genesis),
             needs_genesis: self.needs_genesis,
+            lineage: self.lineage.as_deref().map(lineage_to_wire),
         }
     }
 
@@ -24,6 +26,7 @@ impl OnWire for Hello {
             nonce: m.nonce,
             genesis: digest_from_wire(&m.genesis_digest)?,
             needs_genesis: m.needs_genesis,
+            lineage: m.lineage.map(lineage_from_wire).transpose()?,
         })
     }
 }
@@ -44,6 +47,7 @@ impl OnWire for Welcome {
             genesis_digest: digest_to_wire(self.genesis),
             genesis: self.full_genesis.clone().unwrap_or_default(),
             chosen_through: self.chosen_through.0,
+            lineage: self.lineage.as_deref().map(lineage_to_wire),
         }
     }
 
@@ -55,6 +59,7 @@ impl OnWire for Welcome {
             genesis: digest_from_wire(&m.genesis_digest)?,
             full_genesis: Some(m.genesis).filter(|genesis| !genesis.is_empty()),
             chosen_through: slot_from_wire(m.chosen_through)?,
+            lineage: m.lineage.map(lineage_from_wire).transpose()?,
         })
     }
 }

@@ -6,6 +6,7 @@ mod common;
 mod election;
 mod forwarding;
 mod handshake;
+mod pings;
 mod replication;
 
 pub(crate) use common::{
@@ -62,7 +63,7 @@ macro_rules! kinds {
 kinds! {
     Hello, Welcome, PreVote, PreVoteReply, Prepare, Promise, PromiseMore, Nack, Busy, Accept, Accepted,
     AlreadyChosen, Heartbeat, HeartbeatReply, Diverged, LearnRequest, Learned, SnapshotRequest, SnapshotChunk,
-    Forward, ForwardReply, ReadPointRequest, ReadPoint, LeaderTransfer, Retire, Watermark,
+    Forward, ForwardReply, ReadPointRequest, ReadPoint, LeaderTransfer, Retire, Watermark, Ping, Pong,
 }
 
 /// Encodes a message that may be sent.
@@ -125,7 +126,7 @@ mod tests {
         let nack = peer::Nack { ballot: None, promised: Some(v1::Ballot::default()) };
         assert_eq!(decode(envelope(Some(Wire::Nack(nack)))), Err(Malformed("ballot")));
         assert_eq!(decode(envelope(None)), Err(Malformed("kind")));
-        let hello = peer::Hello { nonce: 1, genesis_digest: vec![1; 31].into(), needs_genesis: false };
+        let hello = peer::Hello { nonce: 1, genesis_digest: vec![1; 31].into(), ..Default::default() };
         assert_eq!(decode(envelope(Some(Wire::Hello(hello)))), Err(Malformed("genesis digest")));
         let reply = peer::ForwardReply { ballot: Some(v1::Ballot::default()), ..Default::default() };
         assert_eq!(decode(envelope(Some(Wire::ForwardReply(reply)))), Err(Malformed("outcome")));
@@ -225,6 +226,7 @@ mod tests {
             counters: Vec::new(),
             quorum_full: true,
             last_proposed: Some(Slot(12)),
+            last_in_flight: None,
         };
         assert_eq!(incoming.message, Message::Heartbeat(expected));
     }

@@ -108,6 +108,7 @@ impl OnWire for Heartbeat {
                 .collect(),
             quorum_full: self.quorum_full,
             last_proposed: self.last_proposed.map(|slot| slot.0),
+            last_in_flight: self.last_in_flight.map(|slot| slot.0),
         }
     }
 
@@ -124,6 +125,7 @@ impl OnWire for Heartbeat {
             counters: m.counters.iter().map(gossip_from_wire).collect::<Result<_, _>>()?,
             quorum_full: m.quorum_full,
             last_proposed: m.last_proposed.map(slot_from_wire).transpose()?,
+            last_in_flight: m.last_in_flight.map(slot_from_wire).transpose()?,
         })
     }
 }
@@ -143,6 +145,10 @@ impl OnWire for HeartbeatReply {
             format_level: self.format_level,
             load: self.load,
             wall_micros: self.wall.0,
+            write_time_nanos: nanos(self.write_time),
+            write_pending_nanos: nanos(self.write_pending),
+            window_full: self.is_window_full,
+            gave_up_leadership: self.gave_up_leadership,
         }
     }
 
@@ -158,6 +164,10 @@ impl OnWire for HeartbeatReply {
             format_level: m.format_level,
             load: m.load,
             wall: synod_log::Time(m.wall_micros),
+            write_time: Duration::from_nanos(m.write_time_nanos),
+            write_pending: Duration::from_nanos(m.write_pending_nanos),
+            is_window_full: m.window_full,
+            gave_up_leadership: m.gave_up_leadership,
         })
     }
 }

@@ -39,6 +39,7 @@ impl Node {
         }
         if ballot > self.promised {
             self.raise_promise(now, ballot);
+            self.note_promise_begun(ballot);
         }
         let chosen = self.shared.chosen_through;
         inject!(StaleView, return self.open_promise_view(now, from, ballot, slot, chosen));
@@ -128,6 +129,7 @@ impl Node {
             return self.shared.send(from, Nack { ballot, promised: self.promised });
         }
         self.note_leader_contact(now, ballot, has_quorum);
+        self.catch_up.note_accept(slot);
         if self.is_backlog_full(&row) {
             return self.note_chosen_by_leader(ballot, chosen_through);
         }

@@ -1,8 +1,10 @@
 //! The rows above the chosen prefix: this member's votes, and values that it has learnt (docs: protocol.md,
 //! "Acceptor").
 
+use crate::bounds::Bounds;
 use crate::io::Notice;
 use crate::node::shared::Shared;
+use crate::node::shared::disk::ROW_ITEMS;
 use crate::row::Row;
 use crate::storage::Write;
 use crate::types::{Ballot, Slot};
@@ -16,6 +18,8 @@ use xxhash_rust::xxh3::xxh3_128;
 pub(crate) struct Rows {
     /// Accepted or learnt rows, which are durable or being written.
     rows: BTreeMap<Slot, Row>,
+    /// Total size of their values.
+    bytes: usize,
     /// The chosen values of the newest applied slots, as xxh3-128 hashes.
     recent: BTreeMap<Slot, u128>,
     /// Slots whose stored row has a wrong checksum. This member does not promise until they are healed.
@@ -51,7 +55,22 @@ impl Rows {
 
     /// Takes a row from the disk.
     pub(crate) fn load(&mut self, row: Row) {
-        self.rows.insert(row.slot, row);
+        self.bytes += row.value.len();
+        if let Some(replaced) = self.rows.insert(row.slot, row) {
+            self.bytes -= replaced.value.len();
+        }
+    }
+
+    /// Approximate memory of the rows, in bytes.
+    pub(crate) fn memory_bytes(&self, bounds: &Bounds) -> usize {
+        self.bytes + self.rows.len() * ROW_ITEMS * bounds.item
+    }
+
+    /// Whether a vote far beyond the chosen prefix may be held until the slots before it are learnt. Without such votes, a
+    /// distant member would have a new gap whenever it has closed one.
+    pub(crate) fn has_room_for(&self, row: &Row, bounds: &Bounds) -> bool {
+        let is_held = self.rows.get(&row.slot).is_some_and(|held| held.ballot == row.ballot);
+        is_held || self.memory_bytes(bounds) + row.value.len() <= bounds.pipeline
     }
 
     /// Records a vote, which replaces a row of a lower ballot. A duplicate needs no write: its response waits for
@@ -94,7 +113,7 @@ impl Rows {
             shared.emit_notice(Notice::Healed { slot: row.slot });
         }
         shared.disk.write(Write::Row(row.clone()));
-        self.rows.insert(row.slot, row);
+        self.load(row);
     }
 
     /// Records that a quorum accepted the value of a slot under `ballot`.
@@ -107,7 +126,7 @@ impl Rows {
 
     /// Records that the leader under `ballot` knows every slot up to `through` to be chosen. A value is known to
     /// be the chosen one only if its row has *exactly* that ballot. Only the first `window` rows are visited: a member
-    /// without space may hold many more, far beyond those that it can apply.
+    /// that is behind may hold many more, far beyond those that it can apply.
     pub(crate) fn note_chosen_through(&mut self, ballot: Ballot, through: Slot, window: u64) {
         for (_, row) in self.rows.range_mut(..=through).take(usize::try_from(window).unwrap_or(usize::MAX)) {
             if row.ballot == ballot || mutant!(InferenceAtLeast) && row.ballot <= ballot {
@@ -123,6 +142,7 @@ impl Rows {
             return None;
         }
         let row = self.rows.remove(&next)?;
+        self.bytes -= row.value.len();
         self.recent.insert(next, xxh3_128(&row.value));
         while self.recent.len() as u64 > shared.accept_window() {
             self.recent.pop_first();
@@ -136,6 +156,7 @@ impl Rows {
             self.rows.retain(|row, _| *row > slot);
         }
         inject!(InstallClearsAbove, self.rows.clear());
+        self.bytes = self.rows.values().map(|row| row.value.len()).sum();
         self.damaged.retain(|row| *row > slot);
     }
 }

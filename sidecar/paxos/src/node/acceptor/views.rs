@@ -66,11 +66,9 @@ impl Views {
         under: Ballot,
         slot: Slot,
     ) -> bool {
-        let timeout = shared.settings().heartbeat * 2;
         !mutant!(PromiseStartedOver)
             && self.open.values().any(|view| {
-                let fresh =
-                    now.since(view.last_activity) < timeout + shared.bounds.max_transit_time(view.sent);
+                let fresh = now.since(view.last_activity) < shared.response_timeout(candidate, view.sent);
                 let (to, ballot, from) = match &view.purpose {
                     ViewPurpose::Promise { to, ballot, from, .. } => (*to, *ballot, *from),
                     ViewPurpose::Learn { .. } => return false,
@@ -144,10 +142,12 @@ impl Views {
 
     /// Closes views that are no longer read: a candidate that went away must not keep one open.
     pub(crate) fn expire(&mut self, shared: &mut Shared, now: Instant) {
-        let (timeout, bounds) = (shared.settings().timeout * 8, shared.bounds);
-        self.close_all(shared, |view| {
-            now.since(view.last_activity) > timeout + bounds.max_transit_time(view.sent)
-        });
+        let timeout = shared.settings().timeout * 8 + 2 * shared.latency.longest_round_trip();
+        let is_expired =
+            |view: &View| now.since(view.last_activity) > timeout + shared.transit_time(view.sent);
+        let expired: Vec<ViewId> =
+            self.open.iter().filter(|(_, view)| is_expired(view)).map(|(id, _)| *id).collect();
+        expired.into_iter().for_each(|view| self.close(shared, view));
     }
 }
 
@@ -178,7 +178,7 @@ impl Node {
 
     pub(crate) fn handle_promise_more(&mut self, now: Instant, from: MemberId, more: PromiseMore) {
         if self.views.read_next_promise_chunk(&mut self.shared, now, from, more) {
-            self.note_promise_in_transit(now, more.ballot, 0);
+            self.note_promise_chunk(now, more.ballot, more.chunk, None);
         }
     }
 
@@ -202,6 +202,7 @@ impl Node {
                 self.rate_limiter.charge(&self.shared, now, bytes, request.retries);
                 self.handle_missing_row(request.from, &rows, end, durable);
                 self.send_learned(now, to, request, rows);
+                self.serve_due_requests(now);
             }
         }
     }
@@ -284,9 +285,9 @@ impl Node {
         if ballot != still_promised {
             return;
         }
-        if !last && number > 0 {
-            // The candidate asked for this chunk, and cannot ask for the next before this one arrives.
-            self.note_promise_in_transit(now, ballot, sent);
+        if number > 0 {
+            // The candidate asked for this chunk, and cannot continue before it arrives.
+            self.note_promise_chunk(now, ballot, number, Some(sent));
         }
         let chunk = number;
         self.shared.emit(

@@ -78,6 +78,7 @@ pub(crate) struct Appends {
     /// Commands forwarded under that ballot that the leader is not known to have taken, oldest first.
     in_flight: VecDeque<InFlight>,
     in_flight_bytes: usize,
+    resend_timer: forwarding::ResendTimer,
 }
 
 impl Appends {

@@ -3,7 +3,8 @@
 //!
 //! A read never joins a round that began before it arrived. At the leader it waits for a heartbeat with a
 //! higher number than any sent so far. At a follower it waits for a request that is sent after the read
-//! arrived.
+//! arrived. Several requests and rounds may be in flight, so that a read does not wait for a distant response that cannot
+//! serve it.
 
 use crate::io::{Consistency, Output, Rejection};
 use crate::messages::{ReadPoint, ReadPointRequest, Watermark};
@@ -13,17 +14,37 @@ use crate::node::proposer::read_rounds::Reader;
 use crate::node::shared::Shared;
 use crate::status::MemberState;
 use crate::types::{Ballot, Incarnation, Instant, MemberId, RequestId, Slot};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use core::time::Duration;
+
+/// The most requests for a read point that are remembered. A later response also serves the reads of a forgotten one.
+const MAX_REQUESTS: usize = 256;
+
+/// The least time between two requests or rounds while an earlier one is in flight. It adds a thirty-second of a round trip to
+/// the average read. On a LAN the response comes sooner, and so each request serves as many reads as it can.
+pub(crate) fn pipelining_interval(shared: &Shared, round_trip: Duration) -> Duration {
+    (round_trip / 16).max(shared.settings().heartbeat / 20)
+}
+
+/// A request for a read point.
+#[derive(Clone, Copy, Debug)]
+struct PointRequest {
+    id: RequestId,
+    sent: Instant,
+    /// The ballot of the leader that was asked.
+    ballot: Ballot,
+}
 
 /// Reads of this member's own clients.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
-    /// Reads that wait for the next request to the leader.
-    queued: BTreeSet<RequestId>,
-    /// The current request to the leader: its id, when it was sent, and under which ballot. `outstanding_reads` are its
-    /// reads.
-    pub(crate) outstanding: Option<(RequestId, Instant, Ballot)>,
-    outstanding_reads: BTreeSet<RequestId>,
+    /// Reads that wait for a read point, in the order of the first request that may serve each, and by read.
+    waiting: BTreeSet<(RequestId, RequestId)>,
+    first_requests: BTreeMap<RequestId, RequestId>,
+    /// The unanswered requests, oldest first. A retry is a new request, and the earlier ones stay valid.
+    outstanding: VecDeque<PointRequest>,
+    /// When a request or a round is due that waits for [`pipelining_interval`].
+    pub(crate) deadline: Option<Instant>,
     /// Reads that wait until their read point is applied, in the order of the points and by request.
     ready_at: BTreeSet<(Slot, RequestId)>,
     points: BTreeMap<RequestId, Slot>,
@@ -53,45 +74,56 @@ impl Reads {
             self.wait_for(point, request);
             return self.complete_ready(shared);
         }
-        self.queued.insert(request);
+        let next_request = RequestId(self.last_request + 1);
+        self.waiting.insert((next_request, request));
+        self.first_requests.insert(request, next_request);
+    }
+
+    /// When to ask `leader` for a read point; `None` if no read waits.
+    fn next_request_due(&self, shared: &Shared, now: Instant, leader: Ballot) -> Option<Instant> {
+        let (needed, _) = self.waiting.last()?;
+        let Some(newest) = self.outstanding.back().filter(|newest| newest.ballot == leader) else {
+            return Some(now);
+        };
+        let is_own = leader.member == shared.me;
+        let round_trip = shared.latency.round_trip(leader.member);
+        if newest.id < *needed {
+            return Some(newest.sent.after(pipelining_interval(shared, round_trip)));
+        }
+        // The leader needs a round trip of its own before it responds. This member's own request cannot be lost.
+        (!is_own).then(|| newest.sent.after(shared.response_timeout(leader.member, 0) + 2 * round_trip))
     }
 
     /// Begins a request to the leader, for all reads that have arrived.
     fn begin_request(&mut self, now: Instant, leader: Ballot) -> RequestId {
         self.last_request += 1;
-        let request = RequestId(self.last_request);
-        self.outstanding_reads.append(&mut self.queued);
-        self.outstanding = Some((request, now, leader));
-        request
-    }
-
-    /// Puts the reads of a rejected or lost request into the next one.
-    pub(crate) fn retry(&mut self) {
-        self.outstanding = None;
-        self.last_request += 1;
-        let mut reads = core::mem::take(&mut self.outstanding_reads);
-        reads.extend(core::mem::take(&mut self.queued));
-        self.queued = reads;
-    }
-
-    /// Retries a request whose leader has changed, or that is unanswered for too long.
-    pub(crate) fn retry_if_stale(&mut self, shared: &Shared, now: Instant, leader: Option<Ballot>) {
-        let Some((_, sent, ballot)) = self.outstanding else { return };
-        let timeout = shared.settings().heartbeat * 3;
-        if leader != Some(ballot) || (ballot.member != shared.me && now.since(sent) >= timeout) {
-            self.retry();
+        let id = RequestId(self.last_request);
+        if self.outstanding.len() == MAX_REQUESTS {
+            // Keep the oldest ones, whose responses are the next to arrive.
+            self.outstanding.remove(MAX_REQUESTS / 2);
         }
+        self.outstanding.push_back(PointRequest { id, sent: now, ballot: leader });
+        id
     }
 
-    /// Makes the reads of the answered request wait until `point` is applied.
-    pub(crate) fn note_read_point(&mut self, shared: &mut Shared, point: Slot) {
-        if let Some((_, outstanding, _)) = self.outstanding.take() {
-            self.known = Some((point, outstanding));
+    /// Makes the reads that arrived before the request `id` was sent wait until `point` is applied.
+    pub(crate) fn note_read_point(&mut self, shared: &mut Shared, id: RequestId, point: Slot) {
+        while let Some(request) = self.outstanding.pop_front_if(|request| request.id <= id) {
+            self.known = Some((point, request.sent));
         }
-        for request in core::mem::take(&mut self.outstanding_reads) {
-            self.wait_for(point, request);
+        while let Some(&(first_request, read)) = self.waiting.first()
+            && first_request <= id
+        {
+            self.waiting.pop_first();
+            self.first_requests.remove(&read);
+            self.wait_for(point, read);
         }
         self.complete_ready(shared);
+    }
+
+    /// Makes the core wake up at `due`, or earlier.
+    pub(crate) fn wake_at(&mut self, due: Instant) {
+        self.deadline = Some(self.deadline.map_or(due, |deadline| deadline.min(due)));
     }
 
     fn wait_for(&mut self, point: Slot, request: RequestId) {
@@ -116,9 +148,9 @@ impl Reads {
 
     /// Drops a read that its client cancelled.
     pub(crate) fn cancel(&mut self, shared: &mut Shared, request: RequestId, leader: Option<Ballot>) {
-        let found = self.queued.remove(&request)
-            || self.outstanding_reads.remove(&request)
-            || self.points.remove(&request).is_some_and(|point| self.ready_at.remove(&(point, request)));
+        let found =
+            self.first_requests.remove(&request).is_some_and(|first| self.waiting.remove(&(first, request)))
+                || self.points.remove(&request).is_some_and(|point| self.ready_at.remove(&(point, request)));
         if found {
             let rejection = if leader.is_some() { Rejection::NotConfirmed } else { Rejection::NoLeader };
             shared.output(Output::ReadReady { request, outcome: Err(rejection) });
@@ -127,11 +159,11 @@ impl Reads {
 
     /// Answers all reads, because this member is no longer active.
     pub(crate) fn reject_all(&mut self, shared: &mut Shared, lifecycle: &MemberState) {
-        let mut all = core::mem::take(&mut self.queued);
-        all.append(&mut self.outstanding_reads);
+        let mut all: BTreeSet<RequestId> = core::mem::take(&mut self.first_requests).into_keys().collect();
+        self.waiting.clear();
         all.extend(core::mem::take(&mut self.points).into_keys());
         self.ready_at.clear();
-        self.outstanding = None;
+        self.outstanding.clear();
         for request in all {
             let outcome = Err(Rejection::NotActive(lifecycle.clone()));
             shared.output(Output::ReadReady { request, outcome });
@@ -149,12 +181,15 @@ impl Node {
     }
 
     pub(crate) fn handle_read_point(&mut self, from: MemberId, reply: ReadPoint) {
-        let Some((_, _, ballot)) = self.reads.outstanding.filter(|(request, _, _)| *request == reply.request)
-        else {
+        let is_answered =
+            |request: &PointRequest| request.id == reply.request && request.ballot.member == from;
+        let Some(position) = self.reads.outstanding.iter().position(is_answered) else { return };
+        let ballot = self.reads.outstanding[position].ballot;
+        let Some(slot) = reply.slot else {
+            self.reads.outstanding.remove(position);
             return;
         };
-        let Some(slot) = reply.slot else { return self.reads.retry() };
-        self.reads.note_read_point(&mut self.shared, slot);
+        self.reads.note_read_point(&mut self.shared, reply.request, slot);
         // A leader answers only under the requested ballot, with the end of its chosen prefix. Under a lease, no heartbeat
         // round has brought that here.
         self.handle_watermark(from, Watermark { ballot, chosen_through: slot });
@@ -162,14 +197,20 @@ impl Node {
 
     /// Sends waiting reads to the leader: all that have arrived share one request or round.
     pub(crate) fn drive_reads(&mut self, now: Instant) {
-        if self.reads.outstanding.is_none() && !self.reads.queued.is_empty() {
-            self.request_read_point(now);
+        self.reads.deadline = None;
+        if let Some(leader) = self.election.leader
+            && let Some(due) = self.reads.next_request_due(&self.shared, now, leader)
+        {
+            if due <= now {
+                self.request_read_point(now, leader);
+            } else {
+                self.reads.wake_at(due);
+            }
         }
         self.confirm_reads(now);
     }
 
-    fn request_read_point(&mut self, now: Instant) {
-        let Some(leader) = self.election.leader else { return };
+    fn request_read_point(&mut self, now: Instant, leader: Ballot) {
         if leader.member != self.shared.me {
             let request = self.reads.begin_request(now, leader);
             return self.shared.send(leader.member, ReadPointRequest { request, ballot: leader });
@@ -177,15 +218,15 @@ impl Node {
         let leased = self.has_lease(now) && !self.is_chain_disputed();
         let ready = |p: &&mut Proposer| p.is_serving() || mutant!(ReadBeforeStart);
         let Some(proposer) = self.proposer.as_mut().filter(ready) else { return };
-        self.reads.begin_request(now, leader);
+        let request = self.reads.begin_request(now, leader);
         let point = self.shared.chosen_through;
         if leased {
             // The lease was checked after the reads arrived, so no other leader can have got anything chosen
             // by now.
             self.reads.under_lease += 1;
-            self.reads.note_read_point(&mut self.shared, point);
+            self.reads.note_read_point(&mut self.shared, request, point);
         } else {
-            proposer.queue_read(point, Reader::Own);
+            proposer.queue_read(point, Reader::Own(request));
         }
     }
 }

@@ -5,11 +5,12 @@ pub(crate) mod leader_failure;
 
 use super::Node;
 use super::proposer::Proposer;
+use super::proposer::slow_leader::Abdication;
 use crate::io::{Notice, Output};
 use crate::messages::{Nack, PreVote, PreVoteReply, Prepare};
 use crate::storage::Gated;
 use crate::types::{Ballot, Incarnation, Instant, MemberId};
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 use leader_failure::FailureEvidence;
@@ -22,21 +23,35 @@ pub(crate) struct Election {
     pub(crate) leader: Option<Ballot>,
     /// When a leader with a quorum was last heard; initially the start time.
     heard: Instant,
-    /// The ballot of a candidate that is receiving this member's promise in chunks, and until when the last
-    /// chunk may take.
-    promise_in_transit: Option<(Ballot, Instant)>,
+    /// The promise that this member is giving to a candidate, or to itself.
+    promise_in_transit: Option<PromiseInTransit>,
     /// When it campaigns unless it hears a leader.
     pub(crate) deadline: Instant,
     /// The highest round seen in any message.
     round: u64,
-    pre_vote: Option<PreVoteTally>,
+    /// The pre-votes that may still be answered, oldest first. A retry does not invalidate an earlier one.
+    pre_votes: VecDeque<PreVoteTally>,
     last_pre_vote: u64,
     /// Set while an announced stop prevents campaigns.
     campaign_ban: Option<CampaignBan>,
     /// Time of the last message from the leader that it follows.
-    last_contact: Instant,
+    pub(crate) last_contact: Instant,
+    /// Whether this member has given up leadership because of its disk or its links.
+    pub(crate) abdication: Abdication,
     /// Evidence that the process of the last heard leader is gone.
     pub(crate) evidence: FailureEvidence,
+}
+
+/// A promise on its way to its candidate: to the disk, and then over the link.
+#[derive(Clone, Copy, Debug)]
+struct PromiseInTransit {
+    ballot: Ballot,
+    /// Until when its next step may take; `None` while it is being written.
+    deadline: Option<Instant>,
+    /// The furthest chunk that was requested or sent, and whether it was sent.
+    chunk: (u32, bool),
+    /// Whether this member has stopped waiting for that chunk.
+    has_timed_out: bool,
 }
 
 /// An announced stop of this member's pod.
@@ -59,6 +74,7 @@ const MAX_MISSED_HEARTBEATS: u32 = 3;
 #[derive(Debug)]
 struct PreVoteTally {
     id: u64,
+    sent: Instant,
     willing: BTreeSet<MemberId>,
 }
 
@@ -70,12 +86,18 @@ impl Election {
             promise_in_transit: None,
             deadline: now,
             round: 0,
-            pre_vote: None,
+            pre_votes: VecDeque::new(),
             last_pre_vote: incarnation.0 << 40,
             campaign_ban: None,
             last_contact: now,
+            abdication: Abdication::default(),
             evidence: FailureEvidence::none(),
         }
+    }
+
+    /// Records that this member's own election has ended in its favour.
+    pub(crate) fn note_won(&mut self) {
+        self.promise_in_transit = None;
     }
 
     pub(crate) fn note_round(&mut self, round: u64) {
@@ -93,7 +115,9 @@ impl Node {
 
     pub(crate) fn reset_election_timer(&mut self, now: Instant) {
         let timeout = self.shared.settings().timeout;
-        self.election.deadline = now.after(timeout + self.shared.random.duration_up_to(timeout));
+        // A member that has given up leadership lets the others campaign first.
+        let least = if self.election.abdication.is_recent(now) { 2 * timeout } else { timeout };
+        self.election.deadline = now.after(least + self.shared.random.duration_up_to(timeout));
     }
 
     /// Records a leader's Accept or heartbeat at `ballot` >= promised. Only a leader with a quorum counts as
@@ -112,8 +136,9 @@ impl Node {
             self.membership.note_leader(&mut self.shared, ballot.member);
         }
         if has_quorum {
+            self.election.promise_in_transit = None;
             self.election.heard = now;
-            self.election.pre_vote = None;
+            self.election.pre_votes.clear();
             self.reset_election_timer(now);
         }
     }
@@ -124,36 +149,61 @@ impl Node {
         }
     }
 
-    /// Records that a candidate is receiving this member's promise in chunks, of which `bytes` are in
-    /// transit. Meanwhile this member neither campaigns nor agrees to other candidates. Otherwise no
-    /// candidate would ever finish reading a backlog that takes longer than an election timeout, or two
-    /// candidates would interrupt each other forever.
-    pub(crate) fn note_promise_in_transit(&mut self, now: Instant, ballot: Ballot, bytes: usize) {
-        if ballot == self.promised {
-            let until =
-                now.after(self.shared.settings().timeout + self.shared.bounds.max_transit_time(bytes));
-            self.election.promise_in_transit = Some((ballot, until));
-            if !mutant!(LongPromiseOvertaken) {
-                self.postpone_campaign_for_promise(now, bytes);
-            }
+    /// Records that this member begins to write a promise of `ballot`. Until that has reached its candidate, this member
+    /// neither campaigns nor agrees to other candidates. Otherwise no election would end on disks that take longer than an
+    /// election timeout, or with a backlog that does, because each would be interrupted by the next.
+    pub(crate) fn note_promise_begun(&mut self, ballot: Ballot) {
+        self.election.promise_in_transit =
+            Some(PromiseInTransit { ballot, deadline: None, chunk: (0, false), has_timed_out: false });
+        self.election.pre_votes.clear();
+    }
+
+    /// Records that a promise is on disk. The candidate's time begins only now.
+    pub(crate) fn note_promise_durable(&mut self, now: Instant, ballot: Ballot) {
+        let is_written = |promise: PromiseInTransit| promise.ballot == ballot && promise.deadline.is_none();
+        if self.election.promise_in_transit.is_some_and(is_written) {
+            self.wait_for_candidate(now, ballot, (0, false), 0);
         }
     }
 
-    /// Postpones the next campaign while `bytes` of a promise are in transit, perhaps on a slow link.
-    pub(crate) fn postpone_campaign_for_promise(&mut self, now: Instant, bytes: usize) {
-        self.reset_election_timer(now);
-        self.election.deadline = self.election.deadline.after(self.shared.bounds.max_transit_time(bytes));
+    /// Records that a chunk of this member's promise was requested, or that its `sent` bytes are in transit. A promise that
+    /// starts over gains no time: its candidate may be unable to receive large messages.
+    pub(crate) fn note_promise_chunk(
+        &mut self,
+        now: Instant,
+        ballot: Ballot,
+        number: u32,
+        sent: Option<usize>,
+    ) {
+        let chunk = (number, sent.is_some());
+        let is_repeated = |promise: PromiseInTransit| promise.ballot == ballot && promise.chunk >= chunk;
+        if ballot == self.promised && !self.election.promise_in_transit.is_some_and(is_repeated) {
+            self.wait_for_candidate(now, ballot, chunk, sent.unwrap_or(0));
+        }
     }
 
-    /// Whether a promise is in transit in chunks: from this member to the candidate that it promised, or to
-    /// this member as the candidate.
+    fn wait_for_candidate(&mut self, now: Instant, ballot: Ballot, chunk: (u32, bool), bytes: usize) {
+        let in_transit = self.shared.latency.longest_round_trip() + self.shared.transit_time(bytes);
+        let deadline = Some(now.after(self.shared.settings().timeout + in_transit));
+        self.election.promise_in_transit =
+            Some(PromiseInTransit { ballot, deadline, chunk, has_timed_out: false });
+        if chunk.0 == 0 || !mutant!(LongPromiseOvertaken) {
+            self.reset_election_timer(now);
+            self.election.deadline = self.election.deadline.after(in_transit);
+        }
+    }
+
+    /// Whether a promise is in transit: from this member to the candidate that it promised, or in chunks to this member as the
+    /// candidate.
     fn is_promise_in_transit(&self, now: Instant) -> bool {
-        let is_current = |(ballot, until): (Ballot, Instant)| ballot == self.promised && now < until;
+        let is_current = |promise: PromiseInTransit| {
+            promise.ballot == self.promised && promise.deadline.is_none_or(|deadline| now < deadline)
+        };
         self.election.promise_in_transit.is_some_and(is_current) || self.is_receiving_promise(now)
     }
 
     /// Whether a leader was heard within an election timeout, without later evidence that it is gone.
-    fn has_recent_leader(&self, now: Instant) -> bool {
+    pub(crate) fn has_recent_leader(&self, now: Instant) -> bool {
         now.since(self.election.heard) < self.shared.settings().timeout
             && !self.election.evidence.is_leader_suspected()
     }
@@ -198,10 +248,19 @@ impl Node {
 
     pub(crate) fn handle_election_timeout(&mut self, now: Instant) {
         self.reset_election_timer(now);
-        match &self.proposer {
-            Some(proposer) if proposer.is_leading() => return,
-            Some(_) => self.step_down("phase 1 took too long"),
-            None => {}
+        // Phase 1 has no timeout. A candidate repeats its Prepare until it leads or is preempted: a higher ballot could get no
+        // promise that this one cannot, and would invalidate those that are on their way.
+        if self.proposer.is_some() {
+            return;
+        }
+        match self.election.promise_in_transit.as_mut() {
+            Some(PromiseInTransit { deadline: None, .. }) => return,
+            // A chunk has not arrived in time. The next election allows for a slower link.
+            Some(PromiseInTransit { chunk: (1.., true), has_timed_out: timed_out @ false, .. }) => {
+                *timed_out = true;
+                self.shared.latency.note_transit_timeout();
+            }
+            _ => {}
         }
         if now.since(self.election.last_contact) >= self.shared.settings().timeout {
             // A member that may not campaign also stops following a leader that is silent.
@@ -218,13 +277,16 @@ impl Node {
     pub(crate) fn start_pre_vote(&mut self, now: Instant) {
         self.election.last_pre_vote += 1;
         let id = self.election.last_pre_vote;
-        self.election.pre_vote = Some(PreVoteTally { id, willing: BTreeSet::from([self.shared.me]) });
+        let max_age = self.shared.settings().heartbeat + 2 * self.shared.latency.longest_round_trip();
+        let pre_votes = &mut self.election.pre_votes;
+        while pre_votes.pop_front_if(|pre_vote| now.since(pre_vote.sent) > max_age).is_some() {}
+        pre_votes.push_back(PreVoteTally { id, sent: now, willing: BTreeSet::from([self.shared.me]) });
         let ballot = self.next_ballot();
         let from = self.shared.chosen_through.next();
         for voter in self.phase_one_voters() {
             self.shared.send(voter, PreVote { id, ballot, from, leader_transfer: None });
         }
-        self.count_pre_vote(now);
+        self.count_pre_vote(now, id);
     }
 
     /// Returns a ballot above this member's durable promise and all rounds seen.
@@ -281,21 +343,25 @@ impl Node {
         self.election.note_round(promised.round);
         self.catch_up.note_chosen(from, chosen_through);
         let behind = chosen_through > self.shared.chosen_through;
-        let Some(pre_vote) = self.election.pre_vote.as_mut().filter(|c| c.id == id) else { return };
+        let Some(pre_vote) = self.election.pre_votes.iter_mut().find(|pre_vote| pre_vote.id == id) else {
+            return;
+        };
         if behind {
             // Learn the chosen values first, then pre-vote again.
-            self.election.pre_vote = None;
-            self.catch_up.request(&mut self.shared, now, self.election.leader, Some(from));
+            self.election.pre_votes.clear();
+            self.catch_up.request_unless_waiting(&mut self.shared, now, self.election.leader, from);
             let pause = self.shared.settings().heartbeat;
             self.election.deadline = now.after(pause + self.shared.random.duration_up_to(pause));
         } else if willing {
             pre_vote.willing.insert(from);
-            self.count_pre_vote(now);
+            self.count_pre_vote(now, id);
         }
     }
 
-    fn count_pre_vote(&mut self, now: Instant) {
-        let Some(pre_vote) = &self.election.pre_vote else { return };
+    fn count_pre_vote(&mut self, now: Instant, id: u64) {
+        let Some(pre_vote) = self.election.pre_votes.iter().find(|pre_vote| pre_vote.id == id) else {
+            return;
+        };
         let next = self.shared.chosen_through.next();
         if self.shared.state().configurations().from(next).all(|c| c.has_quorum(&pre_vote.willing)) {
             self.campaign(now, None);
@@ -305,13 +371,14 @@ impl Node {
     /// Starts an election with a new ballot. `Prepare` is sent only after this member's own promise is
     /// durable.
     pub(crate) fn campaign(&mut self, now: Instant, leader_transfer: Option<Ballot>) {
-        self.election.pre_vote = None;
+        self.election.pre_votes.clear();
         if !self.may_campaign(now, leader_transfer) {
             return;
         }
         let ballot = self.next_ballot();
         self.election.note_round(ballot.round);
         self.raise_promise(now, ballot);
+        self.note_promise_begun(ballot);
         self.shared.emit_notice(Notice::Campaigning(ballot));
         let from = self.shared.chosen_through.next();
         self.proposer = Some(Proposer::new(ballot, from, leader_transfer, now));
@@ -339,6 +406,10 @@ impl Node {
         let Some(proposer) = self.proposer.take() else { return };
         if proposer.is_leading() {
             self.shared.emit_notice(Notice::SteppedDown { ballot: proposer.ballot, why });
+        }
+        if proposer.stall_monitor.is_stalled {
+            self.election.abdication.begin(self.clock);
+            self.shared.latency.note_transit_timeout();
         }
         if self.election.leader == Some(proposer.ballot) {
             self.forget_leader();

@@ -1,6 +1,7 @@
 //! The member's identity, the cluster that its disk belongs to, and whether it may vote (docs: protocol.md,
 //! "Configurations", genesis; "Identity and amnesia").
 
+pub(crate) mod forks;
 pub(crate) mod incarnations;
 pub(crate) mod wal_recovery;
 
@@ -12,6 +13,7 @@ use crate::row::Row;
 use crate::status::MemberState;
 use crate::storage::{Gated, Write};
 use crate::types::{ClusterId, Digest, Instant, MemberId, RequestId, Slot, WriteCounter};
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
@@ -238,7 +240,7 @@ impl Node {
         {
             let genesis = genesis.digest();
             match challenge {
-                Some(nonce) => self.send_after_genesis(to, Hello { nonce, genesis, needs_genesis: false }),
+                Some(nonce) => self.send_after_genesis(to, self.build_hello(nonce, genesis)),
                 None => self.send_after_genesis(to, self.build_welcome(to, 0, genesis)),
             }
         }
@@ -279,8 +281,12 @@ impl Node {
         let digest = self.genesis.as_ref().map(Genesis::digest).or(self.joined.map(|(_, digest)| digest));
         let Some(genesis) = digest else { return };
         self.handshake.joining_peers.insert(to);
-        let needs_genesis = self.genesis.is_none();
-        self.send_after_genesis(to, Hello { nonce: self.handshake.nonce, genesis, needs_genesis });
+        self.send_after_genesis(to, self.build_hello(self.handshake.nonce, genesis));
+    }
+
+    fn build_hello(&self, nonce: u64, genesis: Digest) -> Hello {
+        let lineage = self.shared.lineage(self.shared.chosen_through).map(Box::new);
+        Hello { nonce, genesis, needs_genesis: self.genesis.is_none(), lineage }
     }
 
     /// Sends a message that tells a peer that this member holds the genesis. Before that is on disk, the message waits
@@ -325,18 +331,24 @@ impl Node {
 
     /// Answers a handshake. This needs no vote, so recovering members can answer each other.
     pub(crate) fn handle_hello(&mut self, from: MemberId, hello: Hello) {
-        let Hello { nonce, genesis, needs_genesis } = hello;
+        let Hello { nonce, genesis, needs_genesis, lineage } = hello;
         let Some(held) = &self.genesis else { return };
         let (digest, encoded) = (held.digest(), held.encode());
         if digest != genesis {
             return;
         }
         let full_genesis = needs_genesis.then_some(encoded);
-        if !needs_genesis {
+        let lineage = lineage.map(|lineage| *lineage);
+        let is_same_log = self.check_peer_lineage(from, lineage);
+        if matches!(self.lifecycle, MemberState::Quarantined(_)) {
+            return self.handle_hello_while_inactive(from);
+        }
+        if !needs_genesis && is_same_log {
             self.handshake.agreed.insert(from);
             self.try_activate();
         }
-        let welcome = Welcome { full_genesis, ..self.build_welcome(from, nonce, digest) };
+        let lineage = lineage.and_then(|lineage| self.shared.lineage(lineage.slot)).map(Box::new);
+        let welcome = Welcome { full_genesis, lineage, ..self.build_welcome(from, nonce, digest) };
         self.send_after_genesis(from, welcome);
     }
 
@@ -356,18 +368,22 @@ impl Node {
             genesis,
             full_genesis: None,
             chosen_through: self.shared.chosen_through,
+            lineage: None,
         }
     }
 
     pub(crate) fn handle_welcome(&mut self, from: MemberId, mut welcome: Welcome) {
         let Welcome { nonce, remembered, genesis, chosen_through, .. } = welcome;
+        // Peers remember only durable counters, so any response can prove a rollback. Only one to this start disproves it.
+        self.quarantine_if_behind(from, remembered);
+        if !self.check_peer_lineage(from, welcome.lineage.as_deref().copied()) {
+            return;
+        }
         if self.needs_handshake() {
             // An active member learns this from its leader, which also compares the members' chains.
             self.catch_up.note_chosen(from, chosen_through);
         }
-        // Peers remember only durable counters, so any response can prove a rollback. Only one to this start disproves it.
-        self.quarantine_if_behind(from, remembered);
-        if nonce != self.handshake.nonce || matches!(self.lifecycle, MemberState::Quarantined(_)) {
+        if nonce != self.handshake.nonce {
             return;
         }
         let full_genesis = welcome.full_genesis.take();
@@ -516,7 +532,13 @@ impl Node {
         let (trim_through, chosen_through) = (self.shared.trim_through, self.shared.chosen_through);
         self.shared.send(
             to,
-            Learned { from: chosen_through.next(), trim_through, chosen_through, rows: Vec::new() },
+            Learned {
+                from: chosen_through.next(),
+                trim_through,
+                chosen_through,
+                rows: Vec::new(),
+                lineage: None,
+            },
         );
     }
 

@@ -1,15 +1,21 @@
 //! Catching up: a lagging member fetches chosen values from the logs of others.
 
-use super::catch_up_rate::CatchUpRequest;
+use super::window::{CatchUpRequest, ReceiveWindow};
 use crate::io::Notice;
-use crate::messages::{LearnRequest, Learned};
+use crate::messages::{LearnRequest, Learned, Lineage, Window};
 use crate::node::Node;
 use crate::node::shared::Shared;
 use crate::row::Row;
 use crate::storage::Write;
 use crate::types::{Ballot, Instant, MemberId, Slot};
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::time::Duration;
+use xxhash_rust::xxh3::xxh3_128;
+
+/// The timeout of a request doubles at most this often.
+const MAX_DOUBLINGS: u32 = 3;
 
 /// The state of catch-up: the chosen slots that this member lacks.
 #[derive(Debug, Default)]
@@ -17,7 +23,20 @@ pub(crate) struct CatchUp {
     /// The highest chosen prefix that was reported, and the one that each member reported.
     known: Slot,
     holders: BTreeMap<MemberId, Slot>,
+    /// The member that was asked, and when.
     outstanding: Option<(MemberId, Instant)>,
+    /// Whether it has responded since, even if it could not help.
+    has_response: bool,
+    /// The last member that did not respond in time, and how often the timeout is doubled.
+    unresponsive: Option<MemberId>,
+    doublings: u32,
+    /// The member whose parts have arrived without a gap, so that the next request acknowledges them.
+    streaming: Option<MemberId>,
+    window: ReceiveWindow,
+    /// The last slot whose Accept may still be in transit from the leader, and when the leader said so.
+    in_transit: Option<(Slot, Instant)>,
+    /// The slot of the last Accept that arrived. Accepts arrive in order, so no earlier one is in transit.
+    last_accept: Slot,
     /// Bytes of values in the last part: on a slow link, the next may take as long.
     last_part_bytes: usize,
     /// The member that the leader named as the source.
@@ -49,10 +68,26 @@ impl CatchUp {
         self.source = source;
     }
 
+    pub(crate) fn note_in_transit(&mut self, now: Instant, last: Option<Slot>) {
+        self.in_transit = last.map(|last| (last, now));
+    }
+
+    pub(crate) fn note_accept(&mut self, slot: Slot) {
+        self.last_accept = slot;
+    }
+
+    /// Forgets what a member has reported, because its log is another one.
+    pub(crate) fn forget_holder(&mut self, member: MemberId) {
+        self.holders.remove(&member);
+        self.known = self.holders.values().copied().max().unwrap_or_default();
+        self.note_disconnected(member);
+    }
+
     /// Forgets requests to a disconnected member, so that another is asked at the next heartbeat interval.
     pub(crate) fn note_disconnected(&mut self, member: MemberId) {
         self.outstanding = self.outstanding.filter(|(outstanding, _)| *outstanding != member);
         self.next = self.next.filter(|next| *next != member);
+        self.streaming = self.streaming.filter(|streaming| *streaming != member);
     }
 
     /// Records the report of `member` that it knows every slot up to `through` to be chosen.
@@ -83,7 +118,7 @@ impl CatchUp {
     fn tick(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>, has_leader: bool) {
         if self.known <= shared.chosen_through {
             self.caught_up_once |= has_leader;
-            (self.outstanding, self.next) = (None, None);
+            (self.outstanding, self.next, self.streaming, self.unresponsive) = (None, None, None, None);
             self.installs = 0;
             return;
         }
@@ -91,11 +126,74 @@ impl CatchUp {
             return self.request_more(shared, now, leader);
         }
         self.idle_beats += 1;
-        let timeout = shared.settings().heartbeat * 3 + shared.bounds.max_transit_time(self.last_part_bytes);
-        let waiting = self.outstanding.is_some_and(|(_, at)| now.since(at) < timeout);
-        if !waiting && (self.is_far_behind(shared) || self.idle_beats >= 2) {
+        if self.is_waiting(shared, now) || self.is_next_slot_in_transit(shared, now) {
+            return;
+        }
+        if self.is_far_behind(shared) || self.idle_beats >= 2 {
+            self.note_timeout();
             self.request(shared, now, leader, None);
         }
+    }
+
+    fn timeout(&self, shared: &Shared, source: MemberId) -> Duration {
+        shared.response_timeout(source, 0) * (1 << self.doublings) + shared.transit_time(self.last_part_bytes)
+    }
+
+    /// Whether a request is outstanding, and not overdue.
+    fn is_waiting(&self, shared: &Shared, now: Instant) -> bool {
+        self.outstanding.is_some_and(|(source, at)| now.since(at) < self.timeout(shared, source))
+    }
+
+    /// Whether the leader has just said that the next slot may be on its way. A request would send it over a narrow link twice.
+    fn is_next_slot_in_transit(&self, shared: &Shared, now: Instant) -> bool {
+        let Some((last, said)) = self.in_transit else { return false };
+        let next = shared.chosen_through.next();
+        self.last_accept < next && next <= last && now.since(said) < shared.settings().timeout / 2
+    }
+
+    /// Backs off if the member that was asked has not responded.
+    fn note_timeout(&mut self) {
+        if let Some((source, _)) = self.outstanding.filter(|_| !self.has_response) {
+            self.unresponsive = Some(source);
+            self.doublings = (self.doublings + 1).min(MAX_DOUBLINGS);
+        }
+    }
+
+    /// Records a response with `bytes` of values. Returns whether its sender is the member that was asked last. The timeout
+    /// shrinks only if half of it would have been ample.
+    fn note_response(&mut self, shared: &mut Shared, now: Instant, from: MemberId, bytes: usize) -> bool {
+        self.last_part_bytes = bytes;
+        if let Some((_, asked)) = self.outstanding.filter(|(source, _)| *source == from) {
+            self.has_response = true;
+            if 4 * now.since(asked) < self.timeout(shared, from) {
+                self.doublings = self.doublings.saturating_sub(1);
+            }
+            shared.note_transit(bytes, now.since(asked));
+            return true;
+        }
+        self.next == Some(from)
+    }
+
+    /// Requests missing slots from `source`, unless a transfer is in progress.
+    pub(crate) fn request_unless_waiting(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        leader: Option<Ballot>,
+        source: MemberId,
+    ) {
+        let is_in_progress = self.next.is_some() || !self.has_response && self.is_waiting(shared, now);
+        if !is_in_progress {
+            self.note_timeout();
+            let source = Some(source).filter(|source| self.unresponsive != Some(*source));
+            self.request(shared, now, leader, source);
+        }
+    }
+
+    /// Plans the next request to `source`. It acknowledges the parts so far if they are complete, and else restarts the transfer.
+    fn continue_with(&mut self, source: MemberId, is_complete: bool) {
+        (self.outstanding, self.next) = (None, Some(source));
+        self.streaming = is_complete.then_some(source);
     }
 
     /// Requests more from the member that answered last, unless too much is still waiting for the disk. This
@@ -113,7 +211,7 @@ impl CatchUp {
     /// Requests missing slots from one member that has them, then from each in turn. For a short gap the
     /// leader is asked first, since it certainly has the values. For a long one it is the member that the
     /// leader names, or else any other, since the leader is the busiest.
-    pub(crate) fn request(
+    fn request(
         &mut self,
         shared: &mut Shared,
         now: Instant,
@@ -142,7 +240,9 @@ impl CatchUp {
         if self.is_far_behind(shared) {
             // The source answered a heartbeat of the leader, so it is alive, and the leader knows what it
             // has.
-            first = self.source.filter(|source| shared.connected.contains(source));
+            first = self
+                .source
+                .filter(|source| shared.connected.contains(source) && self.unresponsive != Some(*source));
             preferred = preferred.filter(|member| first.is_none() || Some(*member) != leader);
             if self.outstanding.is_none() && holders.iter().any(|member| Some(*member) != leader) {
                 holders.retain(|member| Some(*member) != leader);
@@ -153,9 +253,11 @@ impl CatchUp {
         let turn = usize::try_from(turn).unwrap_or(0);
         let Some(to) = preferred.or(first).or(holders.get(turn).copied()) else { return };
         self.attempts += 1;
-        self.outstanding = Some((to, now));
+        (self.outstanding, self.has_response) = (Some((to, now)), false);
+        let continues = self.streaming.take() == Some(to);
+        let window = if continues { self.window.acknowledge(shared, now, to) } else { Window::default() };
         let (through, retries) = (self.known, self.installs.saturating_sub(1));
-        shared.send(to, LearnRequest { from, through, retries });
+        shared.send(to, LearnRequest { from, through, retries, window });
     }
 }
 
@@ -189,10 +291,10 @@ impl Node {
         }
     }
 
-    /// Serves chosen values to any member of this cluster, with one response at a time for each.
+    /// Serves chosen values to any member of this cluster, with one read of the disk at a time for each.
     pub(crate) fn handle_learn_request(&mut self, now: Instant, from: MemberId, request: LearnRequest) {
         let slot = request.from;
-        if self.views.is_serving_learn(from) {
+        if self.views.is_serving_learn(from) && !request.window.acknowledges {
             return;
         }
         if slot <= self.shared.trim_through
@@ -233,35 +335,70 @@ impl Node {
             chosen.push(row);
         }
         let bytes = chosen.iter().map(|row| row.value.len()).sum();
-        self.rate_limiter.note_served(&self.shared.bounds, now, to, CatchUpRequest::Rows(request), bytes);
-        self.shared.emit(to, Learned { from, trim_through, chosen_through, rows: chosen });
+        self.rate_limiter.note_served(&self.shared, now, to, CatchUpRequest::Rows(request), (next.0, bytes));
+        let lineage = self.shared.lineage(from.previous()).filter(|_| !chosen.is_empty()).map(Box::new);
+        self.shared.emit(to, Learned { from, trim_through, chosen_through, rows: chosen, lineage });
     }
 
-    pub(crate) fn handle_learned(
-        &mut self,
-        now: Instant,
-        from: MemberId,
-        Learned { from: slot, trim_through, chosen_through, rows }: Learned,
-    ) {
-        let Some(cluster) = self.shared.cluster else { return };
+    pub(crate) fn handle_learned(&mut self, now: Instant, from: MemberId, part: Learned) {
+        let Learned { from: slot, trim_through, chosen_through, rows, lineage } = part;
+        let bytes = rows.iter().map(|row| row.value.len()).sum();
+        let is_response = self.catch_up.note_response(&mut self.shared, now, from, bytes);
+        let next = self.shared.chosen_through.next();
+        if slot > next && !rows.is_empty() {
+            // An earlier part is lost. Without it, nothing shows that this one extends the log.
+            if is_response && self.catch_up.window.note_gap(next.0) {
+                self.catch_up.continue_with(from, false);
+                self.continue_catch_up(now);
+            }
+            return;
+        }
+        if !self.is_extended_by(from, lineage.as_deref(), &rows) {
+            return;
+        }
         self.catch_up.note_chosen(from, chosen_through);
-        let is_response = self.catch_up.outstanding.is_some_and(|(outstanding, _)| outstanding == from);
-        let mut gained = !rows.is_empty();
-        self.catch_up.last_part_bytes = rows.iter().map(|row| row.value.len()).sum();
+        let outcome = self.store_learnt_rows(now, from, rows);
+        self.note_peer_trimmed(trim_through);
+        if is_response && trim_through > self.shared.chosen_through {
+            (self.catch_up.outstanding, self.catch_up.next) = (None, None);
+            self.snapshots.request(&mut self.shared, now, from);
+        } else if is_response && slot > trim_through && outcome != PartOutcome::Useless {
+            // Each part is acknowledged by the next request, as long as the disk keeps up.
+            self.catch_up.window.note_part(now, bytes);
+            self.catch_up.continue_with(from, outcome == PartOutcome::Stored);
+            self.continue_catch_up(now);
+        }
+    }
+
+    /// Whether the rows of `source` continue this member's log: they follow the same prefix, and agree where they overlap it.
+    fn is_extended_by(&mut self, source: MemberId, lineage: Option<&Lineage>, rows: &[Row]) -> bool {
+        let Some(cluster) = self.shared.cluster else { return false };
+        let differs = |row: &Row| {
+            let applied = self.rows.applied_value_hash(row.slot);
+            applied.is_some_and(|applied| applied != xxh3_128(&row.value)) && row.is_intact(cluster)
+        };
+        !rows.iter().any(differs) && lineage.is_none_or(|lineage| self.check_source_lineage(source, *lineage))
+    }
+
+    /// Learns the rows of a part, or heals the disk with them.
+    fn store_learnt_rows(&mut self, now: Instant, from: MemberId, rows: Vec<Row>) -> PartOutcome {
+        let Some(cluster) = self.shared.cluster else { return PartOutcome::Useless };
+        let mut outcome = if rows.is_empty() { PartOutcome::Useless } else { PartOutcome::Stored };
         let mut healed = false;
         for row in rows {
             if !row.chosen || !row.is_intact(cluster) {
                 self.shared.emit_notice(Notice::Damaged { slot: row.slot, from: Some(from) });
                 // Let the next member be asked for it.
-                gained = false;
+                outcome = PartOutcome::Useless;
                 break;
             }
             if !self.has_space_to_learn(&row) {
-                gained = false;
+                outcome = PartOutcome::Useless;
                 break;
             }
             if self.shared.disk.excess_state_bytes() > self.shared.bounds.learn_backlog {
-                // A small part can have many snapshot points, each with a large snapshot. The rest is requested again.
+                // A small part can have many snapshot points, each with a large snapshot.
+                outcome = PartOutcome::Interrupted;
                 break;
             }
             if self.row_repair.remove(row.slot) {
@@ -275,19 +412,20 @@ impl Node {
             }
             self.learn(row);
         }
-        self.note_peer_trimmed(trim_through);
         if healed {
             self.row_repair.note_received(from);
             self.continue_catch_up(now);
         }
-        if is_response && trim_through > self.shared.chosen_through {
-            self.catch_up.outstanding = None;
-            self.snapshots.request(&mut self.shared, now, from);
-        } else if is_response && slot > trim_through && gained {
-            // Send the next request when this response has arrived, as long as the disk keeps up.
-            self.catch_up.outstanding = None;
-            self.catch_up.next = Some(from);
-            self.continue_catch_up(now);
-        }
+        outcome
     }
+}
+
+/// What became of the rows in a part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PartOutcome {
+    Stored,
+    /// The rest must be requested again.
+    Interrupted,
+    /// Asking the same member again at once would not help.
+    Useless,
 }

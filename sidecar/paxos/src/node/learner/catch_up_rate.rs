@@ -2,8 +2,8 @@
 //! protocol.md, "Snapshots, checkpoints, trim": rate-limited, off the leader where possible, each retry is
 //! faster).
 
+use super::window::{CatchUpRequest, Transfer};
 use crate::bounds::Bounds;
-use crate::messages::{LearnRequest, SnapshotRequest};
 use crate::node::Node;
 use crate::node::shared::Shared;
 use crate::types::{Instant, MemberId, Slot};
@@ -17,31 +17,13 @@ const MAX_BURST: Duration = Duration::from_millis(20);
 /// Maximum number of retries that double the rate.
 const MAX_DOUBLINGS: u32 = 8;
 
-/// A request of a member that catches up.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CatchUpRequest {
-    Rows(LearnRequest),
-    Snapshot(SnapshotRequest),
-}
-
-impl CatchUpRequest {
-    /// Whether both requests begin at the same position.
-    fn has_same_start(self, other: CatchUpRequest) -> bool {
-        match (self, other) {
-            (CatchUpRequest::Rows(rows), CatchUpRequest::Rows(other)) => rows.from == other.from,
-            (CatchUpRequest::Snapshot(part), CatchUpRequest::Snapshot(other)) => part == other,
-            (CatchUpRequest::Rows(_) | CatchUpRequest::Snapshot(_), _) => false,
-        }
-    }
-}
-
 /// This member's load, and the members that wait to be served.
 #[derive(Debug, Default)]
 pub(crate) struct RateLimiter {
     /// The time until which the rate budget is spent (a virtual-time token bucket); the next request is served after it.
     charged_until: Instant,
-    /// Waiting requests in order of arrival, at most one per member.
-    waiting: VecDeque<(MemberId, CatchUpRequest)>,
+    /// The members that wait for their next part, in order of arrival, each at most once.
+    waiting: VecDeque<MemberId>,
     /// Bytes of appends: applied since the last heartbeat interval began, and the recent average per
     /// interval.
     appended: u64,
@@ -52,9 +34,8 @@ pub(crate) struct RateLimiter {
     load: u64,
     /// Heartbeat intervals since an append was applied.
     quiet_beats: u32,
-    /// The last request that was served to each member, and until when the response may be in transit on a slow
-    /// link. A duplicate before that is ignored.
-    served: BTreeMap<MemberId, (CatchUpRequest, Instant)>,
+    /// The last transfer to each member.
+    transfers: BTreeMap<MemberId, Transfer>,
     /// Maximum size of a part, if a simulation set one.
     max_part_bytes: Option<usize>,
 }
@@ -90,44 +71,56 @@ impl RateLimiter {
         (!self.waiting.is_empty()).then_some(self.charged_until)
     }
 
-    /// Queues a request. Returns false if it repeats one whose response may still be in transit.
-    fn add(&mut self, now: Instant, to: MemberId, request: CatchUpRequest) -> bool {
-        if self.served.get(&to).is_some_and(|(last, until)| last.has_same_start(request) && now < *until) {
-            return false;
+    /// Starts or continues the transfer to a member. A request for what may still be in transit is ignored.
+    fn add(&mut self, now: Instant, to: MemberId, request: CatchUpRequest) {
+        let transfer = self.transfers.entry(to).or_insert_with(|| Transfer::new(request));
+        if !transfer.try_continue(request) {
+            if transfer.is_repeated_by(now, request) {
+                return;
+            }
+            *transfer = Transfer::new(request);
         }
-        // A retry replaces the first request.
-        match self.waiting.iter_mut().find(|(member, _)| *member == to) {
-            Some((_, waiting)) => *waiting = request,
-            None => self.waiting.push_back((to, request)),
-        }
-        true
+        self.enqueue(to);
     }
 
-    /// Removes the next request that may be served now.
-    fn pop_due_request(&mut self, now: Instant) -> Option<(MemberId, CatchUpRequest)> {
-        if self.is_busy() && self.charged_until > now {
-            return None;
+    fn enqueue(&mut self, member: MemberId) {
+        if !self.waiting.contains(&member) {
+            self.waiting.push_back(member);
         }
-        self.waiting.pop_front()
     }
 
-    /// Records that `bytes` of the response to `request` were sent.
+    /// Removes the next part that may be served now. A member whose window is full waits again after its next request.
+    fn pop_due_request(&mut self, bounds: &Bounds, now: Instant) -> Option<(MemberId, CatchUpRequest)> {
+        while !self.is_busy() || self.charged_until <= now {
+            let to = self.waiting.pop_front()?;
+            if let Some(request) =
+                self.transfers.get(&to).and_then(|transfer| transfer.next_part(bounds.pipeline))
+            {
+                return Some((to, request));
+            }
+        }
+        None
+    }
+
+    /// Records that a part of `bytes` was sent for `request`, and that it ends at the slot or byte `end`.
     pub(crate) fn note_served(
         &mut self,
-        bounds: &Bounds,
+        shared: &Shared,
         now: Instant,
         to: MemberId,
         request: CatchUpRequest,
-        bytes: usize,
+        (end, bytes): (u64, usize),
     ) {
-        if bytes > 0 {
-            self.served.insert(to, (request, now.after(bounds.max_transit_time(bytes))));
+        let Some(transfer) = self.transfers.get_mut(&to).filter(|_| bytes > 0) else { return };
+        transfer.note_sent(request, end, bytes, now.after(shared.transit_time(bytes)));
+        if transfer.next_part(shared.bounds.pipeline).is_some() {
+            self.enqueue(to);
         }
     }
 
     /// Forgets what was sent to `member`, because its connection is new or broken.
     pub(crate) fn forget_served(&mut self, member: MemberId) {
-        self.served.remove(&member);
+        self.transfers.remove(&member);
     }
 
     /// Maximum size of a part, in bytes.
@@ -155,15 +148,16 @@ impl RateLimiter {
 impl Node {
     /// Serves a request now, or queues it.
     pub(crate) fn serve_or_enqueue(&mut self, now: Instant, to: MemberId, request: CatchUpRequest) {
-        if self.rate_limiter.add(now, to, request) {
-            self.serve_due_requests(now);
-        }
+        self.rate_limiter.add(now, to, request);
+        self.serve_due_requests(now);
     }
 
     /// Serves the waiting requests that are due.
     pub(crate) fn serve_due_requests(&mut self, now: Instant) {
-        while let Some((to, request)) = self.rate_limiter.pop_due_request(now) {
+        while let Some((to, request)) = self.rate_limiter.pop_due_request(&self.shared.bounds, now) {
             match request {
+                // The part that is being read continues the transfer.
+                CatchUpRequest::Rows(_) if self.views.is_serving_learn(to) => continue,
                 CatchUpRequest::Rows(request) => {
                     let bytes = self.rate_limiter.max_part_bytes(&self.shared.bounds);
                     self.views.open_learn_view(&mut self.shared, now, bytes, to, request);

@@ -4,6 +4,7 @@ pub(crate) mod catch_up;
 pub(crate) mod catch_up_rate;
 pub(crate) mod row_repair;
 pub(crate) mod snapshots;
+pub(crate) mod window;
 
 use super::Node;
 use super::proposer::Phase;
@@ -14,7 +15,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use synod_log::state_machine::Effect;
 
-/// A member is behind once it has not applied a chosen slot for this many election timeouts.
+/// A member is behind once it has not applied a chosen slot for this many election timeouts, and as many commits.
 const BEHIND_TIMEOUTS: u32 = 2;
 
 impl Node {
@@ -23,7 +24,8 @@ impl Node {
         self.unapplied.is_some_and(|(slot, since)| {
             slot > self.shared.chosen_through
                 && (self.is_out_of_space()
-                    || self.clock.since(since) >= self.shared.settings().timeout * BEHIND_TIMEOUTS)
+                    || self.clock.since(since)
+                        >= (self.shared.settings().timeout + self.commit_latency()) * BEHIND_TIMEOUTS)
         })
     }
 
@@ -37,8 +39,15 @@ impl Node {
         if self.unapplied.is_none_or(|(slot, _)| slot <= self.shared.chosen_through) {
             self.unapplied = Some((through, self.clock));
         }
-        self.rows.note_chosen_through(ballot, through, self.shared.accept_window());
-        self.advance();
+        loop {
+            let (before, window) = (self.shared.chosen_through, self.shared.accept_window());
+            self.rows.note_chosen_through(ballot, through, window);
+            self.advance();
+            // After a gap is closed, more than one window of rows may be held.
+            if self.shared.chosen_through < before.plus(window) {
+                return;
+            }
+        }
     }
 
     /// Applies chosen rows up to the first gap.

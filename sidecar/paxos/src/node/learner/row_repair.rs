@@ -2,7 +2,7 @@
 //! decisions/0017).
 
 use super::catch_up::CatchUp;
-use crate::messages::LearnRequest;
+use crate::messages::{LearnRequest, Window};
 use crate::node::shared::Shared;
 use crate::types::{Instant, MemberId, Slot};
 use alloc::collections::BTreeSet;
@@ -24,6 +24,8 @@ pub(crate) struct RowRepair {
     failed_attempts: usize,
     /// The member to ask next, once this disk has written enough of what arrived.
     next: Option<MemberId>,
+    /// When the response to the last request should have arrived.
+    response_due: Instant,
     /// Since when rows are missing.
     since: Option<Instant>,
     /// Number of times that this member gave up leadership because of them.
@@ -58,9 +60,10 @@ impl RowRepair {
         (first, last)
     }
 
-    /// Requests rows once per heartbeat interval, unless a fetch is paused until this disk catches up.
+    /// Requests rows once per heartbeat interval, unless a response may be on its way, or a fetch is paused until this disk
+    /// catches up.
     pub(crate) fn tick(&mut self, shared: &mut Shared, now: Instant, catch_up: &mut CatchUp) {
-        if self.next.is_none() {
+        if self.next.is_none() && now >= self.response_due {
             self.fetch(shared, now, catch_up, None);
         }
     }
@@ -97,7 +100,8 @@ impl RowRepair {
         let source = source.filter(|source| shared.connected.contains(source));
         if let Some(to) = source.or_else(|| shared.connected.iter().nth(turn).copied()) {
             self.failed_attempts += 1;
-            shared.send(to, LearnRequest { from, through, retries: 0 });
+            self.response_due = now.after(2 * shared.latency.round_trip(to));
+            shared.send(to, LearnRequest { from, through, retries: 0, window: Window::default() });
         }
     }
 

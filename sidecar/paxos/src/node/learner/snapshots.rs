@@ -5,9 +5,10 @@
 //! interrupted fetch may continue from another member. A member serves the snapshot that its log begins with,
 //! so the receiver can then learn every slot that is not trimmed.
 
-use super::catch_up_rate::{CatchUpRequest, RateLimiter};
+use super::catch_up_rate::RateLimiter;
+use super::window::{CatchUpRequest, ReceiveWindow};
 use crate::io::{Notice, Output, Rejection};
-use crate::messages::{SnapshotChunk, SnapshotRequest};
+use crate::messages::{SnapshotChunk, SnapshotRequest, Window};
 use crate::node::Node;
 use crate::node::shared::Shared;
 use crate::storage::{Gated, Write};
@@ -15,7 +16,6 @@ use crate::types::{Instant, MemberId, Slot};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use core::time::Duration;
 use synod_log::limits;
 use synod_log::state_machine::{SnapshotPoint, SystemState};
 use xxhash_rust::xxh3::xxh3_128;
@@ -38,6 +38,7 @@ pub(crate) struct Snapshots {
     reading: Option<(Slot, BTreeMap<MemberId, u64>)>,
     repair: Option<Repair>,
     fetch: Option<Fetch>,
+    window: ReceiveWindow,
 }
 
 /// The snapshot in memory.
@@ -161,7 +162,7 @@ impl Snapshots {
             return shared.emit_notice(Notice::DamagedSnapshot { slot, healed: false });
         }
         if let Some(to) = shared.connected.iter().nth(turn % peers).copied() {
-            shared.send(to, SnapshotRequest { slot, offset });
+            shared.send(to, SnapshotRequest { slot, offset, window: Window::default() });
         }
     }
 
@@ -183,7 +184,9 @@ impl Snapshots {
         (repair.requested_at, repair.tries) = (now, 0);
         let end = repair.bytes.len() as u64;
         if end < total {
-            return shared.send(from, SnapshotRequest { slot, offset: end });
+            self.window.note_part(now, bytes.len());
+            let window = self.window.acknowledge(shared, now, from);
+            return shared.send(from, SnapshotRequest { slot, offset: end, window });
         }
         let state: Bytes = core::mem::take(&mut repair.bytes).into();
         let digest = xxh3_128(&state);
@@ -204,7 +207,10 @@ impl Snapshots {
     pub(crate) fn tick(&mut self, shared: &mut Shared, now: Instant) {
         self.loaded.iter_mut().for_each(|loaded| loaded.idle += 1);
         self.loaded = self.loaded.take().filter(|loaded| loaded.idle < CACHE_IDLE_HEARTBEATS);
-        let timeout = shared.settings().heartbeat * 3;
+        let received = self.repair.as_ref().map_or(0, |repair| repair.bytes.len().min(shared.bounds.chunk));
+        let timeout = shared.settings().heartbeat * 3
+            + 2 * shared.latency.longest_round_trip()
+            + shared.transit_time(received);
         if self.repair.as_ref().is_some_and(|repair| now.since(repair.requested_at) >= timeout) {
             self.request_repair(shared, now);
         }
@@ -231,7 +237,8 @@ impl Snapshots {
         }
         self.loaded = Some(CachedSnapshot { slot, digest, state, idle: 0 });
         for (member, offset) in waiting {
-            self.send_part(shared, rate_limiter, now, member, SnapshotRequest { slot, offset });
+            let request = SnapshotRequest { slot, offset, window: Window::default() };
+            self.send_part(shared, rate_limiter, now, member, request);
         }
     }
 
@@ -255,14 +262,10 @@ impl Snapshots {
     /// fetch without progress for two election timeouts is dropped, since no member may have the rest of that
     /// snapshot any more.
     pub(crate) fn request(&mut self, shared: &mut Shared, now: Instant, from: MemberId) {
-        let limit = shared.settings().timeout * 2;
-        let bounds = shared.bounds;
-        let transit =
-            |fetch: &Fetch| bounds.max_transit_time(fetch.parts.last().map_or(0, |part| part.bytes.len()));
-        let is_alive =
-            |fetch: &Fetch| fetch.since.is_none_or(|since| now.since(since) < limit + transit(fetch));
-        self.fetch = self.fetch.take().filter(is_alive);
-        let timeout = shared.settings().heartbeat * 3 + self.fetch.as_ref().map_or(Duration::ZERO, transit);
+        let last_part = self.fetch.as_ref().and_then(|fetch| fetch.parts.last());
+        let timeout = shared.response_timeout(from, last_part.map_or(0, |part| part.bytes.len()));
+        let limit = shared.settings().timeout * 2 + timeout;
+        self.fetch.take_if(|fetch| fetch.since.is_some_and(|since| now.since(since) >= limit));
         let (slot, offset) = match &mut self.fetch {
             Some(Fetch { requested_at: Some(requested_at), .. }) if now.since(*requested_at) < timeout => {
                 return;
@@ -274,7 +277,7 @@ impl Snapshots {
             }
             None => (Slot(0), 0),
         };
-        shared.send(from, SnapshotRequest { slot, offset });
+        shared.send(from, SnapshotRequest { slot, offset, window: Window::default() });
     }
 
     /// Serves a part of the snapshot that this member's log begins with. If the requested one is gone, it
@@ -287,7 +290,7 @@ impl Snapshots {
         to: MemberId,
         request: SnapshotRequest,
     ) {
-        let SnapshotRequest { slot, offset } = request;
+        let SnapshotRequest { slot, offset, .. } = request;
         // Only a member whose own copy is damaged asks for another snapshot.
         let is_repair = slot > shared.trim_through && self.held.contains_key(&slot);
         let serves = if is_repair { slot } else { shared.trim_through };
@@ -303,6 +306,10 @@ impl Snapshots {
         let (digest, state) = (*digest, state.clone());
         let begin = usize::try_from(offset).unwrap_or(usize::MAX).min(state.len());
         let end = begin.saturating_add(rate_limiter.max_part_bytes(&shared.bounds)).min(state.len());
+        if begin == end {
+            // The parts in flight complete the snapshot.
+            return;
+        }
         let chunk = SnapshotChunk {
             slot: serves,
             total: state.len() as u64,
@@ -311,7 +318,18 @@ impl Snapshots {
             bytes: state.slice(begin..end),
         };
         shared.send(to, chunk);
-        rate_limiter.note_served(&shared.bounds, now, to, CatchUpRequest::Snapshot(request), end - begin);
+        if slot == serves || slot == Slot(0) {
+            rate_limiter.note_served(
+                shared,
+                now,
+                to,
+                CatchUpRequest::Snapshot(request),
+                (end as u64, end - begin),
+            );
+        } else {
+            // The requested snapshot is gone. The receiver's next request starts a transfer of this one.
+            rate_limiter.forget_served(to);
+        }
         rate_limiter.charge(shared, now, end - begin, 0);
     }
 
@@ -330,7 +348,7 @@ impl Snapshots {
         }
     }
 
-    /// Handles a part of a snapshot. The next one is requested when this one has arrived. Returns the whole
+    /// Handles a part of a snapshot. Each is acknowledged by the next request. Returns the whole
     /// snapshot, decoded and encoded, when this was its last part.
     fn handle_part(
         &mut self,
@@ -351,6 +369,14 @@ impl Snapshots {
         if part.bytes.is_empty() {
             return None;
         }
+        if let Some(fetch) =
+            self.fetch.as_ref().filter(|fetch| fetch.is_same_snapshot(&part) && offset > fetch.end())
+        {
+            if self.window.note_gap(fetch.end()) {
+                shared.send(from, SnapshotRequest { slot, offset: fetch.end(), window: Window::default() });
+            }
+            return None;
+        }
         let begins = offset == 0;
         let next = match &mut self.fetch {
             Some(fetch) if fetch.parts.last().is_some_and(|last| part.directly_follows(last)) => fetch,
@@ -366,8 +392,10 @@ impl Snapshots {
         next.parts.push(part.clone());
         (next.requested_at, next.since) = (Some(now), Some(now));
         if end < total {
+            self.window.note_part(now, part.bytes.len());
+            let window = self.window.acknowledge(shared, now, from);
             shared.disk.write(Write::SnapshotPart(part));
-            shared.send(from, SnapshotRequest { slot, offset: end });
+            shared.send(from, SnapshotRequest { slot, offset: end, window });
             return None;
         }
         let state = self.fetch.take()?.bytes();
@@ -391,7 +419,9 @@ impl Snapshots {
 
 impl Node {
     pub(crate) fn handle_snapshot_chunk(&mut self, now: Instant, from: MemberId, part: SnapshotChunk) {
-        if let Some((system, state)) = self.snapshots.handle_part(&mut self.shared, now, from, part) {
+        if let Some((system, state)) = self.snapshots.handle_part(&mut self.shared, now, from, part)
+            && self.check_snapshot_lineage(from, &system)
+        {
             self.install(from, system, state);
         }
     }

@@ -5,12 +5,27 @@ use super::Proposer;
 use crate::io::Notice;
 use crate::messages::{ChainPoint, Diverged, ReadPoint};
 use crate::node::Node;
+use crate::node::shared::Shared;
 use crate::status::MemberState;
 use crate::storage::Write;
 use crate::types::{Index, Instant, MemberId, RequestId, Slot};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::vec::Vec;
+use core::time::Duration;
+
+/// How long a leader waits for the members' chains before a difference has consequences.
+fn dispute_timeout(shared: &Shared) -> Duration {
+    shared.settings().timeout + shared.latency.longest_round_trip()
+}
+
+impl Proposer {
+    /// Whether chains differ and no quorum has agreed in time. This leader's log may be the wrong one, so it takes no commands
+    /// until the missing voters have answered.
+    pub(crate) fn has_lasting_dispute(&self, shared: &Shared, now: Instant) -> bool {
+        self.diverged_since.is_some_and(|(since, _)| now.since(since) >= dispute_timeout(shared))
+    }
+}
 
 impl Node {
     /// The chain point that heartbeats name. It stays the same for a while, so that all members answer for one
@@ -19,14 +34,23 @@ impl Node {
     pub(crate) fn chain_point_to_compare(&mut self, now: Instant) -> Option<ChainPoint> {
         let (system, timeout) = (self.shared.system.as_ref()?, self.shared.settings().timeout);
         let proposer = self.proposer.as_mut()?;
-        if proposer.diverged_since.is_none() {
-            proposer.probe.take_if(|(picked, _)| now.since(*picked) >= timeout);
-        }
+        // In a dispute it stays until the slowest member has answered. One that has restarted knows only newer chains.
+        let lifetime =
+            if proposer.diverged_since.is_some() { 2 * dispute_timeout(&self.shared) } else { timeout };
+        proposer.probe.take_if(|(picked, _)| now.since(*picked) >= lifetime);
         let (_, probe) = *proposer
             .probe
             .get_or_insert((now, ChainPoint { slot: system.applied(), chain: system.chain().head }));
         let newer = system.chain().points.last().filter(|(slot, _)| *slot > probe.slot);
         Some(newer.map_or(probe, |&(slot, chain)| ChainPoint { slot, chain }))
+    }
+
+    /// Makes this leader ask all members for their chains at a slot in which a peer's log differs. That peer learns no later
+    /// slot, so it could answer for no other one.
+    pub(crate) fn compare_chains_at(&mut self, slot: Slot) {
+        if let (Some(proposer), Some(point)) = (self.proposer.as_mut(), self.shared.chains.at(slot)) {
+            proposer.probe = Some((self.clock, point));
+        }
     }
 
     /// This member's chain at a recent slot or at a replicated chain point.
@@ -74,11 +98,11 @@ impl Node {
     }
 
     /// Compares a member's response with the others for the same slot. A member that differs from an agreeing
-    /// quorum is quarantined, even if it is the leader. Without such a quorum every member stops, and none is
-    /// replaced.
+    /// quorum is quarantined, even if it is the leader. If all voters have answered and there is no such
+    /// quorum, every member stops, and none is replaced.
     pub(crate) fn compare_chains(&mut self, now: Instant, point: ChainPoint) {
         inject!(ChainNotCompared, return);
-        let (me, timeout) = (self.shared.me, self.shared.settings().timeout);
+        let (me, timeout) = (self.shared.me, dispute_timeout(&self.shared));
         let Some(own) = self.chain_at(point.slot) else { return };
         let Some(proposer) = self.proposer.as_mut() else { return };
         if point.chain == own && proposer.diverged_since.is_none() && !peer_chain_differs(proposer, point) {
@@ -94,6 +118,8 @@ impl Node {
         let Some(system) = &self.shared.system else { return };
         let configuration = system.configurations().at(point.slot.next());
         let agreed = groups.iter().find(|(_, members)| configuration.has_quorum(members));
+        let have_all_answered =
+            configuration.voters().all(|voter| groups.values().any(|group| group.contains(&voter)));
         match agreed.map(|(chain, members)| (*chain, members.iter().copied().collect::<Vec<_>>())) {
             Some((chain, agreed)) => {
                 if point.slot >= disputed {
@@ -104,15 +130,15 @@ impl Node {
                 let history = if chain == own { self.shared.chains.history(at.slot) } else { Vec::new() };
                 for member in groups.into_values().flatten() {
                     if member == me {
-                        self.quarantine_as_diverged(at, None);
+                        self.quarantine_as_diverged(at.slot, None);
                     } else {
                         let (agreed, history) = (agreed.clone(), history.clone());
                         self.shared.send(member, Diverged { at, agreed, history });
                     }
                 }
             }
-            // More responses may arrive.
-            None if groups.len() < 2 || now.since(since) < timeout => {}
+            // More responses may arrive. One member's chain must not stop a majority that is only late.
+            None if groups.len() < 2 || !have_all_answered || now.since(since) < timeout => {}
             None => {
                 for member in groups.into_values().flatten().filter(|member| *member != me) {
                     self.shared.send(member, Diverged { at: point, agreed: Vec::new(), history: Vec::new() });
@@ -138,15 +164,18 @@ impl Node {
             return;
         }
         if self.shared.state().configurations().at(at.slot.next()).has_quorum(&agreed) {
-            self.quarantine_as_diverged(at, self.shared.chains.last_common_index(&history));
+            self.quarantine_as_diverged(at.slot, self.shared.chains.last_common_index(&history));
         } else {
-            // The two logs do not even agree on their voters, so this member cannot tell which one has forked.
-            self.halt_as_diverged(at);
+            // The two logs do not even agree on their voters, so the leader's quorum proves nothing here.
+            self.ignore_foreign_peer(from, at.slot);
         }
     }
 
     /// Quarantines this member. `common` is the last index at which its log is known to equal the quorum's.
-    fn quarantine_as_diverged(&mut self, at: ChainPoint, common: Option<Index>) {
+    pub(crate) fn quarantine_as_diverged(&mut self, slot: Slot, common: Option<Index>) {
+        if matches!(self.lifecycle, MemberState::Quarantined(_)) {
+            return;
+        }
         let last = self.shared.state().last_index();
         let entries = match common {
             Some(common) if common >= last => format!("its entries, up to index {last}, are the quorum's"),
@@ -157,10 +186,10 @@ impl Node {
             "{} at slot {}: {entries}; its volume is kept until a person decides: save it with `synod \
              export`, then replace this member",
             MemberState::DIVERGED,
-            at.slot
+            slot
         );
         self.shared.disk.write(Write::Quarantined(why.clone()));
-        self.shared.emit_notice(Notice::Diverged { slot: at.slot });
+        self.shared.emit_notice(Notice::Diverged { slot });
         self.lifecycle = MemberState::Quarantined(why);
         self.deactivate("its state differs from a quorum's");
     }

@@ -23,7 +23,10 @@ impl Node {
             // The voter read its clock after the request, so that now shows no more than the sum.
             let age = now.since(requested);
             estimates.push(Time(time.0.saturating_add(due::micros(age))));
-            recent.extend((age <= system.settings().election.timeout).then_some(time));
+            recent.extend(
+                (age <= self.shared.settings().timeout + self.shared.latency.round_trip(voter))
+                    .then_some(time),
+            );
         }
         let majority = due::majority_time(recent, voters).unwrap_or_default();
         let delay_start = due::delay_start(estimates, voters)?;

@@ -1,6 +1,7 @@
 //! A leader's heartbeats, and what it learns from the responses (docs: protocol.md, "Election under partial
 //! connectivity", "Leases and reads").
 
+use super::stall::WRITE_TIME_FACTOR;
 use crate::messages::{ChainPoint, Heartbeat, HeartbeatReply, Nack};
 use crate::node::Node;
 use crate::node::acceptor::lease;
@@ -9,18 +10,23 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+/// A response to a heartbeat counts for this many election timeouts after the heartbeat. A later one comes from a peer that
+/// was paused, and proves nothing about the present.
+const RESPONSE_TIMEOUTS: u32 = 4;
+
 /// What a leader knows about one peer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PeerProgress {
-    /// The later of two times: when the newest answered heartbeat was sent, and when any other response arrived.
+    /// When its last response arrived.
     last_response: Option<Instant>,
     /// The highest sequence number of an answered heartbeat.
     pub(crate) sequence: u64,
     pub(crate) chosen_through: Slot,
     pub(crate) durable_through: Slot,
-    /// The current catch-up round: when it began, and the end of the prefix that it must reach.
-    round: Option<(Instant, Slot)>,
-    /// Whether its last catch-up round took less than an election timeout.
+    round: Option<CatchUpRound>,
+    /// How long its last catch-up round took.
+    last_round: Duration,
+    /// Whether that was less than an election timeout, beyond what its link and its disk need for one batch.
     pub(crate) caught_up: bool,
     /// When its lease expires, by this member's clock.
     pub(crate) lease_until: Instant,
@@ -34,6 +40,21 @@ pub(crate) struct PeerProgress {
     pub(crate) load: u64,
     /// The wall-clock time that it reported, and when that heartbeat was sent.
     pub(crate) wall: Option<(Time, Instant)>,
+    /// The fields of the same names in its last [`HeartbeatReply`].
+    pub(crate) write_time: Duration,
+    pub(crate) write_pending: Duration,
+    pub(crate) is_window_full: bool,
+    pub(crate) gave_up_leadership: bool,
+}
+
+/// A peer's attempt to store the prefix that was chosen at one moment.
+#[derive(Clone, Copy, Debug)]
+struct CatchUpRound {
+    began: Instant,
+    /// The end of that prefix.
+    target: Slot,
+    /// The longest limit for the round so far.
+    limit: Duration,
 }
 
 impl PeerProgress {
@@ -45,25 +66,31 @@ impl PeerProgress {
         self.last_response.map(|at| now.since(at))
     }
 
-    fn responded_within(&self, now: Instant, span: core::time::Duration) -> bool {
+    pub(crate) fn responded_within(&self, now: Instant, span: core::time::Duration) -> bool {
         self.time_since_response(now).is_some_and(|silent| silent < span)
     }
 
+    /// How long the peer takes to store what is chosen; `None` before its first response to a heartbeat.
+    pub(crate) fn lag(&self, now: Instant) -> Option<Duration> {
+        Some(now.since(self.round?.began).max(self.last_round))
+    }
+
     /// Updates the catch-up rounds, see docs: protocol.md, "Configurations", learners. A round succeeds if
-    /// the peer reaches, in less than an election timeout, the prefix that was chosen when the round began.
-    fn note_durable(&mut self, now: Instant, durable: Slot, chosen: Slot, timeout: core::time::Duration) {
+    /// the peer reaches, in less than `limit`, the prefix that was chosen when the round began.
+    fn note_durable(&mut self, now: Instant, durable: Slot, chosen: Slot, limit: Duration) {
         self.durable_through = self.durable_through.max(durable);
-        match self.round {
-            Some((began, target)) if self.durable_through >= target => {
-                self.caught_up = now.since(began) < timeout;
-                self.round = Some((now, chosen));
-            }
-            Some((began, _)) => {
-                if now.since(began) >= timeout {
-                    self.caught_up = false;
-                }
-            }
-            None => self.round = Some((now, chosen)),
+        let next_round = CatchUpRound { began: now, target: chosen, limit };
+        let Some(round) = &mut self.round else {
+            self.round = Some(next_round);
+            return;
+        };
+        round.limit = round.limit.max(limit);
+        let took = now.since(round.began);
+        if self.durable_through >= round.target {
+            (self.caught_up, self.last_round) = (took < round.limit, took);
+            *round = next_round;
+        } else if took >= round.limit {
+            self.caught_up = false;
         }
     }
 }
@@ -79,9 +106,11 @@ impl Node {
         if self.proposer.as_ref().is_some_and(|p| p.is_leading()) {
             let timeout = self.shared.settings().timeout;
             let is_stuck = self.check_recovery_stuck(now);
+            let is_disk_stalled = self.is_own_disk_stalled(now);
             let why = if !self.quorum_responded_within(now, timeout) {
                 Some("no responses from a quorum")
-            } else if self.shared.disk.is_stalled(now, timeout) {
+            } else if is_disk_stalled {
+                self.election.abdication.begin(now);
                 Some("its disk does not respond")
             } else if is_stuck {
                 Some("it cannot read what others accepted")
@@ -99,7 +128,9 @@ impl Node {
                 }
                 return;
             }
+            self.check_stall(now);
             self.transfer_if_disk_slow(now);
+            self.transfer_if_links_slow(now);
             self.tick_space(now);
             self.send_heartbeats(now);
             self.send_retirements();
@@ -122,7 +153,7 @@ impl Node {
         let has_quorum = self.has_responsive_quorum(now);
         let targets = self.heartbeat_targets();
         let chosen_through = self.shared.chosen_through;
-        let timeout = self.shared.settings().timeout;
+        let timeout = self.shared.settings().timeout * RESPONSE_TIMEOUTS;
         let chain = self.chain_point_to_compare(now);
         let counters = self.member_counters();
         let quorum_full = self.shared.space.quorum_full;
@@ -130,7 +161,11 @@ impl Node {
         let Some(proposer) = self.proposer.as_mut() else { return };
         proposer.sequence += 1;
         let (ballot, sequence) = (proposer.ballot, proposer.sequence);
-        let lease = self.leases.requested_duration(&self.shared, ballot);
+        let lease = match proposer.stall_monitor.is_stalled {
+            // A lease would keep the followers from electing another leader.
+            true => Duration::ZERO,
+            false => self.leases.requested_duration(&self.shared, ballot),
+        };
         proposer.sent.insert(sequence, (now, lease));
         // Reads start thousands of rounds a second, so only the expired ones are visited.
         while proposer.sent.first_key_value().is_some_and(|(_, (sent, _))| now.since(*sent) > timeout) {
@@ -140,6 +175,7 @@ impl Node {
             let source = self.catch_up_source_for(now, to);
             let taken = self.last_accepted_forward(to);
             let counters = counters.clone();
+            let last_in_flight = self.last_accept_in_flight(to);
             let beat = Heartbeat {
                 ballot,
                 sequence,
@@ -152,6 +188,7 @@ impl Node {
                 counters,
                 quorum_full,
                 last_proposed,
+                last_in_flight,
             };
             self.shared.send(to, beat);
         }
@@ -174,6 +211,7 @@ impl Node {
         }
         self.catch_up.note_source(beat.source);
         self.note_leader_contact(now, ballot, beat.has_quorum);
+        self.catch_up.note_in_transit(now, beat.last_in_flight);
         self.note_recovery_target(&beat);
         if self.election.leader == Some(ballot) {
             self.shared.space.quorum_full = beat.quorum_full;
@@ -195,22 +233,41 @@ impl Node {
             format_level: self.readable_level,
             load: self.rate_limiter.load(),
             wall: self.wall,
+            write_time: self.shared.disk.write_time(),
+            write_pending: self.shared.disk.write_pending(now),
+            is_window_full: self.is_window_full(beat.chosen_through),
+            gave_up_leadership: self.election.abdication.is_recent(now),
         };
         self.shared.send(from, reply);
     }
 
+    /// Whether the Accepts of a leader whose chosen prefix ends at `chosen` would soon be dropped. The other half of the
+    /// window is for those that are in flight. A member that is out of space has its own rule for votes.
+    fn is_window_full(&self, chosen: Slot) -> bool {
+        let (shared, bounds) = (&self.shared, &self.shared.bounds);
+        let is_far_behind = chosen >= shared.chosen_through.plus(shared.accept_window());
+        is_far_behind && 2 * self.rows.memory_bytes(bounds) >= bounds.pipeline && !self.is_out_of_space()
+    }
+
+    /// How long a catch-up round of a peer may take. Beside the election timeout, it needs the time to receive a batch, to
+    /// write it, and to write that it is chosen.
+    fn catch_up_round_limit(&self, peer: MemberId, write_time: Duration) -> Duration {
+        let bytes = self.unanswered_accept_bytes(peer).min(2 * self.shared.bounds.chunk);
+        let network = 2 * self.shared.latency.round_trip(peer) + self.shared.transit_time(bytes);
+        self.shared.settings().timeout + network + WRITE_TIME_FACTOR * write_time
+    }
+
     pub(crate) fn handle_heartbeat_reply(&mut self, now: Instant, from: MemberId, reply: HeartbeatReply) {
-        let (timeout, chosen) = (self.shared.settings().timeout, self.shared.chosen_through);
+        let (limit, chosen) = (self.catch_up_round_limit(from, reply.write_time), self.shared.chosen_through);
         let drift = self.shared.state().settings().clock_drift_percent;
         let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == reply.ballot) else { return };
-        // Contact counts from when the heartbeat was sent, since a late response proves no more than that. The
-        // same applies to a lease.
         let sent = proposer.sent.get(&reply.sequence).copied();
         let progress = proposer.progress.entry(from).or_default();
         if let Some((sent, lease)) = sent {
-            progress.note_response(sent);
+            progress.note_response(now);
             progress.wall = Some((reply.wall, sent));
             if reply.granted {
+                // A lease counts from when the heartbeat was sent, since a late response proves no more than that.
                 let from = sent;
                 inject!(LeaseFromReceipt, from = now);
                 progress.lease_until =
@@ -223,7 +280,10 @@ impl Node {
         progress.format_level = reply.format_level;
         progress.load = reply.load;
         progress.chain = reply.chain;
-        progress.note_durable(now, reply.durable_through, chosen, timeout);
+        (progress.write_time, progress.write_pending) = (reply.write_time, reply.write_pending);
+        progress.is_window_full = reply.is_window_full;
+        progress.gave_up_leadership = reply.gave_up_leadership;
+        progress.note_durable(now, reply.durable_through, chosen, limit);
         self.note_replicated_through(now, from, reply.chosen_through);
         self.catch_up.note_chosen(from, reply.chosen_through);
         if let Some(point) = reply.chain {
@@ -243,9 +303,10 @@ impl Node {
         self.shared.state().configurations().at(self.shared.chosen_through.next()).has_quorum(&responders)
     }
 
-    /// Whether heartbeats and Accepts claim a quorum. This becomes false well before the leader steps down.
+    /// Whether heartbeats and Accepts claim a quorum. This becomes false well before the leader steps down, and
+    /// while replication is stalled.
     pub(crate) fn has_responsive_quorum(&self, now: Instant) -> bool {
-        let leading = self.proposer.as_ref().is_some_and(|p| p.is_leading());
+        let leading = self.proposer.as_ref().is_some_and(|p| p.is_leading() && !p.stall_monitor.is_stalled);
         leading && self.quorum_responded_within(now, self.shared.settings().timeout / 2)
     }
 

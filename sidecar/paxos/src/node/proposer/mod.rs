@@ -10,7 +10,8 @@ pub(crate) mod phase_one;
 pub(crate) mod pipeline;
 pub(crate) mod read_rounds;
 pub(crate) mod retention;
-pub(crate) mod slow_disk;
+pub(crate) mod slow_leader;
+pub(crate) mod stall;
 mod watermarks;
 mod window_budget;
 
@@ -29,7 +30,8 @@ use phase_one::PartialPromise;
 use pipeline::Pipeline;
 use read_rounds::LeaderReads;
 use retention::{Housekeeping, TrimContext};
-use slow_disk::DiskMonitor;
+use slow_leader::DiskMonitor;
+use stall::StallMonitor;
 use synod_log::configuration::Configuration;
 use synod_log::value::Value;
 use window_budget::WindowBudget;
@@ -107,6 +109,9 @@ pub(crate) struct Proposer {
     /// The recent chain that heartbeats ask members to compare, and when it was picked.
     pub(crate) probe: Option<(Instant, ChainPoint)>,
     pub(crate) disk_monitor: DiskMonitor,
+    pub(crate) stall_monitor: StallMonitor,
+    /// Since when another voter reaches a quorum much sooner than this member.
+    pub(crate) distant_since: Option<Instant>,
 }
 
 impl Proposer {
@@ -144,6 +149,8 @@ impl Proposer {
             diverged_since: None,
             probe: None,
             disk_monitor: DiskMonitor::new(now),
+            stall_monitor: StallMonitor::default(),
+            distant_since: None,
         }
     }
 
@@ -241,8 +248,15 @@ impl Node {
         }
         proposer.phase = Phase::Recovering;
         proposer.since = now;
+        // The first promises may be old by now, and no heartbeat can be answered before a round trip has passed.
+        for (member, progress) in &mut proposer.progress {
+            if *member != self.shared.me {
+                progress.note_response(now.after(self.shared.latency.round_trip(*member)));
+            }
+        }
         let ballot = proposer.ballot;
         self.election.leader = Some(ballot);
+        self.election.note_won();
         self.shared.output(crate::Output::LeaderChanged { leader: Some(ballot) });
         self.membership.note_leader(&mut self.shared, ballot.member);
         self.tick_space(now);
@@ -359,7 +373,8 @@ impl Node {
             return true;
         }
         let fits = proposer.in_flight_bytes < self.shared.bounds.proposed;
-        if !proposer.queue.is_empty() && self.shared.disk.is_idle() && fits && !transferring {
+        let is_suspect = proposer.has_lasting_dispute(&self.shared, now);
+        if !proposer.queue.is_empty() && self.shared.disk.is_idle() && fits && !transferring && !is_suspect {
             if let Some(value) = self.build_batch(now, slot) {
                 self.propose(now, value);
             }

@@ -5,7 +5,6 @@ use super::{Phase, Proposer};
 use crate::messages::{Prepare, Promise, PromiseMore, ViewId};
 use crate::node::Node;
 use crate::row::Row;
-use crate::storage::Gated;
 use crate::types::{Ballot, Instant, MemberId, Slot};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -74,8 +73,6 @@ impl Node {
             self.complete_promise(now, from, ballot, trim_through, chosen_through, rows);
         } else {
             self.shared.send(from, PromiseMore { ballot, view, chunk: chunk + 1 });
-            // A long backlog needs many chunks: the candidacy continues as long as they arrive.
-            self.postpone_campaign_for_promise(now, expected);
         }
     }
 
@@ -83,10 +80,10 @@ impl Node {
     pub(crate) fn is_receiving_promise(&self, now: Instant) -> bool {
         let timeout = self.shared.settings().timeout;
         let preparing = self.proposer.as_ref().filter(|p| !p.is_leading());
-        preparing.is_some_and(|p| {
-            p.partial.values().any(|part| {
-                now.since(part.last_activity) < timeout + self.shared.bounds.max_transit_time(part.expected)
-            })
+        let Some(proposer) = preparing else { return false };
+        proposer.partial.iter().any(|(from, part)| {
+            let in_transit = self.shared.latency.round_trip(*from) + self.shared.transit_time(part.expected);
+            now.since(part.last_activity) < timeout + in_transit
         })
     }
 
@@ -146,17 +143,15 @@ impl Node {
         let from = self.shared.chosen_through.next();
         let Some(proposer) = &self.proposer else { return };
         let ballot = proposer.ballot;
-        let timeout = self.shared.settings().heartbeat * 2;
+        let timeout = self.shared.response_timeout(member, 0);
         // Do not interrupt a promise whose chunks are still arriving.
         let is_arriving = proposer.partial.get(&member).is_some_and(|p| now.since(p.last_activity) < timeout);
         let asks = !is_arriving && !proposer.has_promise_of(member) && self.needs_promise_of(member);
         if asks && self.disk_has_own_promise() {
             let from = if proposer.is_leading() { from } else { proposer.from };
-            // This candidate's own promise is on disk, so the Prepare waits only for the order of writes.
-            let leader_transfer = self.proposer.as_ref().and_then(|p| p.leader_transfer);
-            self.shared
-                .disk
-                .defer_until_durable(Gated::Send(member, Prepare { ballot, from, leader_transfer }.into()));
+            // This candidate's own promise is on disk, so the Prepare waits for no write. If it did, the repeated ones to a
+            // voter that never promises would keep a slow disk busy, and no batch would be formed.
+            self.shared.emit(member, Prepare { ballot, from, leader_transfer: proposer.leader_transfer });
         }
     }
 

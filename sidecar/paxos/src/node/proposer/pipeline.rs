@@ -2,13 +2,18 @@
 //!
 //! A connection delivers Accepts in order and loses none while it is open. Accepts that a slow link cannot
 //! take yet wait here, where they cost nothing. In the transport's queue they would be dropped when it is
-//! full. An Accept is sent again only after the slowest link would have delivered everything before it.
+//! full. While the oldest Accepts are being answered, none is sent again.
 
+use super::stall::WRITE_TIME_FACTOR;
 use super::watermarks::WatermarkDemand;
 use crate::node::Node;
 use crate::types::{Instant, MemberId, Slot};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::time::Duration;
+
+/// The timeout of an Accept doubles at most this often. A new connection resends at once.
+const MAX_DOUBLINGS: u32 = 3;
 
 /// The Accepts in flight to one member.
 #[derive(Debug, Default)]
@@ -19,6 +24,9 @@ pub(crate) struct Pipeline {
     bytes: usize,
     /// The next slot to send; all lower ones in flight were sent or need not be.
     next: Slot,
+    /// When the oldest Accept was last answered, and the number of timeouts since then.
+    progress_at: Instant,
+    timeouts: u32,
     pub(crate) watermarks: WatermarkDemand,
 }
 
@@ -51,6 +59,14 @@ impl Node {
     /// Sends `member` its waiting Accepts, as far as its pipeline has capacity.
     pub(crate) fn fill_pipeline(&mut self, now: Instant, member: MemberId) {
         let limit = self.shared.bounds.pipeline;
+        if self
+            .proposer
+            .as_ref()
+            .and_then(|p| p.progress.get(&member))
+            .is_some_and(|peer| peer.is_window_full)
+        {
+            return;
+        }
         while let Some(proposer) = self.proposer.as_mut() {
             let pipeline = proposer.pipelines.entry(member).or_default();
             let Some((&slot, flight)) = proposer.in_flight.range(pipeline.next..).next() else { return };
@@ -76,6 +92,9 @@ impl Node {
     pub(crate) fn note_accepts_answered(&mut self, now: Instant, member: MemberId, slots: &[Slot]) {
         let Some(proposer) = self.proposer.as_mut() else { return };
         if let Some(pipeline) = proposer.pipelines.get_mut(&member) {
+            if pipeline.sent.first_key_value().is_some_and(|(oldest, _)| slots.contains(oldest)) {
+                (pipeline.progress_at, pipeline.timeouts) = (now, 0);
+            }
             slots.iter().for_each(|slot| pipeline.note_answered(*slot));
         }
         self.fill_pipeline(now, member);
@@ -97,14 +116,39 @@ impl Node {
         self.fill_pipeline(now, member);
     }
 
-    /// Resends Accepts that the slowest link would have delivered by now, with time for the response.
+    /// See [`crate::messages::Heartbeat::last_in_flight`].
+    pub(crate) fn last_accept_in_flight(&self, member: MemberId) -> Option<Slot> {
+        let pipeline = self.proposer.as_ref()?.pipelines.get(&member)?;
+        pipeline.sent.keys().next_back().copied().filter(|_| pipeline.bytes > self.shared.bounds.small_chunk)
+    }
+
+    /// Total size of the values in the Accepts that `member` has not answered.
+    pub(crate) fn unanswered_accept_bytes(&self, member: MemberId) -> usize {
+        self.proposer
+            .as_ref()
+            .and_then(|proposer| proposer.pipelines.get(&member))
+            .map_or(0, |pipeline| pipeline.bytes)
+    }
+
+    /// Resends Accepts if none was answered in the time that the member's link and disk need.
     pub(crate) fn resend_overdue_accepts(&mut self, now: Instant, member: MemberId) {
-        let timeout = self.shared.settings().heartbeat * 2;
         let Some(proposer) = self.proposer.as_mut() else { return };
-        let Some(pipeline) = proposer.pipelines.get(&member) else { return self.fill_pipeline(now, member) };
-        let timeout = timeout + self.shared.bounds.max_transit_time(pipeline.bytes);
-        let late = pipeline.sent.iter().filter(|(_, (sent, _))| now.since(*sent) >= timeout);
-        let late: Vec<Slot> = late.map(|(slot, _)| *slot).collect();
+        let Some(pipeline) = proposer.pipelines.get_mut(&member) else {
+            return self.fill_pipeline(now, member);
+        };
+        let peer = proposer.progress.get(&member);
+        let write_time = peer.map_or(Duration::ZERO, |peer| peer.write_time.max(peer.write_pending));
+        let response_time = 2 * (self.shared.settings().heartbeat + self.shared.latency.round_trip(member));
+        let timeout = response_time * (1 << pipeline.timeouts)
+            + WRITE_TIME_FACTOR * write_time
+            + self.shared.transit_time(pipeline.bytes);
+        let is_late = |sent: Instant| now.since(sent.max(pipeline.progress_at)) >= timeout;
+        let late: Vec<Slot> =
+            pipeline.sent.iter().filter(|(_, (sent, _))| is_late(*sent)).map(|(slot, _)| *slot).collect();
+        let is_needed = |slot: &Slot| proposer.in_flight.contains_key(slot);
+        if late.iter().any(is_needed) {
+            pipeline.timeouts = (pipeline.timeouts + 1).min(MAX_DOUBLINGS);
+        }
         for slot in late {
             let row = self.rows.get(slot).cloned();
             let Some(proposer) = self.proposer.as_mut() else { return };

@@ -4,6 +4,7 @@
 use super::Proposer;
 use crate::messages::{ReadPoint, ReadPointRequest};
 use crate::node::Node;
+use crate::node::clients::reads::pipelining_interval;
 use crate::types::{Instant, MemberId, RequestId, Slot};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -12,8 +13,8 @@ use synod_log::configuration::Configuration;
 /// A requester that waits for a read point at the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reader {
-    /// The leader's own reads.
-    Own,
+    /// A request for the leader's own reads.
+    Own(RequestId),
     /// The request of a follower.
     Peer(MemberId, RequestId),
 }
@@ -32,11 +33,14 @@ impl LeaderReads {
         ready
     }
 
-    /// Whether to start a round: a read needs a heartbeat after `newest`, and no round for other reads is in flight.
-    fn should_start_round(&self, confirmed: u64, newest: u64) -> bool {
-        let wants = self.0.front().is_some_and(|(first, _, _)| *first > newest);
-        let in_flight = confirmed < newest && self.0.iter().any(|(first, _, _)| *first <= newest);
-        wants && !in_flight
+    /// Whether a read needs a heartbeat after the one numbered `newest`.
+    fn needs_round(&self, newest: u64) -> bool {
+        self.0.back().is_some_and(|(first, _, _)| *first > newest)
+    }
+
+    /// Whether other reads wait for a heartbeat that has been sent.
+    fn is_round_in_flight(&self, confirmed: u64, newest: u64) -> bool {
+        confirmed < newest && self.0.front().is_some_and(|(first, _, _)| *first <= newest)
     }
 }
 
@@ -99,12 +103,18 @@ impl Node {
         // While chains differ, this leader's log may be the wrong one.
         let disputed = proposer.diverged_since.is_some();
         let ready = if disputed { Vec::new() } else { proposer.reads.take_confirmed(confirmed) };
-        if proposer.reads.should_start_round(confirmed, proposer.sequence) {
-            self.send_heartbeats(now);
+        if proposer.reads.needs_round(proposer.sequence) {
+            let in_flight = disputed || proposer.reads.is_round_in_flight(confirmed, proposer.sequence);
+            let last_sent = proposer.sent.last_key_value().map(|(_, (sent, _))| *sent).filter(|_| in_flight);
+            let interval = || pipelining_interval(&self.shared, self.shared.latency.longest_round_trip());
+            match last_sent.map(|sent| sent.after(interval())) {
+                Some(due) if due > now => self.reads.wake_at(due),
+                _ => self.send_heartbeats(now),
+            }
         }
         for (point, reader) in ready {
             match reader {
-                Reader::Own => self.reads.note_read_point(&mut self.shared, point),
+                Reader::Own(request) => self.reads.note_read_point(&mut self.shared, request, point),
                 Reader::Peer(to, request) => self.send_read_point(to, request, point),
             }
         }
@@ -117,14 +127,11 @@ impl Node {
             .into_iter()
             .filter_map(|(_, _, reader)| match reader {
                 Reader::Peer(to, request) => Some((to, request)),
-                Reader::Own => None,
+                Reader::Own(_) => None,
             })
             .collect();
         for (to, request) in peers {
             self.shared.send(to, ReadPoint { request, slot: None, chain: None });
-        }
-        if self.reads.outstanding.is_some_and(|(_, _, ballot)| ballot.member == self.shared.me) {
-            self.reads.retry();
         }
     }
 }

@@ -16,9 +16,12 @@ const SYSTEM_WRITE_INTERVAL_SLOTS: u64 = 256;
 /// The system state is written at least once per this number of slots, however large it is.
 const SYSTEM_AT_LEAST_EVERY: u64 = 8_192;
 
+/// A write that took longer was an outage of the disk, and says nothing about the next one.
+const MAX_WRITE_TIME: Duration = Duration::from_secs(10);
+
 /// Memory of a waiting row beside its value, and of a waiting batch of writes, in units of
 /// [`crate::bounds::ITEM_BYTES`]. Together they are the 2 KiB that were measured for a slot with one small entry.
-const ROW_ITEMS: usize = 8;
+pub(crate) const ROW_ITEMS: usize = 8;
 const BATCH_ITEMS: usize = 24;
 
 /// The data that is held in memory until its writes are durable.
@@ -65,6 +68,8 @@ pub(crate) struct Disk {
     state_bytes: usize,
     /// Since when a write is unfinished without any other completing.
     waiting_since: Option<Instant>,
+    /// See [`Disk::write_time`].
+    write_time: Duration,
     /// Heartbeat intervals since the last write.
     idle_beats: u32,
     /// Whether the member is about to stop, so that a pending watermark must not wait for other writes.
@@ -94,6 +99,7 @@ impl Disk {
             state_bytes: 0,
             in_flight: VecDeque::new(),
             waiting_since: None,
+            write_time: Duration::ZERO,
             system_bytes: state.system.len(),
             value_bytes: 0,
             idle_beats: 0,
@@ -156,6 +162,16 @@ impl Disk {
     /// Whether the disk hangs: a write has been in progress for `span`, and none completed.
     pub(crate) fn is_stalled(&self, now: Instant, span: Duration) -> bool {
         self.waiting_since.is_some_and(|since| now.since(since) >= span)
+    }
+
+    /// How long the slowest recent write took. It rises at once, and each faster write takes an eighth off.
+    pub(crate) fn write_time(&self) -> Duration {
+        self.write_time
+    }
+
+    /// How long the write in progress has taken so far.
+    pub(crate) fn write_pending(&self, now: Instant) -> Duration {
+        self.waiting_since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
     /// Limits the watermark to the rows that could be loaded. A damaged row ends that prefix early until it
@@ -323,9 +339,12 @@ impl Disk {
             self.backlog.items -= done.items;
         }
         self.durable_written = written;
+        let took = self.write_pending(now).min(MAX_WRITE_TIME);
         self.waiting_since = (!self.is_idle()).then_some(now);
         let done = self.issued_watermarks.partition_point(|(sequence, _)| *sequence <= through);
         let (_, newest) = self.issued_watermarks.drain(..done).next_back()?;
+        // Only batches with writes get here: the others need no sync.
+        self.write_time = took.max(self.write_time - self.write_time / 8);
         self.chosen_durable = newest;
         Some(newest)
     }

@@ -3,6 +3,7 @@
 
 pub(crate) mod chains;
 pub(crate) mod disk;
+pub(crate) mod latency;
 pub(crate) mod random;
 pub(crate) mod space;
 
@@ -14,6 +15,7 @@ use crate::types::{ClusterId, Incarnation, MemberId, Slot};
 use alloc::collections::{BTreeSet, VecDeque};
 use chains::Chains;
 use disk::Disk;
+use latency::Latency;
 use random::Random;
 use space::Space;
 use synod_log::codec::DecodeError;
@@ -36,8 +38,7 @@ pub(crate) struct Shared {
     pub(crate) trim_through: Slot,
     pub(crate) chains: Chains,
 
-    /// Election timing that overrides the log's.
-    pub(crate) election_override: Option<ElectionSettings>,
+    pub(crate) latency: Latency,
     pub(crate) bounds: Bounds,
     pub(crate) random: Random,
     pub(crate) disk: Disk,
@@ -68,7 +69,7 @@ impl Shared {
             trim_through: disk.trim_through,
             chains: Chains::default(),
             system,
-            election_override: None,
+            latency: Latency::default(),
             bounds: Bounds::default(),
             random: Random::new(seed),
             disk: Disk::new(disk),
@@ -78,8 +79,7 @@ impl Shared {
     }
 
     pub(crate) fn settings(&self) -> ElectionSettings {
-        let of_the_log = || self.system.as_ref().map(|s| s.settings().election);
-        self.election_override.or_else(of_the_log).unwrap_or_default()
+        self.system.as_ref().map(|system| system.settings().election).unwrap_or_default()
     }
 
     /// The replicated state of a member that has a genesis; callers run only then.
@@ -94,8 +94,8 @@ impl Shared {
         }
     }
 
-    /// Number of slots above the chosen prefix for which a member takes Accepts. It bounds memory; later
-    /// slots are learnt.
+    /// Number of slots above the chosen prefix for which a member takes Accepts of any size. It takes later ones
+    /// while their bytes are within [`Bounds::pipeline`], and learns the others.
     pub(crate) fn accept_window(&self) -> u64 {
         2 * self.state().configurations().alpha() + 64
     }

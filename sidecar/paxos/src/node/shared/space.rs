@@ -113,7 +113,7 @@ impl Node {
     pub(crate) fn has_space_for_vote(&mut self, now: Instant, row: &Row, chosen: Slot) -> bool {
         let in_window = row.slot <= self.shared.chosen_through.plus(self.shared.accept_window());
         if !self.is_out_of_space() {
-            return in_window;
+            return in_window || self.rows.has_room_for(row, &self.shared.bounds);
         }
         let held = self.rows.get(row.slot).is_some_and(|held| held.ballot == row.ballot);
         if held || in_window && !has_entries(row) {
@@ -173,7 +173,7 @@ impl Node {
         }
         let timeout = shared.settings().timeout;
         // A new leader does not know yet who keeps up.
-        let is_new = now.since(proposer.since) < timeout;
+        let is_new = now.since(proposer.since) < timeout + 2 * shared.latency.commit;
         let is_up = |member: &MemberId| {
             let progress = proposer.progress.get(member);
             let responds =

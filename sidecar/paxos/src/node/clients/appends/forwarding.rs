@@ -12,6 +12,25 @@ use bytes::Bytes;
 use core::time::Duration;
 use synod_log::state_machine::Reply;
 
+/// The timeout of a forwarded command doubles at most this often. A new connection resends at once.
+const MAX_DOUBLINGS: u32 = 3;
+
+/// Watches the oldest forwarded command that the leader has not taken.
+#[derive(Debug)]
+pub(super) struct ResendTimer {
+    /// Its ballot and sequence number.
+    oldest: (Ballot, u64),
+    /// Since when it is the oldest, and how often it has timed out.
+    since: Instant,
+    timeouts: u32,
+}
+
+impl Default for ResendTimer {
+    fn default() -> ResendTimer {
+        ResendTimer { oldest: (Ballot::ZERO, 0), since: Instant(0), timeouts: 0 }
+    }
+}
+
 impl Appends {
     /// Sends a command to the leader.
     pub(crate) fn forward(&mut self, shared: &mut Shared, now: Instant, request: RequestId, leader: Ballot) {
@@ -37,10 +56,20 @@ impl Appends {
         shared.send(leader.member, Forward { request, ballot: leader, sequence, command });
     }
 
-    /// Resends commands on a timer, once the slowest link would have delivered them.
+    /// Resends commands on a timer, if the leader has taken none in the time that the link needs.
     pub(crate) fn resend_overdue(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>) {
-        let timeout = shared.settings().heartbeat * 4 + shared.bounds.max_transit_time(self.in_flight_bytes);
-        self.resend(shared, now, leader, timeout);
+        let (Some(ballot), Some(oldest)) = (leader, self.in_flight.front()) else { return };
+        let timer = &mut self.resend_timer;
+        if timer.oldest != (ballot, oldest.sequence) {
+            // The commands before it have been taken, so the link makes progress.
+            *timer = ResendTimer { oldest: (ballot, oldest.sequence), since: now, timeouts: 0 };
+        }
+        let response_time = shared.response_timeout(ballot.member, 0) * (1 << timer.timeouts);
+        let timeout = response_time + shared.transit_time(self.in_flight_bytes);
+        if now.since(timer.since.max(oldest.sent)) >= timeout {
+            timer.timeouts = (timer.timeouts + 1).min(MAX_DOUBLINGS);
+            self.resend(shared, now, leader, timeout);
+        }
     }
 
     /// Resends all commands on a new connection to the leader, which has nothing in flight.

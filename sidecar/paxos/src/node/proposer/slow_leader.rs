@@ -1,4 +1,4 @@
-//! A leader whose disk delays its appends transfers leadership to a member with a faster one (docs: protocol.md,
+//! A leader whose disk or links delay its appends transfers leadership to a faster member (docs: protocol.md,
 //! "Leadership transfer").
 
 use crate::io::Notice;
@@ -9,6 +9,41 @@ use core::time::Duration;
 
 /// Number of election timeouts after which the time lost is evaluated.
 const WINDOW_TIMEOUTS: u32 = 10;
+
+/// Another member must be this many times as fast to be worth a transfer.
+const MIN_SPEEDUP: u32 = 4;
+/// A round trip to a quorum of fewer heartbeat intervals is no reason for a transfer, so a leader stays in a distant zone
+/// that its users prefer.
+const SLOW_LINK_HEARTBEATS: u32 = 2;
+/// How long a member counts as unfit to lead after it first gave up, and how often that doubles: to about a day.
+const ABDICATION_TIME: Duration = Duration::from_secs(600);
+const MAX_ABDICATION_DOUBLINGS: u32 = 7;
+
+/// Remembers that this member gave up leadership. Only as a leader can it find out whether the cause is gone, and each attempt
+/// may disturb the log, so the attempts back off.
+#[derive(Debug, Default)]
+pub(crate) struct Abdication {
+    /// Until when the last one counts, and how long it does.
+    last: Option<(Instant, Duration)>,
+}
+
+impl Abdication {
+    pub(crate) fn begin(&mut self, now: Instant) {
+        let span = match self.last {
+            Some((until, span)) if now < until => span,
+            // The cause came back soon.
+            Some((until, span)) if now.since(until) < span => {
+                (2 * span).min(ABDICATION_TIME * (1 << MAX_ABDICATION_DOUBLINGS))
+            }
+            _ => ABDICATION_TIME,
+        };
+        self.last = Some((now.after(span), span));
+    }
+
+    pub(crate) fn is_recent(&self, now: Instant) -> bool {
+        self.last.is_some_and(|(until, _)| now < until)
+    }
+}
 
 /// Measures how long commands waited only for this leader's own disk. The next batch is formed once
 /// that disk is idle, although the other voters may have been able to choose it long before.
@@ -90,7 +125,43 @@ impl Node {
                 proposer.disk_monitor.tried.insert(to);
             }
             self.shared.emit_notice(Notice::DiskSlow { ballot, to });
+            self.election.abdication.begin(now);
             self.begin_leader_transfer(now, Some(to), None);
         }
+    }
+
+    /// Transfers leadership if another voter has been much closer to a quorum for a whole measurement window.
+    pub(crate) fn transfer_if_links_slow(&mut self, now: Instant) {
+        let successor = self.closer_voter().filter(|_| !self.is_transferring());
+        let window = self.shared.settings().timeout * WINDOW_TIMEOUTS;
+        let Some(proposer) = self.proposer.as_mut().filter(|p| p.is_serving()) else { return };
+        let Some(to) = successor else {
+            proposer.distant_since = None;
+            return;
+        };
+        if now.since(*proposer.distant_since.get_or_insert(now)) < window {
+            return;
+        }
+        proposer.disk_monitor.tried.insert(to);
+        self.shared.emit_notice(Notice::LinksSlow { ballot: proposer.ballot, to });
+        self.election.abdication.begin(now);
+        self.begin_leader_transfer(now, Some(to), None);
+    }
+
+    /// A voter that can lead and would commit much faster than this member, if this member is far from a quorum.
+    fn closer_voter(&self) -> Option<MemberId> {
+        let (shared, proposer) = (&self.shared, self.proposer.as_ref()?);
+        if shared.quorum_round_trip()? < shared.settings().heartbeat * SLOW_LINK_HEARTBEATS {
+            return None;
+        }
+        let own = shared.commit_time()?;
+        self.best_successor(|member| {
+            let reported = shared.latency.report(member).and_then(|report| report.commit_time);
+            let is_fit = proposer.progress.get(&member).is_some_and(|p| p.caught_up && !p.gave_up_leadership);
+            reported.is_some_and(|commit_time| commit_time * MIN_SPEEDUP <= own)
+                && is_fit
+                && !proposer.disk_monitor.tried.contains(&member)
+                && !shared.space.full_peers.contains(&member)
+        })
     }
 }

@@ -1,0 +1,153 @@
+//! Logs that have forked from each other (docs: protocol.md, "Forks").
+//!
+//! Paxos cannot fork. But a volume that is rolled back to a time when its member was the only voter, and that starts while
+//! no peer can reach it, chooses other values for slots that were chosen before. Its counters may then overtake those that
+//! its peers remember. So members also compare where their logs come from.
+
+use crate::io::Notice;
+use crate::messages::{Lineage, Message};
+use crate::node::Node;
+use crate::node::shared::Shared;
+use crate::status::MemberState;
+use crate::types::{MemberId, Slot};
+use alloc::collections::BTreeSet;
+use synod_log::state_machine::SystemState;
+
+/// The peers whose logs contradict this member's.
+#[derive(Debug, Default)]
+pub(crate) struct Forks {
+    /// Peers whose logs have other configurations. Their quorums need not intersect this member's, so they are ignored.
+    foreign: BTreeSet<MemberId>,
+    /// Peers whose slots did not extend this member's log.
+    rejected_sources: BTreeSet<MemberId>,
+}
+
+/// How two logs differ in the slots that both have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Difference {
+    /// They have other configurations.
+    Configurations,
+    /// They have other leaders.
+    Leaders,
+    /// Only their chains differ. The same values may have been applied differently.
+    Chains,
+}
+
+/// The lineage of a state's log at an applied slot. It has a chain only if the state retains one for that slot.
+fn lineage_of(system: &SystemState, slot: Slot) -> Lineage {
+    let leader_start = system.leaders().as_slice().iter().rfind(|(start, _)| *start <= slot);
+    let configuration =
+        system.configurations().all().iter().rfind(|configuration| configuration.slot <= slot);
+    Lineage {
+        slot,
+        chain: system.chain().at(slot),
+        leader_start: leader_start.copied(),
+        configuration: configuration.map(|configuration| (configuration.slot, configuration.version)),
+    }
+}
+
+/// Whether two logs name different entries as their newest of a kind up to `slot`. An entry that is unknown, or beyond
+/// `slot`, proves nothing.
+fn entries_differ<T: PartialEq>(own: Option<(Slot, T)>, other: Option<(Slot, T)>, slot: Slot) -> bool {
+    match (own, other) {
+        (Some(own), Some(other)) => other.0 <= slot && own != other,
+        _ => false,
+    }
+}
+
+/// Compares this member's lineage with another one at the same or a later slot.
+fn compare(own: Lineage, other: Lineage) -> Option<Difference> {
+    if entries_differ(own.configuration, other.configuration, own.slot) {
+        return Some(Difference::Configurations);
+    }
+    if entries_differ(own.leader_start, other.leader_start, own.slot) {
+        return Some(Difference::Leaders);
+    }
+    let (own_chain, other_chain) = own.chain.zip(other.chain)?;
+    (own.slot == other.slot && own_chain != other_chain).then_some(Difference::Chains)
+}
+
+impl Shared {
+    /// The lineage of this member's log at `slot`, or at its end if that is earlier.
+    pub(crate) fn lineage(&self, slot: Slot) -> Option<Lineage> {
+        let slot = slot.min(self.chosen_through);
+        let lineage = lineage_of(self.system.as_ref()?, slot);
+        let recent = self.chains.at(slot).map(|point| point.chain);
+        Some(Lineage { chain: recent.or(lineage.chain), ..lineage })
+    }
+}
+
+impl Node {
+    /// Whether to drop a message because its sender's log has other configurations. Handshakes pass: they tell the
+    /// sender, and end this state if its volume was replaced by the right one.
+    pub(crate) fn is_from_foreign_log(&self, from: MemberId, message: &Message) -> bool {
+        self.forks.foreign.contains(&from) && !matches!(message, Message::Hello(_) | Message::Welcome(_))
+    }
+
+    /// Checks the lineage in a handshake. Returns false if the sender's log has other configurations, or if this member is now
+    /// quarantined.
+    pub(crate) fn check_peer_lineage(&mut self, from: MemberId, lineage: Option<Lineage>) -> bool {
+        if let Some(lineage) = lineage
+            && self.find_difference(from, lineage).is_none()
+            && self.shared.lineage(lineage.slot).is_some_and(|own| own.configuration == lineage.configuration)
+        {
+            self.forks.foreign.remove(&from);
+        }
+        !self.forks.foreign.contains(&from) && !matches!(self.lifecycle, MemberState::Quarantined(_))
+    }
+
+    /// Whether slots of `source` that follow `lineage` extend this member's log. A member whose log a quorum does not
+    /// extend can never catch up, and is quarantined.
+    pub(crate) fn check_source_lineage(&mut self, source: MemberId, lineage: Lineage) -> bool {
+        if self.find_difference(source, lineage).is_none() {
+            self.forks.rejected_sources.remove(&source);
+            return true;
+        }
+        self.forks.rejected_sources.insert(source);
+        let configuration = self.shared.state().configurations().at(self.shared.chosen_through.next());
+        if configuration.has_quorum(&self.forks.rejected_sources) {
+            self.quarantine_as_diverged(lineage.slot, None);
+        }
+        false
+    }
+
+    /// Whether the snapshot of `source` extends this member's log.
+    pub(crate) fn check_snapshot_lineage(&mut self, source: MemberId, snapshot: &SystemState) -> bool {
+        self.check_source_lineage(source, lineage_of(snapshot, self.shared.chosen_through))
+    }
+
+    /// Ignores a peer from now on, because its log has other voters.
+    pub(crate) fn ignore_foreign_peer(&mut self, peer: MemberId, slot: Slot) {
+        if self.forks.foreign.insert(peer) {
+            self.shared.emit_notice(Notice::Forked { peer, slot });
+        }
+        self.catch_up.forget_holder(peer);
+        if self.election.leader.is_some_and(|leader| leader.member == peer) {
+            self.forget_leader();
+        }
+    }
+
+    /// Compares a peer's lineage with this member's, and acts on what a single peer can prove.
+    fn find_difference(&mut self, peer: MemberId, other: Lineage) -> Option<Difference> {
+        let own = self.shared.lineage(other.slot)?;
+        let difference = compare(own, other)?;
+        if difference != Difference::Chains && self.has_chosen_both_logs(own, other) {
+            self.quarantine_as_diverged(own.slot, None);
+        } else if difference == Difference::Configurations {
+            self.ignore_foreign_peer(peer, own.slot);
+        } else {
+            self.compare_chains_at(own.slot);
+        }
+        Some(difference)
+    }
+
+    /// Whether this member is the only voter, and the other log continues from the same configuration. That log then needed
+    /// this member's votes too, so this volume has forgotten them. A log with an older configuration proves nothing.
+    fn has_chosen_both_logs(&self, own: Lineage, other: Lineage) -> bool {
+        let (me, configurations) = (self.shared.me, self.shared.state().configurations());
+        let was_sole_voter = configurations.at(own.slot).voters().eq([me]);
+        let is_sole_voter = configurations.latest().voters().eq([me]);
+        let version = |lineage: Lineage| lineage.configuration.map(|(_, version)| version);
+        was_sole_voter && is_sole_voter && version(other) >= version(own)
+    }
+}
