@@ -1,8 +1,8 @@
 //! Writes the core's notices to the process's log.
 
 use super::Fatal;
-use synod_paxos::Notice;
 use synod_paxos::space::SpaceEvent;
+use synod_paxos::{Ballot, MemberId, Notice, Slot};
 
 /// Logs a notice. Returns an error if the member must not continue.
 pub(super) fn log_notice(notice: Notice) -> Result<(), Fatal> {
@@ -10,26 +10,10 @@ pub(super) fn log_notice(notice: Notice) -> Result<(), Fatal> {
         Notice::Campaigning(ballot) => tracing::info!(%ballot, "started an election"),
         Notice::Leading { ballot, epoch } => tracing::info!(%ballot, epoch = epoch.0, "leads"),
         Notice::SteppedDown { ballot, why } => tracing::info!(%ballot, why, "stepped down"),
-        Notice::DiskSlow { ballot, to } => tracing::warn!(
-            %ballot,
-            %to,
-            "transferring leadership: this member's disk is slower than those of the others, and delays appends"
-        ),
-        Notice::LinksSlow { ballot, to } => tracing::warn!(
-            %ballot,
-            %to,
-            "transferring leadership: this member's links are much slower than those of another voter"
-        ),
-        Notice::Stalled { slot } => tracing::warn!(
-            slot = slot.0,
-            "a quorum answers heartbeats, but not proposals, so another member may take over: check the MTU and the \
-             bandwidth of this member's links"
-        ),
-        Notice::Forked { peer, slot } => tracing::error!(
-            %peer,
-            slot = slot.0,
-            "ignoring a peer whose log has forked from this member's: one of the volumes was restored from an old copy"
-        ),
+        Notice::DiskSlow { ballot, to } => log_slow_leader(ballot, to, "disk is"),
+        Notice::LinksSlow { ballot, to } => log_slow_leader(ballot, to, "links are"),
+        Notice::Stalled { slot } => log_stall(slot),
+        Notice::Forked { peer, slot } => log_fork(peer, slot),
         Notice::Space(event) => log_space(event),
         Notice::Configured(configuration) => tracing::info!(
             version = configuration.version,
@@ -90,6 +74,26 @@ pub(super) fn log_notice(notice: Notice) -> Result<(), Fatal> {
         Notice::Undecodable { slot } => return Err(Fatal::Undecodable { slot }),
     }
     Ok(())
+}
+
+fn log_slow_leader(ballot: Ballot, to: MemberId, subject: &str) {
+    tracing::warn!(%ballot, %to, "transferring leadership: this member's {subject} slower than those of the others");
+}
+
+fn log_stall(slot: Slot) {
+    tracing::warn!(
+        slot = slot.0,
+        "a quorum answers heartbeats, but not proposals, so another member may take over: check the MTU and the \
+         bandwidth of this member's links"
+    );
+}
+
+fn log_fork(peer: MemberId, slot: Slot) {
+    tracing::error!(
+        %peer,
+        slot = slot.0,
+        "ignoring a peer whose log has forked from this member's: one of the volumes was restored from an old copy"
+    );
 }
 
 fn log_space(event: SpaceEvent) {
