@@ -141,6 +141,8 @@ impl Workload {
         }
         let read_log = async |member: &usize| self.history.read(&testbed.client(*member), 1).await.unwrap();
         futures::future::join_all(members.iter().map(read_log)).await;
+        // The checker takes the last read for the final log. An abandoned append may be applied during the reads above.
+        read_log(&members[0]).await;
         let checked = tokio::task::block_in_place(|| self.history.check(&testbed.dir.join("history.jsonl")));
         eprintln!("{}", checked.unwrap());
     }
