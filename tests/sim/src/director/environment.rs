@@ -4,7 +4,6 @@
 //! TCP does: they deliver in order, and lose nothing unless they are broken.
 
 use super::network::Link;
-use super::swarm::Swarm;
 use crate::random::{Random, nanos};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +17,7 @@ const REMAINDER: u64 = 11;
 /// Divisor of the members' byte limits, of entries and of the rates of links.
 pub const SCALE: usize = 64;
 /// A megabyte at that scale.
-const MEGABYTE: u64 = 1_000_000 / SCALE as u64;
+pub(super) const MEGABYTE: u64 = 1_000_000 / SCALE as u64;
 /// A link that drops large messages passes those with at most this many bytes of values.
 const LARGEST_SMALL_MESSAGE: usize = 300;
 /// The transport drops a message if this many bytes wait on its link.
@@ -73,7 +72,7 @@ impl Conditions {
         seed % ONE_IN == REMAINDER
     }
 
-    fn draw(random: &mut Random) -> Conditions {
+    pub(super) fn draw(random: &mut Random) -> Conditions {
         let ms = Duration::from_millis;
         let scope = |random: &mut Random| {
             random.one_of(&[Scope::All, Scope::All, Scope::Leader, Scope::Follower, Scope::Followers])
@@ -113,31 +112,6 @@ impl Conditions {
     /// The time that `bytes` take on the narrowest link.
     pub fn transfer_time(&self, bytes: u64) -> Duration {
         self.rate.map_or(Duration::ZERO, |(_, rate)| Duration::from_micros(bytes * 1_000_000 / rate))
-    }
-}
-
-impl Swarm {
-    /// Returns a run with lasting conditions, the default timing, and no faults. The clients append at up to 2 MB/s, and
-    /// use at most about half of the narrowest link.
-    pub fn with_lasting_conditions(random: &mut Random) -> Swarm {
-        let conditions = Conditions::draw(random);
-        let clients = 4;
-        let entry_bytes = random.one_of(&[MEGABYTE / 32, MEGABYTE / 32, MEGABYTE / 8, MEGABYTE]);
-        let load = conditions.rate.map_or(u64::MAX, |(_, rate)| rate * 2 / 5).min(2 * MEGABYTE);
-        let mean_pause = Duration::from_micros(clients as u64 * entry_bytes * 1_000_000 / load);
-        Swarm {
-            padding: entry_bytes as usize,
-            think: 2 * mean_pause,
-            several: 0,
-            conditions: 0,
-            reads: 100,
-            client_timeouts: (Duration::from_secs(20), Duration::from_secs(30)),
-            leases: random.chance(300),
-            drift: random.chance(500),
-            retention: random.one_of(&[None, None, Some(400)]),
-            lasting_conditions: Some(conditions),
-            ..Swarm::without_faults(random.one_of(&[3, 3, 5]), clients)
-        }
     }
 }
 

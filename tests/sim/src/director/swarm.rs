@@ -3,7 +3,7 @@
 //! A run with a little of everything finds less than many runs that are each extreme in some direction (swarm
 //! testing). So each seed selects some of the faults, with random weights and rates.
 
-use super::environment::Conditions;
+use super::environment::{Conditions, MEGABYTE};
 use crate::action::StreamSettings;
 use crate::kinds::kinds;
 use crate::mix::Mix;
@@ -309,6 +309,29 @@ impl Swarm {
             leader_faults: 0,
             lasting_conditions: None,
             weights: [0; InjectedFault::ALL.len()],
+        }
+    }
+
+    /// Returns a run with lasting conditions, the default timing, and no faults. The clients append at up to 2 MB/s, and
+    /// use at most about half of the narrowest link.
+    pub fn with_lasting_conditions(random: &mut Random) -> Swarm {
+        let conditions = Conditions::draw(random);
+        let clients = 4;
+        let entry_bytes = random.one_of(&[MEGABYTE / 32, MEGABYTE / 32, MEGABYTE / 8, MEGABYTE]);
+        let load = conditions.rate.map_or(u64::MAX, |(_, rate)| rate * 2 / 5).min(2 * MEGABYTE);
+        let mean_pause = Duration::from_micros(clients as u64 * entry_bytes * 1_000_000 / load);
+        Swarm {
+            padding: entry_bytes as usize,
+            think: 2 * mean_pause,
+            several: 0,
+            conditions: 0,
+            reads: 100,
+            client_timeouts: (Duration::from_secs(20), Duration::from_secs(30)),
+            leases: random.chance(300),
+            drift: random.chance(500),
+            retention: random.one_of(&[None, None, Some(400)]),
+            lasting_conditions: Some(conditions),
+            ..Swarm::without_faults(random.one_of(&[3, 3, 5]), clients)
         }
     }
 
