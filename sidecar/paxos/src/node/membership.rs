@@ -50,17 +50,19 @@ pub(crate) struct Membership {
     takeover_requests: Option<(Instant, Vec<RequestId>)>,
 }
 
-/// How long a leadership transfer may take: an election timeout, and the time of its five steps. The leader finishes its slots and
-/// tells the target, the target writes its promise, the voters write theirs, and the target announces itself.
-fn transfer_timeout(shared: &Shared) -> Duration {
-    shared.settings().timeout + 5 * shared.latency.commit
+/// How long a leadership transfer between this member and `peer` may take: an election timeout, and the time of its five steps.
+/// The leader finishes its slots and tells the target, the target writes its promise, the voters write theirs, and the target
+/// announces itself. Nothing is proposed meanwhile, so the speed of any other member must not count.
+fn transfer_timeout(shared: &Shared, peer: MemberId) -> Duration {
+    let reported = shared.latency.report(peer).and_then(|report| report.commit_time);
+    shared.settings().timeout + 5 * shared.commit_time().max(reported).unwrap_or_default()
 }
 
 impl Membership {
     /// Begins a leadership transfer, unless the same one is in progress.
     fn begin_transfer(&mut self, shared: &Shared, now: Instant, ballot: Ballot, to: MemberId) {
         if self.leader_transfer.as_ref().is_none_or(|h| h.ballot != ballot || h.to != to) {
-            let deadline = now.after(transfer_timeout(shared));
+            let deadline = now.after(transfer_timeout(shared, to));
             self.leader_transfer =
                 Some(Transfer { ballot, to, deadline, requested: false, announced: false });
         }
@@ -315,7 +317,7 @@ impl Node {
             return self.shared.output(Output::AdminReply { request, outcome });
         }
         // The leader's own timeout begins later, and must end first.
-        let until = now.after(2 * transfer_timeout(&self.shared));
+        let until = now.after(2 * transfer_timeout(&self.shared, leader.member));
         let (timeout, requests) =
             self.membership.takeover_requests.get_or_insert_with(|| (until, Vec::new()));
         *timeout = until;

@@ -1,13 +1,14 @@
 //! docs: protocol.md, "Slow disks and networks": the rules one by one. The simulator checks them together.
 
 use super::append;
-use crate::common::lab::{Lab, ballot, m};
+use crate::common::lab::{CLUSTER, Lab, ballot, inject, m};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use synod_log::value::{Append, Operation};
+use synod_paxos::messages::Ping;
 use synod_paxos::status::Role;
-use synod_paxos::{Consistency, Incoming, Input, Instant, Message, Output, RequestId};
+use synod_paxos::{AdminCommand, Consistency, Incoming, Index, Input, Instant, Message, Output, RequestId};
 
 const STEP: Duration = Duration::from_millis(5);
 const SECOND: Duration = Duration::from_secs(1);
@@ -206,4 +207,30 @@ fn a_follower_names_the_leader_that_it_cannot_reach() {
     slow.delay = |_| Some(Duration::ZERO);
     slow.run_for(SECOND);
     assert_eq!(slow.lab.status(3).unreachable_leader, None);
+}
+
+#[test]
+fn a_slow_bystander_does_not_prolong_a_failed_transfer() {
+    let mut lab = Lab::with_leader(5);
+    lab.crash(2);
+    let ping = Ping { sent: lab.now, last_index: Index(0), leader: None, commit_time: Some(10 * SECOND) };
+    inject(&mut lab, 5, 1, ping);
+    lab.run_heartbeat_intervals(1);
+    assert_eq!(lab.member(1).node.commit_latency(), 10 * SECOND);
+    lab.admin(1, AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(m(2)) });
+    lab.input(1, append(1, None, "x"));
+    lab.run_heartbeat_intervals(12);
+    assert!(matches!(lab.response(1, 1), Some(Ok(_))));
+}
+
+#[test]
+fn a_rejected_read_is_retried_after_a_pause() {
+    let mut lab = Lab::with_leader(3);
+    // Member 1 no longer leads, and member 2 has not noticed.
+    inject(&mut lab, 3, 1, synod_paxos::messages::Nack { ballot: ballot(1, 1), promised: ballot(2, 3) });
+    read(&mut lab, 2, 1);
+    for _ in 0..2 {
+        assert_eq!((0..10).filter(|_| lab.deliver(|_| true)).count(), 2, "one request and its rejection");
+        lab.advance(STEP);
+    }
 }

@@ -108,3 +108,22 @@ fn rows_of_a_fork_are_not_learnt_without_a_handshake() {
         assert!(!has_forked_entries(&mut lab, n));
     }
 }
+
+/// A new member may reach the fork first. None of the fork's voters will ever reject what it has learnt there.
+#[test]
+fn a_member_that_has_learnt_a_fork_is_quarantined() {
+    let mut lab = with_forked_sole_voter(2, 400);
+    lab.start(DurableState::empty(m(4)));
+    lab.admin(4, AdminCommand::Join { cluster: CLUSTER, digest: genesis(1).digest() });
+    lab.down = [m(2), m(3)].into();
+    lab.connect(4);
+    let change = Change::AddLearner { member: m(4), name: "log-4".into() };
+    lab.admin(1, AdminCommand::Change { cluster: CLUSTER, expected_version: 1, operation: [9; 16], change });
+    lab.run_heartbeat_intervals(20);
+    assert!(has_forked_entries(&mut lab, 4));
+    lab.down = [m(1)].into();
+    lab.connect(4);
+    lab.run_heartbeat_intervals(20);
+    assert!(matches!(lab.status(4).state, MemberState::Quarantined(_)), "{:?}", lab.status(4).state);
+    assert_eq!([2, 3].map(|n| lab.status(n).state), [MemberState::Active, MemberState::Active]);
+}

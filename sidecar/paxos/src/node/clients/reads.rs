@@ -15,16 +15,9 @@ use crate::node::shared::Shared;
 use crate::status::MemberState;
 use crate::types::{Ballot, Incarnation, Instant, MemberId, RequestId, Slot};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use core::time::Duration;
 
 /// The most requests for a read point that are remembered. A later response also serves the reads of a forgotten one.
 const MAX_REQUESTS: usize = 256;
-
-/// The least time between two requests or rounds while an earlier one is in flight. It adds a thirty-second of a round trip to
-/// the average read. On a LAN the response comes sooner, and so each request serves as many reads as it can.
-pub(crate) fn pipelining_interval(shared: &Shared, round_trip: Duration) -> Duration {
-    (round_trip / 16).max(shared.settings().heartbeat / 20)
-}
 
 /// A request for a read point.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +36,9 @@ pub(crate) struct Reads {
     first_requests: BTreeMap<RequestId, RequestId>,
     /// The unanswered requests, oldest first. A retry is a new request, and the earlier ones stay valid.
     outstanding: VecDeque<PointRequest>,
-    /// When a request or a round is due that waits for [`pipelining_interval`].
+    /// The last request that was rejected.
+    rejected: Option<PointRequest>,
+    /// When a request or a round is due that waits for [`Shared::pipelining_interval`].
     pub(crate) deadline: Option<Instant>,
     /// Reads that wait until their read point is applied, in the order of the points and by request.
     ready_at: BTreeSet<(Slot, RequestId)>,
@@ -82,13 +77,17 @@ impl Reads {
     /// When to ask `leader` for a read point; `None` if no read waits.
     fn next_request_due(&self, shared: &Shared, now: Instant, leader: Ballot) -> Option<Instant> {
         let (needed, _) = self.waiting.last()?;
-        let Some(newest) = self.outstanding.back().filter(|newest| newest.ballot == leader) else {
-            return Some(now);
-        };
         let is_own = leader.member == shared.me;
         let round_trip = shared.latency.round_trip(leader.member);
+        let Some(newest) = self.outstanding.back().filter(|newest| newest.ballot == leader) else {
+            // A leader rejects requests until its LeaderStart is applied, which takes seconds on slow disks.
+            let rejected = self.rejected.filter(|rejected| rejected.ballot == leader);
+            return Some(
+                rejected.map_or(now, |rejected| rejected.sent.after(shared.pipelining_interval(round_trip))),
+            );
+        };
         if newest.id < *needed {
-            return Some(newest.sent.after(pipelining_interval(shared, round_trip)));
+            return Some(newest.sent.after(shared.pipelining_interval(round_trip)));
         }
         // The leader needs a round trip of its own before it responds. This member's own request cannot be lost.
         (!is_own).then(|| newest.sent.after(shared.response_timeout(leader.member, 0) + 2 * round_trip))
@@ -186,7 +185,7 @@ impl Node {
         let Some(position) = self.reads.outstanding.iter().position(is_answered) else { return };
         let ballot = self.reads.outstanding[position].ballot;
         let Some(slot) = reply.slot else {
-            self.reads.outstanding.remove(position);
+            self.reads.rejected = self.reads.outstanding.remove(position);
             return;
         };
         self.reads.note_read_point(&mut self.shared, reply.request, slot);

@@ -131,7 +131,7 @@ impl Node {
     fn find_difference(&mut self, peer: MemberId, other: Lineage) -> Option<Difference> {
         let own = self.shared.lineage(other.slot)?;
         let difference = compare(own, other)?;
-        if difference != Difference::Chains && self.has_chosen_both_logs(own, other) {
+        if self.is_on_the_fork(peer, difference, own, other) {
             self.quarantine_as_diverged(own.slot, None);
         } else if difference == Difference::Configurations {
             self.ignore_foreign_peer(peer, own.slot);
@@ -141,13 +141,22 @@ impl Node {
         Some(difference)
     }
 
-    /// Whether this member is the only voter, and the other log continues from the same configuration. That log then needed
-    /// this member's votes too, so this volume has forgotten them. A log with an older configuration proves nothing.
-    fn has_chosen_both_logs(&self, own: Lineage, other: Lineage) -> bool {
+    /// Whether a single peer's log shows that this member's is the fork. That never stops a voter that has other voters.
+    fn is_on_the_fork(&self, peer: MemberId, difference: Difference, own: Lineage, other: Lineage) -> bool {
         let (me, configurations) = (self.shared.me, self.shared.state().configurations());
+        if difference == Difference::Chains || configurations.removal_slot(peer).is_some() {
+            // A member that this log has removed is back from an old copy.
+            return false;
+        }
+        let version = |lineage: Lineage| lineage.configuration.map(|(_, version)| version);
+        if !configurations.latest().is_voter(me) {
+            // This member has learnt its log from a fork, whose voters will never reject it.
+            return difference == Difference::Configurations && version(other) > version(own);
+        }
+        // If the other log continues from this sole voter's configuration, it needed this member's votes too. So this volume has
+        // forgotten them.
         let was_sole_voter = configurations.at(own.slot).voters().eq([me]);
         let is_sole_voter = configurations.latest().voters().eq([me]);
-        let version = |lineage: Lineage| lineage.configuration.map(|(_, version)| version);
         was_sole_voter && is_sole_voter && version(other) >= version(own)
     }
 }

@@ -130,7 +130,7 @@ impl CatchUp {
             return;
         }
         if self.is_far_behind(shared) || self.idle_beats >= 2 {
-            self.note_timeout();
+            self.note_timeout(shared);
             self.request(shared, now, leader, None);
         }
     }
@@ -152,10 +152,11 @@ impl CatchUp {
     }
 
     /// Backs off if the member that was asked has not responded.
-    fn note_timeout(&mut self) {
+    fn note_timeout(&mut self, shared: &mut Shared) {
         if let Some((source, _)) = self.outstanding.filter(|_| !self.has_response) {
             self.unresponsive = Some(source);
             self.doublings = (self.doublings + 1).min(MAX_DOUBLINGS);
+            shared.note_overdue(self.last_part_bytes);
         }
     }
 
@@ -184,7 +185,7 @@ impl CatchUp {
     ) {
         let is_in_progress = self.next.is_some() || !self.has_response && self.is_waiting(shared, now);
         if !is_in_progress {
-            self.note_timeout();
+            self.note_timeout(shared);
             let source = Some(source).filter(|source| self.unresponsive != Some(*source));
             self.request(shared, now, leader, source);
         }

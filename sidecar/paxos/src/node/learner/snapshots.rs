@@ -263,7 +263,8 @@ impl Snapshots {
     /// snapshot any more.
     pub(crate) fn request(&mut self, shared: &mut Shared, now: Instant, from: MemberId) {
         let last_part = self.fetch.as_ref().and_then(|fetch| fetch.parts.last());
-        let timeout = shared.response_timeout(from, last_part.map_or(0, |part| part.bytes.len()));
+        let part_bytes = last_part.map_or(0, |part| part.bytes.len());
+        let timeout = shared.response_timeout(from, part_bytes);
         let limit = shared.settings().timeout * 2 + timeout;
         self.fetch.take_if(|fetch| fetch.since.is_some_and(|since| now.since(since) >= limit));
         let (slot, offset) = match &mut self.fetch {
@@ -271,7 +272,9 @@ impl Snapshots {
                 return;
             }
             Some(fetch) => {
-                fetch.requested_at = Some(now);
+                if fetch.requested_at.replace(now).is_some() {
+                    shared.note_overdue(part_bytes);
+                }
                 fetch.since.get_or_insert(now);
                 (fetch.slot(), fetch.end())
             }

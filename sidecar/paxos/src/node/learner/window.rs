@@ -35,7 +35,9 @@ impl ReceiveWindow {
         let span = shared.response_timeout(source, 0);
         while self.arrivals.pop_front_if(|(arrived, _)| now.since(*arrived) >= span).is_some() {}
         let bytes: usize = self.arrivals.iter().map(|(_, bytes)| bytes).sum();
-        Window { bytes: bytes.min(shared.bounds.pipeline), acknowledges: true }
+        // What is in flight will wait for the disk too.
+        let room = shared.bounds.learn_backlog.saturating_sub(shared.disk.memory_bytes(&shared.bounds));
+        Window { bytes: bytes.min(room).min(shared.bounds.pipeline), acknowledges: true }
     }
 
     /// Records that a part beyond `position` has arrived, so that an earlier one is lost. Returns whether to restart the
@@ -122,10 +124,11 @@ impl Transfer {
         true
     }
 
-    /// Whether a request asks again for a part that may still be in transit.
+    /// Whether a request asks again for a part that may still be in transit. If later parts were sent, the receiver may have seen
+    /// one of them instead, and then needs the transfer to start over.
     pub(crate) fn is_repeated_by(&self, now: Instant, request: CatchUpRequest) -> bool {
         let is_same_start = self.next.has_same_object(request) && request.position() == self.acknowledged;
-        is_same_start && !self.in_flight.is_empty() && now < self.in_transit_until
+        is_same_start && self.in_flight.len() == 1 && now < self.in_transit_until
     }
 
     /// Records that the part for `request` was sent, and ends at the position `end`.

@@ -4,11 +4,13 @@
 use super::Proposer;
 use crate::messages::{ReadPoint, ReadPointRequest};
 use crate::node::Node;
-use crate::node::clients::reads::pipelining_interval;
 use crate::types::{Instant, MemberId, RequestId, Slot};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use synod_log::configuration::Configuration;
+
+/// The most requests that wait for a round, beside one for each member. It is reached only while no round confirms any.
+const MAX_QUEUED_READS: usize = 4_096;
 
 /// A requester that waits for a read point at the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +19,15 @@ pub(crate) enum Reader {
     Own(RequestId),
     /// The request of a follower.
     Peer(MemberId, RequestId),
+}
+
+impl Reader {
+    fn peer(self) -> Option<MemberId> {
+        match self {
+            Reader::Own(_) => None,
+            Reader::Peer(member, _) => Some(member),
+        }
+    }
 }
 
 /// Reads that wait at a leader: the first heartbeat that may confirm each, and its read point.
@@ -47,7 +58,14 @@ impl LeaderReads {
 impl Proposer {
     pub(crate) fn queue_read(&mut self, point: Slot, reader: Reader) {
         let first = self.sequence + u64::from(!mutant!(ReadJoinsOlderRound));
-        self.reads.0.push_back((first, point, reader));
+        let queue = &mut self.reads.0;
+        if queue.len() >= MAX_QUEUED_READS
+            && let Some(oldest) = queue.iter().position(|(_, _, queued)| queued.peer() == reader.peer())
+        {
+            // The response to a member's later request also serves the reads of this one.
+            queue.remove(oldest);
+        }
+        queue.push_back((first, point, reader));
     }
 
     /// The newest heartbeat that a quorum has answered under this ballot; this member counts as answering its
@@ -106,7 +124,7 @@ impl Node {
         if proposer.reads.needs_round(proposer.sequence) {
             let in_flight = disputed || proposer.reads.is_round_in_flight(confirmed, proposer.sequence);
             let last_sent = proposer.sent.last_key_value().map(|(_, (sent, _))| *sent).filter(|_| in_flight);
-            let interval = || pipelining_interval(&self.shared, self.shared.latency.longest_round_trip());
+            let interval = || self.shared.pipelining_interval(self.shared.latency.longest_round_trip());
             match last_sent.map(|sent| sent.after(interval())) {
                 Some(due) if due > now => self.reads.wake_at(due),
                 _ => self.send_heartbeats(now),

@@ -135,6 +135,13 @@ impl Shared {
         self.bounds.max_transit_time(bytes) * (1 << self.latency.transit_doublings)
     }
 
+    /// Records that a message with about `bytes` of values has not arrived in time.
+    pub(crate) fn note_overdue(&mut self, bytes: usize) {
+        if !self.transit_time(bytes).is_zero() {
+            self.latency.note_transit_timeout();
+        }
+    }
+
     /// Records how long `bytes` of values took. The allowance shrinks only if half of it would have been ample, so a link
     /// that stays slow keeps it.
     pub(crate) fn note_transit(&mut self, bytes: usize, took: Duration) {
@@ -146,6 +153,12 @@ impl Shared {
     /// How long to wait for a response of `peer` that needs no write, if it or its request has `bytes` of values.
     pub(crate) fn response_timeout(&self, peer: MemberId, bytes: usize) -> Duration {
         3 * self.settings().heartbeat + 2 * self.latency.round_trip(peer) + self.transit_time(bytes)
+    }
+
+    /// The least time between two requests or rounds for reads while an earlier one is in flight. It adds a thirty-second of a
+    /// round trip to the average read. On a LAN the response comes sooner, and so each request serves as many reads as it can.
+    pub(crate) fn pipelining_interval(&self, round_trip: Duration) -> Duration {
+        (round_trip / 16).max(self.settings().heartbeat / 20)
     }
 
     /// The round trip to the nearest quorum of voters; `None` if this member reaches none.
