@@ -92,7 +92,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "proxy-accepts-any-certificate",
         file: "api/proxy/dial.rs",
-        original: "Ok(Dialer { endpoint, token, tls: Some(",
+        original: "Ok(Dialer {\n",
         patched: "let mut config = config;
             if ACTIVE { config.dangerous().set_certificate_verifier(Arc::new(crate::mutant::AnyCertificate)); }
             ORIGINAL",
