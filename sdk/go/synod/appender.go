@@ -400,7 +400,9 @@ func (a *appender) openSession() {
 		return
 	}
 	failure := failed(err)
-	a.openTimeout = nextTimeout(timeout, failure)
+	// It starts at half of the least timeout, so the first retry is as short as the first attempt: after a leader is
+	// lost, that retry reports the cause.
+	a.openTimeout = nextTimeout(max(a.openTimeout, openTimeout/2), failure)
 	outcome := ErrNotAppended
 	if failure.Reason == ErrTransport || failure.Reason == ErrDeadline {
 		// The next attempt may succeed.

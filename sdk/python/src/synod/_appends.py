@@ -114,7 +114,9 @@ class Appender:
         #: The requests of the stream, once the member has accepted it.
         self._requests: _Requests | None = None
         self._has_stream = self._has_timer = self._is_opening = self._is_closing = False
-        self._open_timeout = _OPEN_TIMEOUT
+        #: Doubles whenever opening a session times out. It starts at half of the least timeout, so the first retry is as
+        #: short as the first attempt: after a leader is lost, that retry reports the cause.
+        self._open_timeout = _OPEN_TIMEOUT / 2
         #: The session sends nothing before this time.
         self._retry_at: float | None = None
         self._backoff = Backoff(FIRST_DELAY, MAX_DELAY)
@@ -223,7 +225,8 @@ class Appender:
         connection, session, failed = self._connection, 0, None
         try:
             request = log_pb2.OpenSessionRequest()
-            opened = connection.attempt(self._scope, connection.appends.OpenSession, request, self._open_timeout)
+            timeout = max(self._open_timeout, _OPEN_TIMEOUT)
+            opened = connection.attempt(self._scope, connection.appends.OpenSession, request, timeout)
             session = opened[0].session
         except AttemptError as error:
             failed = error

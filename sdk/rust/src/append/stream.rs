@@ -48,6 +48,8 @@ struct StreamWorker {
     /// Set while a connection is being opened.
     connecting: Option<BoxFuture<'static, Result<Connection, RequestError>>>,
     opening: Option<BoxFuture<'static, Result<u64, RequestError>>>,
+    /// Doubles whenever opening a session times out. It starts at half of the least timeout, so the first retry is as short as the
+    /// first attempt: after a leader is lost, that retry reports the cause.
     open_timeout: Duration,
     /// The appends of each message in flight.
     waiting: HashMap<u64, Vec<Waiting>>,
@@ -146,7 +148,7 @@ impl StreamWorker {
             connection: None,
             connecting: None,
             opening: None,
-            open_timeout: OPEN_TIMEOUT,
+            open_timeout: OPEN_TIMEOUT / 2,
             waiting: HashMap::new(),
             in_flight: 0,
             lingers_until: None,
@@ -171,7 +173,8 @@ impl StreamWorker {
         let now = Instant::now();
         let is_paused = self.paused.is_some();
         if self.ordered.needs_session() && self.opening.is_none() && !is_paused {
-            self.opening = Some(open_session(self.channel.clone(), self.open_timeout).boxed());
+            self.opening =
+                Some(open_session(self.channel.clone(), self.open_timeout.max(OPEN_TIMEOUT)).boxed());
         }
         let wants_stream = !self.sessionless.is_empty() || (self.ordered.has_work() && !is_paused);
         if wants_stream && self.connection.is_none() && self.connecting.is_none() {

@@ -63,7 +63,11 @@ export class AppendStream {
   /** The member has accepted the stream, and has the client's log. Nothing is sent before. */
   #isAccepted = false;
   #isOpeningSession = false;
-  #openTimeout = OPEN_TIMEOUT;
+  /**
+   * Doubles whenever OpenSession times out. It starts at half of the least timeout, so the first retry is as short as the
+   * first attempt: after a leader is lost, that retry reports the cause.
+   */
+  #openTimeout = OPEN_TIMEOUT / 2;
   /** The session sends nothing before this time. */
   #pausedUntil = 0;
   #backoff = MIN_BACKOFF;
@@ -258,7 +262,8 @@ export class AppendStream {
   async #openSession(): Promise<void> {
     this.#isOpeningSession = true;
     try {
-      const { response } = await this.#channel.unary("Log/OpenSession", {}, this.#openTimeout);
+      const timeout = Math.max(this.#openTimeout, OPEN_TIMEOUT);
+      const { response } = await this.#channel.unary("Log/OpenSession", {}, timeout);
       this.#session.onOpen(response.session ?? 0);
     } catch (thrown) {
       const error = thrown as SynodError;
