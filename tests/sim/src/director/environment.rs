@@ -3,7 +3,6 @@
 //! Unlike a fault, none of them is repaired before progress is required ([`crate::availability`]). Connections behave as
 //! TCP does: they deliver in order, and lose nothing unless they are broken.
 
-use super::network::Link;
 use crate::random::{Random, nanos};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,6 +25,9 @@ const MAX_QUEUE_BYTES: u64 = 32 * MEGABYTE;
 const MAX_SYNCS_PER_WRITE: u32 = 3;
 /// A throttled process runs for this long at a time.
 const TIME_SLICE: Duration = Duration::from_millis(10);
+
+/// The sender and the receiver of a message.
+type Link = (MemberId, MemberId);
 
 /// The members that a condition affects. A link is affected if one of its ends is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
