@@ -88,7 +88,7 @@ fn only_the_leaders_report_of_a_divergence_stops_a_member() {
     }
 }
 
-/// While the third voter is away, nobody can tell which of two chains is right. Neither member may stop for good.
+/// While the third voter is away, nobody can tell which of two chains is right. Neither member may halt.
 #[test]
 fn a_dispute_waits_for_the_missing_voter() {
     let mut lab = lab(3, &[2]);
@@ -102,6 +102,31 @@ fn a_dispute_waits_for_the_missing_voter() {
     lab.run_heartbeat_intervals(60);
     assert!(matches!(lab.status(2).state, MemberState::Quarantined(_)), "{:?}", lab.status(2).state);
     assert!(matches!(lab.response(1, 98), Some(Ok(_))));
+}
+
+/// It learns no slot, so it is never compared at a newer one, and the voters that it knows may be gone.
+#[test]
+fn diverged_member_that_lags_is_quarantined_without_a_quorum_of_its_voters() {
+    let mut lab = lab(5, &[]);
+    let mut disk = lab.member(5).disk.clone();
+    let mut state = SystemState::decode(disk.system.clone()).unwrap();
+    state.tamper().chain.head ^= 1;
+    disk.system = state.encode();
+    lab.crash(5);
+    keep_appending(&mut lab);
+    lab.member(5).disk = disk;
+    lab.restart(5);
+    for _ in 0..60 {
+        lab.advance(Duration::from_millis(100));
+        while {
+            lab.running().into_iter().for_each(|n| lab.sync(n));
+            let is_lost = |from: MemberId, to: MemberId| to.0 == 5 && from.0 > 2;
+            lab.messages.retain(|incoming| !is_lost(incoming.from, incoming.to));
+            lab.deliver(|_| true)
+        } {}
+    }
+    assert!(matches!(lab.status(5).state, MemberState::Quarantined(_)), "{:?}", lab.status(5).state);
+    assert_eq!(lab.status(1).role, Role::Leader);
 }
 
 #[test]

@@ -18,7 +18,7 @@ use synod_log::state_machine::SystemState;
 pub(crate) struct Forks {
     /// Peers whose logs have other configurations. Their quorums need not intersect this member's, so they are ignored.
     foreign: BTreeSet<MemberId>,
-    /// Peers whose slots did not extend this member's log.
+    /// Peers whose slots did not extend this member's log, since it last learnt any.
     rejected_sources: BTreeSet<MemberId>,
 }
 
@@ -96,16 +96,19 @@ impl Node {
         !self.forks.foreign.contains(&from) && !matches!(self.lifecycle, MemberState::Quarantined(_))
     }
 
-    /// Whether slots of `source` that follow `lineage` extend this member's log. A member whose log a quorum does not
+    /// Whether slots of `source` that follow `lineage` extend this member's log. A member whose log the others do not
     /// extend can never catch up, and is quarantined.
     pub(crate) fn check_source_lineage(&mut self, source: MemberId, lineage: Lineage) -> bool {
         if self.find_difference(source, lineage).is_none() {
-            self.forks.rejected_sources.remove(&source);
+            self.forks.rejected_sources.clear();
             return true;
         }
         self.forks.rejected_sources.insert(source);
         let configuration = self.shared.state().configurations().at(self.shared.chosen_through.next());
-        if configuration.has_quorum(&self.forks.rejected_sources) {
+        let rejected = &self.forks.rejected_sources;
+        // The voters that this member knows may have been replaced since. Then it takes the leader and one more witness.
+        let is_leader_rejected = self.election.leader.is_some_and(|leader| rejected.contains(&leader.member));
+        if configuration.has_quorum(rejected) || is_leader_rejected && rejected.len() >= 2 {
             self.quarantine_as_diverged(lineage.slot, None);
         }
         false
