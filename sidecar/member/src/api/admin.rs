@@ -4,6 +4,7 @@
 //! the admin port, which accepts only this cluster's operator. Every request passes the same check.
 
 use super::audited::Audited;
+use super::disk_usage::DiskUsage;
 use super::grpc::split_request;
 use super::service::declarations::Mode;
 use super::service::{RequestContext, Service, cluster};
@@ -29,13 +30,13 @@ use synod_proto::admin::v1::local_server::{Local, LocalServer};
 use synod_proto::admin::v1::{
     AbandonFileRequest, AbandonFileResponse, AcceptLossRequest, AcceptLossResponse, ChangeRequest,
     ChangeResponse, ChangeSettingsRequest, ChangeSettingsResponse, InitializeRequest, InitializeResponse,
-    JobDeclarationResults, JobDeclarations, JoinRequest, JoinResponse, ListGrantsRequest, ListGrantsResponse,
-    PlanRecoveryRequest, PlanRecoveryResponse, PlanRetentionRequest, PlanRetentionResponse,
-    PrepareStopRequest, PrepareStopResponse, PurgeRequest, PurgeResponse, PutSpecRecordRequest,
-    PutSpecRecordResponse, RecoverRequest, RecoverResponse, ReleaseGrantRequest, ReleaseGrantResponse,
-    RenewRequest, RenewResponse, ResetClockRequest, ResetClockResponse, SetRetentionRequest,
-    SetRetentionResponse, SetTieringRequest, SetTieringResponse, TransferLeaderRequest,
-    TransferLeaderResponse,
+    InspectVolumeRequest, InspectVolumeResponse, JobDeclarationResults, JobDeclarations, JoinRequest,
+    JoinResponse, ListGrantsRequest, ListGrantsResponse, PlanRecoveryRequest, PlanRecoveryResponse,
+    PlanRetentionRequest, PlanRetentionResponse, PrepareStopRequest, PrepareStopResponse, PurgeRequest,
+    PurgeResponse, PutSpecRecordRequest, PutSpecRecordResponse, RecoverRequest, RecoverResponse,
+    ReleaseGrantRequest, ReleaseGrantResponse, RenewRequest, RenewResponse, ResetClockRequest,
+    ResetClockResponse, SetRetentionRequest, SetRetentionResponse, SetTieringRequest, SetTieringResponse,
+    TransferLeaderRequest, TransferLeaderResponse,
 };
 use synod_proto::v1::{HistoryRequest, HistoryResponse, Reason, StatusRequest, StatusResponse};
 use tokio::sync::{mpsc, oneshot};
@@ -47,6 +48,9 @@ use tonic::{Request, Response, Status};
 /// Timeout for the leadership transfer in the preStop hook (docs: operator-rules.md, "Pod"). It is constant, like the pod's
 /// grace period.
 const PREPARE_STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time after which `InspectVolume` returns the previous measurement. It is shorter than the operator's timeout.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Rules for who may call.
 #[derive(Clone, Debug)]
@@ -109,6 +113,7 @@ pub struct AdminService {
     renewals: mpsc::Sender<Renewal>,
     recovery: Recovery,
     clients: Arc<Service>,
+    usage: DiskUsage,
 }
 
 /// The access check as an interceptor.
@@ -130,7 +135,8 @@ impl AdminService {
         recovery: Recovery,
         clients: Arc<Service>,
     ) -> AdminService {
-        AdminService { shared: peers.shared.clone(), peers, renewals, recovery, clients }
+        let usage = DiskUsage::new(peers.shared.space().dir());
+        AdminService { shared: peers.shared.clone(), peers, renewals, recovery, clients, usage }
     }
 
     async fn declare_jobs(
@@ -223,6 +229,22 @@ pub(super) fn genesis_from_request(request: InitializeRequest) -> Result<Genesis
 impl Admin for AdminService {
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         Ok(Response::new(cluster::status(&self.shared).await?))
+    }
+
+    async fn inspect_volume(
+        &self,
+        _: Request<InspectVolumeRequest>,
+    ) -> Result<Response<InspectVolumeResponse>, Status> {
+        let status = cluster::status(&self.shared).await?;
+        let unmeasured = || failure::rejected(Reason::Disk, "the volume cannot be read now; retry");
+        // Each request would leave a blocked thread behind.
+        if status.disk.is_some_and(|disk| disk.stalled) {
+            return Err(unmeasured().into());
+        }
+        let data_bytes = self.usage.data_bytes(SCAN_TIMEOUT).await.ok_or_else(unmeasured)?;
+        let history_files = status.history.map_or(0, |history| history.missing_files.len());
+        let missing_files = (history_files + self.clients.checkpoints.count_missing().await) as u64;
+        Ok(Response::new(InspectVolumeResponse { data_bytes, missing_files }))
     }
 
     async fn list_grants(

@@ -59,6 +59,7 @@ audit!(Admin {
     reads {
         status(StatusRequest) -> StatusResponse;
         history(HistoryRequest) -> HistoryResponse;
+        inspect_volume(InspectVolumeRequest) -> InspectVolumeResponse;
         plan_recovery(PlanRecoveryRequest) -> PlanRecoveryResponse;
         plan_retention(PlanRetentionRequest) -> PlanRetentionResponse;
         check_jobs(JobDeclarations) -> JobDeclarationResults;

@@ -10,6 +10,7 @@ mod convert;
 mod copy_status;
 mod demotion;
 pub mod dev_clock;
+mod disk_usage;
 pub mod entry_json;
 pub mod failure;
 pub(crate) mod grants;

@@ -2,13 +2,13 @@
 
 pub(crate) mod backup;
 mod coordination;
-mod disk_usage;
 mod grants;
 mod history;
 mod peers;
 mod queues;
 mod tag_index;
 
+use super::disk_usage::DiskUsage;
 use super::service::queues::QueueStats;
 use super::{convert, failure};
 use crate::maintenance::backup::Backup;
@@ -28,7 +28,6 @@ use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::serve::Listener;
-use disk_usage::DiskUsage;
 use parking_lot::Mutex;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::metrics::counter::Counter;

@@ -113,7 +113,7 @@ impl RequestContext {
 /// The client API of one member. All its listeners share it.
 pub(crate) struct Service {
     pub(super) shared: Arc<Shared>,
-    checkpoints: Checkpoints,
+    pub(super) checkpoints: Checkpoints,
     subscribers: Permits,
     claims: Permits,
     acquisitions: Permits,

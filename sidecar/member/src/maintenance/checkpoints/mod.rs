@@ -196,6 +196,13 @@ impl Checkpoints {
         &self.0.metrics
     }
 
+    /// The number of checkpoints that the log lists and this disk lacks.
+    pub(crate) async fn count_missing(&self) -> usize {
+        let listed = self.0.shared.handle().checkpoints().borrow().states();
+        let this = self.clone();
+        run_blocking(move || listed.iter().filter(|checkpoint| !this.0.store.has(checkpoint)).count()).await
+    }
+
     fn me(&self) -> MemberId {
         self.0.shared.identity().borrow().member
     }

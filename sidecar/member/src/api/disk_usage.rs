@@ -51,6 +51,13 @@ impl DiskUsage {
         let last = *self.0.last.lock();
         last.map_or_else(Vec::new, |bytes| PARTS.into_iter().zip(bytes).collect())
     }
+
+    /// The bytes that a successor of this member would store; `None` if no scan has completed.
+    pub(crate) async fn data_bytes(&self, timeout: Duration) -> Option<u64> {
+        let mut parts = self.scan(timeout).await;
+        parts.retain(|(part, _)| matches!(*part, "log" | "history" | "index" | "checkpoints"));
+        (!parts.is_empty()).then(|| parts.iter().map(|(_, bytes)| bytes).sum())
+    }
 }
 
 fn measure(dir: &Path) -> io::Result<Bytes> {
