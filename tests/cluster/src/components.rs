@@ -18,7 +18,7 @@ pub(crate) struct Components<'a> {
 impl Components<'_> {
     /// The store of the control plane.
     pub(crate) fn etcd(&self) -> Process {
-        self.control_plane_process("etcd", "server", config::etcd(self.layout))
+        self.control_plane_process("etcd", "etcd", config::etcd(self.layout))
     }
 
     /// The API server.

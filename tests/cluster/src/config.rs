@@ -58,8 +58,8 @@ pub(crate) fn api_server(layout: &Layout) -> Vec<String> {
         flag("service-account-key-file", pki("accounts.pub")),
         flag("service-account-signing-key-file", pki("accounts.key")),
         flag("authorization-mode", "Node,RBAC"),
-        // Pod Security is enabled by default.
-        flag("enable-admission-plugins", "NodeRestriction"),
+        // Pod Security is enabled by default. OpenShift enforces the permissions for owner references.
+        flag("enable-admission-plugins", "NodeRestriction,OwnerReferencesPermissionEnforcement"),
         // The storage provisioner and Kubernetes' own tests need it; Synod's namespaces do not allow it.
         flag("allow-privileged", true),
     ];
@@ -187,12 +187,12 @@ pub(crate) fn cni(node: &Node) -> Value {
 }
 
 /// containerd's configuration file. `snapshotter` is `overlayfs`, or `native` if the state directory is
-/// itself on an overlay.
+/// itself on an overlay. Version 2 of the format is the one that both containerd 1 and 2 read.
 pub(crate) fn containerd(node: &Node, snapshotter: &str) -> String {
     let state = |part: &str| toml_string(&node.state.join(part));
     let run = |part: &str| toml_string(&node.run.join(part));
     format!(
-        r#"version = 3
+        r#"version = 2
 root = {root}
 state = {state}
 disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.nri.v1.nri"]
@@ -203,31 +203,26 @@ address = {socket}
 [ttrpc]
 address = {ttrpc}
 
-[plugins.'io.containerd.shim.v1.manager']
-socket_dir = {shims}
-
-[plugins.'io.containerd.cri.v1.images']
-snapshotter = "{snapshotter}"
-
-[plugins.'io.containerd.cri.v1.images'.registry]
-config_path = {registries}
-
-[plugins.'io.containerd.cri.v1.images'.pinned_images]
-sandbox = "{PAUSE_IMAGE}"
-
-[plugins.'io.containerd.cri.v1.runtime']
+[plugins.'io.containerd.grpc.v1.cri']
+sandbox_image = "{PAUSE_IMAGE}"
 # Pods' namespaces are mounted in this node's own mount namespace and end with it.
 netns_mounts_under_state_dir = true
 restrict_oom_score_adj = true
 
-[plugins.'io.containerd.cri.v1.runtime'.cni]
-bin_dirs = ["{CNI_PLUGINS}"]
+[plugins.'io.containerd.grpc.v1.cri'.registry]
+config_path = {registries}
+
+[plugins.'io.containerd.grpc.v1.cri'.containerd]
+snapshotter = "{snapshotter}"
+
+[plugins.'io.containerd.grpc.v1.cri'.cni]
+bin_dir = "{CNI_PLUGINS}"
 conf_dir = {cni}
 
-[plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.runc]
+[plugins.'io.containerd.grpc.v1.cri'.containerd.runtimes.runc]
 runtime_type = "io.containerd.runc.v2"
 
-[plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.runc.options]
+[plugins.'io.containerd.grpc.v1.cri'.containerd.runtimes.runc.options]
 SystemdCgroup = false
 Root = {runc}
 "#,
@@ -235,7 +230,6 @@ Root = {runc}
         state = run("state"),
         socket = run("containerd.sock"),
         ttrpc = run("containerd.sock.ttrpc"),
-        shims = run("s"),
         registries = state("registries"),
         cni = state("cni"),
         runc = run("runc"),
@@ -322,7 +316,7 @@ mod tests {
     fn containerd_uses_only_its_node_directories() {
         let node = layout().node(2);
         let text = containerd(&node, "overlayfs");
-        for line in text.lines().filter(|line| line.contains("= \"/")) {
+        for line in text.lines().filter(|line| line.contains("= \"/") && !line.contains(CNI_PLUGINS)) {
             let path = line.split_once("= ").unwrap().1;
             let own = path.starts_with(&format!("\"{}/", node.run.display()))
                 || path.starts_with(&format!("{}/", toml_string(&node.state).trim_end_matches('"')));

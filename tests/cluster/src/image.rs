@@ -20,7 +20,7 @@ use crate::run;
 /// The content of an image.
 #[derive(Debug, Clone, Default)]
 pub struct ImageSpec {
-    /// Name of the image without registry and tag, such as `synod-sidecar`.
+    /// Name of the image without its tag, such as `synod-sidecar`. One without a `/` gets the registry `localhost`.
     pub name: String,
     /// Files and folders to copy, and their paths in the image; both absolute. The shared libraries that
     /// programs among them load are copied, too, to the paths that they have here.
@@ -65,11 +65,12 @@ impl ImageSpec {
         let config = self.config(&digest);
         let id = hex::encode(Sha256::digest(config.as_bytes()));
         let tag = self.tag.clone().unwrap_or_else(|| id[..12].to_owned());
-        let reference = format!("localhost/{}:{tag}", self.name);
+        let (registry, name) = self.name.rsplit_once('/').unwrap_or(("localhost", self.name.as_str()));
+        let reference = format!("{registry}/{name}:{tag}");
         let archive = folder.join(match &self.tag {
             // The archive contains the tag, so equal content under another tag is another archive.
-            Some(tag) => format!("{}-{tag}-{}.tar", self.name, &id[..12]),
-            None => format!("{}-{tag}.tar", self.name),
+            Some(tag) => format!("{name}-{tag}-{}.tar", &id[..12]),
+            None => format!("{name}-{tag}.tar"),
         });
         if !archive.is_file() {
             fs::create_dir_all(folder).at("create", folder)?;

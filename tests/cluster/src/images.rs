@@ -32,17 +32,25 @@ pub const PROJECT_IMAGES: &[ProjectImage] = &[
 /// The kubectl plugin, which runs on the user's machine and is therefore in no image.
 pub const PLUGIN: &str = "kubectl-synod";
 
+/// The tag of [`readme_image`]. Without a tag in the manifest, kubelet would pull even an image that the node has.
+const CURL_TAG: &str = "8.16.0";
+
 /// The programs that `release/programs` builds.
 const RELEASED: [&str; 3] = ["synod", "synod-operator", PLUGIN];
 
 /// The user in the images, which is numeric so that Kubernetes can recognise that it is not root.
 pub const USER: &str = "65532";
 
+/// The Cargo profile of [`Profile::Dev`]. It is the one in which this crate was built, so that nothing is compiled twice:
+/// `dev` in the suites, and `try` in `make demo` and `make cluster`.
+const CARGO_PROFILE: &str = if cfg!(debug_assertions) { "dev" } else { "try" };
+/// The folder of [`CARGO_PROFILE`] in Cargo's target directory.
+const CARGO_FOLDER: &str = if cfg!(debug_assertions) { "debug" } else { "try" };
+
 /// How the programs for the images are built.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Profile {
-    /// With all assertions, and with the shared libraries that they load. Tests and demos use these programs,
-    /// which are also those of `cargo build`.
+    /// In the same Cargo profile as the calling test or demo, and with the shared libraries that they load.
     Dev,
     /// The programs of a release, which are optimised and static. Those that are not released remain as in `Dev`.
     Release,
@@ -77,7 +85,7 @@ pub fn build(
         let mut cargo = Command::new("cargo");
         // Build the whole workspace, so that all programs use the same features of a library and it
         // is built only once.
-        cargo.current_dir(root).args(["build", "--locked", "--workspace"]);
+        cargo.current_dir(root).args(["build", "--locked", "--workspace", "--profile", CARGO_PROFILE]);
         run_logged(cargo.args(others.iter().flat_map(|bin| ["--bin", bin])), log, &at)?;
     }
     Ok(())
@@ -117,7 +125,7 @@ pub fn program_path(root: &Path, bin: &str, profile: Profile) -> PathBuf {
     let target_dir = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
     let platform = if cfg!(target_arch = "aarch64") { "linux-arm64" } else { "linux-amd64" };
     match profile.of(bin) {
-        Profile::Dev => target_dir.join("debug").join(bin),
+        Profile::Dev => target_dir.join(CARGO_FOLDER).join(bin),
         Profile::Release => root.join("target/programs").join(platform).join(bin),
     }
 }
@@ -234,17 +242,44 @@ pub fn base_images(programs: &Programs, layout: &Layout) -> Result<Vec<Image>> {
         .write(&folder)
     };
     let busybox = busybox()?;
-    let list = run::output(Command::new(&busybox).arg("--list"))?;
-    let applets = list
-        .lines()
-        .filter(|applet| *applet != "busybox")
-        .map(|applet| (format!("/bin/{applet}"), "busybox".to_owned()))
-        .collect();
+    let applets = applet_links(&busybox)?;
     Ok(vec![
         fixed("pause", build_pause()?, "/pause", Vec::new(), &["/pause"])?,
         fixed("coredns", programs.path("coredns"), "/coredns", Vec::new(), &["/coredns"])?,
         fixed("busybox", busybox, "/bin/busybox", applets, &["/bin/sh"])?,
     ])
+}
+
+/// A stand-in for the public image in the README's manifest, because the nodes cannot pull: this machine's curl and
+/// BusyBox. Like the original, it has a user with a name instead of a number.
+///
+/// # Errors
+/// If a program is missing or the archive cannot be written.
+pub fn readme_image(layout: &Layout) -> Result<Image> {
+    let passwd = layout.state.join("curl-passwd");
+    fs::write(&passwd, "curl_user:x:100:101::/tmp:/bin/sh\n").at("write", &passwd)?;
+    let busybox = busybox()?;
+    ImageSpec {
+        name: "docker.io/curlimages/curl".into(),
+        tag: Some(CURL_TAG.into()),
+        links: applet_links(&busybox)?,
+        files: vec![
+            (busybox, "/bin/busybox".into()),
+            ("/usr/bin/curl".into(), "/usr/bin/curl".into()),
+            (passwd, "/etc/passwd".into()),
+        ],
+        entrypoint: vec!["curl".into()],
+        user: "curl_user".into(),
+        ..ImageSpec::default()
+    }
+    .write(&layout.state.join("images"))
+}
+
+/// A link in `/bin` for each command of BusyBox.
+fn applet_links(busybox: &Path) -> Result<Vec<(String, String)>> {
+    let list = run::output(Command::new(busybox).arg("--list"))?;
+    let applets = list.lines().filter(|applet| *applet != "busybox");
+    Ok(applets.map(|applet| (format!("/bin/{applet}"), "busybox".to_owned())).collect())
 }
 
 fn busybox() -> Result<PathBuf> {
@@ -270,4 +305,15 @@ fn build_pause() -> Result<PathBuf> {
         fs::rename(&partial, &program).at("rename to", &program)?;
     }
     Ok(program)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn readme_names_the_preloaded_image() {
+        let readme = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../README.md")).unwrap();
+        assert!(readme.contains(&format!("image: curlimages/curl:{CURL_TAG}")));
+    }
 }

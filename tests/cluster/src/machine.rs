@@ -26,6 +26,7 @@ const PACKAGES: &[(&str, &[&str])] = &[
     (IPROUTE2, IPROUTE2_FILES),
     ("conntrack", &["/usr/sbin/conntrack"]),
     ("ethtool", &["/usr/sbin/ethtool", "/sbin/ethtool"]),
+    ("curl", &["/usr/bin/curl"]),
     ("socat", &["/usr/bin/socat"]),
     ("busybox-static", &["/usr/bin/busybox", "/bin/busybox"]),
     ("util-linux", &["/usr/bin/nsenter"]),

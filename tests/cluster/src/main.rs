@@ -111,7 +111,7 @@ enum Action {
         #[command(flatten)]
         image: ImageArgs,
     },
-    /// Install or upgrade the operator, with the images that `images` built last
+    /// Install or upgrade the operator, with the images that `images` built last, and load the image that the README uses
     Install(ClusterName),
     /// Build Synod's images, tagged by their content, as archives under target/images
     Images {
@@ -230,9 +230,15 @@ fn install(cli: &Cli, progress: &Progress, name: &str) -> Result<()> {
     let (cluster, root) = (attach(cli, name)?, root(cli)?);
     let list = images::last_built(&root)?;
     progress.step("Load images on every node", None, |_| cluster.load_images(&list))?;
+    progress.step("Load a stand-in for curlimages/curl", None, |_| {
+        cluster.load_images(&[images::readme_image(cluster.layout())?])
+    })?;
     progress.step("Install the operator", None, |_| operator::install(&cluster, &root, &list))?;
     print(cli, &list, || {
-        format!("The operator runs. Use the cluster with\n{}", shell_setup(&cluster, &root))
+        format!(
+            "The operator runs. To use the cluster with kubectl, helm and `kubectl synod`, run\n{}",
+            shell_setup(&cluster, &root)
+        )
     });
     Ok(())
 }

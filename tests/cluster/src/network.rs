@@ -150,9 +150,13 @@ fn ensure_namespace(name: &str) -> Result<()> {
     run_ip(None, &["netns", "add", name])
 }
 
-/// The fixed paths to which kubelet and the CNI plugins write, and the node's own directory for each.
-const NODE_PATHS: &[(&str, &str)] =
-    &[("/var/lib/kubelet", "kubelet"), ("/var/lib/cni", "cni-cache"), ("/var/log", "var-log")];
+/// The fixed paths to which kubelet, containerd and the CNI plugins write, and the node's own directory for each.
+const NODE_PATHS: &[(&str, &str)] = &[
+    ("/var/lib/kubelet", "kubelet"),
+    ("/var/lib/cni", "cni-cache"),
+    ("/var/log", "var-log"),
+    ("/run/containerd", "shim-sockets"),
+];
 
 /// Creates a mount namespace for a node. The mounts of its kubelet and containers end with it, and the paths
 /// that are fixed in kubelet (`/var/lib/kubelet`, `/var/log/containers`) are separate for each node.

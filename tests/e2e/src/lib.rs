@@ -264,7 +264,9 @@ pub fn local_cluster() -> synod_cluster::Result<Cluster> {
     let hint = "cargo run -p synod-cluster -- up --name test` and `cargo run -p synod-cluster -- images \
                 --load test` (`make test-kubernetes` does both)";
     let name = std::env::var("SYNOD_TEST_CLUSTER").unwrap_or_else(|_| "test".into());
-    Cluster::attach(&root(), &name, hint)
+    // A second Git worktree can use the cluster that the first one has started.
+    let checkout = std::env::var_os("SYNOD_TEST_CHECKOUT").map_or_else(root, std::path::PathBuf::from);
+    Cluster::attach(&checkout, &name, hint)
 }
 
 /// Panics with an error's `Display` text, which is more readable than the `Debug` text of `unwrap`.

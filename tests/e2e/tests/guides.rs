@@ -6,7 +6,6 @@ mod page;
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use page::{On, PAGES, Shell, follow, runbooks_of};
 use synod_e2e::Test;
@@ -75,13 +74,10 @@ fn guides_work_on_kubernetes() {
 fn readme_works_on_kubernetes() {
     let test = Test::new("readme");
     test.install_operator();
-    // The nodes pull no images, so this machine's curl stands in for the public image.
-    let root = synod_e2e::root();
-    let mut build = Command::new(root.join("target/debug/synod-cluster"));
-    build.arg("--root").arg(&root).args(["image", "--name", &test.local().layout().name, "curl:1"]);
-    build.args(["--add", "/usr/bin/curl:/bin/curl", "--add", "/bin/sleep:/bin/sleep", "--", "/bin/curl"]);
-    assert!(build.status().unwrap().success(), "{build:?}");
-    follow_on_cluster(&test, README, |text| text.replace("curlimages/curl", "localhost/curl:1"));
+    // As `make cluster` does.
+    let curl = synod_cluster::images::readme_image(test.local().layout()).unwrap();
+    test.local().load_images(&[curl]).unwrap();
+    follow_on_cluster(&test, README, str::to_owned);
 }
 
 /// Runs a page's commands in the test's namespace. `known` replaces the page's placeholders.

@@ -1,6 +1,6 @@
 //! Installs the Kubernetes programs in the user's cache directory.
 //!
-//! A set of programs comes from conda-forge if it is there and the machine has micromamba; otherwise it is built
+//! A set of programs comes from conda-forge or Debian if it is there and the machine has micromamba or APT; otherwise it is built
 //! from a Go module whose files are embedded in this program. The cache's key is a hash of these files, of the
 //! build's flags and of the packages' versions, so a fresh clone on the same machine finds what an older clone
 //! installed. A set is installed in a temporary directory, which is renamed when it is complete.
@@ -18,8 +18,8 @@ use crate::error::{Error, IoContext, Output, Result};
 use crate::layout::Kubernetes;
 use crate::lock::Lock;
 use crate::progress::Progress;
-use crate::run;
-use sets::{HELM, POLICIES, RUNTIME, Set};
+use crate::{process, run};
+use sets::{ADD_ONS, HELM, POLICIES, Prebuilt, Set};
 
 /// The user's cache folder for Synod: `$XDG_CACHE_HOME/synod`, by default `~/.cache/synod`.
 ///
@@ -81,7 +81,7 @@ impl Programs {
 
     /// The sets that every cluster needs.
     fn required_sets(&self) -> impl Iterator<Item = &'static Set> {
-        [sets::kubernetes(self.kubernetes), &RUNTIME, &HELM].into_iter()
+        [sets::kubernetes(self.kubernetes), sets::runtime(self.kubernetes), &ADD_ONS, &HELM].into_iter()
     }
 
     fn all(&self) -> impl Iterator<Item = &'static Set> {
@@ -124,8 +124,14 @@ impl Programs {
 
     fn install(&self, set: &Set, progress: &Progress) -> Result<()> {
         let what = format!("{} {} (once)", set.name, set.version);
-        if !set.prebuilt.is_empty() && run::output(Command::new("micromamba").arg("--version")).is_ok() {
-            match progress.step(&format!("Download {what}"), None, |_| self.download(set)) {
+        let has = |program: &str| run::succeeds(Command::new(program).arg("--version"));
+        let unpack: Option<Unpack> = match set.prebuilt {
+            Prebuilt::Conda(_) if has("micromamba") => Some(unpack_conda),
+            Prebuilt::Debian(_) if has("apt-get") => Some(unpack_debian),
+            _ => None,
+        };
+        if let Some(unpack) = unpack {
+            match progress.step(&format!("Download {what}"), None, |_| self.download(set, unpack)) {
                 Ok(()) => return Ok(()),
                 Err(error) => progress.note(&format!("{error}; building it from source instead")),
             }
@@ -139,18 +145,14 @@ impl Programs {
         })
     }
 
-    fn download(&self, set: &Set) -> Result<()> {
+    fn download(&self, set: &Set, unpack: Unpack) -> Result<()> {
         let destination = self.path_of(set);
         let partial = destination.with_extension("partial");
-        let prefix = partial.join("conda");
+        let prefix = partial.join("packages");
         let _ = fs::remove_dir_all(&partial);
-        let mut command = Command::new("micromamba");
-        // The programs need only the machine's C library.
-        command.args(["create", "--quiet", "--yes", "--no-deps", "--always-copy"]);
-        command.args(["--override-channels", "--channel", "conda-forge", "--prefix"]);
-        run::output(command.arg(&prefix).args(set.prebuilt))?;
+        let bin = unpack(set.prebuilt.packages(), &prefix)?;
         for program in set.programs {
-            let file = prefix.join("bin").join(program);
+            let file = bin.join(program);
             fs::rename(&file, partial.join(program)).at("move", &file)?;
         }
         let _ = fs::remove_dir_all(&prefix);
@@ -204,10 +206,41 @@ impl Programs {
                 output: Output(text),
             });
         }
+        if set.programs.contains(&"etcd") {
+            // Go names a program after its package, which is `go.etcd.io/etcd/server/v3`.
+            fs::rename(partial.join("server"), partial.join("etcd")).at("rename etcd in", &partial)?;
+        }
         let _ = fs::remove_dir_all(&source);
         let _ = fs::remove_dir_all(&destination);
         fs::rename(&partial, &destination).at("rename to", &destination)
     }
+}
+
+/// Downloads packages and unpacks them in a new folder. Returns the folder with their programs.
+type Unpack = fn(&[&str], &Path) -> Result<PathBuf>;
+
+fn unpack_conda(packages: &[&str], prefix: &Path) -> Result<PathBuf> {
+    let mut command = Command::new("micromamba");
+    // The programs need only the machine's C library.
+    command.args(["create", "--quiet", "--yes", "--no-deps", "--always-copy"]);
+    command.args(["--override-channels", "--channel", "conda-forge", "--prefix"]);
+    run::output(command.arg(prefix).args(packages))?;
+    Ok(prefix.join("bin"))
+}
+
+/// The packages are not installed, because that would start their services, and remove the containerd of Docker.
+fn unpack_debian(packages: &[&str], prefix: &Path) -> Result<PathBuf> {
+    fs::create_dir_all(prefix).at("create", prefix)?;
+    let download = || run::output(Command::new("apt-get").current_dir(prefix).arg("download").args(packages));
+    if download().is_err() {
+        // The package lists are missing, or name versions that the mirror no longer has.
+        run::output(Command::new("apt-get").args(["update", "-q"]))?;
+        download()?;
+    }
+    for archive in process::dir_entry_names(prefix) {
+        run::output(Command::new("dpkg-deb").arg("--extract").arg(prefix.join(archive)).arg(prefix))?;
+    }
+    Ok(prefix.join("usr/bin"))
 }
 
 /// `GOTOOLCHAIN=local` prevents the download of anything but modules. An empty `GOFLAGS` excludes user
@@ -226,9 +259,8 @@ fn arguments(set: &Set) -> Vec<String> {
     for (variable, version) in set.version_variables {
         linker.push_str(&format!(" -X {variable}={version}"));
     }
-    ["build", "-mod=readonly", "-trimpath", "-buildvcs=false", "-ldflags", &linker]
-        .map(str::to_owned)
-        .to_vec()
+    let common = ["build", "-mod=readonly", "-trimpath", "-buildvcs=false", "-ldflags", &linker];
+    [common.as_slice(), set.build_flags].concat().into_iter().map(str::to_owned).collect()
 }
 
 fn key(set: &Set) -> String {
@@ -237,8 +269,10 @@ fn key(set: &Set) -> String {
         hash.update(part);
         hash.update([0]);
     }
-    for part in
-        arguments(set).iter().map(String::as_str).chain(set.packages.iter().chain(set.prebuilt).copied())
+    for part in arguments(set)
+        .iter()
+        .map(String::as_str)
+        .chain(set.packages.iter().chain(set.prebuilt.packages()).copied())
     {
         hash.update(part);
         hash.update([0]);
@@ -291,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn kubernetes_versions_share_only_the_runtime() {
+    fn kubernetes_versions_share_the_add_ons() {
         let all = all_versions(Path::new("/cache"));
         for programs in &all {
             let server = programs.path("kube-apiserver");
@@ -299,7 +333,7 @@ mod tests {
             assert!(server.display().to_string().starts_with(&minor), "{}", server.display());
             let first = programs.search_path().split(':').next().map(PathBuf::from);
             assert_eq!(first.as_deref(), programs.path("kubectl").parent(), "its own kubectl is found first");
-            assert_eq!(programs.path("server"), all[0].path("server"));
+            assert_eq!(programs.path("coredns"), all[0].path("coredns"));
         }
     }
 
@@ -308,7 +342,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         for programs in all_versions(folder.path()) {
             let missing: Vec<&str> = programs.missing_for_cluster().iter().map(|set| set.name).collect();
-            assert_eq!(missing, ["kubernetes", "runtime", "helm"]);
+            assert_eq!(missing, ["kubernetes", "runtime", "add-ons", "helm"]);
         }
     }
 }
