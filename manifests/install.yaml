@@ -2979,14 +2979,14 @@ spec:
             fieldRef:
               fieldPath: metadata.namespace
         - name: SYNOD_SIDECAR_IMAGE
-          value: synod/synod-sidecar:0.3.0
+          value: registry.invalid/synod-sidecar:0.3.0
         - name: SYNOD_CLUSTER_DOMAIN
           value: cluster.local
         - name: SYNOD_MAX_ROLLOUTS
           value: '1'
         - name: SYNOD_LOG
           value: info
-        image: synod/synod-operator:0.3.0
+        image: registry.invalid/synod-operator:0.3.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           httpGet:
@@ -3018,9 +3018,7 @@ spec:
             - ALL
           readOnlyRootFilesystem: true
       securityContext:
-        runAsGroup: 65532
         runAsNonRoot: true
-        runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
       serviceAccountName: synod-operator

@@ -14,9 +14,9 @@ annotations:
   artifacthub.io/operatorCapabilities: Deep Insights
   artifacthub.io/images: |
     - name: operator
-      image: synod/synod-operator:0.3.0
+      image: registry.invalid/synod-operator:0.3.0
     - name: sidecar
-      image: synod/synod-sidecar:0.3.0
+      image: registry.invalid/synod-sidecar:0.3.0
   artifacthub.io/crds: |
     - kind: PaxosCluster
       version: v1alpha1

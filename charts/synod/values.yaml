@@ -1,11 +1,12 @@
 # Images of your own registry; the sidecar's is the default of every PaxosCluster
 # whose spec names none. A tag may be a digest: sha256:...
+# Set both repositories: no image is published, and registry.invalid does not exist.
 image:
-  repository: synod/synod-operator
+  repository: registry.invalid/synod-operator
   tag: 0.3.0
   pullPolicy: IfNotPresent
 sidecarImage:
-  repository: synod/synod-sidecar
+  repository: registry.invalid/synod-sidecar
   tag: 0.3.0
 # For the operator, and for members whose template names none. Each namespace with
 # a PaxosCluster needs its own copy of these Secrets.
@@ -56,9 +57,10 @@ rollouts:
   # Maximum number of clusters that are rolled at once after an operator upgrade.
   maxConcurrent: 1
 
-# Restricted: the operator runs as user 65532. Platform: as the user that the
-# platform assigns, as OpenShift requires. Members follow podSecurity of their own PaxosCluster.
-podSecurity: Restricted
+# Platform: the operator runs as the user that the platform assigns, as OpenShift requires,
+# or else as the image's user 65532. Restricted: its pod asks for user 65532.
+# Members follow podSecurity of their own PaxosCluster.
+podSecurity: Platform
 
 # Log level: off, error, warn, info, debug or trace; optionally per module,
 # as in info,synod_operator=debug.

@@ -35,7 +35,7 @@ spec:
               synod.dev/cluster: demo
       containers:
         - name: journal
-          image: synod/journal:0.3.0
+          image: registry.invalid/journal:0.3.0
           imagePullPolicy: IfNotPresent
           args: [run]
           resources:

@@ -2,6 +2,7 @@
 //! --bin crdgen`). The chart in `charts/synod` contains the same as templates.
 
 mod injection;
+mod kustomize;
 mod olm;
 
 use kube::CustomResourceExt;
@@ -10,10 +11,11 @@ use serde_json::{Value, json};
 
 use crate::crd::{PaxosRecovery, classified_definition};
 
-/// Image of the sidecar if neither a spec nor the installation names one.
-pub const SIDECAR_IMAGE: &str = "synod/synod-sidecar:0.3.0";
+/// Image of the sidecar if neither a spec nor the installation names one. No image is published, and nobody can register
+/// a host under `.invalid` (RFC 6761).
+pub const SIDECAR_IMAGE: &str = "registry.invalid/synod-sidecar:0.3.0";
 /// Image of the operator in `install.yaml`.
-pub const OPERATOR_IMAGE: &str = "synod/synod-operator:0.3.0";
+pub const OPERATOR_IMAGE: &str = "registry.invalid/synod-operator:0.3.0";
 /// Namespace of the operator in `install.yaml`.
 pub const NAMESPACE: &str = "synod-system";
 /// Name of the operator's objects.
@@ -64,6 +66,7 @@ pub fn files() -> Vec<(&'static str, String)> {
         ("charts/synod/files/injection.yaml", injection()),
     ];
     files.extend(olm::files());
+    files.extend(kustomize::files());
     files
 }
 
@@ -232,9 +235,8 @@ fn deployment() -> Value {
                 "spec": {
                     "serviceAccountName": NAME,
                     "securityContext": {
+                        // No user id, so that a platform can assign one. Otherwise it is the image's, which is numeric.
                         "runAsNonRoot": true,
-                        "runAsUser": 65532,
-                        "runAsGroup": 65532,
                         "seccompProfile": { "type": "RuntimeDefault" },
                     },
                     "terminationGracePeriodSeconds": 30,

@@ -11,7 +11,7 @@
 {{- if and $injection.enabled $version }}
 {{- $text := .Files.Get "files/injection.yaml" }}
 {{- $text = replace "synod-operator-synod-system" (include "synod.clusterName" .) $text }}
-{{- $text = regexReplaceAllLiteral "synod/synod-sidecar:[^\"\\\\]+" $text (include "synod.image" .Values.sidecarImage) }}
+{{- $text = regexReplaceAllLiteral "registry.invalid/synod-sidecar:[^\"\\\\]+" $text (include "synod.image" .Values.sidecarImage) }}
 {{- range splitList "\n---\n" $text }}
 {{- $object := fromYaml . }}
 {{- $_ := set $object "apiVersion" $version }}

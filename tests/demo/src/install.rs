@@ -11,7 +11,7 @@ use crate::context::{Context, NAME, NAMESPACE};
 
 /// The folder with the examples that the demo runs, and the image in them that is replaced by the one built here.
 const EXAMPLES: &str = "manifests/examples";
-const EXAMPLE_IMAGE: &str = "synod/journal:";
+const EXAMPLE_IMAGE: &str = "registry.invalid/journal:";
 
 /// Copies an example to `folder`, with the application image that was built here. Returns the copy.
 pub(crate) fn prepare_example(root: &Path, name: &str, folder: &Path, images: &[Image]) -> Result<PathBuf> {

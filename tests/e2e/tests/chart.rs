@@ -29,7 +29,7 @@ fn non_default_values() -> BTreeMap<&'static str, Value> {
         ("serviceAccount.name", json!("other")),
         ("serviceAccount.annotations", json!({ "example.com/role": "synod" })),
         ("rollouts.maxConcurrent", json!(3)),
-        ("podSecurity", json!("Platform")),
+        ("podSecurity", json!("Restricted")),
         ("log", json!("debug")),
         ("resources", json!({ "requests": { "cpu": "1" } })),
         ("nodeSelector", json!({ "pool": "system" })),
@@ -143,11 +143,11 @@ fn an_image_may_be_named_by_its_digest() {
     let rendered = render(&json!({ "image": { "tag": digest }, "sidecarImage": { "tag": digest } })).unwrap();
     // Of the Deployment and of the check that `helm test` runs.
     assert_eq!(
-        rendered.matches(&format!("image: \"synod/synod-operator@{digest}\"")).count(),
+        rendered.matches(&format!("image: \"registry.invalid/synod-operator@{digest}\"")).count(),
         2,
         "{rendered}"
     );
-    assert!(rendered.contains(&format!("value: \"synod/synod-sidecar@{digest}\"")), "{rendered}");
+    assert!(rendered.contains(&format!("value: \"registry.invalid/synod-sidecar@{digest}\"")), "{rendered}");
 }
 
 /// Each `chart/NAME.values.yaml` renders to `chart/NAME.yaml`, without what is compared elsewhere.

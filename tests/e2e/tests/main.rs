@@ -17,6 +17,7 @@ mod guides;
 mod install;
 mod ipv6;
 mod kubernetes;
+mod kustomize;
 mod objects;
 mod placement;
 mod platforms;

@@ -38,7 +38,7 @@ fn user_of_a_pod(test: &Test, wanted: Option<i64>) -> synod_cluster::Result<Valu
 }
 
 /// The platform assigns users and groups and denies others, as OpenShift does. The status quotes the denial;
-/// `podSecurity: Platform` fixes it, for the log and for the chart.
+/// `podSecurity: Platform` fixes it. The chart needs no setting.
 #[test]
 #[ignore = "suite: e2e, needs: host access"]
 fn log_and_operator_run_with_platform_assigned_uids() {
@@ -71,7 +71,7 @@ fn log_and_operator_run_with_platform_assigned_uids() {
     assert_eq!(test.exec("log-2", "journal", &["journal", "cat"]).trim(), "one", "the application may call");
     let load = Load::start(&test, &PODS[..1]);
 
-    let install = ["install", "own", "charts/synod", "--values", "-", "--set", "podSecurity=Platform"];
+    let install = ["install", "own", "charts/synod", "--values", "-"];
     test.helm(&[&install[..], &["--wait", "--timeout", "120s"]].concat());
     let reported = test.helm(&["test", "own", "--timeout", "120s"]);
     assert!(reported.contains("Succeeded"), "{reported}");

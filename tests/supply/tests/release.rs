@@ -1,4 +1,5 @@
-//! `release/package` is deterministic, and everything that it writes names the images by digest.
+//! `release/package` is deterministic, and everything that it writes names the images by digest. `release/install`
+//! builds for the nodes.
 
 use std::fs;
 use std::path::Path;
@@ -48,7 +49,46 @@ fn same_programs_give_the_same_release() {
         assert!(manifest.contains(&format!("{name}@{digest}\n")), "{reference}");
         assert!(values.contains(&format!("repository: {name}\n  tag: {digest}\n")), "{reference}");
     }
-    assert!(!manifest.contains("synod/synod-"), "an image is still named by its tag");
+    assert!(!manifest.contains("registry.invalid/synod-"), "an image is still named by its tag");
     let policy = read("injection.yaml");
-    assert!(policy.contains("registry.test/team/synod-sidecar@sha256:") && !policy.contains("synod/synod-"));
+    assert!(
+        policy.contains("registry.test/team/synod-sidecar@sha256:")
+            && !policy.contains("registry.invalid/synod-")
+    );
+}
+
+/// Copies what the scripts read, and stands in for the tools of an ARM64 laptop whose cluster has x86-64 nodes.
+/// The "programs" that its cargo builds contain their target and linker.
+const ARM_LAPTOP: &str = r#"
+cp -r "$(dirname "$0")"/../{release,manifests,charts,Cargo.toml,LICENSE} .
+mkdir tools
+PATH="$PWD/tools:$PATH"
+tool() { printf '#!/usr/bin/env bash\n%s\n' "$2" > "tools/$1"; chmod +x "tools/$1"; }
+tool uname 'if [ "$1" = -m ]; then echo aarch64; else echo "$SYSTEM"; fi'
+tool docker 'while [[ "$1" != rust:* ]]; do shift; done; SYSTEM=Linux "${@:2}"'
+tool rustc 'if [ "$1" = -vV ]; then echo host: aarch64-unknown-linux-gnu; else echo /; fi'
+tool kubectl 'case "$*" in *current-context) echo kind-shop ;; *nodes*) echo amd64 amd64 ;; esac'
+tool kind 'test -s "$3"'
+tool x86_64-linux-gnu-gcc ''
+tool cargo '[ "$3" = --target ] || exit 0; mkdir -p "$6/$4/$8"
+  echo "$4 $CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER" | tee "$6/$4/$8"/{synod,synod-operator,kubectl-synod}'
+"#;
+
+#[test]
+fn arm_laptop_installs_on_x86_nodes() {
+    for system in ["Linux", "Darwin"] {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let run = |script: &str| shell(dir.path(), script);
+        // An earlier build for another platform must stay out of the images.
+        run(&format!("{ARM_LAPTOP} mkdir -p target/programs/linux-arm64; SYSTEM={system} release/install"));
+        let program = run("cat target/install/programs/*/synod");
+        assert_eq!(program, "x86_64-unknown-linux-gnu x86_64-linux-gnu-gcc\n");
+        let platforms = run(r#"grep -rIhoE '"architecture":"\w+"' target/install/images | sort -u"#);
+        assert_eq!(platforms, "\"architecture\":\"amd64\"\n");
+        assert_eq!(
+            run("readlink target/bin/kubectl-synod"),
+            "../try/kubectl-synod\n",
+            "the plugin is native"
+        );
+    }
 }

@@ -17,14 +17,14 @@ const DECLARATIONS: [(&str, &str); 10] = [
     ("sdk/python/src/synod/__init__.py", "__version__ = \""),
     ("sdk/typescript/package.json", "\"version\": \""),
     ("sdk/typescript/package-lock.json", "\"version\": \""),
-    ("operator/src/manifests.rs", "synod/synod-sidecar:"),
+    ("operator/src/manifests.rs", "registry.invalid/synod-sidecar:"),
 ];
 
 /// The text before a version wherever a page, manifest or package refers to an image or an SDK.
 const REFERENCES: [&str; 9] = [
     "/synod-sidecar:",
     "/synod-operator:",
-    "synod/journal:",
+    "registry.invalid/journal:",
     "REGISTRY/journal:",
     "REGISTRY/kv:",
     "\n  tag: ",

@@ -253,14 +253,12 @@ spec:
       serviceAccountName: synod-operator
       securityContext:
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       terminationGracePeriodSeconds: 30
       containers:
         - name: operator
-          image: "synod/synod-operator:0.3.0"
+          image: "registry.invalid/synod-operator:0.3.0"
           imagePullPolicy: IfNotPresent
           command: [synod-operator]
           env:
@@ -273,7 +271,7 @@ spec:
                 fieldRef:
                   fieldPath: metadata.namespace
             - name: SYNOD_SIDECAR_IMAGE
-              value: "synod/synod-sidecar:0.3.0"
+              value: "registry.invalid/synod-sidecar:0.3.0"
             - name: SYNOD_CLUSTER_DOMAIN
               value: "cluster.local"
             - name: SYNOD_MAX_ROLLOUTS
@@ -380,13 +378,11 @@ spec:
   restartPolicy: Never
   securityContext:
     runAsNonRoot: true
-    runAsUser: 65532
-    runAsGroup: 65532
     seccompProfile:
       type: RuntimeDefault
   containers:
     - name: test
-      image: "synod/synod-operator:0.3.0"
+      image: "registry.invalid/synod-operator:0.3.0"
       imagePullPolicy: IfNotPresent
       command: [synod-operator, check]
       env:
@@ -399,7 +395,7 @@ spec:
             fieldRef:
               fieldPath: metadata.namespace
         - name: SYNOD_SIDECAR_IMAGE
-          value: "synod/synod-sidecar:0.3.0"
+          value: "registry.invalid/synod-sidecar:0.3.0"
         - name: SYNOD_CLUSTER_DOMAIN
           value: "cluster.local"
         - name: SYNOD_MAX_ROLLOUTS
