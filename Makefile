@@ -44,7 +44,7 @@ help:
 
 ##@ Every day
 
-try: rust ## Build target/bin/synod, and append while the leader is killed; needs no root or Kubernetes
+try: rust ## Build target/bin/synod, and append while a cluster scales and loses its leader; needs no root or Kubernetes
 	@cargo build --locked --profile try --workspace --bin synod
 	@mkdir -p target/bin && ln -sfr $(TARGET)/try/synod target/bin/synod
 	@tests/try/run target/bin
@@ -72,22 +72,26 @@ docs: rust $(MDBOOK) $(LYCHEE) ## Build the documentation site in target/docs/si
 
 ##@ Run on Kubernetes
 
-install: rust ## Build and push the images, and install the operator with kubectl: make install REGISTRY=HOST/PATH
-	@release/install '$(REGISTRY)'
+install: rust ## Build and push the images, and install the operator with kubectl: make install REGISTRY=HOST/PATH; kind needs no REGISTRY
+	@release/install '$(REGISTRY)' '$(PROGRAMS)'
+
+# As `run`, but on top of the build of `make try`. These programs build the images in their own profile.
+run_quick = cargo build --locked --profile $(TEST_PROFILE) --workspace --bin $(1); $(QUICK_BIN)/$(1)
+QUICK_BIN := $(TARGET)/$(TEST_PROFILE:dev=debug)
 
 cluster: rust ## Start a local Kubernetes named dev, with the operator installed; needs root and Go
-	@$(UP) --name dev > /dev/null
-	@$(CLUSTER) images
-	@$(CLUSTER) install --name dev
+	@$(call run_quick,synod-cluster) up $(VERSION) --name dev > /dev/null
+	@$(QUICK_BIN)/synod-cluster images
+	@$(QUICK_BIN)/synod-cluster install --name dev
 
 cluster-down: rust ## Remove the cluster that `make cluster` started
-	@$(CLUSTER) down --name dev
+	@$(call run_quick,synod-cluster) down --name dev
 
 demo: rust ## Run the demo on a real three-node Kubernetes; leaves it running
-	@$(call run,synod-demo) $(VERSION)
+	@$(call run_quick,synod-demo) $(VERSION)
 
 demo-down: rust ## Remove the demo's cluster and everything that belongs to it
-	@$(CLUSTER) down --name demo
+	@$(call run_quick,synod-cluster) down --name demo
 
 ##@ Test suites (ONLY=TEXT selects tests by name; docs/testing.md says when to run which)
 
@@ -140,6 +144,7 @@ test-e2e: sdks $(NEXTEST) ## All end-to-end tests, on Kubernetes 1.36 or KUBERNE
 	@release/programs && release/crane > /dev/null
 	@tests/tools/s3 gofakes3 > /dev/null
 	@tests/tools/lua > /dev/null
+	@tests/tools/podman > /dev/null
 	@for program in synod synod-operator; do sidecar/cli/tests/upgrade/baseline 0.2.0 "$$program" > /dev/null; done
 	@$(call run,report) --clear
 	@$(call test_cluster,--release); failed=0; \

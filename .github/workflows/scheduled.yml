@@ -68,8 +68,35 @@ jobs:
             target/ui
             fuzz/artifacts
 
+  # NEVER RUN: this job and the next were written without access to Docker or to GitHub's runners.
+  kind-install:
+    name: make install on kind (never run)
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+        with:
+          cache-name: kind-install
+      - name: Start kind, with Kubernetes 1.34
+        run: |
+          sudo sysctl fs.inotify.max_user_instances=1024
+          go install sigs.k8s.io/kind@v0.30.0
+          kind create cluster --config tests/e2e/kind.yaml --wait 5m
+      - run: make install
+      - name: Follow the README, with the public image
+        run: |
+          block() { awk -v fence="\`\`\`$1" '/^```/ { inside = ($0 == fence); next } inside' README.md; }
+          block 'yaml hello.yaml' > hello.yaml
+          bash -euxo pipefail -c "$(block 'sh cluster')" | tee output
+          grep '"text":"hello"' output
+      - if: failure()
+        run: kubectl describe paxos,pods --all-namespaces
+
   kind:
-    name: make test-external on kind
+    name: make test-external on kind (never run)
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
