@@ -16,6 +16,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -163,6 +164,19 @@ func (c *Cluster) Kill(member int) { c.fault("kill", member) }
 
 // Restart starts a member that was killed.
 func (c *Cluster) Restart(member int) { c.fault("start", member) }
+
+// Scale adds members, or removes those with the highest numbers, and waits until the change is in force. It replaces
+// Sockets, so do not call it concurrently with Client or Leader.
+func (c *Cluster) Scale(replicas int) {
+	c.dev("scale", strconv.Itoa(replicas))
+	c.Sockets = make([]string, replicas)
+	for member := range replicas {
+		c.Sockets[member] = filepath.Join(c.dir, fmt.Sprintf("dev-%d.sock", member))
+	}
+}
+
+// Wipe kills a member, deletes its data, and waits until its replacement votes. The others must be a quorum.
+func (c *Cluster) Wipe(member int) { c.fault("wipe", member) }
 
 // Pause stops a member: it does nothing until Resume.
 func (c *Cluster) Pause(member int) { c.fault("pause", member) }

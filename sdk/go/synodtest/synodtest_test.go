@@ -46,3 +46,16 @@ func TestFaults(t *testing.T) {
 		}
 	}
 }
+
+func TestScaleAndWipeKeepTheLog(t *testing.T) {
+	cluster := synodtest.Start(t, 1)
+	if _, err := cluster.Client(0).Append(t.Context(), []byte("kept")); err != nil {
+		t.Fatal(err)
+	}
+	cluster.Scale(3)
+	cluster.Kill(2)
+	cluster.Wipe(2)
+	if tail, err := cluster.Client(2).Tail(t.Context(), synod.Linearizable); tail != 1 || err != nil {
+		t.Errorf("the new member has %d entries, %v", tail, err)
+	}
+}

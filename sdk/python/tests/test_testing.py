@@ -44,3 +44,13 @@ def test_the_cluster_ends_with_a_killed_test():
     killed = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=120, check=False)
     assert killed.returncode == -9, killed.stderr
     shutil.rmtree(killed.stdout.strip())
+
+
+def test_scale_and_wipe_keep_the_log(synod_cluster, synod_log):
+    synod_log.append("kept")
+    with pytest.raises(RuntimeError, match="quorum"):
+        synod_cluster.wipe(0)
+    synod_cluster.scale(3)
+    synod_cluster.wipe(2)
+    with synod_cluster.client(2) as log:
+        assert [entry.text for entry in log.read()] == ["kept"]

@@ -198,6 +198,28 @@ impl Cluster {
         self.inject_fault("start", member).await
     }
 
+    /// Adds members, or removes those with the highest numbers, and waits until the change is in force.
+    ///
+    /// # Errors
+    /// The number is not from 1 to 15, or the members would have no quorum.
+    pub async fn scale(&mut self, members: usize) -> Result<()> {
+        self.run_dev_command(&["scale", &members.to_string()]).await?;
+        self.sockets =
+            (0..members).map(|member| self.directory().join(format!("dev-{member}.sock"))).collect();
+        self.cut.lock().retain(|member| *member < members);
+        Ok(())
+    }
+
+    /// Kills a member, deletes its data, and waits until its replacement votes.
+    ///
+    /// # Errors
+    /// The other members are no quorum.
+    pub async fn wipe(&self, member: usize) -> Result<()> {
+        self.inject_fault("wipe", member).await?;
+        self.cut.lock().remove(&member);
+        Ok(())
+    }
+
     /// Pauses a member: it does nothing until it is resumed.
     ///
     /// # Errors

@@ -81,8 +81,7 @@ export async function startCluster(options?: ClusterOptions): Promise<Cluster> {
 export class Cluster implements AsyncDisposable {
   /** Where the members' data is: the argument of `synod dev kill 0 --dir`. */
   readonly directory: string;
-  /** The members' sockets. */
-  readonly sockets: readonly string[];
+  #replicas: number;
   readonly #program: string;
   readonly #child: ChildProcess;
   readonly #clients: Client[] = [];
@@ -91,8 +90,13 @@ export class Cluster implements AsyncDisposable {
   /** @internal */
   constructor(program: string, directory: string, replicas: number, child: ChildProcess) {
     [this.#program, this.directory, this.#child] = [program, directory, child];
-    this.sockets = Array.from({ length: replicas }, (_, member) => join(directory, `dev-${member}.sock`));
+    this.#replicas = replicas;
     process.once("exit", this.#end);
+  }
+
+  /** The members' sockets. */
+  get sockets(): readonly string[] {
+    return Array.from({ length: this.#replicas }, (_, member) => join(this.directory, `dev-${member}.sock`));
   }
 
   async #command(...args: string[]): Promise<void> {
@@ -131,6 +135,17 @@ export class Cluster implements AsyncDisposable {
   /** Starts a member that was killed. */
   start(member: number): Promise<void> {
     return this.#fault("start", member);
+  }
+
+  /** Adds members, or removes those with the highest numbers, and resolves when the change is in force. */
+  async scale(replicas: number): Promise<void> {
+    await this.#command("scale", String(validate.positiveInteger(replicas, "replicas")));
+    this.#replicas = replicas;
+  }
+
+  /** Kills a member, deletes its data, and resolves when its replacement votes. The others must be a quorum. */
+  wipe(member: number): Promise<void> {
+    return this.#fault("wipe", member);
   }
 
   /** Pauses a member: it does nothing until it is resumed. */

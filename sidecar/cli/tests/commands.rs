@@ -187,6 +187,50 @@ fn dev_injects_faults() {
     assert!(stderr(&gone).contains("no dev cluster runs"), "{}", stderr(&gone));
 }
 
+/// The ids of the configured members, as one member has them.
+fn member_ids(socket: &Path) -> Vec<Value> {
+    // The linearizable read waits until this member has applied the last change.
+    assert_eq!(run_at_socket(socket, &["tail", "--raw"]), "kept\n");
+    let members = json(&run_at_socket(socket, &["members", "-o", "json"]));
+    members.as_array().unwrap().iter().map(|member| member["member"].clone()).collect()
+}
+
+#[test]
+#[ignore = "suite: process"]
+fn dev_scales_and_wipes() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let socket = |number: usize| dir.join(format!("dev-{number}.sock"));
+    let (dev, _) = start_dev(dir, "1");
+    run_at_socket(&socket(0), &["append", "kept"]);
+    let changes = inject_ok(dir, &["scale", "4"]);
+    assert!(changes.lines().count() == 6 && changes.ends_with("voters 0 1 2 3\n"), "{changes}");
+
+    let before = member_ids(&socket(3));
+    inject_ok(dir, &["wipe", "0"]);
+    let after = member_ids(&socket(0));
+    assert_eq!((after.len(), after.iter().filter(|id| before.contains(id)).count()), (4, 3));
+
+    // A change that would cost the quorum is rejected before it begins.
+    inject_ok(dir, &["kill", "0"]);
+    for change in [["wipe", "1"], ["scale", "2"]] {
+        let rejected = inject(dir, &change);
+        assert!(stderr(&rejected).contains("no quorum"), "{}", stderr(&rejected));
+    }
+    assert_eq!(member_ids(&socket(1)), after);
+    interrupt(dev);
+
+    // The directory keeps its size, and a start completes a wipe that was interrupted.
+    std::fs::remove_dir_all(dir.join("dev-0")).unwrap();
+    let (dev, sockets) = start_dev_with(dir, &[]);
+    assert_eq!(sockets.len(), 4);
+    // Member 0 has just joined, so the leader is among those that are removed.
+    inject_ok(dir, &["scale", "1"]);
+    assert_eq!(member_ids(&socket(0)).len(), 1);
+    assert!(!dir.join("dev-1").exists());
+    interrupt(dev);
+}
+
 /// `make try`.
 #[test]
 #[ignore = "suite: process"]

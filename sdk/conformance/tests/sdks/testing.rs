@@ -58,6 +58,18 @@ async fn each_fault_has_its_effect() {
     append_within(&killed, Duration::from_secs(60)).await.expect("an append after the restart");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: sdk"]
+async fn scale_and_wipe_keep_the_log() {
+    let mut cluster = Cluster::start_with(synod_binary(), 1).await.expect("a cluster");
+    cluster.client(0).expect("a client").append("kept").await.expect("an append");
+    cluster.scale(3).await.expect("scale");
+    cluster.cut(2).await.expect("cut");
+    cluster.wipe(2).await.expect("wipe");
+    let log = cluster.client(2).expect("a client");
+    assert_eq!(append_within(&log, Duration::from_secs(60)).await.expect("an append at the new member"), 2);
+}
+
 #[tokio::test]
 #[ignore = "suite: sdk"]
 async fn a_program_that_is_missing_is_named() {

@@ -121,6 +121,15 @@ class Cluster:
         """Starts a member that was killed."""
         self._dev("start", str(member))
 
+    def scale(self, replicas: int) -> None:
+        """Adds members, or removes those with the highest numbers, and waits until the change is in force."""
+        self._dev("scale", str(replicas))
+        self.replicas = replicas
+
+    def wipe(self, member: int) -> None:
+        """Kills a member, deletes its data, and waits until its replacement votes. The others must be a quorum."""
+        self._dev("wipe", str(member))
+
     def pause(self, member: int) -> None:
         """Pauses a member: it does nothing until it is resumed."""
         self._dev("pause", str(member))

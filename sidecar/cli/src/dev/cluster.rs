@@ -13,19 +13,24 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use synod_client::wire::channel;
 use synod_client::{Client, Consistency, MemberState, Role, Status};
 use synod_member::api::dev_clock;
+use synod_member::api::listen::SOCKET_PATH_BYTES;
 use synod_member::member::ADMIN_SOCKET;
 use synod_proto::admin::v1::admin_client::AdminClient;
 use synod_proto::admin::v1::{GenesisMember, InitializeRequest};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
+pub(super) const MAX_MEMBERS: u8 = 15;
+/// The file with the members' addresses, in the cluster's directory.
+const PEERS_FILE: &str = "peers";
 pub(super) const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The same where the wait is only for a disk, and adds to each test of an application.
@@ -64,9 +69,11 @@ pub(super) struct Cluster {
     remote: RemoteOptions,
     archive: BackupOptions,
     log: String,
+    /// One for each possible member. The first `size` belong to the cluster.
     members: Vec<Mutex<Member>>,
+    size: AtomicUsize,
     links: Links,
-    /// Locked for the whole of a backup, a restore or an advance of the time.
+    /// Locked for the whole of a backup, a restore, a change of the members or an advance of the time.
     backup: Mutex<Option<Arc<Backup>>>,
 }
 
@@ -145,10 +152,20 @@ async fn wait_until_applied(members: &[MemberInfo]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Rejects a directory in which the last member's sockets could not be bound.
+pub(super) fn check_socket_paths(dir: &Path, replicas: u8) -> anyhow::Result<()> {
+    let longest = dir.join(format!("dev-{}", replicas - 1)).join(ADMIN_SOCKET);
+    ensure!(
+        longest.as_os_str().len() <= SOCKET_PATH_BYTES,
+        "the socket {} would have more than {SOCKET_PATH_BYTES} bytes: choose a shorter --dir",
+        longest.display()
+    );
+    Ok(())
+}
+
 impl Cluster {
     /// Starts the members.
-    pub(super) async fn start(dir: &Path, options: &Options) -> anyhow::Result<Cluster> {
-        let count = usize::from(options.replicas);
+    pub(super) async fn start(dir: &Path, replicas: u8, options: &Options) -> anyhow::Result<Cluster> {
         let cluster = Cluster {
             dir: dir.to_owned(),
             health_port: options.health_port,
@@ -156,25 +173,109 @@ impl Cluster {
             remote: options.remote.clone(),
             archive: options.archive.clone(),
             log: options.log.clone(),
-            members: (0..count).map(|_| Mutex::default()).collect(),
-            links: Links::open(options.replicas).await.context("cannot allocate loopback addresses")?,
+            members: (0..MAX_MEMBERS).map(|_| Mutex::default()).collect(),
+            size: AtomicUsize::default(),
+            links: Links::open(MAX_MEMBERS).await.context("cannot allocate loopback addresses")?,
             backup: Mutex::default(),
         };
+        cluster.set_size(usize::from(replicas))?;
         cluster.start_all().await?;
         Ok(cluster)
     }
 
+    pub(super) fn size(&self) -> usize {
+        self.size.load(Ordering::SeqCst)
+    }
+
+    /// Checks that there are sockets and ports for so many members.
+    pub(super) fn check_size(&self, replicas: u8) -> anyhow::Result<()> {
+        check_socket_paths(&self.dir, replicas)?;
+        self.remote.check_ports(replicas)
+    }
+
+    /// Sets the number of members, and publishes their addresses. It starts and stops no process.
+    pub(super) fn set_size(&self, size: usize) -> anyhow::Result<()> {
+        let addresses: Vec<String> =
+            self.links.hosts()[..size].iter().map(|host| format!("{host}:{PROXY_PORT}\n")).collect();
+        // Running members must never read half of the list.
+        let path = self.dir.join(PEERS_FILE);
+        let draft = path.with_extension("new");
+        let written =
+            std::fs::write(&draft, addresses.concat()).and_then(|()| std::fs::rename(&draft, &path));
+        written.with_context(|| format!("cannot write {}", path.display()))?;
+        self.size.store(size, Ordering::SeqCst);
+        Ok(())
+    }
+
+    /// Excludes the other commands that concern the whole cluster.
+    pub(super) async fn lock(&self) -> MutexGuard<'_, Option<Arc<Backup>>> {
+        self.backup.lock().await
+    }
+
     /// Starts the members that do not run, and repairs all links.
     async fn start_all(&self) -> anyhow::Result<()> {
-        for (number, member) in self.members.iter().enumerate() {
-            self.links.change(number, |link| *link = Link::default());
-            let mut member = member.lock().await;
-            if member.child.is_none() {
-                member.child =
-                    Some(self.spawn(number).with_context(|| format!("member {number} cannot start"))?);
-            }
+        for number in 0..self.size() {
+            self.start_member(number).await?;
         }
         Ok(())
+    }
+
+    /// Starts a member unless it runs, and repairs its links.
+    pub(super) async fn start_member(&self, number: usize) -> anyhow::Result<()> {
+        self.links.change(number, |link| *link = Link::default());
+        let mut member = self.members[number].lock().await;
+        if member.child.is_none() {
+            member.child = Some(self.spawn(number).with_context(|| format!("member {number} cannot start"))?);
+        }
+        Ok(())
+    }
+
+    /// Kills a member if it runs, and deletes its data and its sockets.
+    pub(super) async fn delete_member(&self, number: usize) -> anyhow::Result<()> {
+        let mut member = self.members[number].lock().await;
+        if let Some(mut child) = std::mem::take(&mut *member).child {
+            child.kill().await?;
+        }
+        for socket in [self.socket(number), self.clock_socket(number)] {
+            // A member that never started has none.
+            drop(std::fs::remove_file(socket));
+        }
+        let dir = self.data_dir(number);
+        if dir.exists() {
+            std::fs::remove_dir_all(&dir).with_context(|| format!("cannot delete {}", dir.display()))?;
+        }
+        Ok(())
+    }
+
+    /// The members that run, are not cut off, and have not left the log.
+    pub(super) async fn healthy_members(&self) -> Vec<usize> {
+        let has_left =
+            |state| matches!(state, MemberState::Removed | MemberState::Quarantined | MemberState::Halted);
+        let mut healthy = Vec::new();
+        for member in self.show().await {
+            if member.state == "running"
+                && !member.is_cut
+                && let Ok(status) = self.status(member.number, Instant::now() + STARTUP_TIMEOUT).await
+                && !has_left(status.state)
+            {
+                healthy.push(member.number);
+            }
+        }
+        healthy
+    }
+
+    /// The members that an interrupted scale-up or wipe has left outside an existing log.
+    pub(super) async fn unjoined_members(&self) -> anyhow::Result<Vec<usize>> {
+        let deadline = Instant::now() + STARTUP_TIMEOUT;
+        let mut unjoined = Vec::new();
+        for number in 0..self.size() {
+            let state = self.status(number, deadline).await?.state;
+            if matches!(state, MemberState::Uninitialized | MemberState::Joining) {
+                unjoined.push(number);
+            }
+        }
+        let has_log = unjoined.len() < self.size();
+        Ok(if has_log { unjoined } else { Vec::new() })
     }
 
     /// Takes a backup from the members that run, which restart for it.
@@ -195,7 +296,7 @@ impl Cluster {
         let backup = self.backup.lock().await;
         let backup = backup.clone().context("there is no backup: take one with `synod dev backup`")?;
         self.stop().await;
-        let targets: Vec<PathBuf> = (0..self.members.len()).map(|number| self.data_dir(number)).collect();
+        let targets: Vec<PathBuf> = (0..self.size()).map(|number| self.data_dir(number)).collect();
         spawn_blocking(move || backup.restore(&targets)).await??;
         self.start_all().await?;
         self.form().await
@@ -286,9 +387,7 @@ impl Cluster {
         command.arg(format!("--peer-listen={}:{MEMBER_PORT}", hosts[number]));
         command.arg(format!("--advertise={}:{PROXY_PORT}", hosts[number]));
         command.arg(format!("--dial-from={}", hosts[number]));
-        for (_, host) in hosts.iter().enumerate().filter(|(other, _)| *other != number) {
-            command.arg(format!("--peer={host}:{PROXY_PORT}"));
-        }
+        command.arg("--peers-file").arg(self.dir.join(PEERS_FILE));
         command.arg(format!("--health-listen={}", self.health_address(number)));
         command.args(["--disk-reserve", &(16_u64 << 20).to_string(), "--log", &self.log]);
         command.arg(format!("--max-subscriptions={}", self.limits.max_subscriptions));
@@ -299,14 +398,15 @@ impl Cluster {
         command.process_group(0).kill_on_drop(true).stdin(std::process::Stdio::null()).spawn()
     }
 
-    fn member(&self, number: usize) -> Result<&Mutex<Member>, FaultError> {
-        let last = self.members.len() - 1;
-        self.members.get(number).ok_or(FaultError::NoMember { number, last })
+    pub(super) fn check_number(&self, number: usize) -> Result<(), FaultError> {
+        let last = self.size() - 1;
+        if number <= last { Ok(()) } else { Err(FaultError::NoMember { number, last }) }
     }
 
     /// Injects a fault.
     pub(super) async fn inject_fault(&self, number: usize, action: Action) -> Result<(), FaultError> {
-        let mut member = self.member(number)?.lock().await;
+        self.check_number(number)?;
+        let mut member = self.members[number].lock().await;
         match action {
             Action::Kill => {
                 let mut child =
@@ -341,7 +441,7 @@ impl Cluster {
     /// Returns the current state of each member.
     pub(super) async fn show(&self) -> Vec<MemberInfo> {
         let mut infos = Vec::new();
-        for (number, link) in self.links.now().into_iter().enumerate() {
+        for (number, link) in self.links.now().into_iter().take(self.size()).enumerate() {
             let member = self.members[number].lock().await;
             let state = match &member.child {
                 None => "stopped",
@@ -392,26 +492,29 @@ impl Cluster {
         let deadline = Instant::now() + STARTUP_TIMEOUT;
         let mut bootstrap_members = Vec::new();
         let mut empty = 0;
-        for number in 0..self.members.len() {
+        for number in 0..self.size() {
             let status = self.status(number, deadline).await?;
             empty += usize::from(status.state == MemberState::Uninitialized);
             bootstrap_members.push(GenesisMember { member: status.member, name: format!("dev-{number}") });
         }
         let initialized = bootstrap_members.len() - empty;
         if initialized > 0 && empty > 0 {
-            bail!("this directory holds a cluster of {initialized} replicas: pass that number as --replicas");
+            bail!(
+                "{empty} members have not joined the log: complete the change with `synod dev scale {}`",
+                self.size()
+            );
         }
         if initialized == 0 {
             let cluster_id = Bytes::copy_from_slice(uuid::Uuid::new_v4().as_bytes());
             let request =
                 InitializeRequest { cluster_id, members: bootstrap_members, ..InitializeRequest::default() };
-            for number in 0..self.members.len() {
+            for number in 0..self.size() {
                 let channel = channel(&self.data_dir(number).join(ADMIN_SOCKET))?;
                 AdminClient::new(channel).initialize(request.clone()).await?;
             }
         }
         let is_settled = |status: Status| status.ready || status.state == MemberState::Removed;
-        for number in 0..self.members.len() {
+        for number in 0..self.size() {
             while !is_settled(self.status(number, deadline).await?) {
                 if Instant::now() > deadline {
                     bail!(
@@ -419,7 +522,7 @@ impl Cluster {
                         STARTUP_TIMEOUT.as_secs()
                     );
                 }
-                if self.members.len() == 1 {
+                if self.size() == 1 {
                     self.clock_request(number, "/election").await?;
                     tokio::time::sleep(SHORT_POLL_INTERVAL).await;
                 } else {
@@ -447,7 +550,7 @@ impl Cluster {
                 closed.push(number);
             }
         }
-        for number in 0..self.members.len() {
+        for number in 0..self.size() {
             // A member that never started has none.
             drop(std::fs::remove_file(self.clock_socket(number)));
         }

@@ -5,6 +5,7 @@ mod cluster;
 mod control;
 mod http;
 mod links;
+mod membership;
 pub(crate) mod remote;
 mod ui;
 
@@ -15,30 +16,33 @@ use crate::logging::{LogFormat, start_logging};
 use crate::{Format, admin_request, retention, tiering};
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
-use cluster::Cluster;
+use cluster::{Cluster, MAX_MEMBERS};
 use std::fmt;
 use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_member::api::listen::{SOCKET_PATH_BYTES, listen_unix};
-use synod_member::member::ADMIN_SOCKET;
+use synod_member::api::listen::listen_unix;
 use synod_member::storage::{self, StorageError};
 
 /// The control socket's name in the directory.
 const CONTROL_SOCKET: &str = "control.sock";
+const DEFAULT_REPLICAS: u8 = 3;
 /// Interval between polls for members that have exited on their own.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, Args)]
-#[command(subcommand_value_name = "FAULT", subcommand_help_heading = "Faults of a running cluster")]
+#[command(
+    subcommand_value_name = "FAULT",
+    subcommand_help_heading = "Faults and changes of a running cluster"
+)]
 pub(super) struct Options {
     #[command(subcommand)]
     fault: Option<Fault>,
-    /// The number of members.
-    #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=15))]
-    replicas: u8,
+    /// The number of members. Default: as many as --dir contains, or 3.
+    #[arg(long, value_name = "N", value_parser = replicas_parser())]
+    replicas: Option<u8>,
     /// Keep the data in this directory, and reuse the data that it contains. By default the data is deleted at the end.
     /// For a fault: the directory of the running cluster.
     #[arg(long, env = "SYNOD_DEV_DIR", global = true, value_name = "DIR")]
@@ -78,6 +82,14 @@ enum Fault {
     Kill(Member),
     /// Start a member that was killed.
     Start(Member),
+    /// Kill a member, delete its data, and wait until an empty member has replaced it. The others must be a quorum.
+    Wipe(Member),
+    /// Add members, or remove those with the highest numbers and delete their data. Prints each new configuration.
+    Scale {
+        /// The new number of members, from 1 to 15.
+        #[arg(value_name = "N", value_parser = replicas_parser())]
+        replicas: u8,
+    },
     /// Pause a member: it does nothing until it is resumed.
     Pause(Member),
     /// Resume a paused member.
@@ -150,6 +162,10 @@ impl fmt::Display for Target {
     }
 }
 
+fn replicas_parser() -> clap::builder::RangedI64ValueParser<u8> {
+    clap::value_parser!(u8).range(1..=i64::from(MAX_MEMBERS))
+}
+
 fn parse_delay(text: &str) -> Result<Duration, String> {
     let delay = crate::units::parse_duration(text)?;
     if delay <= Duration::from_mins(1) { Ok(delay) } else { Err("at most 1m".to_owned()) }
@@ -184,26 +200,27 @@ async fn serve(options: Options) -> anyhow::Result<()> {
              it: mkdir cluster && mv {dir} cluster/dev-0 && synod dev --dir cluster --replicas 1"
         );
     }
-    let longest_socket = dir.join(format!("dev-{}", options.replicas - 1)).join(ADMIN_SOCKET);
-    if longest_socket.as_os_str().len() > SOCKET_PATH_BYTES {
-        let path = longest_socket.display();
-        bail!("the socket {path} would have more than {SOCKET_PATH_BYTES} bytes: choose a shorter --dir");
-    }
+    let replicas = initial_size(&dir, options.replicas)?;
+    cluster::check_socket_paths(&dir, replicas)?;
+    options.remote.check_ports(replicas)?;
     std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     // First of all: a second cluster in the same directory is rejected before it touches anything.
     let (listener, bound) = listen_unix(&dir.join(CONTROL_SOCKET), 0o600).await?;
-    options.remote.prepare(&dir, options.replicas).inspect_err(|_| bound.remove())?;
+    options.remote.prepare(&dir, MAX_MEMBERS).inspect_err(|_| bound.remove())?;
     let ui = synod_ui::Server::bind(options.ui_port.unwrap_or(0)).await.inspect_err(|_| bound.remove())?;
     let mut stop = std::pin::pin!(stop_request(parent));
-    let cluster = Arc::new(Cluster::start(&dir, &options).await?);
+    let cluster = Arc::new(Cluster::start(&dir, replicas, &options).await?);
+    // A command that changes the members waits until the log is formed.
+    let forming = cluster.lock().await;
     let serving = tokio::spawn(control::serve(listener, cluster.clone()));
     let outcome = tokio::select! {
         formed = form(&cluster, retention, &options) => formed.map(|()| true),
         signal = &mut stop => signal.map(|()| false),
     };
+    drop(forming);
     let outcome = match outcome {
         Ok(true) => {
-            print_usage(&dir, &options, &ui.url());
+            print_usage(&dir, replicas, &options, &ui.url());
             tokio::select! {
                 served = ui.serve(cluster.clone(), Some(cluster.clone())) => served.map_err(Into::into),
                 never = report_exits(&cluster) => match never {},
@@ -216,6 +233,24 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     serving.abort();
     cluster.stop().await;
     outcome
+}
+
+/// The number of members to start. A directory that has a cluster keeps the size to which that was scaled.
+fn initial_size(dir: &Path, requested: Option<u8>) -> anyhow::Result<u8> {
+    let has_data = |number: &u8| {
+        std::fs::read_dir(dir.join(format!("dev-{number}"))).is_ok_and(|mut files| files.next().is_some())
+    };
+    let Some(last) = (0..MAX_MEMBERS).rfind(has_data) else {
+        return Ok(requested.unwrap_or(DEFAULT_REPLICAS));
+    };
+    let stored = last + 1;
+    match requested {
+        Some(requested) if requested != stored => bail!(
+            "this directory holds a cluster of {stored} replicas: start it without --replicas, and run `synod dev scale \
+             {requested}`"
+        ),
+        _ => Ok(stored),
+    }
 }
 
 /// Waits for a signal, or until this process has another parent than the given one. It polls, because the signal that Linux
@@ -237,6 +272,9 @@ async fn form(
     retention: Option<retention::file::Retention>,
     options: &Options,
 ) -> anyhow::Result<()> {
+    for number in cluster.unjoined_members().await? {
+        membership::add(cluster, number).await?;
+    }
     cluster.form().await?;
     let member = DataDir { data_dir: cluster.data_dir(0) };
     let admin = admin_request::Options { member, timeout: cluster::STARTUP_TIMEOUT, output: Format::Text };
@@ -273,9 +311,8 @@ fn program_name() -> String {
 }
 
 /// Prints how to use the cluster, which keeps running if standard output is closed.
-fn print_usage(dir: &Path, options: &Options, ui_url: &str) {
-    let (replicas, is_persistent, remote) =
-        (options.replicas, options.dir.is_some(), options.remote.usage(dir));
+fn print_usage(dir: &Path, replicas: u8, options: &Options, ui_url: &str) {
+    let (is_persistent, remote) = (options.dir.is_some(), options.remote.usage(dir));
     let socket = |number| dir.join(format!("dev-{number}.sock")).display().to_string();
     let sockets: String = (0..replicas).map(|number| format!("  {}\n", socket(number))).collect();
     let (synod, place) = (program_name(), dir.display());
@@ -284,8 +321,8 @@ fn print_usage(dir: &Path, options: &Options, ui_url: &str) {
         "A cluster of {replicas} runs. Its sockets:\n{sockets}\n\
          Watch it in a browser:\n  {ui_url}\n\n\
          Try, in another terminal:\n  export SYNOD_SOCKET={}\n  {synod} append hello\n  {synod} tail -f\n\n\
-         {remote}Inject faults (kill, start, pause, resume, cut, heal, slow):\n  export SYNOD_DEV_DIR={place}\n  {synod} dev kill \
-         leader\n\
+         {remote}Inject faults (kill, start, wipe, pause, resume, cut, heal, slow), or scale:\n  export SYNOD_DEV_DIR={place}\n  {synod} dev kill \
+         leader\n  {synod} dev scale 5\n\
          Ctrl-C ends the cluster; {end}.",
         socket(0)
     )));

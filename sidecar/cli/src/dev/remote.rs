@@ -31,11 +31,17 @@ pub(super) struct RemoteOptions {
 }
 
 impl RemoteOptions {
-    /// Validates the options, and writes the credentials if they are needed.
-    pub(super) fn prepare(&self, dir: &Path, replicas: u8) -> anyhow::Result<()> {
+    /// Checks that each of so many members can have a port.
+    pub(super) fn check_ports(&self, replicas: u8) -> anyhow::Result<()> {
         let Some(address) = self.listen else { return Ok(()) };
         let ports = address.port() > 0 && address.port().checked_add(u16::from(replicas) - 1).is_some();
         ensure!(ports, "--listen needs {replicas} consecutive ports between 1 and 65535");
+        Ok(())
+    }
+
+    /// Validates the options, and writes the credentials of up to `replicas` members if they are needed.
+    pub(super) fn prepare(&self, dir: &Path, replicas: u8) -> anyhow::Result<()> {
+        let Some(address) = self.listen else { return Ok(()) };
         ensure!(
             address.ip().is_loopback() || self.auth || self.insecure,
             "anyone who reaches {address} could use the log: listen on 127.0.0.1, add --auth, or pass --insecure"
