@@ -58,6 +58,7 @@ mod target;
 mod termination;
 mod upload;
 mod verify;
+mod volumes;
 
 pub use branches::Branch;
 pub use catalog::{Catalog, ObjectInfo, Range};

@@ -42,6 +42,8 @@ pub enum Name {
     Termination,
     /// The last [`Verification`](crate::Verification).
     Verification,
+    /// Says that a member has run on the volume with this fingerprint: see [`Archive::register_volume`](crate::Archive::register_volume).
+    Volume(MemberId, u64),
 }
 
 /// Names a part of the erasure ledger.
@@ -200,6 +202,7 @@ impl fmt::Display for Name {
             Name::Stop(member) => write!(f, "stops/{member}"),
             Name::Termination => f.write_str("termination"),
             Name::Verification => f.write_str("verification"),
+            Name::Volume(member, fingerprint) => write!(f, "volumes/{member}-{fingerprint:016x}"),
         }
     }
 }
@@ -274,6 +277,7 @@ impl Name {
             ["stops", member] => Name::Stop(member.parse().ok()?),
             ["termination"] => Name::Termination,
             ["verification"] => Name::Verification,
+            ["volumes", member, fingerprint] => Name::Volume(member.parse().ok()?, digest(fingerprint)?),
             _ => return None,
         };
         (name.to_string() == text).then_some(name)

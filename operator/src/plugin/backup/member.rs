@@ -70,7 +70,7 @@ impl Member {
     }
 
     /// Runs an idempotent command. If this pod has stopped meanwhile, another member of the log runs it.
-    fn run(&self, command: &[&str]) -> Result<Value, PluginError> {
+    pub(super) fn run(&self, command: &[&str]) -> Result<Value, PluginError> {
         run_in_pod(&self.cluster, &self.pod, command).or_else(|error| match Member::find(&self.cluster) {
             Ok(other) if other.pod != self.pod && other.log == self.log => {
                 run_in_pod(&self.cluster, &other.pod, command)

@@ -18,6 +18,11 @@ pub(in crate::plugin) struct Backup {
     /// Upload every acknowledged entry now, and wait until the archive has them
     #[arg(long)]
     now: bool,
+
+    /// Let the archive expire again after the volumes were cloned, or adopted by a new PaxosCluster. No other copy of them may
+    /// run again: it could lose its tiered history
+    #[arg(long, conflicts_with = "now")]
+    claim: bool,
 }
 
 impl Backup {
@@ -27,10 +32,14 @@ impl Backup {
         let object = cluster.object()?;
         let status = &object["status"];
         let succession = tables::succession_lines(status);
-        if status["restore"].is_object() && status["clusterId"].is_null() && !self.now {
+        if status["restore"].is_object() && status["clusterId"].is_null() && !self.now && !self.claim {
             return Ok(self.args.output.render(|| succession, &json!({ "restore": status["restore"] })));
         }
         backup_of(&object)?;
+        if self.claim {
+            let text = || "This log owns the archive. Objects expire again within five minutes.\n".to_owned();
+            return Ok(self.args.output.render(text, &Member::find(cluster)?.run(&["backup", "claim"])?));
+        }
         if self.now {
             let index = Member::find(cluster)?.flush()?;
             let text = || format!("The archive has every entry up to index {index}.\n");

@@ -423,6 +423,15 @@ impl Uploader {
         self.archive.put(Name::Stop(member), marker.encode()).await.map(drop)
     }
 
+    /// Registers the member's volume, unless the last listing has it. An archive without slots stays empty.
+    pub async fn register_volume(&self, member: MemberId, fingerprint: u64) -> Result<()> {
+        let listed = &self.listing.catalog;
+        if listed.last().is_none() || listed.contains(Name::Volume(member, fingerprint)) {
+            return Ok(());
+        }
+        self.archive.register_volume(member, fingerprint).await
+    }
+
     /// Deletes the stop marker of `member`, which runs again, and those of members that were removed.
     pub async fn resume(&mut self, member: MemberId, view: &LogView) -> Result<()> {
         let is_void =

@@ -33,6 +33,10 @@ pub(crate) enum Command {
     Status(status::StatusOptions),
     /// Make a member upload everything that was acknowledged so far, and wait for it.
     Flush(status::StatusOptions),
+    /// Let the archive expire again after the volumes were cloned or moved.
+    ///
+    /// Run it at a member of the log that stays. That log may then delete tiered history which the other copy needs.
+    Claim(status::StatusOptions),
 }
 
 #[derive(Clone, Debug, Args)]
@@ -85,6 +89,7 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
         Command::Prune(options) => prune(options).await,
         Command::Status(options) => status::status(options).await,
         Command::Flush(options) => status::flush(options).await,
+        Command::Claim(options) => status::claim(options).await,
     }
 }
 

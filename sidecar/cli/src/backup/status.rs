@@ -1,4 +1,4 @@
-//! `backup status` and `backup flush`: the continuous backup of a running member.
+//! `backup status`, `flush` and `claim`: the continuous backup of a running member.
 
 use super::report::{ArchiveReport, format_cluster_id, known_time};
 use crate::connect::{DataDir, print_json};
@@ -8,7 +8,8 @@ use clap::Args;
 use std::time::Duration;
 use synod_paxos::Time;
 use synod_proto::admin::v1::{
-    BackupState, BackupStatusRequest, FlushBackupRequest, RestorePhase, RestoreState, TrimHold,
+    BackupState, BackupStatusRequest, ClaimArchiveRequest, FlushBackupRequest, RestorePhase, RestoreState,
+    TrimHold,
 };
 
 #[derive(Clone, Debug, Args)]
@@ -46,6 +47,17 @@ pub(super) async fn status(options: StatusOptions) -> anyhow::Result<()> {
 pub(super) async fn flush(options: StatusOptions) -> anyhow::Result<()> {
     let response = options.member.backup()?.flush_backup(options.request(FlushBackupRequest {})).await;
     print(response.map_err(|status| options.member.explain(status))?.into_inner().backup, options.output)
+}
+
+pub(super) async fn claim(options: StatusOptions) -> anyhow::Result<()> {
+    let response = options.member.backup()?.claim_archive(options.request(ClaimArchiveRequest {})).await;
+    response.map_err(|status| options.member.explain(status))?;
+    match options.output {
+        Format::Json => print_json(&serde_json::json!({"claimed": true})),
+        Format::Text => crate::failure::print_line(
+            "This log owns the archive. Objects expire again from its next maintenance on.",
+        ),
+    }
 }
 
 fn format_seconds(millis: u64) -> String {

@@ -215,3 +215,44 @@ async fn missing_credentials_of_its_own_backup_do_not_block_a_forced_tiered_take
     member.ready().await;
     assert!(read(&member.client(), None).await == entries);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: backup"]
+async fn clone_deletes_nothing_of_a_stopped_original_until_it_claims_the_archive() {
+    let bucket = tempfile::tempdir().unwrap();
+    let mut backup = settings(text(bucket.path()));
+    let (mut original, _) = tiered_log("0", |member| prepare(member, &backup)).await;
+    await_evicted(&original.members[0], 2).await;
+    restart(&mut original.members[0]).await;
+    flush(&original.members[0]).await;
+    assert_eq!(original.members[0].terminate(), Some(0));
+    let volumes = bucket.path().join(format!("{}/volumes", original.cluster_id));
+    assert_eq!(std::fs::read_dir(volumes).unwrap().count(), 1, "a restart is no clone");
+    let only_copy = first_object(bucket.path(), &original);
+
+    (backup["keep"], backup["maintenanceInterval"]) = (json!("1s"), json!("1s"));
+    let clone = Cluster::start_with(1, |new| {
+        let paths = [&original.members[0].data_dir, &new.data_dir];
+        assert!(std::process::Command::new("cp").arg("-aT").args(paths).status().unwrap().success());
+        prepare(new, &backup);
+    })
+    .await;
+    let member = &clone.members[0];
+    member.ready().await;
+    change_settings(member, "--retain-entries=1");
+    let name = only_copy.file_name().unwrap().to_str().unwrap();
+    until("the clone has no use for the object", || async {
+        member.client().append(vec![0; 40_000]).await.unwrap();
+        flush(member).await;
+        assert!(only_copy.exists());
+        let expired = run_json(&["backup", "prune", text(bucket.path()), "--keep=3s", "--dry-run"]);
+        if expired.to_string().contains(name) { Ok(()) } else { Err(expired) }
+    })
+    .await;
+    let is_reported = |state: &BackupState| format!("{state:?}").contains("has run on two volumes");
+    backup_until(member, "the clone is reported", is_reported).await;
+    assert!(only_copy.exists());
+
+    run_json(&["backup", "claim", "--data-dir", text(&member.data_dir)]);
+    backup_until(member, "the object expires", |state| !is_reported(state) && !only_copy.exists()).await;
+}

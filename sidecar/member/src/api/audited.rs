@@ -100,6 +100,7 @@ audit!(Backup {
     }
     changes {
         flush_backup(FlushBackupRequest) -> FlushBackupResponse = "FlushBackup", |_| String::new();
+        claim_archive(ClaimArchiveRequest) -> ClaimArchiveResponse = "ClaimArchive", |_| String::new();
         // Without the location, whose URL is not validated yet and may have credentials.
         restore(RestoreRequest) -> RestoreResponse = "Restore", |r| format!("{:?} as {}", r.mode(), log_id(&r.new_cluster_id));
         cancel_restore(CancelRestoreRequest) -> CancelRestoreResponse = "CancelRestore", |_| String::new();

@@ -210,6 +210,17 @@ impl backup_server::Backup for BackupService {
         Ok(Response::new(wire::FlushBackupResponse { backup: self.backup.status().map(backup_state) }))
     }
 
+    async fn claim_archive(
+        &self,
+        request: Request<wire::ClaimArchiveRequest>,
+    ) -> RpcResult<wire::ClaimArchiveResponse> {
+        let claimed = tokio::time::timeout_at(split_request(request).0.deadline, self.backup.claim()).await;
+        let claimed =
+            claimed.map_err(|_| rejected(Reason::Deadline, "the store did not respond in time: retry"))?;
+        claimed.map_err(|error| rejected(Reason::NotActive, error))?;
+        Ok(Response::new(wire::ClaimArchiveResponse {}))
+    }
+
     async fn inspect_archive(
         &self,
         request: Request<wire::InspectArchiveRequest>,

@@ -56,6 +56,8 @@ pub struct BackupConfig {
     /// Time between two verifications, and for which merged objects are retained; 24 h by default.
     #[serde(deserialize_with = "duration")]
     pub verify_interval: Duration,
+    /// Tells this deployment from a clone of its volumes. By default, the machine and the place of the data directory do.
+    pub owner: Option<String>,
 }
 
 impl Default for BackupConfig {
@@ -67,6 +69,7 @@ impl Default for BackupConfig {
             when_behind: WhenBehind::Hold,
             maintenance_interval: Duration::from_hours(1),
             verify_interval: Duration::from_hours(24),
+            owner: None,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Merging and expiry at the leader, and verification at a follower (docs: backup.md, "Maintenance").
 
 use super::control::PROPOSAL_TIMEOUT;
+use super::fingerprint::own_volume;
 use super::source::MemberSource;
 use super::state::{Job, State, record_outcome};
 use crate::runtime::clock;
@@ -81,9 +82,12 @@ async fn check(job: &Job, started: Instant, compacted: &mut Option<Instant>) -> 
         report_copies(job, &archive).await?;
     }
     if core.leads && compacted.is_none_or(|at| at.elapsed() >= config.maintenance_interval) {
-        synod_archive::compact_ledger(&archive).await?;
         let merged = synod_archive::merge(&archive, OBJECT_BYTES).await?;
         let mut deleted = synod_archive::delete_merged(&archive, ago(config.verify_interval)).await?;
+        // Merging keeps every slot. What follows deletes what only another copy of this log may need.
+        let (member, fingerprint) = own_volume(job).await?;
+        archive.check_ownership(member, fingerprint).await?;
+        synod_archive::compact_ledger(&archive).await?;
         if let Some(keep) = config.keep {
             let expired = synod_archive::expired_objects(&archive, keep).await?;
             deleted += expired.len();

@@ -14,6 +14,7 @@
 
 mod config;
 mod control;
+mod fingerprint;
 mod ledger_file;
 mod locations;
 mod maintenance;
@@ -40,7 +41,7 @@ use crate::replica::history::tier::Tier;
 use crate::replica::shared::Shared;
 use crate::runtime::task::spawn;
 use parking_lot::Mutex;
-use state::State;
+use state::{Job, State};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -133,6 +134,17 @@ impl Backup {
             progress.flushes.push(reply);
         }
         response.await.unwrap_or_else(|_| Err(Error::local("the backup's settings have changed: retry")))
+    }
+
+    /// Lets objects expire again after the volumes were cloned or moved.
+    pub(crate) async fn claim(&self) -> Result<(), Error> {
+        let config = self.state.config.borrow().clone();
+        let (config, cluster) = config
+            .zip(self.shared().cluster())
+            .ok_or_else(|| Error::config("config", "this member has no backup"))?;
+        let job = Job { state: self.state.clone(), config, cluster };
+        let (member, fingerprint) = fingerprint::own_volume(&job).await?;
+        job.open()?.claim(member, fingerprint).await
     }
 
     /// Uploads the rest of the log and this member's stop marker. No client may get a response after the call.

@@ -1,5 +1,6 @@
 //! Decides when this member uploads (docs: backup.md, "Uploads").
 
+use super::fingerprint::own_volume;
 use super::ledger_file;
 use super::source::MemberSource;
 use super::state::{Job, State, record_outcome};
@@ -163,6 +164,7 @@ impl Session {
         if let Err(error) = uploader.resume(member, &source.view().await?).await {
             tracing::warn!(%error, "this member's stop marker cannot be deleted");
         }
+        register_volume(job, uploader).await;
         upload_inherited_ledger(job, uploader).await?;
         if apply_required_operation(job, uploader, &source).await? {
             // Restores learn of it only from the archive.
@@ -244,6 +246,7 @@ impl Session {
         if is_flush || is_new_leader || raises_hold || adds_history {
             // The archive may have vanished or forked since the last listing, and a trim cannot be undone.
             uploader.refresh().await?;
+            register_volume(job, uploader).await;
             confirm(job, uploader, &view).await?;
             // The next round uploads again what has vanished, and acts on new markers.
             let has_vanished = raises_hold && uploader.archived_point(&view).is_none();
@@ -373,4 +376,19 @@ async fn confirm(job: &Job, uploader: &mut Uploader, view: &LogView) -> Result<(
         (progress.archived, progress.conflict) = (archived, conflict);
     });
     Ok(())
+}
+
+/// Uploads matter more, so a failure only waits for the next listing.
+async fn register_volume(job: &Job, uploader: &Uploader) {
+    // A copy that finds no quorum is no second log.
+    if job.state.shared().handle().summary().leader.is_none() {
+        return;
+    }
+    let registration = async {
+        let (member, fingerprint) = own_volume(job).await?;
+        uploader.register_volume(member, fingerprint).await
+    };
+    if let Err(error) = registration.await {
+        tracing::warn!(%error, "cannot register this volume in the archive");
+    }
 }
