@@ -119,6 +119,8 @@ pub enum Mutant {
     InheritedLogOverwritten,
     RetentionWithoutGrace,
     QueueStartNotRequired,
+    WideningStartsWhenApplied,
+    MovedJobsRunTwice,
     ChangeConfirmationReused,
     FormerDeclarationsForgotten,
 }

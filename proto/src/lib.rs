@@ -51,6 +51,9 @@ pub mod admin {
     #[allow(missing_docs, unreachable_pub, clippy::all, clippy::too_many_lines)]
     pub mod v1 {
         tonic::include_proto!("synod.admin.v1");
+
+        /// Begins the name of a placeholder: a queue without workers, which holds the jobs of a declaration that waits.
+        pub const PLACEHOLDER_PREFIX: &str = "synod.pending.";
     }
 }
 

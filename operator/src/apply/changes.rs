@@ -3,15 +3,19 @@
 //!
 //! This is no step of the plan, and fails no reconcile: a change that waits or is rejected must not delay the repair of the log.
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use synod_proto::admin::v1::{DeclarationResult, JobDeclarationResults};
 
 use crate::context::Context;
 use crate::crd::{ChangesStatus, Declaration, DeclarationState, JobsStatus, PaxosCluster};
-use crate::members::{MemberError, MemberRequest, MemberResponse, job_declarations, permitted_declarations};
+use crate::members::{
+    MemberError, MemberRequest, MemberResponse, job_declarations, permitted_declarations,
+    placeholder_declarations,
+};
 use crate::model::names::ClusterId;
 use crate::observe::Observation;
 use crate::plan::View;
-use crate::plan::changes::{JobReview, Review, declaration, review};
+use crate::plan::changes::{JobReview, Review, declaration, declared_at, last_edit, review};
 use crate::validate::Desired;
 
 /// Key of the last rejected attempt in the operator's memory.
@@ -27,6 +31,14 @@ enum Synchronization {
     NeedsFreshReads,
     Failed(String),
     Applied(Vec<String>),
+}
+
+/// Whether the spec may have queues that the log has not heard of. They are then applied before the pods roll, because the new pods
+/// may append their jobs.
+pub(crate) fn precedes_rollout(desired: &Desired, observation: &Observation) -> bool {
+    let observed = &observation.observed;
+    let compared = observed.status.jobs.as_ref().map(|jobs| jobs.observed_generation);
+    !desired.spec.queues.is_empty() && compared != Some(observed.generation)
 }
 
 /// Applies what differs and is permitted, and updates `status.jobs` and `status.changes` in the observation. Returns a
@@ -78,20 +90,25 @@ async fn attempt(
         return Synchronization::Applied(Vec::new());
     };
     let leader = Leader { ctx, desired, observation, via, cluster };
-    let checked = leader.send_jobs(MemberRequest::CheckJobs(job_declarations(cluster, &desired.spec))).await;
+    let (mut declarations, declared_at) = (job_declarations(cluster, &desired.spec), declared_at(object));
+    declarations.declared_at = declared_at.map_or(0, |time| time.as_microsecond().unsigned_abs());
+    let checked = leader.send_jobs(MemberRequest::CheckJobs(declarations)).await;
     let mut review = match checked.map(|log| review(object, desired, report, &log, observed.now)) {
         Ok(Ok(review)) => review,
         Ok(Err(error)) => return Synchronization::Failed(error.to_string()),
         Err(error) => return Synchronization::Failed(error.to_string()),
     };
-    let is_due =
-        review.record.is_some() || !review.retention.is_empty() || review.jobs.has(DeclarationState::Pending);
-    let mut applied = Vec::new();
+    let is_due = review.record.is_some()
+        || !review.retention.is_empty()
+        || review.jobs.is_due()
+        || !review.jobs.placeholders.is_empty();
+    let (mut applied, mut is_deferred) = (Vec::new(), false);
     if desired.spec.paused || observed.deleting || report.demoted {
         // The record is not written, so no grace period begins and no limit changes.
         let known = observed.status.changes.clone().unwrap_or_default();
         review.status.pending.retain(|change| !report.demoted && known.pending.contains(change));
         review.status.limits = known.limits;
+        is_deferred = !review.jobs.placeholders.new.is_empty();
     } else if is_due && desired.is_cached {
         return Synchronization::NeedsFreshReads;
     } else if is_due {
@@ -99,14 +116,19 @@ async fn attempt(
             Ok(applied) => applied,
             Err(error) => return Synchronization::Failed(error.to_string()),
         };
+        is_deferred = review.status.error.is_some();
     }
+    let deferred_since = is_deferred.then(|| Time(declared_at.unwrap_or(observed.now)));
     let (JobReview { queues, schedules, .. }, observed_generation) = (review.jobs, observed.generation);
-    let status = &mut observation.observed.status;
-    status.jobs = (!queues.is_empty() || !schedules.is_empty()).then_some(JobsStatus {
+    let jobs = JobsStatus {
         queues,
         schedules,
         observed_generation,
-    });
+        observed_edit: last_edit(&object.metadata),
+        deferred_since,
+    };
+    let status = &mut observation.observed.status;
+    status.jobs = (!jobs.queues.is_empty() || !jobs.schedules.is_empty()).then_some(jobs);
     status.changes = Some(review.status).filter(|changes| *changes != ChangesStatus::default());
     Synchronization::Applied(applied)
 }
@@ -138,6 +160,7 @@ impl Leader<'_> {
         if let Some(record) = review.record.take() {
             self.send(MemberRequest::PutRecord(self.cluster, record)).await?;
         }
+        review.status.error = self.apply_placeholders(&review.jobs).await?;
         // Queues come before the retention, which might take their jobs.
         let mut applied = self.apply_jobs(&mut review.jobs).await?;
         for retention in review.retention.drain(..) {
@@ -149,8 +172,34 @@ impl Leader<'_> {
         Ok(applied)
     }
 
+    /// Returns the reason if a declaration has to wait without a placeholder.
+    async fn apply_placeholders(&self, jobs: &JobReview) -> Result<Option<String>, MemberError> {
+        if jobs.placeholders.is_empty() {
+            return Ok(None);
+        }
+        let request = placeholder_declarations(self.cluster, &jobs.placeholders);
+        for DeclarationResult { name, error, .. } in
+            self.send_jobs(MemberRequest::ApplyJobs(request)).await?.queues
+        {
+            let Some(failed) = jobs.placeholders.new.get(&name).filter(|_| !error.is_empty()) else {
+                continue;
+            };
+            if jobs
+                .queues
+                .iter()
+                .any(|queue| queue.name == failed.queue && queue.state == DeclarationState::Blocked)
+            {
+                return Ok(Some(format!(
+                    "cannot create a queue to hold the jobs of {} while it waits: {error}",
+                    failed.queue
+                )));
+            }
+        }
+        Ok(None)
+    }
+
     async fn apply_jobs(&self, jobs: &mut JobReview) -> Result<Vec<String>, MemberError> {
-        if !jobs.has(DeclarationState::Pending) {
+        if !jobs.is_due() {
             return Ok(Vec::new());
         }
         let (uid, observed) = (&self.desired.name.uid, &self.observation.observed);
@@ -167,9 +216,25 @@ impl Leader<'_> {
             self.ctx.record_applied(uid, ATTEMPT_KEY, &attempt, None);
         }
         let mut applied = record_results("queue", &mut jobs.queues, &results.queues);
+        applied.extend(record_partial_updates(jobs, &results.queues));
         applied.extend(record_results("schedule", &mut jobs.schedules, &results.schedules));
         Ok(applied)
     }
+}
+
+/// Describes the partial updates that were applied, and marks the declarations of the rejected ones.
+fn record_partial_updates(jobs: &mut JobReview, results: &[DeclarationResult]) -> Vec<String> {
+    let mut applied = Vec::new();
+    for declared in &mut jobs.queues {
+        let result = results.iter().find(|result| result.name == declared.name);
+        let Some((update, result)) = jobs.partial_updates.get(&declared.name).zip(result) else { continue };
+        if result.is_current {
+            applied.push(format!("changes the queue {}, which {}", declared.name, update.description));
+        } else if !result.error.is_empty() {
+            *declared = declaration(result);
+        }
+    }
+    applied
 }
 
 /// Replaces the pending declarations by their results, and describes those that were applied. A deletion has no result.

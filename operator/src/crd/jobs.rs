@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,7 @@ pub struct Queue {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start: Option<QueueStart>,
 
-    /// A job has one of these types. A change applies to the entries that are appended later.
+    /// A job has one of these types. An added type applies to the entries that are appended after the edit, even if it has to wait.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 255)))]
     pub types: Vec<String>,
@@ -208,6 +209,14 @@ pub struct JobsStatus {
 
     /// The generation of the spec that the states refer to.
     pub observed_generation: i64,
+
+    /// The time of the last edit by a manager of `spec.queues`, as of that generation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observed_edit: Option<Time>,
+
+    /// When jobs were declared for which the log has no placeholder, as while the cluster is paused. Their queues will start there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deferred_since: Option<Time>,
 }
 
 /// The state of a declared queue or schedule.
@@ -230,8 +239,6 @@ pub struct Declaration {
 pub enum DeclarationState {
     /// It will be created, changed or deleted.
     Pending,
-    /// It stays as it is until the grace period ends.
-    Delayed,
     /// It waits for a confirmation or a correction: see `status.changes`.
     Blocked,
     /// It is as declared.

@@ -13,7 +13,7 @@ use crate::crd::{
     Declaration, DeclarationState, MissedTicks, OnDeadLetter, PaxosClusterSpec, Queue, Schedule,
 };
 use crate::model::names::ClusterId;
-use crate::plan::changes::{JobReview, declared_start};
+use crate::plan::changes::{JobReview, Origin, Placeholders, declared_start};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Every reconcile makes this check, so a leader that has just lost its quorum must not delay it for long.
@@ -30,7 +30,31 @@ pub(crate) fn job_declarations(cluster: ClusterId, spec: &PaxosClusterSpec) -> J
             .iter()
             .filter_map(|queue| Some((queue.name.clone(), declared_start(spec, queue)?)))
             .collect(),
+        ..JobDeclarations::default()
     }
+}
+
+/// The request that creates and deletes placeholders.
+pub(crate) fn placeholder_declarations(cluster: ClusterId, placeholders: &Placeholders) -> JobDeclarations {
+    let mut jobs = JobDeclarations {
+        cluster_id: convert::cluster_id_bytes(cluster).into(),
+        obsolete_placeholders: placeholders.obsolete.clone(),
+        ..JobDeclarations::default()
+    };
+    for (name, placeholder) in &placeholders.new {
+        // The queue that gets the jobs decides whether a redacted one runs.
+        let config = v1::QueueConfig {
+            query: Some(placeholder.query.clone()),
+            run_redacted: Some(true),
+            ..Default::default()
+        };
+        let after = (placeholder.origin == Origin::Declaration).then_some(placeholders.declared_after);
+        jobs.queues.push(v1::CreateQueueRequest { name: name.clone(), config: Some(config), after });
+        if let Origin::Source(start) = &placeholder.origin {
+            jobs.starts.insert(name.clone(), start.clone());
+        }
+    }
+    jobs
 }
 
 /// The declarations that the review permits, including the deletions of schedules.
@@ -40,8 +64,22 @@ pub(crate) fn permitted_declarations(
     review: &JobReview,
 ) -> JobDeclarations {
     let is_due = |declared: &&Declaration| declared.state == DeclarationState::Pending;
-    let mut jobs = job_declarations(cluster, spec);
-    jobs.queues.retain(|queue| review.queues.iter().filter(is_due).any(|due| due.name == queue.name));
+    let (mut jobs, mut starts) = (job_declarations(cluster, spec), review.starts.clone());
+    jobs.queues.retain(|queue| {
+        review.partial_updates.contains_key(&queue.name)
+            || review.queues.iter().filter(is_due).any(|due| due.name == queue.name)
+    });
+    for queue in &mut jobs.queues {
+        if let Some((update, config)) = review.partial_updates.get(&queue.name).zip(queue.config.as_mut()) {
+            (config.query, config.run_redacted) = (Some(update.query.clone()), Some(update.run_redacted));
+        }
+        // `Now` is the time of the declaration. If the types have different starts, the backfill adds the jobs before the last one.
+        let starts_now = starts.get(&queue.name).is_some_and(|start| start.source.is_empty());
+        if let Some(backfill) = review.backfills.get(&queue.name).filter(|_| starts_now) {
+            starts.remove(&queue.name);
+            queue.after = backfill.queries.iter().map(|version| version.after).max();
+        }
+    }
     let schedules = review.schedules.iter().filter(is_due).map(|due| {
         let declared = jobs.schedules.iter().find(|schedule| schedule.name == due.name);
         v1::PutScheduleRequest {
@@ -49,7 +87,10 @@ pub(crate) fn permitted_declarations(
             config: declared.and_then(|schedule| schedule.config.clone()),
         }
     });
-    JobDeclarations { schedules: schedules.collect(), starts: review.starts.clone(), ..jobs }
+    // Deletions come first, so that a renamed schedule never runs under both names.
+    let mut schedules = Vec::from_iter(schedules);
+    schedules.sort_by_key(|schedule| schedule.config.is_some());
+    JobDeclarations { schedules, starts, backfills: review.backfills.clone(), ..jobs }
 }
 
 fn queue_request(queue: Queue) -> v1::CreateQueueRequest {

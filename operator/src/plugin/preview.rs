@@ -223,13 +223,15 @@ impl Effects {
     fn add_review(&mut self, review: Review) {
         self.immediate
             .extend(review.retention_differences.iter().map(|difference| format!("retention: {difference}")));
+        let partial = review.jobs.partial_updates.iter();
+        self.immediate.extend(partial.map(|(name, update)| format!("queue {name}: {}", update.description)));
         for (kind, declarations) in [("queue", review.jobs.queues), ("schedule", review.jobs.schedules)] {
             for declared in declarations {
                 let list = match declared.state {
                     DeclarationState::Pending => &mut self.immediate,
                     DeclarationState::Rejected => &mut self.errors,
                     DeclarationState::Retained => &mut self.notes,
-                    DeclarationState::Applied | DeclarationState::Delayed | DeclarationState::Blocked => {
+                    DeclarationState::Applied | DeclarationState::Blocked => {
                         continue;
                     }
                 };

@@ -18,8 +18,6 @@ pub(super) fn condition(jobs: &JobsStatus, generation: i64) -> ConditionValue {
         condition_value(false, Reason::Rejected, message)
     } else if let Some(message) = first(DeclarationState::Blocked) {
         condition_value(false, Reason::ChangeBlocked, message)
-    } else if let Some(message) = first(DeclarationState::Delayed) {
-        condition_value(true, Reason::GracePeriod, message)
     } else {
         let retained = first(DeclarationState::Retained);
         condition_value(

@@ -186,3 +186,107 @@ fn restore_from_a_former_url_asks_first() {
     test.patch("paxos", "log", &json!({ "metadata": { "annotations": annotations } }));
     test.wait_condition("Ready", "SourceRunning", "");
 }
+
+/// Waits until the log has the queues and schedules of the newest spec.
+fn wait_jobs_ready(test: &Test) {
+    test.wait_log("log", 1);
+    test.wait_condition("JobsReady", "AsDesired", "as declared");
+}
+
+fn append_jobs(test: &Test, kind: &str, count: usize) {
+    test.append("log-0", &[vec!["--type", kind], vec!["job"; count]].concat());
+}
+
+fn backlog(test: &Test, queue: &str) -> Value {
+    query(test, "log-0", &format!("queue get {queue}"))["backlog"].take()
+}
+
+#[test]
+#[ignore = "suite: e2e"]
+fn added_job_type_loses_no_job_whether_or_not_it_waits() {
+    let test = Test::new("widen");
+    test.install_operator();
+    let manifest = |notify: &str, audit: &str, more: &str| {
+        let queues = format!("[{{name: notify, types: [{notify}]}}, {{name: audit, types: [{audit}]}}]");
+        log_manifest("log", 1, &format!(", queues: {queues}{more}"))
+    };
+    let confirm = |plan: &Value| {
+        let id =
+            plan["pending"].as_array().unwrap().iter().find_map(|change| change["confirmation"].as_str());
+        test.patch("paxos", "log", &json!({ "metadata": { "annotations": { "synod.dev/confirm": id } } }));
+        wait_jobs_ready(&test);
+    };
+    test.apply(&manifest("mail", "login, push", ""));
+    wait_jobs_ready(&test);
+    append_jobs(&test, "login", 1);
+
+    // One commit adds a type and replaces the pods.
+    let restart = ", sidecar: {maxSubscriptions: 500}";
+    let release = manifest("mail, sms", "login, push", restart);
+    assert_eq!(plan(&test, &release, "", 0)["restarts"], 1);
+    test.apply(&release);
+    wait_jobs_ready(&test);
+    append_jobs(&test, "sms", 20);
+    assert_eq!(backlog(&test, "notify"), 20);
+
+    // Another queue has the type, so the change waits, and then starts where it was declared.
+    let shared = manifest("mail, sms, login", "login, push", restart);
+    let planned = plan(&test, &shared, "", 4);
+    test.apply(&shared);
+    test.wait_condition("ChangesPending", "ChangeBlocked", "audit runs them too");
+    append_jobs(&test, "login", 20);
+    assert_eq!(backlog(&test, "notify"), 20);
+    confirm(&planned);
+    assert_eq!([backlog(&test, "notify"), backlog(&test, "audit")], [40, 21]);
+
+    // Each job of a type that moves is in one of the two queues.
+    let moved = manifest("mail, sms, login, push", "login", restart);
+    let planned = plan(&test, &moved, "", 4);
+    test.apply(&moved);
+    test.wait_condition("ChangesPending", "ChangeBlocked", "takes over jobs from audit");
+    append_jobs(&test, "push", 5);
+    confirm(&planned);
+    append_jobs(&test, "push", 3);
+    assert_eq!([backlog(&test, "notify"), backlog(&test, "audit")], [43, 26]);
+
+    // While the cluster is paused, only the time of the edit says where the type starts.
+    let last =
+        |paused| manifest("mail, sms, login, push", "login, logout", &format!("{restart}, paused: {paused}"));
+    append_jobs(&test, "logout", 1);
+    test.apply(&last(true));
+    test.wait("the time of the edit to pass", 120, || {
+        let jobs = test.get("paxos", "log")["status"]["jobs"].take();
+        let since = jobs["deferredSince"].as_str()?;
+        assert!(jobs["observedEdit"].is_string(), "{jobs}");
+        (since < test.shell("date -u +%FT%TZ").1.trim()).then_some(())
+    });
+    append_jobs(&test, "logout", 4);
+    test.apply(&last(false));
+    wait_jobs_ready(&test);
+    assert_eq!(backlog(&test, "audit"), 30);
+    assert!(!query(&test, "log-0", "queue list").to_string().contains("synod.pending"));
+}
+
+#[test]
+#[ignore = "suite: e2e"]
+fn reverted_schedule_stops_at_once() {
+    let test = Test::new("revert");
+    test.install_operator();
+    let manifest = |schedules: &str| {
+        let jobs = format!("queues: [{{name: charges, types: [charge]}}], schedules: [{schedules}]");
+        log_manifest("log", 1, &format!(", retention: {{gracePeriod: 7d}}, {jobs}"))
+    };
+    let billing =
+        |cron: &str| manifest(&format!(r#"{{name: billing, cron: "{cron}", entry: {{type: charge}}}}"#));
+    test.apply(&billing("* * * * * *"));
+    wait_jobs_ready(&test);
+    test.wait("a tick", 60, || (backlog(&test, "charges") != 0).then_some(()));
+    for (next, former) in [(billing("@yearly"), "* * * * * *"), (manifest(""), "billing")] {
+        let schedules = || query(&test, "log-0", "schedule list").to_string();
+        assert!(schedules().contains(former));
+        plan(&test, &next, "", 0);
+        test.apply(&next);
+        wait_jobs_ready(&test);
+        assert!(!schedules().contains(former));
+    }
+}

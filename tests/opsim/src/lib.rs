@@ -27,6 +27,7 @@ pub mod manifests;
 pub mod members;
 pub mod nemesis;
 pub mod operator;
+pub mod releases;
 pub mod run;
 pub mod sweep;
 pub mod trace;

@@ -162,7 +162,9 @@ fn explain_seed(seed: u64, mutant: Option<Mutant>) -> anyhow::Result<()> {
 fn run_manifests(first: u64, count: u64, mutant: Option<Mutant>) -> anyhow::Result<()> {
     mutants::activate(mutant);
     for seed in first..first.saturating_add(count) {
-        if let Err(violation) = synod_opsim::manifests::run(seed) {
+        if let Err(violation) =
+            synod_opsim::manifests::run(seed).and_then(|_| synod_opsim::releases::run(seed))
+        {
             bail!("seed {seed}: {violation}");
         }
     }

@@ -264,7 +264,7 @@ impl User {
         spec["restoreFrom"] = restore_from.clone();
         self.cluster.create_cluster(spec);
         self.annotate(ANNOTATION_CONFIRM, &self.confirmations.join(","));
-        self.oracle.is_inherited = true;
+        (self.oracle.is_inherited, self.oracle.was_inherited) = (true, true);
         if restore_from.is_object() {
             self.run_until(|cluster| cluster.status()["restore"]["sourceClusterId"].is_string())?;
             let successor = text(&self.cluster.status()["restore"]["newClusterId"]).to_owned();

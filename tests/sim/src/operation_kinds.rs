@@ -25,6 +25,10 @@ pub const EXEMPT: &[(&str, &str)] = &[
     ("operation.history.forget_copy", "it changes only the status"),
     ("operation.checkpoint.replace", "only a restore writes it"),
     ("operation.provenance", "only the operator and a restore write it"),
+    (
+        "operation.queue.backfill",
+        "only the operator requests it; the state machine has a property test for it",
+    ),
     ("operation.test_only", "no client can request it"),
     ("outcome.too_many_queues", "rows are not reserved, and a run has only a few queues"),
     ("outcome.too_many_locks", "the smallest share has 163 rows"),
@@ -99,6 +103,7 @@ tables! {
     fn queue_kind(QueueAction) in "operation.queue" {
         QueueAction::Create { .. } => "create",
         QueueAction::Update(..) => "update",
+        QueueAction::Backfill(..) => "backfill",
         QueueAction::Delete => "delete",
         QueueAction::Claim { .. } => "claim",
         QueueAction::Requeue(..) => "requeue",

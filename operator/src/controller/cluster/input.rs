@@ -91,7 +91,7 @@ async fn fetch(
 ) -> Result<ControlFlow<Option<Duration>, PaxosCluster>, Error> {
     match api.get_opt(name).await {
         Ok(Some(mut cluster)) => {
-            cluster.metadata.managed_fields = None;
+            crate::plan::changes::retain_last_edit(&mut cluster.metadata);
             Ok(ControlFlow::Continue(cluster))
         }
         Ok(None) => Ok(ControlFlow::Break(None)),

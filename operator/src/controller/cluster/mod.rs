@@ -19,11 +19,12 @@ use tracing::debug;
 
 use crate::apply::{self, finalizer};
 use crate::context::Context;
-use crate::crd::{PaxosClusterStatus, Reason};
+use crate::crd::{PaxosCluster, PaxosClusterStatus, Reason};
 use crate::error::Error;
 use crate::members::Access;
 use crate::model::observation::Observed;
-use crate::observe::{add_durations, observe};
+use crate::model::rejection::Rejection;
+use crate::observe::{Observation, add_durations, observe};
 use crate::plan::{self, BlockerKind, Outcome, Plan};
 use crate::status;
 use crate::validate::Desired;
@@ -87,11 +88,9 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
     if finalizer::update(ctx, &desired, &cluster.metadata, &plan, &mut rejections).await? {
         return reread();
     }
-    let result = apply::execute(ctx, &desired, &observation, &plan, &mut rejections).await;
-    if is_cached && matches!(result, Err(Error::Changed { .. })) {
-        return reread();
-    }
-    let Ok(changes) = apply::changes::synchronize(ctx, &cluster, &desired, &mut observation).await else {
+    let Some((result, changes)) =
+        apply_all(ctx, &cluster, &desired, &mut observation, &plan, &mut rejections).await
+    else {
         return reread();
     };
     publish_changes(ctx, &cluster, &changes).await;
@@ -134,6 +133,31 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
     let delay =
         requeue::delay_after_success(ctx, &desired, &observation.observed, &plan, &outcome, is_settled);
     Ok(Some(poll::start(ctx, desired, &observation, change_count, delay)))
+}
+
+/// Applies the plan, and the changes of the log's retention, queues and schedules. `None` if either needs fresh reads.
+async fn apply_all(
+    ctx: &Context,
+    cluster: &PaxosCluster,
+    desired: &Desired,
+    observation: &mut Observation,
+    plan: &Plan,
+    rejections: &mut Vec<Rejection>,
+) -> Option<(Result<Outcome, Error>, Vec<String>)> {
+    // As a rule the plan comes first, because a slow leader must not delay a repair.
+    let are_changes_first = apply::changes::precedes_rollout(desired, observation);
+    let mut changes = Vec::new();
+    if are_changes_first {
+        changes = apply::changes::synchronize(ctx, cluster, desired, observation).await.ok()?;
+    }
+    let result = apply::execute(ctx, desired, observation, plan, rejections).await;
+    if desired.is_cached && matches!(result, Err(Error::Changed { .. })) {
+        return None;
+    }
+    if !are_changes_first {
+        changes = apply::changes::synchronize(ctx, cluster, desired, observation).await.ok()?;
+    }
+    Some((result, changes))
 }
 
 /// Whether the members are about to load a part of the spec.

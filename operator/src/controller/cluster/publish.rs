@@ -103,7 +103,7 @@ pub(crate) async fn write_status(
     };
     let written = api.replace_status(&cluster.name_any(), &params, &object).await;
     let mut written = written.map_err(Error::api("writing the status"))?;
-    written.metadata.managed_fields = None;
+    crate::plan::changes::retain_last_edit(&mut written.metadata);
     ctx.record_status_write(&cluster.uid().unwrap_or_default(), ctx.now());
     Ok(Some(written))
 }

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 use synod_proto::admin::v1::{
-    DeclarationResult, ExistingQueue, JobDeclarationResults, QueuePreview, QueueStart,
+    Backfill, DeclarationResult, ExistingQueue, JobDeclarationResults, QueuePreview, QueueStart,
 };
-use synod_proto::v1::QueryItem;
+use synod_proto::v1::Query;
 
 use super::gate::{Change, Gate, Relation};
+use super::placeholders::{Demand, Origin, Placeholders, is_placeholder};
 use super::record::MAX_DELETED_QUEUES;
-use crate::crd::{Declaration, DeclarationState, PaxosClusterSpec, Prerequisite, Queue, StartPosition};
+use super::selectors::{Selector, Selectors};
+use crate::crd::{Declaration, DeclarationState, PaxosClusterSpec, Queue, StartPosition};
 
 const RETAINED: &str = "it is no longer in the spec, and still collects jobs, which hold back retention: delete it with \
                         `kubectl synod queue CLUSTER -- delete QUEUE`";
@@ -24,9 +26,31 @@ pub struct JobReview {
     pub schedules: Vec<Declaration>,
     /// Where the new queues start, unless at the beginning.
     pub starts: BTreeMap<String, QueueStart>,
+    /// What applies now of the declarations that wait, by queue.
+    pub partial_updates: BTreeMap<String, PartialUpdate>,
+    /// The jobs that queues have missed since their declarations, by queue.
+    pub backfills: BTreeMap<String, Backfill>,
+    /// What holds such jobs.
+    pub placeholders: Placeholders,
+}
+
+/// What a queue has in place of its declared values, while a part of its declaration waits.
+#[derive(Clone, Debug, PartialEq)]
+pub struct PartialUpdate {
+    /// Its query.
+    pub query: Query,
+    /// Whether it runs redacted jobs.
+    pub run_redacted: bool,
+    /// The query in words.
+    pub description: String,
 }
 
 impl JobReview {
+    /// Whether a declared queue or a schedule is to be changed now.
+    pub fn is_due(&self) -> bool {
+        self.has(DeclarationState::Pending) || !self.partial_updates.is_empty()
+    }
+
     /// Whether a queue or a schedule is in this state.
     pub fn has(&self, state: DeclarationState) -> bool {
         self.queues.iter().chain(&self.schedules).any(|declaration| declaration.state == state)
@@ -56,15 +80,21 @@ fn declares_queue(spec: &PaxosClusterSpec, name: &str) -> bool {
 }
 
 pub(super) fn review(gate: &mut Gate<'_>, spec: &PaxosClusterSpec, log: &JobDeclarationResults) -> JobReview {
-    let mut reviewer = Reviewer { gate, spec, log, starts: BTreeMap::new() };
-    JobReview { queues: reviewer.queues(), schedules: reviewer.schedules(), starts: reviewer.starts }
+    let mut placeholders = Placeholders::new(log);
+    if gate.relation == Relation::Inherited {
+        // The spec of a standby may be months older than the entries that the source's queues have run.
+        placeholders.declared_after = log.last_index();
+    }
+    let mut reviewer =
+        Reviewer { gate, spec, log, review: JobReview { placeholders, ..JobReview::default() } };
+    JobReview { queues: reviewer.queues(), schedules: reviewer.schedules(), ..reviewer.review }
 }
 
 struct Reviewer<'a, 'g> {
     gate: &'a mut Gate<'g>,
     spec: &'a PaxosClusterSpec,
     log: &'a JobDeclarationResults,
-    starts: BTreeMap<String, QueueStart>,
+    review: JobReview,
 }
 
 impl Reviewer<'_, '_> {
@@ -88,6 +118,7 @@ impl Reviewer<'_, '_> {
             if !may_proceed {
                 self.mark_as_waiting(&mut declared);
             }
+            self.keep_jobs(queue, &mut declared);
             if declared.state == DeclarationState::Pending || existing.contains_key(&queue.name) {
                 self.gate.record.queues.insert(queue.name.clone());
             }
@@ -117,10 +148,59 @@ impl Reviewer<'_, '_> {
 
     /// Copies the gate's last decision into the state of a declaration.
     fn mark_as_waiting(&self, declared: &mut Declaration) {
-        let change = self.gate.pending.last();
-        let is_delayed = change.is_some_and(|change| change.waits_for == Prerequisite::GracePeriod);
-        declared.state = if is_delayed { DeclarationState::Delayed } else { DeclarationState::Blocked };
-        declared.message = change.map(|change| change.message.clone());
+        declared.state = DeclarationState::Blocked;
+        declared.message = self.gate.pending.last().map(|change| change.message.clone());
+    }
+
+    /// Sees to it that the queue gets the entries which were appended since its declaration, now or when it stops waiting.
+    fn keep_jobs(&mut self, queue: &Queue, declared: &mut Declaration) {
+        let demand = self.demand(queue, declared.state);
+        if let Some(backfill) = self.review.placeholders.provide(self.log, &demand) {
+            self.review.backfills.insert(queue.name.clone(), backfill);
+            if declared.state == DeclarationState::Applied {
+                declared.state = DeclarationState::Pending;
+            }
+        } else if let Some(live) = self.live_selectors(&queue.name)
+            && live.beyond(&demand.permitted).is_empty()
+            && demand.permitted.beyond(&live).is_empty()
+        {
+            // The queue has the part that need not wait.
+            self.review.partial_updates.remove(&queue.name);
+        }
+    }
+
+    fn demand<'q>(&self, queue: &'q Queue, state: DeclarationState) -> Demand<'q> {
+        let declared = Selectors::declared(queue);
+        let proceeds = matches!(state, DeclarationState::Pending | DeclarationState::Applied);
+        let permitted = match self.review.partial_updates.get(&queue.name) {
+            Some(update) => Selectors::of(Some(&update.query)),
+            None if proceeds => declared.clone(),
+            None => Selectors::default(),
+        };
+        let (start, former_name) = match declared_start(self.spec, queue) {
+            None if queue.start.is_some() => (Origin::Beginning, None),
+            Some(start) if start.replaces_source => (Origin::Declaration, Some(start.source)),
+            Some(start) if self.log.existing_queues.contains_key(&start.source) => {
+                (Origin::Source(start), None)
+            }
+            Some(_) | None => (Origin::Declaration, None),
+        };
+        if let Some(live) = self.live_selectors(&queue.name) {
+            let missing = (declared.beyond(&live), Origin::Declaration);
+            return Demand { queue: &queue.name, start, wanted: declared, missing, permitted };
+        }
+        // Until a rename, the queue runs its jobs under the former name.
+        let wanted =
+            declared.beyond(&former_name.and_then(|name| self.live_selectors(&name)).unwrap_or_default());
+        let starts_at_declaration =
+            start == Origin::Declaration && queue.start.is_some() && self.gate.relation != Relation::New;
+        let missing = if proceeds && !starts_at_declaration { Selectors::default() } else { wanted.clone() };
+        Demand { queue: &queue.name, missing: (missing, start.clone()), start, wanted, permitted }
+    }
+
+    /// What the queue with this name takes now; `None` if it does not exist.
+    fn live_selectors(&self, name: &str) -> Option<Selectors> {
+        Some(Selectors::of(self.log.existing_queues.get(name)?.query.as_ref()))
     }
 
     /// A renamed queue has stood still since, so the revert of a rename must not resume it.
@@ -134,34 +214,101 @@ impl Reviewer<'_, '_> {
         false
     }
 
+    /// Whether all of the declaration applies now. If not, the part that can do no harm still does.
     fn may_update(&mut self, queue: &Queue, live: &ExistingQueue) -> bool {
-        let items = query_items(live);
-        let is_widened = !items.iter().any(|item| includes(item, &declared_item(queue)));
-        let message = if is_narrowed(queue, live) || is_widened {
-            let risk = match (is_narrowed(queue, live), is_widened) {
-                (true, true) => {
-                    "new entries that no longer match are skipped permanently, and others become its jobs"
-                }
-                (true, false) => "new entries that no longer match are skipped permanently",
-                (false, _) => "more new entries become its jobs, even if another queue runs them too",
+        let field = format!("queues[{}]", queue.name);
+        let (current, declared) = (Selectors::of(live.query.as_ref()), Selectors::declared(queue));
+        let (added, removed) = (declared.beyond(&current), current.beyond(&declared));
+        let risks = self.risks_of_update(queue, live, &added, &removed);
+        // The risks change as parts are applied, so only the declaration identifies the change.
+        let change =
+            Change { field: field.clone(), values: json!(queue).to_string(), message: risks.join("; ") };
+        let is_permitted = risks.is_empty() || self.gate.confirm(change);
+        if is_permitted {
+            let Some(donor) = added.0.iter().find_map(|selector| self.donor_of(selector)) else {
+                return true;
             };
-            let former: Vec<String> =
-                items.iter().map(|item| format!("types {:?} and tags {:?}", item.types, item.tags)).collect();
-            format!(
-                "from {} to types {:?} and tags {:?}: {risk}",
-                former.join(" or "),
-                queue.types,
-                queue.tags
-            )
-        } else if live.run_redacted && queue.run_redacted != Some(true) {
-            "without runRedacted, the jobs that an erasure has redacted are cancelled".to_owned()
+            let message = format!(
+                "it takes over jobs from {donor}, whose new query waits: confirm or revert that change"
+            );
+            self.gate.block(field, message);
         } else if self.gate.relation == Relation::Inherited {
-            "the queue in the log has another query or other options".to_owned()
-        } else {
-            return true;
+            return false;
+        }
+
+        let mut next = current;
+        if is_permitted {
+            next.0.retain(|selector| !removed.0.contains(selector));
+        }
+        let waits = |selector: &Selector| {
+            let is_unconfirmed = !is_permitted && self.rival_for(queue, selector).is_some();
+            added.0.contains(selector) && (is_unconfirmed || self.donor_of(selector).is_some())
         };
-        let values = format!("{message} {}", json!(queue));
-        self.gate.confirm(Change { field: format!("queues[{}]", queue.name), values, message })
+        next.0.extend(declared.0.into_iter().filter(|selector| !waits(selector)));
+        let taken = if next.is_empty() { "no type".to_owned() } else { next.describe() };
+        let update = PartialUpdate {
+            query: next.to_query(),
+            run_redacted: queue.run_redacted == Some(true) || (live.run_redacted && !is_permitted),
+            description: format!("takes the entries of {taken} while the rest of its change waits"),
+        };
+        self.review.partial_updates.insert(queue.name.clone(), update);
+        false
+    }
+
+    /// The reasons why an update needs a confirmation.
+    fn risks_of_update(
+        &self,
+        queue: &Queue,
+        live: &ExistingQueue,
+        added: &Selectors,
+        removed: &Selectors,
+    ) -> Vec<String> {
+        let mut risks = Vec::new();
+        if !removed.is_empty() {
+            risks.push(format!(
+                "new entries of {} that no longer match are skipped permanently",
+                removed.describe()
+            ));
+        }
+        for selector in &added.0 {
+            if let Some(rival) = self.rival_for(queue, selector) {
+                let entries = Selectors([selector.clone()].into()).describe();
+                risks.push(format!(
+                    "the entries of {entries} since this edit become its jobs, although {rival} runs them too"
+                ));
+            }
+        }
+        if live.run_redacted && queue.run_redacted != Some(true) {
+            risks.push("without runRedacted, the jobs that an erasure has redacted are cancelled".to_owned());
+        }
+        if risks.is_empty() && self.gate.relation == Relation::Inherited {
+            risks.push("the queue in the log has another query or other options".to_owned());
+        }
+        risks
+    }
+
+    /// A declared queue that takes these entries now, and is to give them up.
+    fn donor_of(&self, selector: &Selector) -> Option<&str> {
+        let donor = self.spec.queues.iter().find(|other| self.gives_up(other, selector))?;
+        Some(&donor.name)
+    }
+
+    fn gives_up(&self, queue: &Queue, selector: &Selector) -> bool {
+        self.live_selectors(&queue.name).is_some_and(|live| live.includes(selector))
+            && !Selectors::declared(queue).includes(selector)
+    }
+
+    /// Another queue that would run some of these entries as well as `queue`.
+    fn rival_for(&self, queue: &Queue, selector: &Selector) -> Option<&str> {
+        let (name, _) = self.log.existing_queues.iter().find(|(name, live)| {
+            let has_workers = !is_placeholder(name) && !self.gate.record.renamed.contains_key(*name);
+            let selectors = match self.spec.queues.iter().find(|other| other.name == **name) {
+                Some(donor) if self.gives_up(donor, selector) => Selectors::declared(donor),
+                _ => Selectors::of(live.query.as_ref()),
+            };
+            **name != queue.name && has_workers && selectors.overlaps(selector)
+        })?;
+        Some(name)
     }
 
     fn may_create(&mut self, queue: &Queue) -> bool {
@@ -211,7 +358,7 @@ impl Reviewer<'_, '_> {
                 self.gate.record.renamed.insert(start.source.clone(), queue.name.clone());
                 self.gate.record.queues.insert(start.source.clone());
             }
-            self.starts.insert(queue.name.clone(), QueueStart { confirmed, ..start });
+            self.review.starts.insert(queue.name.clone(), QueueStart { confirmed, ..start });
         }
         true
     }
@@ -248,13 +395,13 @@ impl Reviewer<'_, '_> {
         }
     }
 
-    /// A queue whose narrower query waits, and that would share jobs with the new `queue` meanwhile.
+    /// A queue whose narrower query is not applied yet, and that would share jobs with the new `queue` meanwhile.
     fn waits_to_give_up_jobs_of(&self, queue: &Queue) -> Option<&str> {
+        let wanted = Selectors::declared(queue);
         let found = self.spec.queues.iter().find(|other| {
-            let Some(live) = self.log.existing_queues.get(&other.name) else { return false };
-            let field = format!("queues[{}]", other.name);
-            let waits = self.gate.pending.iter().any(|change| change.field == field);
-            waits && is_narrowed(other, live) && overlaps(queue, live)
+            let removed =
+                self.live_selectors(&other.name).unwrap_or_default().beyond(&Selectors::declared(other));
+            removed.0.iter().any(|selector| wanted.overlaps(selector))
         });
         found.map(|other| other.name.as_str())
     }
@@ -274,26 +421,24 @@ impl Reviewer<'_, '_> {
         let mut removed = Vec::new();
         for name in self.gate.record.schedules.clone() {
             if self.spec.schedules.iter().all(|schedule| schedule.name != name) {
-                let mut declared = Declaration { name, state: DeclarationState::Pending, message: None };
+                let message = Some("it is no longer in the spec, and is to be deleted".to_owned());
+                let mut declared = Declaration { name, state: DeclarationState::Pending, message };
                 let message =
                     "it is no longer in the spec, and still runs. Once it is deleted, its ticks are skipped";
-                self.delay_schedule(&mut declared, String::new(), message);
+                self.guard_schedule(&mut declared, String::new(), message);
                 removed.push(declared);
             }
         }
-        let awaits_removal = removed.iter().any(|declared| declared.state != DeclarationState::Pending);
         let mut all = Vec::new();
         for (schedule, result) in self.spec.schedules.iter().zip(&self.log.schedules) {
             let (mut declared, exists) = (declaration(result), existing.contains(&schedule.name));
             let risk = if exists {
-                Some("it replaces another version of the schedule, so ticks may be added or skipped")
-            } else if self.gate.relation == Relation::Inherited {
-                Some("the log has no such schedule")
+                "it replaces another version of the schedule, so ticks may be added or skipped"
             } else {
-                awaits_removal.then_some("it may be the new name of a removed schedule that still runs, and would double its ticks")
+                "the log has no such schedule"
             };
-            if let Some(message) = risk.filter(|_| declared.state == DeclarationState::Pending) {
-                self.delay_schedule(&mut declared, json!(schedule).to_string(), message);
+            if declared.state == DeclarationState::Pending {
+                self.guard_schedule(&mut declared, json!(schedule).to_string(), risk);
             }
             if exists || declared.state == DeclarationState::Pending {
                 self.gate.record.schedules.insert(schedule.name.clone());
@@ -304,41 +449,19 @@ impl Reviewer<'_, '_> {
         all
     }
 
-    fn delay_schedule(&mut self, declared: &mut Declaration, values: String, message: &str) {
-        if !self.gate.delay(Change {
-            field: format!("schedules[{}]", declared.name),
-            values,
-            message: message.to_owned(),
-        }) {
+    /// An edit of a schedule applies at once, because no revert takes back the ticks that it would append while it waited. Only a spec
+    /// that may be older than its log needs a confirmation.
+    fn guard_schedule(&mut self, declared: &mut Declaration, values: String, message: &str) {
+        let change =
+            Change { field: format!("schedules[{}]", declared.name), values, message: message.to_owned() };
+        if self.gate.relation == Relation::Inherited && !self.gate.confirm(change) {
             self.mark_as_waiting(declared);
         }
     }
 }
 
-/// The alternatives of a queue's query. An empty item matches every entry.
-fn query_items(queue: &ExistingQueue) -> Vec<QueryItem> {
-    let items = queue.query.clone().unwrap_or_default().items;
-    if items.is_empty() { vec![QueryItem::default()] } else { items }
-}
-
-fn declared_item(queue: &Queue) -> QueryItem {
-    QueryItem { types: queue.types.clone(), tags: queue.tags.clone() }
-}
-
-/// Whether the queue in the log takes entries that the declared one does not.
-fn is_narrowed(queue: &Queue, live: &ExistingQueue) -> bool {
-    !query_items(live).iter().all(|item| includes(&declared_item(queue), item))
-}
-
-/// Whether every entry that matches `inner` also matches `outer`.
-fn includes(outer: &QueryItem, inner: &QueryItem) -> bool {
-    let has_every_type = !inner.types.is_empty() && inner.types.iter().all(|name| outer.types.contains(name));
-    (outer.types.is_empty() || has_every_type) && outer.tags.iter().all(|tag| inner.tags.contains(tag))
-}
-
-/// Whether an entry can be a job of both queues. It has one type, but any number of tags.
+/// Whether an entry can be a job of both queues.
 fn overlaps(queue: &Queue, other: &ExistingQueue) -> bool {
-    let shares_type =
-        |item: &QueryItem| item.types.is_empty() || item.types.iter().any(|name| queue.types.contains(name));
-    queue.types.is_empty() || query_items(other).iter().any(shares_type)
+    let live = Selectors::of(other.query.as_ref());
+    Selectors::declared(queue).0.iter().any(|selector| live.overlaps(selector))
 }

@@ -3,11 +3,14 @@
 //! The spec is compared with the log, never with an earlier spec, so an edit, a re-creation, a restore and a promotion are all
 //! the same case. The review is a pure function, which the reconcile and `kubectl synod plan` share.
 
+mod edit_time;
 mod gate;
 mod jobs;
 mod limits;
+mod placeholders;
 mod record;
 mod retention;
+mod selectors;
 
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
@@ -19,9 +22,11 @@ use crate::model::names::ANNOTATION_CONFIRM;
 use crate::model::observation::Report;
 use crate::model::settings::RetentionSettings;
 use crate::validate::{Desired, Part};
+pub use edit_time::{declared_at, last_edit, retain_last_edit};
 use gate::{Gate, Relation};
-pub use jobs::{JobReview, declaration, declared_start};
+pub use jobs::{JobReview, PartialUpdate, declaration, declared_start};
 pub use limits::with_limits_in_force;
+pub use placeholders::{NewPlaceholder, Origin, Placeholders};
 use record::Record;
 
 /// What may be applied now, and what waits.
@@ -96,6 +101,10 @@ pub fn review(
     let retention = retention::review(&mut gate, &live, &wanted, leader.last_index == 0);
     limits::review(&mut gate, &cluster.spec);
     let jobs = jobs::review(&mut gate, &cluster.spec, log);
+    // An older member reports no position, so a placeholder would start at the beginning of the log.
+    if log.last_index.is_none() && !jobs.placeholders.is_empty() {
+        return Err(ReviewError::Unsupported);
+    }
 
     let Gate { mut record, pending, permitted, .. } = gate;
     record.retire_ids(&stored);

@@ -3,7 +3,9 @@
 use super::*;
 use synod_client::wire::channel;
 use synod_proto::admin::v1::admin_client::AdminClient;
-use synod_proto::admin::v1::{JobDeclarations, PutSpecRecordRequest, QueueStart, SpecRecord};
+use synod_proto::admin::v1::{
+    Backfill, JobDeclarations, PutSpecRecordRequest, QueryVersion, QueueStart, SpecRecord,
+};
 use synod_proto::v1;
 
 fn schedule(name: &str, cron: &str) -> v1::PutScheduleRequest {
@@ -99,5 +101,61 @@ async fn the_spec_record_is_replaced_only_by_its_next_version() {
         let request =
             PutSpecRecordRequest { cluster_id: cluster.cluster_id.as_bytes().to_vec().into(), record };
         assert_eq!(admin.put_spec_record(request).await.is_ok(), is_accepted, "{version} {data}");
+    }
+}
+
+fn types(names: &[&str]) -> Option<v1::Query> {
+    let types = names.iter().map(|name| (*name).to_owned()).collect();
+    Some(v1::Query { items: vec![v1::QueryItem { types, tags: Vec::new() }] })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backfill_delivers_the_missed_jobs_and_timers_once() {
+    const MISSED: u64 = 1_100;
+    let cluster = Cluster::start_formed(1).await;
+    let client = connect(&cluster.members[0]);
+    let mut admin = AdminClient::new(channel(&cluster.members[0].data_dir.join("admin.sock")).unwrap());
+    let queue = create_queue(&client, QueueOptions::default()).await;
+    let sms = || NewEntry::new("text").event_type("sms");
+    let append = async |entries| client.append_entries(entries, AppendOptions::default()).await.unwrap();
+    // The first entry is older than the declaration.
+    append(vec![sms(), sms().delay(Duration::from_millis(100)), sms().delay(Duration::from_hours(1))]).await;
+    for _ in 0..MISSED / 100 {
+        append(vec![sms(); 100]).await;
+    }
+    // The queue passes them in both lanes.
+    let job = || NewEntry::new("mail").event_type("job");
+    append(vec![job(), job().delay(Duration::from_millis(200))]).await;
+    for _ in 0..2 {
+        queue.ack(&[&claim_one(&queue).await]).await.unwrap();
+    }
+
+    let lease = Some(synod_proto::duration(Duration::from_hours(1)));
+    let config = Some(v1::QueueConfig { query: types(&["job", "sms"]), lease, ..Default::default() });
+    let queries = vec![QueryVersion { after: 1, query: types(&["job", "sms"]) }];
+    let jobs = JobDeclarations {
+        cluster_id: cluster.cluster_id.as_bytes().to_vec().into(),
+        queues: vec![v1::CreateQueueRequest { name: "jobs".into(), config, after: None }],
+        backfills: [("jobs".into(), Backfill { queries, placeholders: Vec::new() })].into(),
+        ..Default::default()
+    };
+    // The second round is the retry of an operator that has missed the response.
+    for expected in [Vec::from_iter([2].into_iter().chain(4..4 + MISSED)), Vec::new()] {
+        loop {
+            let result = admin.apply_jobs(jobs.clone()).await.unwrap().into_inner().queues.remove(0);
+            assert_eq!(result.error, "");
+            if result.is_current {
+                break;
+            }
+        }
+        let status = queue.get(Consistency::Linearizable).await.unwrap();
+        assert_eq!((status.backlog, status.scheduled), (expected.len() as u64, 1));
+        let mut delivered = Vec::new();
+        while delivered.len() < expected.len() {
+            let claimed = queue.claim(500, TIMEOUT).await.unwrap();
+            queue.ack(&Vec::from_iter(&claimed)).await.unwrap();
+            delivered.extend(claimed.iter().map(|job| job.entry.index));
+        }
+        assert_eq!(delivered, expected);
     }
 }

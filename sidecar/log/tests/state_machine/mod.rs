@@ -1,6 +1,7 @@
 //! The replicated state alone, with a module for each of its machines.
 
 mod archive;
+mod backfills;
 mod checkpoints;
 mod conditions;
 mod consumers;

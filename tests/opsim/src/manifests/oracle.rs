@@ -30,6 +30,8 @@ pub(super) struct Oracle {
     pub(super) confirmed: BTreeSet<String>,
     /// Whether the spec has yet to agree with a log that it did not create.
     pub(super) is_inherited: bool,
+    /// Whether the PaxosCluster was ever replaced.
+    pub(super) was_inherited: bool,
     /// The jobs that each queue has finished.
     pub(super) finished: BTreeSet<(String, usize)>,
     /// The number of guarantees that ended with their grace period, and with a confirmation.
@@ -122,7 +124,7 @@ fn spec_in_force(world: &World, log: &Log) -> Value {
     });
     let schedules =
         log.jobs.schedules.iter().map(|(name, schedule)| json!({ "name": name, "cron": schedule.cron }));
-    let queues = log.jobs.queues.iter().map(|(name, queue)| {
+    let queues = log.jobs.named_queues().map(|(name, queue)| {
         json!({ "name": name, "types": queue.config.query.as_ref().map(|query| &query.items[0].types) })
     });
     json!({
@@ -147,6 +149,9 @@ impl Oracle {
         let (now, grace) = (world.now / 1_000, log.policy.grace_period.as_secs());
         for lost in self.held.difference(&given) {
             let (field, what) = lost;
+            if !self.is_inherited && !asked.contains(lost) && self.may_end_at_once(lost, &log.jobs) {
+                continue;
+            }
             let has_waited =
                 self.withdrawn.get(lost).is_some_and(|(since, grace)| now - since >= grace.cast_signed());
             let is_confirmed = self.confirmed.contains(field);
@@ -169,9 +174,16 @@ impl Oracle {
         Ok(())
     }
 
+    /// A schedule follows its spec without delay, and a queue may take a type that no other queue runs.
+    fn may_end_at_once(&self, (field, what): &Guarantee, jobs: &Jobs) -> bool {
+        let Some(kind) = what.strip_prefix("ignores ") else { return field.starts_with("schedules") };
+        let mut running = jobs.named_queues().filter(|(_, queue)| !queue.is_paused && queue.takes(kind));
+        !running.any(|(name, _)| self.previous.queues.get(name).is_some_and(|queue| queue.takes(kind)))
+    }
+
     fn check_new_queues(&self, spec: &Value, jobs: &Jobs) -> Result<(), String> {
         let declaration = |name: &str| items(&spec["queues"]).iter().find(|queue| queue["name"] == name);
-        for (name, queue) in &jobs.queues {
+        for (name, queue) in jobs.named_queues() {
             if self.previous.queues.contains_key(name) || self.confirmed.contains(&format!("queues[{name}]"))
             {
                 continue;
@@ -183,7 +195,8 @@ impl Oracle {
             let handed_over =
                 self.previous.queues.get(source).filter(|source| is_handover && !source.is_paused);
             if let Some(former) = handed_over {
-                if former.unfinished != queue.unfinished {
+                // The new queue may have more types, whose entries were never jobs of the former one.
+                if former.unfinished != &queue.unfinished & &former.taken {
                     return Err(format!(
                         "{name} has the jobs {:?}, but {source} had {:?}",
                         queue.unfinished, former.unfinished
@@ -204,7 +217,7 @@ impl Oracle {
 
     /// Checks a cluster at rest: all that runs is in the status, and so is each difference between the spec and the log.
     pub(super) fn check_report(&self, spec: &Value, status: &Value) -> Result<(), String> {
-        let running = self.previous.queues.keys().map(|name| ("queues", name));
+        let running = self.previous.named_queues().map(|(name, _)| ("queues", name));
         for (list, name) in running.chain(self.previous.schedules.keys().map(|name| ("schedules", name))) {
             if items(&status["jobs"][list]).iter().all(|declared| declared["name"] != *name) {
                 return Err(format!("{list}[{name}] runs unreported"));
@@ -213,6 +226,9 @@ impl Oracle {
         let asked = guarantees(spec);
         let surplus = self.withdrawn.keys().filter(|(field, _)| !field.starts_with("queues"));
         for (field, what) in asked.difference(&self.held).chain(surplus) {
+            if field.starts_with("schedules") && !self.was_inherited {
+                return Err(format!("{field} still differs from the spec in `{what}`"));
+            }
             if items(&status["changes"]["pending"]).iter().all(|change| change["field"] != *field) {
                 return Err(format!("{field} differs from the spec in `{what}`, and is not pending"));
             }

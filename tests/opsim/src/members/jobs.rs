@@ -3,10 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use synod_proto::admin::v1::{
-    DeclarationResult, ExistingQueue, JobDeclarationResults, JobDeclarations, QueuePreview, QueueStart,
-    SpecRecord,
+    Backfill, DeclarationResult, ExistingQueue, JobDeclarationResults, JobDeclarations, PLACEHOLDER_PREFIX,
+    QueryVersion, QueuePreview, QueueStart, SpecRecord,
 };
-use synod_proto::v1::{QueueConfig, ScheduleConfig};
+use synod_proto::v1::{CreateQueueRequest, Query, QueueConfig, ScheduleConfig};
+
+/// The most jobs that one request backfills, as if the queue then had no free rows.
+const BACKFILL_LIMIT: usize = 16;
 
 /// The part of a log's state that concerns declarations.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +20,10 @@ pub struct Jobs {
     pub schedules: BTreeMap<String, ScheduleConfig>,
     /// The type of each entry that may be a job.
     entries: Vec<&'static str>,
+    /// When each entry was appended, in milliseconds.
+    times: Vec<i64>,
+    /// The positions of the entries that retention has removed.
+    expired: BTreeSet<usize>,
     pub(super) record: SpecRecord,
 }
 
@@ -29,10 +36,25 @@ pub struct Queue {
     pub is_paused: bool,
     /// The positions of its unfinished jobs.
     pub unfinished: BTreeSet<usize>,
+    /// The positions of all jobs that it ever had.
+    pub taken: BTreeSet<usize>,
+    versions: Vec<QueryVersion>,
 }
 
-fn matches(config: &QueueConfig, kind: &str) -> bool {
-    let item = config.query.as_ref().and_then(|query| query.items.first());
+impl Queue {
+    /// Whether a new entry of this type becomes its job.
+    pub fn takes(&self, kind: &str) -> bool {
+        matches(self.config.query.as_ref(), kind)
+    }
+
+    fn add(&mut self, position: usize) {
+        self.taken.insert(position);
+        self.unfinished.insert(position);
+    }
+}
+
+fn matches(query: Option<&Query>, kind: &str) -> bool {
+    let item = query.and_then(|query| query.items.first());
     item.is_none_or(|item| item.types.iter().any(|name| name == kind))
 }
 
@@ -47,18 +69,43 @@ fn result<T: PartialEq>(name: &str, live: Option<&T>, wanted: Option<&T>) -> Opt
 impl Jobs {
     /// Appends an entry of this type.
     pub fn append(&mut self, kind: &'static str) {
-        for queue in self.queues.values_mut().filter(|queue| matches(&queue.config, kind)) {
-            queue.unfinished.insert(self.entries.len());
-        }
+        self.append_at(kind, 0);
+    }
+
+    /// Appends an entry at this time, in milliseconds. Returns its position.
+    pub fn append_at(&mut self, kind: &'static str, now: i64) -> usize {
+        let position = self.entries.len();
+        self.queues.values_mut().filter(|queue| queue.takes(kind)).for_each(|queue| queue.add(position));
         self.entries.push(kind);
+        self.times.push(now);
+        position
+    }
+
+    /// Removes every entry that is no unfinished job, as the strictest retention would.
+    pub fn expire(&mut self) {
+        let is_held =
+            |position: &usize| self.queues.values().any(|queue| queue.unfinished.contains(position));
+        self.expired = (0..self.entries.len()).filter(|position| !is_held(position)).collect();
+    }
+
+    /// The queues that users know: all but the operator's placeholders.
+    pub fn named_queues(&self) -> impl Iterator<Item = (&String, &Queue)> {
+        self.queues.iter().filter(|(name, _)| !name.starts_with(PLACEHOLDER_PREFIX))
+    }
+
+    fn matching(&self, query: Option<&Query>, first: usize) -> BTreeSet<usize> {
+        let stored = (first..self.entries.len()).filter(|position| !self.expired.contains(position));
+        stored.filter(|position| matches(query, self.entries[*position])).collect()
+    }
+
+    fn position_of(&self, start: &QueueStart) -> usize {
+        let oldest = self.queues.get(&start.source).and_then(|source| source.unfinished.first());
+        oldest.copied().unwrap_or(self.entries.len())
     }
 
     /// The jobs of a new queue.
     fn jobs_from(&self, config: &QueueConfig, start: Option<&QueueStart>) -> BTreeSet<usize> {
-        let end = self.entries.len();
-        let oldest = |start: &QueueStart| self.queues.get(&start.source)?.unfinished.first().copied();
-        let first = start.map_or(0, |start| oldest(start).unwrap_or(end));
-        (first..end).filter(|position| matches(config, self.entries[*position])).collect()
+        self.matching(config.query.as_ref(), start.map_or(0, |start| self.position_of(start)))
     }
 
     fn preview(&self, config: &QueueConfig, start: Option<&QueueStart>) -> QueuePreview {
@@ -72,7 +119,10 @@ impl Jobs {
     }
 
     pub(super) fn check(&self, jobs: &JobDeclarations) -> JobDeclarationResults {
+        let is_earlier = |time: &i64| jobs.declared_at == 0 || time.unsigned_abs() * 1_000 < jobs.declared_at;
         let mut results = JobDeclarationResults {
+            declared_after: self.times.partition_point(is_earlier) as u64,
+            last_index: Some(self.entries.len() as u64),
             record: Some(self.record.clone()),
             existing_schedules: self.schedules.keys().cloned().collect(),
             ..JobDeclarationResults::default()
@@ -84,6 +134,7 @@ impl Jobs {
                     query: queue.config.query.clone(),
                     paused: queue.is_paused,
                     run_redacted: queue.config.run_redacted(),
+                    versions: queue.versions.clone(),
                 },
             );
         }
@@ -106,20 +157,49 @@ impl Jobs {
         results
     }
 
+    fn declare(&mut self, request: &CreateQueueRequest, start: Option<&QueueStart>) {
+        let Some(config) = request.config.clone() else { return };
+        let query = config.query.clone();
+        if let Some(queue) = self.queues.get_mut(&request.name) {
+            queue.versions.push(QueryVersion { after: self.entries.len() as u64, query });
+            queue.config = config;
+            return;
+        }
+        if let Some(start) = start.filter(|start| start.replaces_source) {
+            self.queues.entry(start.source.clone()).and_modify(|source| source.is_paused = true);
+        }
+        let first = start.map_or(request.after() as usize, |start| self.position_of(start));
+        let taken = self.matching(query.as_ref(), first);
+        let versions = vec![QueryVersion { after: first as u64, query }];
+        self.queues.insert(
+            request.name.clone(),
+            Queue { config, is_paused: false, unfinished: taken.clone(), taken, versions },
+        );
+    }
+
+    /// Returns whether the queue, if it exists, has all the jobs now.
+    fn backfill(&mut self, name: &str, backfill: &Backfill) -> bool {
+        let matching = |version: &QueryVersion| self.matching(version.query.as_ref(), version.after as usize);
+        let wanted: BTreeSet<usize> = backfill.queries.iter().flat_map(matching).collect();
+        let Some(queue) = self.queues.get_mut(name) else { return true };
+        let missed = &wanted - &queue.taken;
+        missed.iter().take(BACKFILL_LIMIT).for_each(|position| queue.add(*position));
+        missed.len() <= BACKFILL_LIMIT
+    }
+
     pub(super) fn apply(&mut self, jobs: &JobDeclarations) -> JobDeclarationResults {
-        for (name, config) in
-            jobs.queues.iter().cloned().filter_map(|queue| Some((queue.name, queue.config?)))
-        {
-            if let Some(queue) = self.queues.get_mut(&name) {
-                queue.config = config;
-                continue;
+        self.queues.retain(|name, _| !jobs.obsolete_placeholders.contains(name));
+        let mut incomplete = BTreeSet::new();
+        for queue in &jobs.queues {
+            let backfill = jobs.backfills.get(&queue.name).cloned().unwrap_or_default();
+            if self.backfill(&queue.name, &backfill) {
+                self.declare(queue, jobs.starts.get(&queue.name));
+                if self.backfill(&queue.name, &backfill) {
+                    self.queues.retain(|name, _| !backfill.placeholders.contains(name));
+                    continue;
+                }
             }
-            let start = jobs.starts.get(&name);
-            if let Some(start) = start.filter(|start| start.replaces_source) {
-                self.queues.entry(start.source.clone()).and_modify(|source| source.is_paused = true);
-            }
-            self.queues
-                .insert(name, Queue { unfinished: self.jobs_from(&config, start), config, is_paused: false });
+            incomplete.insert(&queue.name);
         }
         for schedule in jobs.schedules.iter().cloned() {
             match schedule.config {
@@ -127,6 +207,8 @@ impl Jobs {
                 None => self.schedules.remove(&schedule.name),
             };
         }
-        self.check(jobs)
+        let mut results = self.check(jobs);
+        results.queues.iter_mut().for_each(|result| result.is_current &= !incomplete.contains(&result.name));
+        results
     }
 }

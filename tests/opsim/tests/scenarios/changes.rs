@@ -149,8 +149,9 @@ fn type_that_moves_to_another_queue_is_not_run_by_both() {
     let queue = |name, types: &[&str]| json!({ "name": name, "types": types });
     let first = json!({ "replicas": 1, "queues": [queue("old", &["a", "b"]), queue("other", &["c"])] });
     let takers = |s: &mut Scenario| {
-        let count =
-            |s: &mut Scenario| s.jobs().queues.values().map(|queue| queue.unfinished.len()).sum::<usize>();
+        let count = |s: &mut Scenario| {
+            s.jobs().named_queues().map(|(_, queue)| queue.unfinished.len()).sum::<usize>()
+        };
         let before = count(s);
         s.jobs().append("b");
         count(s) - before

@@ -54,9 +54,6 @@ fn removed_queue_is_kept_and_removed_schedule_is_deleted() {
     assert_eq!(s.jobs().schedules["nightly"].cron, "@daily", "a client's change is reverted");
 
     s.apply(json!({ "queues": null, "schedules": null }));
-    assert_eq!((s.jobs().schedules.len(), s.condition("JobsReady")), (1, ("True", "GracePeriod")));
-    s.skip(3_600);
-    s.settle();
     assert_eq!((s.jobs().queues.len(), s.jobs().schedules.len()), (1, 0));
     s.assert_message("JobsReady", "queue mail: it is no longer in the spec");
     s.jobs().queues.clear();

@@ -13,6 +13,7 @@ mod objects;
 mod races;
 mod recovery;
 mod rejections;
+mod releases;
 mod takeover;
 mod tiering;
 mod upgrades;

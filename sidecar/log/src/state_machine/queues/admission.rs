@@ -139,7 +139,7 @@ impl Queue {
         self.scanned = self.scanned.join(end);
     }
 
-    fn add_row(&mut self, index: Index, job: Job) {
+    pub(super) fn add_row(&mut self, index: Index, job: Job) {
         // The deletion of a stream can move an entry that has a row into the backlog of another group.
         if self.row(index).is_none() {
             self.jobs.insert(index, Job { turn: self.next_turn(job.group), ..job });

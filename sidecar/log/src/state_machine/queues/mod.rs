@@ -20,6 +20,7 @@
 //! | receipt | a job's index and the token of one lease, with which a worker settles the job |
 
 mod admission;
+mod backfill;
 mod config;
 mod control;
 mod encoding;
@@ -44,8 +45,8 @@ pub use grant_version::{GrantFreshness, GrantVersion};
 pub use job::{Job, JobState};
 pub use jobs::Jobs;
 pub use operation::{
-    Acknowledgement, JobAction, QueueAction, QueueOperation, QueueUpdate, Scan, Seek, Segment, Settlement,
-    Withdrawal,
+    Acknowledgement, Backfill, JobAction, QueueAction, QueueOperation, QueueUpdate, Scan, Seek, Segment,
+    Settlement, Withdrawal,
 };
 pub use outcomes::JobOutcome;
 pub use pool::RowLimit;
@@ -205,7 +206,7 @@ impl Queues {
         context: &Context,
         log: LogEnd<'_>,
     ) -> Result<QueueReply, ApplyError> {
-        // Only a claim adds rows.
+        // Only a claim needs the limit here.
         let is_claim = matches!(action, QueueAction::Claim { .. });
         let limit = if is_claim { self.row_limit_of(&name) } else { RowLimit(0) };
         Ok(match (action, self.by_name.get_mut(&name)) {
@@ -219,6 +220,9 @@ impl Queues {
                 queue.admit(&scan, log, limit);
                 let leases = queue.lease(max, &worker, context.now, &mut self.last_token);
                 QueueReply::Claimed(leases, queue.config.first_lease())
+            }
+            (QueueAction::Backfill(backfill), Some(_)) => {
+                QueueReply::Count(self.backfill(&name, backfill, context).into())
             }
             (QueueAction::Update(update), Some(_)) => {
                 QueueReply::Count(self.update(&name, &update, context)?.into())
@@ -260,6 +264,9 @@ impl Queues {
             (_, None) => Some(Err(ApplyError::NoSuchQueue { name: name.clone() })),
             (QueueAction::Claim { .. }, Some(queue)) => {
                 queue.check_retained(context.min_reader_position).err().map(Err)
+            }
+            (QueueAction::Backfill(backfill), Some(queue)) => {
+                (!self.can_backfill(queue, backfill, context)).then_some(Ok(QueueReply::Count(0)))
             }
             (QueueAction::Update(update), Some(queue)) => match self.check_update(name, update, context) {
                 Ok(Some(config)) if config != queue.config || update.is_paused != queue.is_paused => None,

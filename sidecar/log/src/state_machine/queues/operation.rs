@@ -3,7 +3,7 @@
 use super::config::{LEASE_RULE, QueueConfig, require};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::history::stored::{Stored, read_extended, stored, write_extended};
-use crate::jobs::{Cursor, Match};
+use crate::jobs::{Cursor, Match, QueryVersion};
 use crate::query::TermHash;
 use crate::settings::nanos;
 use crate::state_machine::outcome::{CommandError, Receipt};
@@ -22,6 +22,7 @@ const REQUEUE: u8 = 60;
 const DISCARD: u8 = 61;
 const UPDATE: u8 = 62;
 const JOBS: u8 = 63;
+const BACKFILL: u8 = 64;
 
 /// The highest index that can be stored.
 const MAX_INDEX: Index = Index(1 << 62);
@@ -143,6 +144,39 @@ pub struct QueueUpdate {
 }
 stored!(QueueUpdate: revision, config, is_paused; may_drop_query + seek;);
 
+/// Widens a queue's query for a past range of the log (compare-and-swap).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backfill {
+    /// The [`revision`](super::Queue::revision) that it is based on.
+    pub revision: u64,
+    /// The queue's queries from now on: see [`JobFilter::widened`](super::JobFilter::widened).
+    pub versions: Vec<QueryVersion>,
+    /// All entries that are jobs by `versions` and were none before, ascending; at most [`limits::SCAN_MATCHES`].
+    pub jobs: Vec<Match>,
+}
+stored!(Backfill: revision, versions, jobs);
+
+impl Backfill {
+    fn size(&self) -> usize {
+        let size = |QueryVersion { query, .. }: &QueryVersion| 16 + query.size() + 4 * query.term_count();
+        32 + self.versions.iter().map(size).sum::<usize>() + MATCH_BYTES * self.jobs.len()
+    }
+
+    fn validate(&self) -> Result<(), CommandError> {
+        let has_valid_versions = (1..=limits::QUEUE_QUERIES).contains(&self.versions.len())
+            && self.versions.is_sorted_by_key(|version| version.after)
+            && self.versions.iter().all(|version| version.after <= MAX_INDEX);
+        require(has_valid_versions, "a backfill has 1 to 8 queries, in the order of the log")?;
+        for version in &self.versions {
+            QueueConfig::new(version.query.clone()).validate()?;
+        }
+        let has_valid_jobs = self.jobs.len() <= limits::SCAN_MATCHES
+            && self.jobs.is_sorted_by(|a, b| a.index < b.index)
+            && self.jobs.iter().all(|job| (Index(1)..=MAX_INDEX).contains(&job.index));
+        require(has_valid_jobs, "a backfill has at most 4,096 jobs, in the order of the log")
+    }
+}
+
 /// What a worker reports of its jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Settlement {
@@ -197,6 +231,8 @@ pub enum QueueAction {
     },
     /// Changes the queue. The reply is a count of 0 if it has another revision.
     Update(QueueUpdate),
+    /// Turns earlier entries into jobs. The reply is a count of 0 if the queue has another revision, or too few free rows.
+    Backfill(Backfill),
     /// Cancels or retries those of these jobs that have rows.
     Jobs {
         /// What to do.
@@ -401,6 +437,7 @@ impl QueueOperation {
                 QueueAction::Create { config, .. } | QueueAction::Update(QueueUpdate { config, .. }) => {
                     512 + config.dead_letter_type.len() + config.query.size() + 4 * config.query.term_count()
                 }
+                QueueAction::Backfill(backfill) => backfill.size(),
                 QueueAction::Delete => 0,
                 QueueAction::Claim { scan, worker, .. } => {
                     let in_groups: usize =
@@ -427,6 +464,7 @@ impl QueueOperation {
                 update.config.validate()
             }
             QueueAction::Jobs { indexes, .. } => check_indexes(indexes),
+            QueueAction::Backfill(backfill) => backfill.validate(),
             QueueAction::Delete => Ok(()),
             QueueAction::Claim { max, scan, worker } => {
                 require(worker.len() <= limits::WORKER_BYTES, "`worker` has at most 64 bytes")?;
@@ -456,6 +494,7 @@ impl QueueOperation {
             QueueAction::Discard(_) => DISCARD,
             QueueAction::Update(_) => UPDATE,
             QueueAction::Jobs { .. } => JOBS,
+            QueueAction::Backfill(_) => BACKFILL,
         });
         w.short_bytes(self.name.as_bytes());
         match &self.action {
@@ -470,6 +509,7 @@ impl QueueOperation {
                 worker.write(w);
             }
             QueueAction::Update(update) => update.write(w),
+            QueueAction::Backfill(backfill) => backfill.write(w),
             QueueAction::Jobs { action, indexes, generation } => {
                 write_extended(*action == JobAction::RetryNow, generation, w);
                 indexes.write(w);
@@ -493,6 +533,7 @@ impl QueueOperation {
             DELETE => QueueAction::Delete,
             CLAIM => QueueAction::Claim { max: r.u32()?, scan: Scan::read(r)?, worker: read_worker(r)? },
             UPDATE => QueueAction::Update(Stored::read(r)?),
+            BACKFILL => QueueAction::Backfill(Stored::read(r)?),
             JOBS => {
                 let (action, generation) = read_job_action(r)?;
                 QueueAction::Jobs { action, indexes: Stored::read(r)?, generation }

@@ -96,7 +96,7 @@ pub struct Queue {
     pub(super) share_percent: u8,
     /// The revision of its last seek; 0 if there was none.
     pub last_seek: u64,
-    /// Changes whenever its cursors move back, which makes earlier scans invalid. At first it is the id.
+    /// Changes whenever its cursors move back or earlier entries become jobs, which makes earlier scans invalid. At first it is the id.
     pub scan_epoch: u64,
     /// The highest turn of a job that it has leased.
     pub(super) turn: u64,

@@ -36,7 +36,7 @@ fn describe(operation: &Operation) -> Option<(&'static str, String)> {
             let action = match queue.action {
                 QueueAction::Create { .. } => "Queues.Create",
                 QueueAction::Delete => "Queues.Delete",
-                QueueAction::Update(_) => "Queues.Update",
+                QueueAction::Update(_) | QueueAction::Backfill(_) => "Queues.Update",
                 QueueAction::Jobs { action, .. } => job_rpc(action),
                 QueueAction::Requeue(_) => "Queues.Requeue",
                 QueueAction::Discard(_) => "Queues.Discard",

@@ -2,16 +2,21 @@
 
 use super::queues::config;
 use super::read::consistency;
+use super::read::time_search::index_at;
 use super::{RequestContext, Service, schedules};
 use crate::api::convert;
 use crate::api::failure::{self, Result};
-use synod_log::state_machine::queues::QueueConfig;
+use synod_log::state_machine::queues::{QueryVersion, QueueConfig};
 use synod_log::state_machine::{ProvenanceOperation, SpecRecord, SystemState};
 use synod_log::value::Operation;
+use synod_log::{Index, Time};
 use synod_proto::admin::v1::{
-    self as wire, DeclarationResult, ExistingQueue, JobDeclarationResults, JobDeclarations, QueueStart,
+    self as wire, DeclarationResult, ExistingQueue, JobDeclarationResults, JobDeclarations,
+    PLACEHOLDER_PREFIX, QueueStart,
 };
-use synod_proto::v1::{CreateQueueRequest, DeleteScheduleRequest, PutScheduleRequest, UpdateQueueRequest};
+use synod_proto::v1::{
+    CreateQueueRequest, DeleteQueueRequest, DeleteScheduleRequest, PutScheduleRequest, UpdateQueueRequest,
+};
 
 /// What happens to a declaration that differs from the log.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,6 +43,14 @@ fn result(name: String, comparison: Result<Comparison>) -> Option<DeclarationRes
     }
 }
 
+fn version_to_proto(QueryVersion { after, query }: &QueryVersion) -> wire::QueryVersion {
+    wire::QueryVersion { after: after.0, query: config::to_proto(QueueConfig::new(query.clone())).query }
+}
+
+fn version_from_proto(version: &wire::QueryVersion) -> Result<QueryVersion> {
+    Ok(QueryVersion { after: Index(version.after), query: convert::query(version.query.clone())? })
+}
+
 /// What the log has, whether or not it is declared.
 fn inventory(state: &SystemState) -> JobDeclarationResults {
     let SpecRecord { version, data } = state.provenance().record.clone();
@@ -48,11 +61,14 @@ fn inventory(state: &SystemState) -> JobDeclarationResults {
                 query: config::to_proto(queue.config.clone()).query,
                 paused: queue.is_paused,
                 run_redacted: queue.config.runs_redacted,
+                versions: queue.filter.versions.iter().map(version_to_proto).collect(),
             },
         )
     });
     JobDeclarationResults {
         record: Some(wire::SpecRecord { version, data }),
+        declared_after: state.last_index().0,
+        last_index: Some(state.last_index().0),
         existing_queues: queues.collect(),
         existing_schedules: state.schedules().all().keys().cloned().collect(),
         ..JobDeclarationResults::default()
@@ -85,13 +101,24 @@ impl Service {
     ) -> Result<JobDeclarationResults> {
         consistency::read_point(&self.shared, None, context.deadline).await?;
         let mut results = self.shared.handle().inspect(inventory).await?.ok_or_else(failure::stopping)?;
+        if jobs.declared_at > 0 {
+            let first = index_at(&self.shared.handle(), Time(jobs.declared_at), context.deadline).await?;
+            results.declared_after = results.declared_after.min(first.previous().0);
+        }
+        if mode == Mode::Apply {
+            self.delete_placeholders(context, &jobs.obsolete_placeholders).await?;
+        }
         // Queues first, so that retention cannot take a tick before its queue exists.
         for queue in jobs.queues {
-            let start = jobs.starts.get(&queue.name);
-            let mut comparison = self.declare_queue(context, queue.clone(), start, mode).await;
-            if matches!(comparison, Ok(Comparison::Different))
-                && !results.existing_queues.contains_key(&queue.name)
-            {
+            let (start, exists) =
+                (jobs.starts.get(&queue.name), results.existing_queues.contains_key(&queue.name));
+            let mut comparison = match jobs.backfills.get(&queue.name) {
+                Some(backfill) if mode == Mode::Apply => {
+                    Box::pin(self.declare_with_backfill(context, &queue, start, backfill, exists)).await
+                }
+                _ => self.declare_queue(context, queue.clone(), start, mode).await,
+            };
+            if matches!(comparison, Ok(Comparison::Different)) && !exists && mode == Mode::Check {
                 match self.preview_queue(context, &queue, start).await {
                     Ok(preview) => results.previews.extend([(queue.name.clone(), preview)]),
                     Err(failure) => comparison = Err(failure),
@@ -105,6 +132,41 @@ impl Service {
                 .extend(result(schedule.name.clone(), self.declare_schedule(context, schedule, mode).await));
         }
         Ok(results)
+    }
+
+    async fn delete_placeholders(&self, context: &RequestContext, names: &[String]) -> Result<()> {
+        for name in names {
+            if !name.starts_with(PLACEHOLDER_PREFIX) {
+                return Err(failure::invalid(format!(
+                    "the name of a placeholder begins with {PLACEHOLDER_PREFIX}"
+                )));
+            }
+            self.delete_queue(context, DeleteQueueRequest { name: name.clone() }).await?;
+        }
+        Ok(())
+    }
+
+    /// Applies a declaration, and gives the queue the jobs that it has missed.
+    async fn declare_with_backfill(
+        &self,
+        context: &RequestContext,
+        request: &CreateQueueRequest,
+        start: Option<&QueueStart>,
+        backfill: &wire::Backfill,
+        exists: bool,
+    ) -> Result<Comparison> {
+        let wanted = backfill.queries.iter().map(version_from_proto).collect::<Result<Vec<_>>>()?;
+        // The missed jobs come before the new query, so that the newest entries do not overtake them.
+        if exists && !self.backfill_queue(context, &request.name, &wanted).await? {
+            return Ok(Comparison::Different);
+        }
+        self.declare_queue(context, request.clone(), start, Mode::Apply).await?;
+        // Producers have kept appending.
+        if !self.backfill_queue(context, &request.name, &wanted).await? {
+            return Ok(Comparison::Different);
+        }
+        self.delete_placeholders(context, &backfill.placeholders).await?;
+        Ok(Comparison::Current)
     }
 
     async fn declare_queue(

@@ -70,6 +70,7 @@ impl Exemption {
                     QueueAction::Settle(_, Settlement::Extend(_))
                     | QueueAction::Create { .. }
                     | QueueAction::Update(_)
+                    | QueueAction::Backfill(_)
                     | QueueAction::Requeue(_) => Exemption::Upkeep,
                     QueueAction::Settle(..) | QueueAction::Jobs { .. } | QueueAction::Discard(_) => {
                         Exemption::Settlement

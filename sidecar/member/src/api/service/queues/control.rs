@@ -67,7 +67,7 @@ impl RequestContext {
 
 impl Service {
     /// Reads a queue linearizably, in order to change it.
-    async fn current_queue(&self, name: &str, deadline: Instant) -> Result<Option<QueueState>> {
+    pub(super) async fn current_queue(&self, name: &str, deadline: Instant) -> Result<Option<QueueState>> {
         ensure_active(&self.shared)?;
         if self.shared.handle().summary().is_behind {
             return Err(failure::impaired().into());
@@ -192,7 +192,7 @@ impl Service {
     }
 
     /// Whether the queue has no unfinished job in `range`.
-    async fn are_finished(
+    pub(super) async fn are_finished(
         &self,
         context: &RequestContext,
         state: &QueueState,

@@ -1,5 +1,6 @@
 //! Work queues: the entries that match a query, leased to competing workers (docs: protocol.md, "Work queues").
 
+mod backfill;
 mod catch_up;
 mod claim;
 pub(super) mod config;

@@ -90,7 +90,12 @@ impl Service {
         request: CreateQueueRequest,
         start: Option<&QueueStart>,
     ) -> Result<()> {
-        let Some(start) = start else { return self.create_queue(context, request).await.map(drop) };
+        let Some(start) = start else {
+            // Retention may have passed the start of a queue that has waited. Its placeholders have held its jobs.
+            let retained = self.retained_range().await?;
+            let after = request.after.filter(|after| *after > retained.after.0);
+            return self.create_queue(context, CreateQueueRequest { after, ..request }).await.map(drop);
+        };
         let before = self.candidate(&request, Some(start)).await?;
         if before.source.is_none() && !start.source.is_empty() {
             return Err(unknown_queue(&start.source));

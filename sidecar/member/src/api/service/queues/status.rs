@@ -132,6 +132,18 @@ impl QueueState {
         self
     }
 
+    /// The queue as it would be with another filter.
+    pub(super) fn with_filter(&self, filter: JobFilter, shared: &Shared) -> QueueState {
+        let mut state = QueueState { declared: Arc::new(filter), strays: None, ..self.clone() };
+        state.progress.filter = state.declared.clone();
+        state.within_grant(shared)
+    }
+
+    /// The number of rows that the pool has left for the queue.
+    pub(super) fn spare_rows(&self) -> usize {
+        self.row_limit.saturating_sub(self.rows)
+    }
+
     /// Whether this member may search for jobs by its own version of the grant.
     pub(super) fn grant_freshness(&self) -> GrantFreshness {
         match self.grant_version {

@@ -1,0 +1,45 @@
+//! When the queues were declared.
+//!
+//! Producers may be released with the spec, and append before the operator gets to the edit: it may be down or paused, or the log
+//! may just be waking. The API server records the time of each edit in the managed fields, so the new jobs can start there.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ManagedFieldsEntry, ObjectMeta, Time};
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
+
+use crate::crd::PaxosCluster;
+
+/// Reduces the managed fields, which are large, to the time of the last edit by a manager of `spec.queues`.
+pub fn retain_last_edit(metadata: &mut ObjectMeta) {
+    let time = last_edit(metadata);
+    metadata.managed_fields = time.is_some().then(|| vec![ManagedFieldsEntry { time, ..Default::default() }]);
+}
+
+/// The time of the last edit by a manager of `spec.queues`, also after [`retain_last_edit`].
+pub fn last_edit(metadata: &ObjectMeta) -> Option<Time> {
+    let manages_queues = |entry: &&ManagedFieldsEntry| {
+        entry.fields_v1.as_ref().is_none_or(|fields| fields.0["f:spec"]["f:queues"].is_object())
+    };
+    metadata
+        .managed_fields
+        .iter()
+        .flatten()
+        .filter(manages_queues)
+        .filter_map(|entry| entry.time.clone())
+        .max()
+}
+
+/// Since when the spec has had the queues that it has now, if the log does not know of them yet. `None` stands for now.
+pub fn declared_at(cluster: &PaxosCluster) -> Option<Timestamp> {
+    let status = cluster.status.as_ref()?;
+    let edit = last_edit(&cluster.metadata);
+    let is_new = match &status.jobs {
+        Some(jobs) if jobs.deferred_since.is_some() => {
+            return jobs.deferred_since.as_ref().map(|time| time.0);
+        }
+        // An edit that only removes a field leaves no time, and must not get that of an earlier edit.
+        Some(jobs) => jobs.queues.is_empty() || (jobs.observed_edit.is_some() && jobs.observed_edit < edit),
+        None => true,
+    };
+    // The time is cut to whole seconds. It is rounded up, so that no entry from before the edit becomes a job.
+    edit.filter(|_| is_new)?.0.checked_add(SignedDuration::from_secs(1)).ok()
+}
