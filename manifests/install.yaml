@@ -767,7 +767,7 @@ spec:
                       pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
                       type: string
                     types:
-                      description: 'A job has one of these types. A change applies to the entries that are appended later. Edit: may need a confirmation.'
+                      description: 'A job has one of these types. An added type applies to the entries that are appended after the edit, even if it has to wait. Edit: may need a confirmation.'
                       items:
                         maxLength: 255
                         minLength: 1
@@ -1078,12 +1078,12 @@ spec:
                     type: array
                 type: object
               schedules:
-                description: Periodic entries. A schedule that is removed from this list is deleted after the grace period. A change needs no restart.
+                description: Periodic entries. A schedule that is removed from this list is deleted at once. A change needs no restart.
                 items:
                   description: Appends one entry for each tick of a cron expression.
                   properties:
                     cron:
-                      description: 'Minute, hour, day of month, month and day of week, such as `30 2 * * MON-FRI`. With six fields, the first is the second. Edit: delayed by the grace period.'
+                      description: 'Minute, hour, day of month, month and day of week, such as `30 2 * * MON-FRI`. With six fields, the first is the second. Edit: reversible.'
                       maxLength: 255
                       minLength: 1
                       type: string
@@ -1093,15 +1093,15 @@ spec:
                         headers:
                           additionalProperties:
                             type: string
-                          description: 'Its headers. Edit: delayed by the grace period.'
+                          description: 'Its headers. Edit: reversible.'
                           type: object
                         payload:
-                          description: 'Its payload, as text. Edit: delayed by the grace period.'
+                          description: 'Its payload, as text. Edit: reversible.'
                           maxLength: 8192
                           nullable: true
                           type: string
                         tags:
-                          description: 'Its tags. Edit: delayed by the grace period.'
+                          description: 'Its tags. Edit: reversible.'
                           items:
                             maxLength: 255
                             minLength: 1
@@ -1109,14 +1109,14 @@ spec:
                           maxItems: 64
                           type: array
                         type:
-                          description: 'Its type. Edit: delayed by the grace period.'
+                          description: 'Its type. Edit: reversible.'
                           maxLength: 255
                           minLength: 1
                           nullable: true
                           type: string
                       type: object
                     missed:
-                      description: 'The policy for missed ticks. Edit: delayed by the grace period.'
+                      description: 'The policy for missed ticks. Edit: reversible.'
                       enum:
                       - Skip
                       - Once
@@ -1124,18 +1124,18 @@ spec:
                       nullable: true
                       type: string
                     name:
-                      description: 'Its name. Remote clients of a grant can use the names that begin with `GRANT/`. Edit: delayed by the grace period.'
+                      description: 'Its name. Remote clients of a grant can use the names that begin with `GRANT/`. Edit: reversible.'
                       maxLength: 253
                       minLength: 1
                       type: string
                     skipIfUnfinishedIn:
-                      description: 'Ticks are skipped while the previous tick is an unfinished job of this queue. Edit: delayed by the grace period.'
+                      description: 'Ticks are skipped while the previous tick is an unfinished job of this queue. Edit: reversible.'
                       maxLength: 253
                       minLength: 1
                       nullable: true
                       type: string
                     timeZone:
-                      description: 'A name from the IANA time zone database, such as Europe/Berlin; UTC by default. Edit: delayed by the grace period.'
+                      description: 'A name from the IANA time zone database, such as Europe/Berlin; UTC by default. Edit: reversible.'
                       maxLength: 64
                       nullable: true
                       type: string
@@ -1485,8 +1485,16 @@ spec:
                     - Provided
                     - Disabled
                     type: string
+                  operatorSecretName:
+                    description: |-
+                      For `Provided`: the Secret with the operator's client certificate in tls.crt and tls.key. No pod mounts it. If omitted, they
+                      are operator.crt and operator.key in `secretName`. Edit: reversible.
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
                   secretName:
-                    description: 'The Secret with the certificates, for `Provided`. Edit: reversible.'
+                    description: 'For `Provided`: the members'' Secret, with ca.crt, tls.crt and tls.key, as cert-manager writes it. A pod prefers POD.crt and POD.key. Edit: reversible.'
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -1495,8 +1503,10 @@ spec:
                 x-kubernetes-validations:
                 - message: 'tls.secretName requires tls.mode Provided: remove it, or set the mode'
                   rule: self.mode == 'Provided' || !has(self.secretName)
-                - message: 'tls.mode Provided needs tls.secretName: a Secret with ca.crt, <pod>.crt and <pod>.key for each pod, and operator.crt and operator.key'
+                - message: 'tls.mode Provided needs tls.secretName: the members'' Secret, with ca.crt, tls.crt and tls.key'
                   rule: self.mode != 'Provided' || has(self.secretName)
+                - message: 'tls.operatorSecretName requires tls.mode Provided: remove it, or set the mode'
+                  rule: self.mode == 'Provided' || !has(self.operatorSecretName)
               tracing:
                 description: Where the members send traces. Nowhere by default.
                 nullable: true
@@ -1964,6 +1974,16 @@ spec:
                 description: The state of `spec.queues` and `spec.schedules`.
                 nullable: true
                 properties:
+                  deferredSince:
+                    description: When jobs were declared for which the log has no placeholder, as while the cluster is paused. Their queues will start there.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  observedEdit:
+                    description: The time of the last edit by a manager of `spec.queues`, as of that generation.
+                    format: date-time
+                    nullable: true
+                    type: string
                   observedGeneration:
                     description: The generation of the spec that the states refer to.
                     format: int64
@@ -1984,7 +2004,6 @@ spec:
                           description: Whether the log has it as declared.
                           enum:
                           - Pending
-                          - Delayed
                           - Blocked
                           - Applied
                           - Rejected
@@ -2011,7 +2030,6 @@ spec:
                           description: Whether the log has it as declared.
                           enum:
                           - Pending
-                          - Delayed
                           - Blocked
                           - Applied
                           - Rejected
@@ -2404,7 +2422,7 @@ spec:
         - message: 'the name must start with a letter, use only a-z, 0-9 and ''-'', not end in ''-'', and have at most 40 characters: pod and DNS names derive from it'
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]{0,38}[a-z0-9])?$')
         - message: 'tls can be changed only while the cluster is hibernated: set replicas to 0 first, wait until its pods are gone, then tls, then replicas. Provided certificates are renewed in their Secret'
-          rule: self.spec.tls == oldSelf.spec.tls || (self.spec.replicas == 0 && oldSelf.spec.replicas == 0 && (!has(self.status) || !has(self.status.replicas) || self.status.replicas == 0))
+          rule: (self.spec.tls.mode == oldSelf.spec.tls.mode && (!has(self.spec.tls.secretName) || !has(oldSelf.spec.tls.secretName) || self.spec.tls.secretName == oldSelf.spec.tls.secretName)) || (self.spec.replicas == 0 && oldSelf.spec.replicas == 0 && (!has(self.status) || !has(self.status.replicas) || self.status.replicas == 0))
         - message: 'volumes can only grow: keep storage.size at status.volumeSize or above, or make a new cluster and copy the log'
           rule: '!isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || !quantity(self.spec.storage.size).isLessThan(quantity(oldSelf.spec.storage.size)) || (has(self.status) && has(self.status.volumeSize) && !quantity(self.spec.storage.size).isLessThan(quantity(self.status.volumeSize)))'
         - message: 'access needs TLS, because clients send tokens: remove it, or change tls.mode'

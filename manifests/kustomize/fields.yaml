@@ -94,6 +94,9 @@ nameReference:
     path: spec/template/spec/volumes/secret/secretName
   - group: synod.dev
     kind: PaxosCluster
+    path: spec/tls/operatorSecretName
+  - group: synod.dev
+    kind: PaxosCluster
     path: spec/tls/secretName
   kind: Secret
   version: v1

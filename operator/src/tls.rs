@@ -260,6 +260,17 @@ pub fn has_hosts(certificate: &str, hosts: &[String]) -> bool {
     })
 }
 
+/// The URIs among a certificate's subject alternative names.
+pub fn uris(certificate: &str) -> Vec<String> {
+    let Ok((_, pem)) = x509_parser::pem::parse_x509_pem(certificate.as_bytes()) else { return Vec::new() };
+    let Ok(parsed) = pem.parse_x509() else { return Vec::new() };
+    let Ok(Some(names)) = parsed.subject_alternative_name() else { return Vec::new() };
+    let as_uri = |name: &GeneralName<'_>| {
+        if let GeneralName::URI(uri) = name { Some((*uri).to_owned()) } else { None }
+    };
+    names.value.general_names.iter().filter_map(as_uri).collect()
+}
+
 /// The certificates of a bundle, each in PEM format. Anything else in the text is ignored.
 pub fn split_bundle(text: &str) -> Vec<String> {
     const BEGIN: &str = "-----BEGIN CERTIFICATE-----";

@@ -120,7 +120,9 @@ async fn read_certificates(ctx: &Context, desired: &Desired) -> Result<Option<Se
 /// Reports provided certificates that clients would reject.
 fn missing_hosts(desired: &Desired, secret: &Secret) -> Option<String> {
     let hosts = client_hosts(desired);
-    let mut keys = (0..desired.replicas).map(|ordinal| format!("{}.crt", desired.name.pod(ordinal)));
+    let own_keys = (0..desired.replicas).map(|ordinal| format!("{}.crt", desired.name.pod(ordinal)));
+    let mut keys =
+        own_keys.map(|key| if secret_field(secret, &key).is_empty() { "tls.crt".to_owned() } else { key });
     let key = keys.find(|key| !has_hosts(&secret_field(secret, key), &hosts))?;
     (desired.spec.tls.mode == TlsMode::Provided).then(|| {
         format!(

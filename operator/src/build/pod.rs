@@ -212,7 +212,7 @@ fn sidecar_volumes(desired: &Desired, tls: &Tls) -> Vec<Value> {
 
 /// The Secret with the certificates that the pods mount.
 fn tls_secret(desired: &Desired, tls: &Tls) -> Option<String> {
-    let Tls { mode, secret_name } = tls;
+    let Tls { mode, secret_name, operator_secret_name: _ } = tls;
     match mode {
         TlsMode::Managed => Some(desired.name.tls_secret()),
         TlsMode::Provided => secret_name.clone(),

@@ -100,7 +100,9 @@ pub use storage::{AutoGrow, ReplaceLost, ReplacePolicy, Storage, WhenDeleted, Wh
         "the name must start with a letter, use only a-z, 0-9 and '-', not end in '-', and have at most 40 characters: \
          pod and DNS names derive from it"
     ),
-    validation = Rule::new("self.spec.tls == oldSelf.spec.tls || (self.spec.replicas == 0 && oldSelf.spec.replicas == 0 \
+    validation = Rule::new("(self.spec.tls.mode == oldSelf.spec.tls.mode && (!has(self.spec.tls.secretName) \
+                        || !has(oldSelf.spec.tls.secretName) || self.spec.tls.secretName == oldSelf.spec.tls.secretName)) \
+                        || (self.spec.replicas == 0 && oldSelf.spec.replicas == 0 \
                         && (!has(self.status) || !has(self.status.replicas) || self.status.replicas == 0))").message(
         "tls can be changed only while the cluster is hibernated: set replicas to 0 first, wait until its pods are gone, \
          then tls, then replicas. Provided certificates are renewed in their Secret"
@@ -206,7 +208,7 @@ pub struct PaxosClusterSpec {
     #[schemars(length(max = 256), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub queues: Vec<Queue>,
 
-    /// Periodic entries. A schedule that is removed from this list is deleted after the grace period. A change needs no restart.
+    /// Periodic entries. A schedule that is removed from this list is deleted at once. A change needs no restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub schedules: Vec<Schedule>,
@@ -467,8 +469,10 @@ pub enum PodSecurity {
     "tls.secretName requires tls.mode Provided: remove it, or set the mode"
 ))]
 #[x_kube(validation = Rule::new("self.mode != 'Provided' || has(self.secretName)").message(
-    "tls.mode Provided needs tls.secretName: a Secret with ca.crt, <pod>.crt and <pod>.key for each pod, and operator.crt \
-     and operator.key"
+    "tls.mode Provided needs tls.secretName: the members' Secret, with ca.crt, tls.crt and tls.key"
+))]
+#[x_kube(validation = Rule::new("self.mode == 'Provided' || !has(self.operatorSecretName)").message(
+    "tls.operatorSecretName requires tls.mode Provided: remove it, or set the mode"
 ))]
 pub struct Tls {
     /// `Managed`: the operator issues the certificates. `Provided`: they are in the Secret `secretName`. `Disabled`: no
@@ -476,7 +480,13 @@ pub struct Tls {
     #[serde(default)]
     pub mode: TlsMode,
 
-    /// The Secret with the certificates, for `Provided`.
+    /// For `Provided`: the Secret with the operator's client certificate in tls.crt and tls.key. No pod mounts it. If omitted, they
+    /// are operator.crt and operator.key in `secretName`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub operator_secret_name: Option<String>,
+
+    /// For `Provided`: the members' Secret, with ca.crt, tls.crt and tls.key, as cert-manager writes it. A pod prefers POD.crt and POD.key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: Option<String>,

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::Timestamp;
-use kube::Api;
+use kube::{Api, ResourceExt};
 use time::OffsetDateTime;
 
 use crate::build::Kind;
@@ -11,7 +11,7 @@ use crate::crd::TlsMode;
 use crate::error::Error;
 use crate::model::observation::Trust;
 use crate::observe::ownership::check_owner;
-use crate::tls::{CertificateAuthority, CertifiedKey, needs_reissue, split_bundle, tls_id};
+use crate::tls::{CertificateAuthority, CertifiedKey, has_hosts, needs_reissue, split_bundle, tls_id, uris};
 use crate::validate::Desired;
 
 use crate::members::{Access, MemberAccess};
@@ -116,25 +116,69 @@ pub(crate) fn to_offset_date_time(now: Timestamp) -> OffsetDateTime {
     OffsetDateTime::from_unix_timestamp(now.as_second()).unwrap_or(OffsetDateTime::UNIX_EPOCH)
 }
 
+/// The operator's credentials from the user's Secrets. It reads them again and again, so a renewal needs no action.
 async fn provided_access(ctx: &Context, desired: &Desired) -> Result<Access, Error> {
-    let hint = "it must hold ca.crt, operator.crt and operator.key, and <pod>.crt and <pod>.key for each pod";
-    let name = desired.spec.tls.secret_name.clone().unwrap_or_default();
-    let secrets: Api<Secret> = Api::namespaced(ctx.client.clone(), &desired.name.namespace);
-    let secret = secrets.get_opt(&name).await.map_err(Error::api(format!("reading the Secret {name}")))?;
-    let Some(secret) = secret else {
-        return Err(Error::Secret { secret: name, why: "does not exist".into(), hint });
-    };
-    let (ca, certificate, key) = (
-        secret_field(&secret, "ca.crt"),
-        secret_field(&secret, "operator.crt"),
-        secret_field(&secret, "operator.key"),
-    );
-    for (field, value) in [("ca.crt", &ca), ("operator.crt", &certificate), ("operator.key", &key)] {
-        if value.is_empty() {
-            return Err(Error::Secret { secret: name, why: format!("has no {field}"), hint });
+    let tls = &desired.spec.tls;
+    let members = provided_secret(ctx, desired, tls.secret_name.as_deref().unwrap_or_default()).await?;
+    let ca = required_field(&members, "ca.crt", "use an issuer that writes the certificate of its CA there")?;
+    let (own, stem, hint) = match &tls.operator_secret_name {
+        Some(name) => {
+            (provided_secret(ctx, desired, name).await?, "tls", "it must be of the type kubernetes.io/tls")
         }
-    }
+        None => (
+            members.clone(),
+            "operator",
+            "set tls.operatorSecretName to a Secret with a client certificate for the operator",
+        ),
+    };
+    let certificate = required_field(&own, &format!("{stem}.crt"), hint)?;
+    let key = required_field(&own, &format!("{stem}.key"), hint)?;
+    check_names(desired, &members, &own, &certificate)?;
     Ok(Access::Tls(vec![MemberAccess::new(Trust::Newest, ca, CertifiedKey { certificate, key })]))
+}
+
+async fn provided_secret(ctx: &Context, desired: &Desired, name: &str) -> Result<Secret, Error> {
+    let secrets: Api<Secret> = Api::namespaced(ctx.client.clone(), &desired.name.namespace);
+    let secret = secrets.get_opt(name).await.map_err(Error::api(format!("reading the Secret {name}")))?;
+    let hint = "create it, or wait for its issuer";
+    secret.ok_or_else(|| Error::Secret { secret: name.to_owned(), why: "does not exist".into(), hint })
+}
+
+fn required_field(secret: &Secret, field: &str, hint: &'static str) -> Result<String, Error> {
+    let value = Some(secret_field(secret, field)).filter(|value| !value.is_empty());
+    value.ok_or_else(|| Error::Secret { secret: secret.name_any(), why: format!("has no {field}"), hint })
+}
+
+/// Names what the members' shared certificate or the operator's lacks. A failed handshake would not say that.
+fn check_names(
+    desired: &Desired,
+    members: &Secret,
+    own: &Secret,
+    own_certificate: &str,
+) -> Result<(), Error> {
+    let (name, shared) = (&desired.name, secret_field(members, "tls.crt"));
+    if shared.is_empty() {
+        return Ok(());
+    }
+    let lacks = |secret: &Secret, what: String| {
+        let why = format!("has a certificate without {what}");
+        Err(Error::Secret { secret: secret.name_any(), why, hint: "issue it again with that name" })
+    };
+    let member_uris = uris(&shared);
+    let Some((cluster, _)) = member_uris.iter().find_map(|uri| uri.split_once("/member/")) else {
+        return lacks(
+            members,
+            format!("the URI spiffe://cluster.local/ns/{}/cluster/{}/member/any", name.namespace, name.name),
+        );
+    };
+    if !has_hosts(&shared, &[name.verified_host(0)]) {
+        return lacks(members, format!("the DNS name *.{}.{}.svc", name.peer_service(), name.namespace));
+    }
+    let operator_uri = format!("{cluster}/operator");
+    if !uris(own_certificate).contains(&operator_uri) {
+        return lacks(own, format!("the URI {operator_uri}"));
+    }
+    Ok(())
 }
 
 /// A field of a Secret as text; empty if it is missing or not text.

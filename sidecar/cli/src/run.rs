@@ -87,7 +87,7 @@ pub(super) struct Options {
     /// A peer's address; may be given several times. Listing this member's own address is harmless.
     #[arg(long = "peer", env = "SYNOD_PEERS", value_delimiter = ',', value_name = "HOST:PORT")]
     peers: Vec<String>,
-    /// Certificates: ca.crt, NAME.crt, NAME.key. Without it traffic between members is not encrypted.
+    /// Certificates: ca.crt, and NAME.crt and NAME.key or tls.crt and tls.key. Without it traffic between members is not encrypted.
     #[arg(long, env = "SYNOD_TLS_DIR", value_name = "DIR")]
     tls_dir: Option<PathBuf>,
     /// Without certificates, let the admin, peer and client ports listen elsewhere than on loopback: anyone who reaches them

@@ -1,11 +1,14 @@
 //! Certificates provided by a user, on a real Kubernetes and under load (docs: operator.md, "Certificates").
 //! `day_two.rs` covers those that the operator issues.
 
+use std::process::Command;
+
 use rcgen::string::Ia5String;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, SanType,
 };
 use serde_json::{Map, Value, json};
+use synod_cluster::run::{output, output_with_input};
 use synod_e2e::Test;
 use synod_e2e::load::Load;
 use synod_e2e::synod::PODS;
@@ -24,7 +27,7 @@ impl Ca {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
         params.not_after = OffsetDateTime::now_utc() + DAY;
         let pem = params.self_signed(&key).unwrap().pem();
         Ca { pem, issuer: Issuer::new(params, key) }
@@ -140,5 +143,61 @@ fn tls_member_with_an_expired_certificate_rejoins_after_renewal() {
     write_tls_secret(&test, &[&ca], &ca, &PODS.map(|pod| (pod, DAY)));
     test.wait_log("log", 3);
     assert_eq!(test.pod_uids(&PODS[2..]), uids, "the pod was replaced");
+    load.finish(&test, &PODS);
+}
+
+/// Writes a Secret as cert-manager's CA issuer does by default: a new RSA key in PKCS #1, no subject, no extended key usage, and
+/// a chain whose intermediate CA may expire first.
+fn write_issued_secret(test: &Test, root: &Ca, name: &str, role: &str, hosts: &[String]) {
+    let (ca_key, mut ca) = (KeyPair::generate().unwrap(), CertificateParams::default());
+    ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    ca.not_after = OffsetDateTime::now_utc() + DAY;
+    let intermediate = ca.signed_by(&ca_key, &root.issuer).unwrap().pem();
+
+    let key = output(Command::new("openssl").args(["genrsa", "-traditional", "2048"])).unwrap();
+    let pkcs8 = output_with_input(Command::new("openssl").arg("pkey"), key.as_bytes()).unwrap();
+    let mut params = CertificateParams::new(hosts).unwrap();
+    let uri = format!("spiffe://cluster.local/ns/{}/cluster/log/{role}", test.namespace);
+    params.subject_alt_names.push(SanType::URI(Ia5String::try_from(uri).unwrap()));
+    params.distinguished_name = rcgen::DistinguishedName::new();
+    params.not_after = OffsetDateTime::now_utc() + 90 * DAY;
+    let leaf = params.signed_by(&KeyPair::from_pem(&pkcs8).unwrap(), &Issuer::new(ca, ca_key)).unwrap().pem();
+    let secret = json!({
+        "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name }, "type": "kubernetes.io/tls",
+        "stringData": { "ca.crt": root.pem, "tls.crt": format!("{leaf}{intermediate}"), "tls.key": key },
+    });
+    test.apply(&secret.to_string());
+}
+
+#[test]
+#[ignore = "suite: e2e"]
+fn tls_secrets_of_cert_manager_are_used_and_renewed() {
+    let test = Test::new("issued");
+    test.install_operator();
+    let (root, wildcard) = (Ca::new("root"), [format!("*.log-peers.{}.svc", test.namespace)]);
+    let wait_for_advice = |text: &str| {
+        test.wait(text, 180, || {
+            test.get("paxos", "log")["status"]["conditions"].to_string().contains(text).then_some(())
+        });
+    };
+    write_issued_secret(&test, &root, "members", "member/any", &wildcard);
+    write_issued_secret(&test, &root, "operator", "mistake", &[]);
+    test.apply_journal("log", 2, "", ", tls: {mode: Provided, secretName: members}");
+    wait_for_advice("set tls.operatorSecretName");
+    test.patch("paxos", "log", &json!({ "spec": { "tls": { "operatorSecretName": "operator" } } }));
+    wait_for_advice("cluster/log/operator");
+    write_issued_secret(&test, &root, "operator", "operator", &[]);
+    test.wait_log("log", 2);
+
+    let (load, uids) = (Load::start(&test, &PODS[..2]), test.pod_uids(&PODS[..2]));
+    write_issued_secret(&test, &root, "members", "member/any", &wildcard);
+    write_issued_secret(&test, &root, "operator", "operator", &[]);
+    test.wait("every member to reload the Secret", 240, || {
+        PODS[..2].iter().all(|pod| reload_count(&test, pod) > 0.0).then_some(())
+    });
+    // A new member needs no certificate of its own, and all its handshakes use the renewed ones.
+    test.patch("paxos", "log", &json!({ "spec": { "replicas": 3 } }));
+    test.wait_log("log", 3);
+    assert_eq!(test.pod_uids(&PODS[..2]), uids, "a pod was replaced");
     load.finish(&test, &PODS);
 }

@@ -15,7 +15,8 @@ use crate::plan::tests::fixture::{Fixture, desired};
 type Change = fn(&mut PaxosClusterSpec);
 
 /// Fields whose effect appears only with time or after other steps, and the tests that cover them.
-const FIELDS_TESTED_ELSEWHERE: [(&str, &str); 20] = [
+const FIELDS_TESTED_ELSEWHERE: [(&str, &str); 21] = [
+    ("tls.operatorSecretName", "tls_secrets_of_cert_manager_are_used_and_renewed"),
     ("queues", "removed_queue_is_kept_and_removed_schedule_is_deleted"),
     ("schedules", "removed_queue_is_kept_and_removed_schedule_is_deleted"),
     ("history.tiered", "tiering_follows_the_spec_without_a_restart"),
@@ -241,6 +242,7 @@ fn every_field_of_the_schema_has_a_test() {
         include_str!("../../../../tests/opsim/tests/scenarios/takeover.rs"),
         include_str!("../../../../tests/opsim/tests/scenarios/tiering.rs"),
         include_str!("../../../../tests/opsim/tests/scenarios/zones.rs"),
+        include_str!("../../../../tests/e2e/tests/certificates.rs"),
         include_str!("../../plan/tests/replacement.rs"),
         include_str!("../../plan/tests/volumes.rs"),
         include_str!("../../status/tests.rs"),

@@ -57,8 +57,9 @@ async fn members_trust_their_own_cluster_only() {
     assert!(rejected.contains("operator only"), "{rejected}");
     assert!(admin_status(&theirs, addresses[0], "operator").await.is_err());
 
-    // With the right certificate it becomes a member.
-    ours.write(&cluster.dir.path().join("tls-2"), "n2");
+    // With the right certificate it becomes a member, also if its files are named as in a Secret of the type kubernetes.io/tls.
+    std::fs::remove_file(cluster.dir.path().join("tls-2/n2.crt")).unwrap();
+    ours.write(&cluster.dir.path().join("tls-2"), "tls");
     cluster.members[2].kill();
     cluster.members[2].start();
     for member in &cluster.members {

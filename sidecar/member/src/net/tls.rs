@@ -1,6 +1,7 @@
 //! Mutual TLS between members and for the admin port.
 //!
-//! A directory holds `ca.crt` (a bundle), `NAME.crt` and `NAME.key`. A certificate names its holder by a URI:
+//! A directory holds `ca.crt` (a bundle), `NAME.crt` and `NAME.key`; or `tls.crt` and `tls.key` for all members, as in a
+//! Secret of the type `kubernetes.io/tls`. A certificate names its holder by a URI:
 //! `spiffe://TRUST/ns/NAMESPACE/cluster/UID/member/POD`, or `.../operator` for the operator's. Certificates
 //! separate clusters; members are told apart by member id (docs: operator-rules.md, "TLS"). Only the chain
 //! and the URI count, so a certificate need not contain the address at which its member is dialled.
@@ -252,14 +253,20 @@ fn verify_chain(
     provider: &CryptoProvider,
 ) -> Result<(), rustls::Error> {
     let Some((own, intermediates)) = chain.split_first() else { return Ok(()) };
-    let valid = UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(expires).unwrap_or(0)));
-    rustls::client::verify_server_cert_signed_by_trust_anchor(
-        &ParsedCertificate::try_from(own)?,
-        roots,
-        intermediates,
-        valid,
-        provider.signature_verification_algorithms.all,
-    )
+    let (own, algorithms) =
+        (ParsedCertificate::try_from(own)?, provider.signature_verification_algorithms.all);
+    let verify_at = |time| {
+        rustls::client::verify_server_cert_signed_by_trust_anchor(
+            &own,
+            roots,
+            intermediates,
+            time,
+            algorithms,
+        )
+    };
+    // A certificate may outlive the intermediate CA that has issued it.
+    let last_moment = UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(expires).unwrap_or(0)));
+    verify_at(UnixTime::now()).or_else(|_| verify_at(last_moment))
 }
 
 impl Files {
@@ -274,11 +281,13 @@ impl Files {
 }
 
 impl Tls {
-    /// Reads `ca.crt`, `NAME.crt` and `NAME.key` in `dir`.
+    /// Reads `ca.crt`, `NAME.crt` and `NAME.key` in `dir`. Without `NAME.crt`, it reads `tls.crt` and `tls.key`.
     ///
     /// # Errors
     /// See [`TlsError`].
     pub fn load(dir: &Path, name: &str) -> Result<Tls, TlsError> {
+        let is_shared = !dir.join(format!("{name}.crt")).exists() && dir.join("tls.crt").exists();
+        let name = if is_shared { "tls" } else { name };
         let paths = Paths {
             ca: dir.join("ca.crt"),
             certificate: dir.join(format!("{name}.crt")),
