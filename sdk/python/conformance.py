@@ -23,7 +23,14 @@ from itertools import count
 
 import synod
 from synod.aio import AsyncClient, AsyncReplica, AsyncStream, AsyncSubscription
-from synod.machine import InvalidEntryError, Machine, MachineFailedError, Replica, ResultUnknownError
+from synod.machine import (
+    AlreadyAppliedError,
+    InvalidEntryError,
+    Machine,
+    MachineFailedError,
+    Replica,
+    ResultUnknownError,
+)
 
 USES_AIO = "--aio" in sys.argv[1:]
 KINDS = {
@@ -32,6 +39,7 @@ KINDS = {
     synod.OutcomeUnknownError: "outcome_unknown",
     InvalidEntryError: "invalid_entry",
     MachineFailedError: "machine_failed",
+    AlreadyAppliedError: "already_applied",
     ResultUnknownError: "result_unknown",
 }
 
@@ -739,6 +747,10 @@ class Adapter:
         log = self._clients[args.get("client")]
         store, given = TestStore(log._blocking), options(args, "checkpoint_every", "checkpoint_interval_ms")
         given["checkpoint_name"] = args.get("name")
+        if "index" in args:
+            given["position"] = (args["log_id"], args["index"])
+        if "position_time" in args:
+            given["position_time"] = datetime.fromisoformat(args["position_time"].replace("Z", "+00:00"))
         if uses_aio(args):
             self._replica = await AsyncReplica.start(log, store, **given)
         else:
@@ -747,7 +759,7 @@ class Adapter:
 
     async def machine_propose(self, args):
         command = buffer(json.dumps(args["command"]))
-        return {"result": await invoke(args, self._machine(args).propose, command, **options(args))}
+        return {"result": await invoke(args, self._machine(args).propose, command, **options(args, "key"))}
 
     async def machine_query(self, args):
         query, given = self._machine(args).query, options(args, "local")

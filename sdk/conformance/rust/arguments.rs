@@ -70,6 +70,8 @@ pub(crate) struct Arguments {
     pub(crate) size: usize,
     pub(crate) checkpoint_every: Option<u64>,
     pub(crate) checkpoint_interval_ms: Option<u64>,
+    #[serde(with = "time::serde::rfc3339::option")]
+    pub(crate) position_time: Option<OffsetDateTime>,
     pub(crate) local: bool,
     pub(crate) command: Value,
     pub(crate) due_ms: Option<u64>,

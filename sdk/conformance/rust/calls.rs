@@ -16,7 +16,7 @@ use std::time::Duration;
 use synod_client::machine::{Replica, ReplicaOptions};
 use synod_client::{
     AppendOptions, Cancellation, Client, ConnectionEvent, Deduplication, IdempotencyKey, ListOptions,
-    LoadOptions, NewEntry, ReadOptions, RegisterOptions, SubscribeOptions, Subscription,
+    LoadOptions, NewEntry, Position, ReadOptions, RegisterOptions, SubscribeOptions, Subscription,
 };
 
 /// A subscription, and whether it was closed. Closing one is dropping it.
@@ -385,7 +385,10 @@ impl Adapter {
     async fn machine(&self, call: &str, arguments: &Arguments) -> Result<Value, Problem> {
         if call == "machine_start" {
             let defaults = ReplicaOptions::default();
+            let position = arguments.log_id.clone().zip(arguments.index);
             let options = ReplicaOptions {
+                position: position.map(|(log_id, index)| Position { log_id, index }),
+                position_time: arguments.position_time.map(Into::into),
                 checkpoint_name: arguments.name.clone(),
                 checkpoint_every: arguments.checkpoint_every.or(defaults.checkpoint_every),
                 checkpoint_interval: arguments
@@ -403,7 +406,12 @@ impl Adapter {
         let replica = self.state().replica.clone().ok_or_else(|| Problem::usage("no machine runs"))?;
         let replica = arguments.timeout().into_iter().fold(replica, Replica::timeout);
         match call {
-            "machine_propose" => Ok(json!({"result": replica.propose(arguments.command.to_string()).await?})),
+            "machine_propose" => {
+                let key = arguments.key.clone().map(IdempotencyKey::new);
+                let deduplication = key.map_or(Deduplication::Session, Deduplication::Key);
+                let options = AppendOptions { deduplication, ..AppendOptions::default() };
+                Ok(json!({"result": replica.propose_with(arguments.command.to_string(), options).await?}))
+            }
             "machine_query" => {
                 let read = |machine: &TestMachine| machine.get(arguments.key.as_deref().unwrap_or_default());
                 let value =

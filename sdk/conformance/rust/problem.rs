@@ -96,6 +96,9 @@ impl From<ProposeError> for Problem {
             ProposeError::InvalidEntry { index, message } => {
                 Problem::Machine("invalid_entry", index, message)
             }
+            ProposeError::AlreadyApplied { index } => {
+                Problem::Machine("already_applied", index, error.to_string())
+            }
             ProposeError::ResultUnknown { index } => {
                 Problem::Machine("result_unknown", index, error.to_string())
             }

@@ -14,9 +14,12 @@ var (
 	// ErrMachineFailed means that a method of the machine returned another error or panicked. The replica has stopped.
 	ErrMachineFailed = errors.New("the machine failed")
 	// ErrResultUnknown means that the command is in the log, but this replica has no result for it: the context ended or
-	// the replica stopped first, it continued from a later checkpoint, or a retry with a key came 1,024 entries or more
-	// after the command. Do not propose it again.
+	// the replica stopped first, or the error is also [ErrAlreadyApplied]. Propose it again only with the same idempotency key.
 	ErrResultUnknown = errors.New("the command is in the log, but its result is unknown")
+	// ErrAlreadyApplied means that the command was applied, and this replica's state includes it, but its result is no longer
+	// in memory. A retry gets this error again. If the machine keeps results in its state, look this one up with
+	// [Replica.QueryLocal]. It wraps [ErrResultUnknown].
+	ErrAlreadyApplied = fmt.Errorf("%w: it was already applied, so do not retry", ErrResultUnknown)
 )
 
 // EntryError has the index that goes with [ErrInvalidEntry], [ErrMachineFailed] and [ErrResultUnknown].

@@ -18,6 +18,9 @@ const maxJitter = 2 * time.Second
 // idleInterval is how often a replica with a query notes its progress over entries that do not match.
 const idleInterval = time.Second
 
+// timePrecision bounds the rounding of a stored time.
+const timePrecision = time.Millisecond
+
 // follow applies entries until the replica stops, and returns why.
 func (r *Replica[R]) follow(entries *synod.Subscription) error {
 	for {
@@ -137,7 +140,7 @@ func (r *Replica[R]) resume(ctx context.Context) (*synod.Subscription, error) {
 	if r.set.position.Index == 0 {
 		return r.restoreAndSubscribe(ctx)
 	}
-	if err := r.client.CheckPosition(ctx, r.set.position); err != nil {
+	if err := r.checkPosition(ctx); err != nil {
 		return nil, err
 	}
 	r.applied = r.set.position.Index
@@ -149,6 +152,25 @@ func (r *Replica[R]) resume(ctx context.Context) (*synod.Subscription, error) {
 		return r.restoreAndSubscribe(ctx)
 	}
 	return entries, err
+}
+
+// checkPosition fails unless the machine's state was built from this log.
+func (r *Replica[R]) checkPosition(ctx context.Context) error {
+	if err := r.client.CheckPosition(ctx, r.set.position); err != nil || r.set.positionTime.IsZero() {
+		return err
+	}
+	// Times never decrease along a log. A later time at or before the position was therefore appended after a rollback.
+	from := synod.FromIndex(r.set.position.Index)
+	for entry, err := range r.client.Read(ctx, from, synod.Reverse(), synod.RetainedOnly, synod.Limit(1)) {
+		if err != nil {
+			return err
+		}
+		if entry.Time.Sub(r.set.positionTime) >= timePrecision {
+			const message = "the log was rolled back, and has another entry at the position: rebuild your copy, without a position"
+			return &synod.Error{Reason: synod.ErrOtherLog, Message: message}
+		}
+	}
+	return nil
 }
 
 func (r *Replica[R]) restoreAndSubscribe(ctx context.Context) (*synod.Subscription, error) {

@@ -47,6 +47,8 @@ type settings struct {
 	interval time.Duration
 	query    *synod.Query
 	position synod.Position
+	// positionTime is the time of the entry at position; zero if it is unknown.
+	positionTime time.Time
 }
 
 // Follow makes only the matches of a query commands: other entries, and their removal, do not concern the replica. It needs
@@ -54,8 +56,13 @@ type settings struct {
 func Follow(query synod.Query) Option { return func(s *settings) { s.query = &query } }
 
 // ResumeAfter gives the last entry that a machine with a stored state has applied. The replica continues after it, and
-// restores a checkpoint only if the log no longer has the later entries. The zero value is no position.
+// restores a checkpoint only if the log no longer has the later entries. The zero value is no position. [Start] fails with
+// [synod.ErrOtherLog] if the position is of another log, or beyond this log's end.
 func ResumeAfter(position synod.Position) Option { return func(s *settings) { s.position = position } }
+
+// PositionTime gives the time of the entry of [ResumeAfter]. With it, [Start] also detects a log that was rolled back and has
+// since grown past the position.
+func PositionTime(applied time.Time) Option { return func(s *settings) { s.positionTime = applied } }
 
 // CheckpointName sets the name of the replica's checkpoints: see [synod.Checkpoint].
 func CheckpointName(name string) Option { return func(s *settings) { s.name = name } }

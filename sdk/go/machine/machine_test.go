@@ -141,7 +141,7 @@ func TestSlowReplayDelaysNeitherStartNorDeadlines(t *testing.T) {
 	short, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
 	_, err := replica.Propose(short, nil)
-	if !resultUnknown(err, 2) {
+	if !resultUnknown(err, 2) || errors.Is(err, machine.ErrAlreadyApplied) {
 		t.Errorf("a proposal: %v", err)
 	}
 	shorter, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)

@@ -16,7 +16,7 @@ const retainedResults = 1_024
 
 // Propose appends a command and returns what Apply returned for it here; the deadline covers both. The command is applied
 // exactly once. The error is that of the append, an [*EntryError] with the command's index, or, if the replica had stopped
-// before the call, the one that stopped it.
+// before the call, the one that stopped it. A retry with the same key returns the first result, or [ErrAlreadyApplied].
 //
 // [Replica.Close] cancels the append, which fails with [synod.ErrClosed] and its outcome. A failure of the machine does
 // not cancel it, and [synod.Client.Close] waits for it.
@@ -152,7 +152,7 @@ func (r *Replica[R]) result(proposal *proposal) (R, error) {
 	defer r.mu.Unlock()
 	at, found := r.proposals.search(proposal.index)
 	if !found {
-		return none, &EntryError{Index: proposal.index, Err: ErrResultUnknown}
+		return none, &EntryError{Index: proposal.index, Err: ErrAlreadyApplied}
 	}
 	out := r.proposals.results[at]
 	return out.result, out.err

@@ -24,7 +24,7 @@ func TestTheLastResultsAreRetained(t *testing.T) {
 			t.Errorf("after %d more entries: %d, %v", entries, count, err)
 		}
 	}
-	if count, err := retryAfter(1); !resultUnknown(err, 2) {
+	if count, err := retryAfter(1); !resultUnknown(err, 2) || !errors.Is(err, machine.ErrAlreadyApplied) {
 		t.Errorf("after 1,024 entries: %d, %v", count, err)
 	}
 }

@@ -33,8 +33,21 @@ func (c *Client) LogID(ctx context.Context) (string, error) {
 }
 
 // CheckPosition returns [ErrOtherLog] unless the position belongs to this log, or to one from which it has taken over by
-// switchovers, which keep indexes valid.
+// switchovers, which keep indexes valid. A position beyond the end of the log does not belong to it.
 func (c *Client) CheckPosition(ctx context.Context, position Position) error {
+	if err := c.checkLogID(ctx, position); err != nil || position.Index == 0 {
+		return err
+	}
+	// The first read needs no leader. The second tells a member that lags from a log that has lost entries.
+	for _, consistency := range []Consistency{Sequential, Linearizable} {
+		if tail, err := c.Tail(ctx, consistency); err != nil || tail >= position.Index {
+			return err
+		}
+	}
+	return local(ErrOtherLog, "the position is beyond the end of the log, which was rolled back: rebuild your copy, without a position")
+}
+
+func (c *Client) checkLogID(ctx context.Context, position Position) error {
 	if logID, err := c.LogID(ctx); err != nil || logID == position.LogID {
 		return err
 	}

@@ -12,7 +12,7 @@ import pytest
 
 import synod
 from synod.aio import AsyncClient, AsyncReplica
-from synod.machine import Machine, MachineFailedError, Replica, ResultUnknownError
+from synod.machine import AlreadyAppliedError, Machine, MachineFailedError, Replica, ResultUnknownError
 from synod.testing import Cluster
 
 
@@ -57,7 +57,7 @@ def test_replicas_agree_and_results_are_exact() -> None:
         with Replica(logs[1], Counter()) as later:
             assert later.checkpoint >= 5
             assert later.query(lambda counter: counter.sum) == 1111
-            with pytest.raises(ResultUnknownError) as lost:
+            with pytest.raises(AlreadyAppliedError) as lost:
                 later.propose("1000", key="once")
             assert lost.value.index == 4
 
@@ -126,6 +126,7 @@ def test_a_slow_replay_delays_neither_the_start_nor_a_timeout(cluster: Cluster) 
             with pytest.raises(ResultUnknownError) as unknown:
                 replica.propose("10", timeout=2)
             assert (unknown.value.index, unknown.value.reason) == (2, synod.Reason.DEADLINE)
+            assert not isinstance(unknown.value, AlreadyAppliedError)
             machine.gate.set()
             assert replica.query(lambda counter: counter.sum) == 11
 

@@ -1,7 +1,8 @@
 //! Projections: batches of entries, each with the position to store (docs: decisions/0176).
 
 use crate::{
-    Client, Entry, Query, Reason, RegisterOptions, RequestError, SubscribeOptions, Subscription, Until,
+    Client, Consistency, Entry, Query, Reason, RegisterOptions, RequestError, SubscribeOptions, Subscription,
+    Until,
 };
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -111,18 +112,31 @@ impl Client {
         }
     }
 
+    /// Fails with `Reason::OtherLog` if a stored position is of another log, or beyond the end of this one.
+    pub(crate) async fn check_position(&self, position: &Position) -> Result<(), RequestError> {
+        if position.log_id != self.log_id().await? && !self.continues(&position.log_id).await? {
+            let message = "the position belongs to another log: rebuild your copy, without a position";
+            return Err(RequestError::local(Reason::OtherLog, message));
+        }
+        // The first read needs no leader. The second tells a member that lags from a log that has lost entries.
+        if position.index > 0
+            && self.tail(Consistency::Sequential).await? < position.index
+            && self.tail(Consistency::Linearizable).await? < position.index
+        {
+            let message = "the position is beyond the end of the log, which was rolled back: rebuild your copy, without a position";
+            return Err(RequestError::local(Reason::OtherLog, message));
+        }
+        Ok(())
+    }
+
     async fn open_projection(
         &self,
         query: &Query,
         options: &ProjectOptions,
     ) -> Result<(Subscription, Position), RequestError> {
         let log_id = self.log_id().await?;
-        if let Some(position) = &options.position
-            && position.log_id != log_id
-            && !self.continues(&position.log_id).await?
-        {
-            let message = "the position belongs to another log: rebuild the projection";
-            return Err(RequestError::local(Reason::OtherLog, message));
+        if let Some(position) = &options.position {
+            self.check_position(position).await?;
         }
         let index = options.position.as_ref().map_or(0, |position| position.index);
         let ProjectOptions { retained_only, until, .. } = *options;

@@ -265,9 +265,20 @@ export class Client implements AsyncDisposable {
 
   /**
    * Rejects with `OTHER_LOG` unless the position belongs to this log, or to one from which it has taken over by switchovers,
-   * which keep indexes valid.
+   * which keep indexes valid. A position beyond the end of the log does not belong to it.
    */
   async checkPosition(position: Position, options?: RequestOptions): Promise<void> {
+    await this.#checkLogId(position, options);
+    if (position.index === 0) return;
+    // The first read needs no leader. The second tells a member that lags from a log that has lost entries.
+    for (const consistency of ["sequential", "linearizable"] as const) {
+      if ((await this.tail({ ...options, consistency })) >= position.index) return;
+    }
+    const message = "the position is beyond the end of the log, which was rolled back: rebuild your copy, without a position";
+    throw localError("OTHER_LOG", message);
+  }
+
+  async #checkLogId(position: Position, options?: RequestOptions): Promise<void> {
     if (position.logId === (await this.logId(options))) return;
     const { response } = await this.#requests.withRetries(options ?? {}, (timeout) =>
       this.#requests.unary("Cluster/ServerInfo", {}, timeout, options?.signal),

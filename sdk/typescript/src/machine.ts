@@ -53,9 +53,12 @@ export interface ReplicaOptions {
   query?: Query | undefined;
   /**
    * For a machine that stores its state: the last entry that it has applied. The replica continues after that entry, and restores
-   * a checkpoint only if the log no longer has the later ones.
+   * a checkpoint only if the log no longer has the later ones. The start fails with `OTHER_LOG` if the position is of another
+   * log, or beyond this log's end.
    */
   position?: Position | undefined;
+  /** The time of the entry at `position`. With it, the start also detects a log that was rolled back and has grown again. */
+  positionTime?: Date | undefined;
   /** The name of its checkpoints: see `Checkpoints.named`. */
   checkpointName?: string | undefined;
   /** Save a checkpoint after this many entries; 10,000 by default. */
@@ -78,6 +81,7 @@ const REPLICA_OPTIONS = {
   ...REQUEST_OPTIONS,
   query: validateQuery,
   position: validatePosition,
+  positionTime: validate.date,
   checkpointName: validate.string,
   checkpointEvery: validate.positiveInteger,
   checkpointInterval: validate.positiveDuration,
@@ -97,8 +101,19 @@ export class ResultUnknownError extends SynodError {
   }
 }
 
+/**
+ * The command was applied, and this replica's state includes it, but its result is no longer in memory. A retry gets this error
+ * again. If the machine keeps results in its state, look this one up with a local query.
+ */
+export class AlreadyAppliedError extends ResultUnknownError {
+  /** @internal */
+  constructor(index: number) {
+    super(index, "SUPERSEDED", "it was already applied, so do not retry");
+  }
+}
+
 /** The number of results that are retained for commands that are proposed again under their key. */
-const RETAINED_RESULTS = 1_000;
+const RETAINED_RESULTS = 1_024;
 /** Milliseconds of applying after which the event loop gets to run timers and I/O. */
 const TIME_SLICE = 10;
 /** Milliseconds after which a replica with a query notes its progress over entries that do not match. */
@@ -171,6 +186,7 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
     const {
       query,
       position,
+      positionTime,
       checkpointName,
       checkpointEvery = 10_000,
       checkpointInterval = 300_000,
@@ -183,7 +199,7 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
     signal?.throwIfAborted();
     const replica = new Replica(log, machine, checkpointEvery, checkpointName, query);
     const removeListener = onAbort([signal], (reason) => replica.#stop.abort(reason));
-    const subscription = await replica.#resume(position, timeout).finally(removeListener);
+    const subscription = await replica.#resume(position, positionTime, timeout).finally(removeListener);
     replica.#stop.signal.throwIfAborted();
     replica.#startedFrom = replica.#applied;
     const tasks = [replica.#follow(subscription), replica.#checkpointer.run(checkpointInterval)];
@@ -207,6 +223,8 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
    * Fails as `Client.append` does; with InvalidEntryError or MachineFailedError if `apply` threw; and with ResultUnknownError if the
    * command is in the log, but this replica has stopped, has skipped it by a checkpoint, or has not applied it before the timeout
    * or the signal. `close` cancels the append; a failure of the machine does not, and closing the client waits for it.
+   *
+   * A retry with the same `key` returns the first result, or fails with AlreadyAppliedError.
    */
   async propose(command: NewEntry, options?: AppendOptions): Promise<ReturnType<M["apply"]>> {
     const entry = validateEntry(command, "command");
@@ -240,8 +258,7 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
     });
     if (!isApplied) throw new ResultUnknownError(index, "BEHIND", "this replica has not applied it before the timeout");
     const outcome = this.#outcomes.get(index);
-    if (!outcome)
-      throw new ResultUnknownError(index, "SUPERSEDED", "this replica started from a later state, or applied it long ago");
+    if (!outcome) throw new AlreadyAppliedError(index);
     if ("error" in outcome) throw outcome.error;
     return outcome.result;
   }
@@ -349,10 +366,11 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
   }
 
   /** Continues from the machine's position if it has one and the log has the later entries, or else from a checkpoint. */
-  async #resume(position: Position | undefined, timeout: number | undefined): Promise<Subscription> {
+  async #resume(position: Position | undefined, time: Date | undefined, timeout: number | undefined): Promise<Subscription> {
     if (!position?.index) return this.#restoreAndSubscribe(timeout);
     const options = { timeout, signal: this.#stop.signal };
     await this.#log.checkPosition(position, options);
+    if (time) await this.#checkPositionTime(position.index, time, options);
     this.#applied = position.index;
     await this.#ensureCheckpoint(options);
     try {
@@ -360,6 +378,16 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
     } catch (error) {
       if (!(error instanceof CompactedError)) throw error;
       return this.#restoreAndSubscribe(timeout);
+    }
+  }
+
+  /** Times never decrease along a log. A later time at or before the position was therefore appended after a rollback. */
+  async #checkPositionTime(index: number, time: Date, options: RequestOptions): Promise<void> {
+    for await (const entry of this.#log.read(index, { ...options, reverse: true, retainedOnly: true, limit: 1 })) {
+      if (entry.time && entry.time > time) {
+        const message = "the log was rolled back, and has another entry at the position: rebuild your copy, without a position";
+        throw localError("OTHER_LOG", message);
+      }
     }
   }
 
@@ -440,9 +468,9 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
     }
     this.#advance(index);
     const [oldest] = this.#proposals;
-    const expired = Math.min(oldest?.since ?? Infinity, index - RETAINED_RESULTS);
     for (const retained of this.#outcomes.keys()) {
-      if (retained > expired) break;
+      // The index of a pending proposal is not known here: any later result may be its own.
+      if (this.#outcomes.size <= RETAINED_RESULTS || retained > (oldest?.since ?? Infinity)) break;
       this.#outcomes.delete(retained);
     }
     this.#checkpointer.saveIfDue();

@@ -12,7 +12,7 @@ export interface StateMachine {
   apply(entry: Entry): unknown;
   /** Serializes the whole state. */
   snapshot(): string | Uint8Array;
-  /** Replaces the whole state by one that `snapshot` returned. Every start of a replica calls it. */
+  /** Replaces the whole state by one that `snapshot` returned. A start from a checkpoint calls it. */
   restore(state: Buffer): void;
 }
 

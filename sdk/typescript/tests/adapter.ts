@@ -32,7 +32,7 @@ import {
   type TableWatch,
   versionIs,
 } from "@synod/client";
-import { InvalidEntryError, MachineFailedError, Replica, ResultUnknownError } from "@synod/client/machine";
+import { AlreadyAppliedError, InvalidEntryError, MachineFailedError, Replica, ResultUnknownError } from "@synod/client/machine";
 import { Store } from "../examples/store.js";
 
 // biome-ignore lint/suspicious/noExplicitAny: arguments reach the SDK unchecked, as they do from JavaScript
@@ -523,9 +523,11 @@ const handlers: Record<string, Handler> = {
   checkpoints: async ({ name = "" }, log, options) => ({
     checkpoints: (await log.checkpoints.named(name).list(options)).map(formatCheckpoint),
   }),
-  async machine_start({ name, checkpoint_every, checkpoint_interval_ms }, log, common) {
+  async machine_start({ name, checkpoint_every, checkpoint_interval_ms, log_id, index, position_time }, log, common) {
     const options = {
       ...common,
+      position: index === undefined ? undefined : { logId: log_id, index },
+      positionTime: position_time && new Date(position_time),
       checkpointName: name,
       checkpointEvery: checkpoint_every,
       checkpointInterval: checkpoint_interval_ms,
@@ -533,9 +535,9 @@ const handlers: Record<string, Handler> = {
     replica = await Replica.start(log, new TestStore(log), options);
     return { checkpoint: replica.startedFrom };
   },
-  async machine_propose({ command }, _, options) {
+  async machine_propose({ command, key }, _, options) {
     const bytes = Buffer.from(JSON.stringify(command));
-    const result = existing(replica, "machine").propose(bytes, options);
+    const result = existing(replica, "machine").propose(bytes, { ...options, key });
     overwrite(bytes);
     return { result: (await result) ?? null };
   },
@@ -551,6 +553,7 @@ const KINDS = [
   [OutcomeUnknownError, "outcome_unknown"],
   [InvalidEntryError, "invalid_entry"],
   [MachineFailedError, "machine_failed"],
+  [AlreadyAppliedError, "already_applied"],
   [ResultUnknownError, "result_unknown"],
   [SynodError, "request"],
   [TypeError, "usage"],

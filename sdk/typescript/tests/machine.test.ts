@@ -235,3 +235,24 @@ test("proposals report their index if the machine fails at an earlier entry, or 
   await env.log.close();
   assert.deepEqual(await Promise.all(pending), indexes);
 });
+
+test("entries outside the query do not displace a result", async () => {
+  await using cluster = await startCluster({ replicas: 1 });
+  const log = cluster.client();
+  await using replica = await Replica.start(log, new Counter(), { query: { types: ["add"] }, checkpointName: "sum" });
+  const once = { type: "add", key: "once" };
+  assert.equal(await replica.propose("1", once), 1);
+  await log.appendMany(Array(2_000).fill("other"));
+  assert.equal(await replica.propose("1", { type: "add" }), 2);
+  assert.equal(await replica.propose("1", once), 1);
+});
+
+test("a replica beside a new member survives the loss of that member's disk", async () => {
+  await using cluster = await startCluster({ replicas: 1 });
+  await cluster.scale(3);
+  await using replica = await Replica.start(cluster.client(2), new Counter());
+  assert.equal(await replica.propose("1"), 1);
+  await cluster.kill(2);
+  await cluster.wipe(2);
+  assert.equal(await replica.propose("1"), 2);
+});

@@ -37,6 +37,7 @@ type arguments struct {
 	State                *payload        `json:"state"`
 	Size                 int             `json:"size"`
 	CheckpointEvery      *uint64         `json:"checkpoint_every"`
+	PositionTime         time.Time       `json:"position_time"`
 	Local                bool            `json:"local"`
 	Command              json.RawMessage `json:"command"`
 	Query                *query          `json:"query"`

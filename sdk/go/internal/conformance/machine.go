@@ -42,6 +42,10 @@ func (a *adapter) machineStart(c call) (any, error) {
 	if c.CheckpointIntervalMs != nil {
 		options = append(options, machine.CheckpointInterval(milliseconds(*c.CheckpointIntervalMs)))
 	}
+	if c.Index != nil {
+		position := synod.Position{LogID: orZero(c.LogID), Index: *c.Index}
+		options = append(options, machine.ResumeAfter(position), machine.PositionTime(c.PositionTime))
+	}
 	store := kv.Store{}
 	replica, err := machine.Start(c.ctx, c.client, testStore{store, c.client}, options...)
 	if err != nil {
@@ -61,7 +65,11 @@ func (a *adapter) running() (kv.Store, *machine.Replica[*string]) {
 
 func (a *adapter) machinePropose(c call) later {
 	_, replica := a.running()
-	pending := replica.Submit(c.ctx, c.Command)
+	var options []synod.AppendOption
+	if c.Key != nil {
+		options = append(options, synod.WithKey(*c.Key))
+	}
+	pending := replica.Submit(c.ctx, c.Command, options...)
 	clear(c.Command)
 	return func() (any, error) {
 		previous, err := pending.Wait()

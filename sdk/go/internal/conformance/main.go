@@ -155,6 +155,7 @@ var kinds = []struct {
 }{
 	{synod.ErrInvalidArgument, "usage"},
 	{context.Canceled, "cancelled"},
+	{machine.ErrAlreadyApplied, "already_applied"},
 	{machine.ErrResultUnknown, "result_unknown"},
 	{machine.ErrMachineFailed, "machine_failed"},
 	{machine.ErrInvalidEntry, "invalid_entry"},

@@ -370,7 +370,7 @@ class Client:
         if not isinstance(query, Query):
             raise _validate.wrong_type("query", "a Query", query)
         _validate.flag("redaction_markers", redaction_markers)
-        start = validate_position(position, self.log_id, self._connection.continues)
+        start = validate_position(position, self.log_id, self._connection.continues, self.tail)
         subscribe = partial(self.subscribe, query=query, retained_only=retained_only, notices=True, until=until)
         return Projection(
             subscribe, start, self.consumers, consumer, can_reset=can_reset, redaction_markers=redaction_markers

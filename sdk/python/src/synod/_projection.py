@@ -33,7 +33,10 @@ class Position(NamedTuple):
 
 
 def validate_position(
-    position: tuple[str, int] | None, get_log_id: Callable[[], str], continues: Callable[[str], bool]
+    position: tuple[str, int] | None,
+    get_log_id: Callable[[], str],
+    continues: Callable[[str], bool],
+    tail: Callable[..., int],
 ) -> Position:
     """A stored position, or the start of the log."""
     if position is not None and not (isinstance(position, Sequence) and len(position) == 2):
@@ -42,6 +45,12 @@ def validate_position(
     log_id = get_log_id()
     if position is not None and position[0] != log_id and not continues(position[0]):
         raise SynodError(Reason.OTHER_LOG, "the position belongs to another log: rebuild your copy, without a position")
+    # The first read needs no leader. The second tells a member that lags from a log that has lost entries.
+    if index > 0 and tail(consistency="sequential") < index and tail() < index:
+        raise SynodError(
+            Reason.OTHER_LOG,
+            "the position is beyond the end of the log, which was rolled back: rebuild your copy, without a position",
+        )
     return Position(log_id, index)
 
 

@@ -22,6 +22,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import CancelledError, Future
 from contextlib import contextmanager, suppress
+from datetime import datetime, timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
@@ -48,6 +49,8 @@ _RETAINED_RESULTS = 1_024
 _MAX_JITTER = 2.0
 #: Seconds after which a replica with a query notes its progress over entries that do not match.
 _IDLE_INTERVAL = 1.0
+#: A stored time may have been rounded by less than this.
+_TIME_PRECISION = timedelta(milliseconds=1)
 #: Errors after which a replica cannot continue.
 _FATAL = (Reason.OTHER_LOG, Reason.CLOSED, Reason.COMPACTED, Reason.OUT_OF_ORDER)
 
@@ -101,10 +104,20 @@ class MachineFailedError(_EntryError):
 
 
 class ResultUnknownError(_EntryError):
-    """The command is in the log at `index`, but this replica has no result for it. Do not propose it again."""
+    """The command is in the log at `index`, but this replica has no result for it. Propose it again only with the same
+    idempotency key."""
 
     def __init__(self, reason: Reason, index: int, why: str) -> None:
         super().__init__(reason, f"the command is in the log at index {index}, but {why}", metadata={"index": index})
+
+
+class AlreadyAppliedError(ResultUnknownError):
+    """The command at `index` was applied, and this replica's state includes it, but its result is no longer in memory.
+
+    A retry gets this error again. If the machine keeps results in its state, look this one up with a local query."""
+
+    def __init__(self, index: int) -> None:
+        super().__init__(Reason.UNSPECIFIED, index, "it was already applied, and its result is gone: do not retry")
 
 
 class Replica(Generic[M]):
@@ -120,7 +133,9 @@ class Replica(Generic[M]):
     `checkpoint_name`, and all replicas of that name must have the same query.
 
     A machine that stores its state passes `position`: the log id, and the last entry that it has applied. The replica
-    continues after that entry, and restores a checkpoint only if the log no longer has the later ones.
+    continues after that entry, and restores a checkpoint only if the log no longer has the later ones. The constructor
+    raises OTHER_LOG if the position is of another log, or beyond this log's end. With `position_time`, the time of that
+    entry, it also detects a log that was rolled back and has since grown past the position.
 
     The replica beside the leader saves a checkpoint every `checkpoint_every` entries, and after `checkpoint_interval`
     seconds if there is a new entry; None turns either off. A remote replica does so if its grant allows it and no other
@@ -133,12 +148,15 @@ class Replica(Generic[M]):
         *,
         query: Query | None = None,
         position: tuple[str, int] | None = None,
+        position_time: datetime | None = None,
         checkpoint_name: str | None = None,
         checkpoint_every: int | None = 10_000,
         checkpoint_interval: float | None = 300.0,
         timeout: float | None = None,
     ) -> None:
         _validate_machine(log, machine)
+        if position_time is not None and not (isinstance(position_time, datetime) and position_time.tzinfo):
+            raise _validate.wrong_type("position_time", "a datetime with a time zone", position_time)
         if query is not None:
             encode_query("query", query)
             if not checkpoint_name:
@@ -164,9 +182,7 @@ class Replica(Generic[M]):
         self._tasks = 0
         self._applied = self._checkpoint = 0
         if position is not None:
-            self._applied = validate_position(
-                position, partial(log.log_id, timeout=timeout), log._connection.continues
-            ).index
+            self._applied = _check_position(log, position, position_time, timeout)
         self._results: dict[int, tuple[Any, InvalidEntryError | None]] = {}
         #: The number of proposals in flight, by the index that was applied when they began, in ascending order.
         self._proposals: Counter[int] = Counter()
@@ -221,6 +237,7 @@ class Replica(Generic[M]):
 
         Raises the errors of `Client.append`, InvalidEntryError, or ResultUnknownError if the command is in the log but
         the replica stops or the timeout passes first. If `close` cancels the append, it raises OutcomeUnknownError.
+        A retry with the same `key` returns the first result, or raises AlreadyAppliedError.
         MachineFailedError means that `apply` failed on this command, or that the replica had failed before the call;
         a replica that has stopped appends nothing."""
         _, result = self._propose(command, options)
@@ -280,7 +297,7 @@ class Replica(Generic[M]):
             if not is_applied:
                 raise ResultUnknownError(Reason.DEADLINE, index, "this replica did not apply it before the timeout")
             if index not in self._results:
-                raise ResultUnknownError(Reason.UNSPECIFIED, index, "this replica no longer has its result")
+                raise AlreadyAppliedError(index)
             result, invalid = self._results[index]
         if invalid is not None:
             raise invalid
@@ -575,6 +592,22 @@ def _validate_machine(log: Client, machine: Machine) -> None:
         lazy = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
         if not callable(method) or any(is_lazy(method) for is_lazy in lazy):
             raise TypeError(f"machine.{name} must be a synchronous method: not async, and not a generator")
+
+
+def _check_position(log: Client, position: tuple[str, int], applied_time: datetime | None, timeout: float) -> int:
+    """Returns the position's index if the machine's state was built from this log."""
+    log_id, tail = partial(log.log_id, timeout=timeout), partial(log.tail, timeout=timeout)
+    index = validate_position(position, log_id, log._connection.continues, tail).index
+    if index == 0 or applied_time is None:
+        return index
+    # Times never decrease along a log. A later time at or before the position was therefore appended after a rollback.
+    for entry in log.read(index, reverse=True, retained_only=True, limit=1, timeout=timeout):
+        if entry.time is not None and entry.time - applied_time >= _TIME_PRECISION:
+            raise SynodError(
+                Reason.OTHER_LOG,
+                "the log was rolled back, and has another entry at the position: rebuild your copy, without a position",
+            )
+    return index
 
 
 def _trimmed() -> CompactedError:

@@ -54,8 +54,17 @@ pub enum ProposeError {
         /// The machine's explanation.
         message: String,
     },
-    /// The command is in the log, but this replica has no result of it: it had not applied it at the timeout or when it was closed, it restored a
-    /// later checkpoint, or the command repeats one that was applied long ago. Do not propose it again.
+    /// The command was applied, and this replica's state includes it, but its result is no longer in memory. A retry gets this error
+    /// again. If the machine keeps results in its state, look this one up with [`super::Replica::query_local`].
+    #[error(
+        "the command is in the log at {index}, but it was already applied, and its result is gone: do not retry"
+    )]
+    AlreadyApplied {
+        /// The command's index.
+        index: u64,
+    },
+    /// The command is in the log, but this replica had not applied it at the timeout, or when it was closed. Propose it again only
+    /// with the same idempotency key.
     #[error("the command is in the log at {index}, but its result is not known here")]
     ResultUnknown {
         /// The command's index.

@@ -17,10 +17,13 @@ use parking_lot::RwLock;
 use proposals::Proposals;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 use tokio::time::timeout_at;
 use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// A stored time may have been rounded by less than this.
+const TIME_PRECISION: Duration = Duration::from_millis(1);
 
 /// An application's state, and what commands do to it. It needs no locks. Its methods must not use their own replica.
 pub trait Machine: Send + Sync + 'static {
@@ -55,8 +58,12 @@ pub struct ReplicaOptions {
     /// `checkpoint_name`, and all replicas of that name must have the same query.
     pub query: Option<Query>,
     /// For a machine that stores its state: the last entry that it has applied. The replica continues after that entry, and
-    /// restores a checkpoint only if the log no longer has the later ones.
+    /// restores a checkpoint only if the log no longer has the later ones. The start fails with `Reason::OtherLog` if the position
+    /// is of another log, or beyond this log's end.
     pub position: Option<Position>,
+    /// The time of the entry at `position`. With it, the start also detects a log that was rolled back and has since grown past
+    /// the position.
+    pub position_time: Option<SystemTime>,
     /// The [name](crate::Checkpoints::named) of its checkpoints; empty for the default.
     pub checkpoint_name: String,
     /// After so many entries of the log; `None`: not because of their number. Default: 10,000.
@@ -70,6 +77,7 @@ impl Default for ReplicaOptions {
         ReplicaOptions {
             query: None,
             position: None,
+            position_time: None,
             checkpoint_name: String::new(),
             checkpoint_every: Some(10_000),
             checkpoint_interval: Some(Duration::from_mins(5)),
@@ -210,6 +218,25 @@ impl<M: Machine> Drop for Proposal<'_, M> {
     }
 }
 
+/// Fails unless the machine's state was built from this log.
+async fn check_position(
+    log: &Client,
+    position: &Position,
+    time: Option<SystemTime>,
+) -> Result<(), RequestError> {
+    log.check_position(position).await?;
+    let Some(applied_time) = time.filter(|_| position.index > 0) else { return Ok(()) };
+    // Times never decrease along a log. A later time at or before the position was therefore appended after a rollback.
+    let newest = ReadOptions { reverse: true, retained_only: true, limit: Some(1), ..ReadOptions::default() };
+    if let Some(Entry { time: Some(time), .. }) = log.read(position.index, newest).try_next().await?
+        && time.duration_since(applied_time).is_ok_and(|later| later >= TIME_PRECISION)
+    {
+        let message = "the log was rolled back, and has another entry at the position: rebuild your copy, without a position";
+        return Err(RequestError::local(Reason::OtherLog, message));
+    }
+    Ok(())
+}
+
 impl<M: Machine> Replica<M> {
     /// Starts a replica of `machine` with [`ReplicaOptions::default`].
     ///
@@ -238,12 +265,8 @@ impl<M: Machine> Replica<M> {
             return Err(RequestError::invalid_argument(message).into());
         }
         crate::query::filter(options.query.clone())?;
-        if let Some(position) = &options.position
-            && position.log_id != log.log_id().await?
-            && !log.continues(&position.log_id).await?
-        {
-            let message = "the position belongs to another log: start with an empty state, and no position";
-            return Err(RequestError::local(Reason::OtherLog, message).into());
+        if let Some(position) = &options.position {
+            check_position(&log, position, options.position_time).await?;
         }
         let applied = options.position.as_ref().map_or(0, |position| position.index);
         let state = State { machine, applied, proposals: Proposals::default(), failure: None };
@@ -313,9 +336,10 @@ impl<M: Machine> Replica<M> {
         };
         // The result shows whether the entry was applied in time.
         drop(timeout_at(deadline, self.shared.wait_until_applied(index)).await);
-        match self.shared.read(|state| state.proposals.result(index)) {
-            Ok(Some(result)) => result.map_err(|message| ProposeError::InvalidEntry { index, message }),
-            Ok(None) => Err(ProposeError::ResultUnknown { index }),
+        match self.shared.read(|state| (state.proposals.result(index), state.applied)) {
+            Ok((Some(result), _)) => result.map_err(|message| ProposeError::InvalidEntry { index, message }),
+            Ok((None, applied)) if applied >= index => Err(ProposeError::AlreadyApplied { index }),
+            Ok((None, _)) => Err(ProposeError::ResultUnknown { index }),
             Err(ReplicaError::Request(error)) if error.reason == Reason::Closed => {
                 Err(ProposeError::ResultUnknown { index })
             }
