@@ -5,16 +5,33 @@ import signal
 import sqlite3
 import sys
 import threading
+import time
 from contextlib import closing
+from datetime import datetime
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
 
 import synod
-from synod.machine import InvalidEntryError, Machine, Replica
+from synod.machine import AlreadyAppliedError, InvalidEntryError, Machine, Replica
 
 #: The log may have any other entries too.
 TRANSACTIONS = synod.Query(types=["sql"])
+#: The replica's own tables: where it is in the log, and what the latest transactions returned.
+SCHEMA = """
+    CREATE TABLE IF NOT EXISTS synod_position (id INTEGER PRIMARY KEY, log_id TEXT, last INTEGER);
+    CREATE TABLE IF NOT EXISTS synod_results (id INTEGER PRIMARY KEY, entry INTEGER UNIQUE, time TEXT, result TEXT);
+"""
+OWN_TABLES = {"synod_position", "synod_results"}
+#: The number of transactions whose results are kept for retries.
+RETAINED_RESULTS = 10_000
+#: A retry of such a request would fail again.
+CALLER_ERRORS = {
+    synod.Reason.INVALID,
+    synod.Reason.KEY_REUSED,
+    synod.Reason.ENTRY_TOO_LARGE,
+    synod.Reason.REQUEST_TOO_LARGE,
+}
 #: Their results would differ between the replicas.
 NONDETERMINISTIC_FUNCTIONS = (
     *("random", "randomblob", "changes", "total_changes", "last_insert_rowid", "sqlite_version", "sqlite_source_id"),
@@ -40,7 +57,7 @@ def authorize_read(action, *_):
 
 def authorize_write(action, first, second, database, _trigger):
     is_temporary = action == sqlite3.SQLITE_INSERT and database == "temp"
-    is_denied = action in FORBIDDEN or is_temporary or "synod_position" in (first, second)
+    is_denied = action in FORBIDDEN or is_temporary or first in OWN_TABLES or second in OWN_TABLES
     return sqlite3.SQLITE_DENY if is_denied else sqlite3.SQLITE_OK
 
 
@@ -67,16 +84,23 @@ class Database(Machine):
         self.log_id, self.time = log_id, None
         # The replica lets one thread at a time use the machine.
         self.db = sqlite3.connect(path, isolation_level=None, check_same_thread=False, cached_statements=0)
-        self.db.executescript("""
-            PRAGMA foreign_keys = ON;
-            CREATE TABLE IF NOT EXISTS synod_position (id INTEGER PRIMARY KEY, log_id TEXT, last INTEGER);
-        """)
+        self.db.execute("PRAGMA foreign_keys = ON")
+        self.db.executescript(SCHEMA)
         for name in NONDETERMINISTIC_FUNCTIONS:
             self.db.create_function(name, -1, reject_call)
         self.db.create_function("transaction_time", 0, lambda: self.time)
 
     def position(self):
         return self.db.execute("SELECT log_id, last FROM synod_position").fetchone()
+
+    def position_time(self):
+        row = self.db.execute("SELECT time FROM synod_results JOIN synod_position ON entry = last").fetchone()
+        return datetime.fromisoformat(row[0]) if row else None
+
+    def result(self, index):
+        """What the transaction at an index returned; None if that is forgotten."""
+        row = self.db.execute("SELECT result FROM synod_results WHERE entry = ?", (index,)).fetchone()
+        return json.loads(row[0]) if row else None
 
     def apply(self, entry):
         if entry.tombstone:
@@ -88,15 +112,24 @@ class Database(Machine):
             with self.db:
                 self.db.execute("BEGIN IMMEDIATE")
                 rows = [self.run(authorize_write, *statement) for statement in statements]
-                self.db.execute("REPLACE INTO synod_position VALUES (1, ?, ?)", (self.log_id, entry.index))
-            return {"rows": rows}
+                return self.record(entry, {"rows": rows})
         except (sqlite3.Error, OverflowError, ValueError) as error:
             # An error without a code is about a parameter. The low byte is SQLite's primary result code.
             if getattr(error, "sqlite_errorcode", sqlite3.SQLITE_ERROR) & 0xFF not in REJECTIONS:
                 raise
-            return {"error": str(error)}
+            with self.db:
+                self.db.execute("BEGIN IMMEDIATE")
+                return self.record(entry, {"error": str(error)})
         finally:
             self.time = None
+
+    def record(self, entry, result):
+        """Stores the position and the result in the open transaction, and returns the result."""
+        self.db.execute("REPLACE INTO synod_position VALUES (1, ?, ?)", (self.log_id, entry.index))
+        row = (entry.index, self.time, json.dumps(result, default=bytes.hex))
+        number = self.db.execute("INSERT INTO synod_results VALUES (NULL, ?, ?, ?)", row).lastrowid
+        self.db.execute("DELETE FROM synod_results WHERE id <= ?", (number - RETAINED_RESULTS,))
+        return result
 
     def run(self, authorizer, sql, *parameters):
         self.db.set_authorizer(authorizer)
@@ -111,20 +144,58 @@ class Database(Machine):
     def restore(self, state):
         with closing(sqlite3.connect(":memory:", isolation_level=None)) as checkpoint:
             checkpoint.deserialize(state)
+            # An earlier version of this program may have saved it.
+            checkpoint.executescript(SCHEMA)
             # A log that was restored from a backup has the checkpoints of its predecessor.
             checkpoint.execute("UPDATE synod_position SET log_id = ?", (self.log_id,))
             checkpoint.backup(self.db)
+        print("restored a checkpoint", file=sys.stderr)
 
 
-def open_database(path, log_id):
-    """The file of another log may have transactions that this log lacks, so it is set aside."""
-    database = Database(path, log_id)
-    position = database.position()
-    if position is None or position[0] == log_id:
-        return database
-    database.db.close()
-    Path(path).rename(f"{path}.{position[0]}")
-    return Database(path, log_id)
+def resume(log, database):
+    return Replica(
+        log,
+        database,
+        query=TRANSACTIONS,
+        checkpoint_name="sqlite",
+        position=database.position(),
+        position_time=database.position_time(),
+    )
+
+
+def start_replica(log, path):
+    """A file that does not fit the log may have the only copy of some transactions, so it is set aside, not deleted."""
+    database = Database(path, log.log_id())
+    try:
+        return resume(log, database)
+    except synod.SynodError as error:
+        if error.reason is not synod.Reason.OTHER_LOG:
+            raise
+        database.db.close()
+        aside = Path(path).rename(f"{path}.{time.time_ns()}")
+        print(f"moved the database to {aside}: {error}", file=sys.stderr)
+    return resume(log, Database(path, log.log_id()))
+
+
+def catch_up(replica):
+    """Returns when the replica has applied what the log had at this call, however long that takes."""
+    while True:
+        try:
+            return replica.query(lambda _: None)
+        except synod.SynodError as error:
+            if error.reason is not synod.Reason.BEHIND:
+                raise
+
+
+def execute(replica, payload, key):
+    """Runs a transaction once for each key, and returns its result."""
+    try:
+        return replica.propose(payload, type="sql", key=key)
+    except AlreadyAppliedError as error:
+        index = error.index
+        if result := replica.query(lambda database: database.result(index), local=True):
+            return result
+        raise
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -137,7 +208,7 @@ class Handler(BaseHTTPRequestHandler):
         def propose():
             payload = self.rfile.read(int(self.headers["Content-Length"] or 0))
             parse_statements(payload)
-            return self.server.replica.propose(payload, type="sql", key=self.headers["Idempotency-Key"])
+            return execute(self.server.replica, payload, self.headers["Idempotency-Key"])
 
         self.respond(propose)
 
@@ -147,8 +218,11 @@ class Handler(BaseHTTPRequestHandler):
             status = 409 if "error" in result else 200
         except (InvalidEntryError, sqlite3.Error, ValueError) as error:
             status, result = 400, {"error": str(error)}
+        except AlreadyAppliedError as error:
+            status, result = 410, {"error": str(error), "applied": error.index}
         except synod.SynodError as error:
-            status, result = 503, {"error": str(error)}
+            status = 400 if error.reason in CALLER_ERRORS else 503
+            result = {"error": str(error)}
         self.send_response(status)
         self.send_header("Content-Type", "application/json")
         self.end_headers()
@@ -157,10 +231,10 @@ class Handler(BaseHTTPRequestHandler):
 
 def main(path, host, port):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-    with synod.Client() as log, ThreadingHTTPServer((host, int(port)), Handler) as server:
-        database = open_database(path, log.log_id())
-        position = database.position()
-        with Replica(log, database, query=TRANSACTIONS, checkpoint_name="sqlite", position=position) as replica:
+    with synod.Client() as log, start_replica(log, path) as replica:
+        # The readiness probe checks the port, so a replica that is still replaying the log gets no requests.
+        catch_up(replica)
+        with ThreadingHTTPServer((host, int(port)), Handler) as server:
             server.replica = replica
             threading.Thread(target=server.serve_forever, daemon=True).start()
             print(f"serving on port {server.server_port}", flush=True)

@@ -17,5 +17,12 @@ spec:
           image: REGISTRY/sqlite:0.3.0
           volumeMounts:
             - {name: replica, mountPath: /data}
-      volumes:
-        - {name: replica, emptyDir: {}}
+          readinessProbe:
+            tcpSocket: {port: 8080}
+            periodSeconds: 2
+  volumeClaimTemplates:
+    - metadata: {name: replica}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 1Gi}

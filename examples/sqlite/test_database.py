@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import sqlite3
 import subprocess
 import sys
@@ -27,10 +28,12 @@ class Server:
     def request(self, *request):
         with closing(HTTPConnection("127.0.0.1", self.port, timeout=60)) as connection:
             connection.request(*request)
-            return json.load(connection.getresponse())
+            response = connection.getresponse()
+            self.status = response.status
+            return json.load(response)
 
-    def execute(self, *statements):
-        return self.request("POST", "/", json.dumps(statements))
+    def execute(self, *statements, key=None):
+        return self.request("POST", "/", json.dumps(statements), {"Idempotency-Key": key} if key else {})
 
     def select(self, sql="SELECT count FROM stock"):
         return self.request("GET", "/?" + urlencode({"sql": sql})).get("rows")
@@ -82,6 +85,7 @@ def test_a_rejected_transaction_changes_nothing(start):
         ["UPDATE stock SET count = abs(random())"],
         ["INSERT INTO stamped DEFAULT VALUES"],
         ["DELETE FROM synod_position"],
+        ["DELETE FROM synod_results"],
         ["CREATE TEMP TABLE lost (x)"],
         ["COMMIT"],
         ["SELECT ?", 2**70],
@@ -102,3 +106,51 @@ def test_a_restored_log_gets_a_new_file(synod_cluster, start):
     synod_cluster.restore()
     assert server.process.wait(60) == 1
     assert start().select() == [[10]]
+
+
+@pytest.mark.parametrize("later_entries", [0, 3])
+def test_a_file_that_is_ahead_of_a_rolled_back_log_is_set_aside(synod_cluster, start, tmp_path, later_entries):
+    volume, snapshot = synod_cluster.directory / "dev-0", tmp_path / "snapshot"
+    server = start()
+    server.execute(*CREATE)
+    synod_cluster.kill(0)
+    shutil.copytree(volume, snapshot, ignore=shutil.ignore_patterns("*.sock"))
+    synod_cluster.start(0)
+    assert "rows" in server.execute(TAKE)
+    server.kill()
+    # Unlike a restore, this keeps the log id.
+    synod_cluster.kill(0)
+    shutil.rmtree(volume)
+    shutil.move(snapshot, volume)
+    synod_cluster.start(0)
+    with synod_cluster.client() as log:
+        for _ in range(later_entries):
+            log.append("not for the database")
+    assert start().select() == [[10]]
+    assert len(list(tmp_path.glob("0.db.*"))) == 1
+
+
+def test_a_retry_after_a_restart_gets_the_first_result(start):
+    take, overdraw = ["UPDATE stock SET count = count - 1 RETURNING count"], ["UPDATE stock SET count = -1"]
+    server = start()
+    server.execute(*CREATE, key="forgotten")
+    results = [server.execute(take, key="take"), server.execute(overdraw, key="overdraw")]
+    assert results[0] == {"rows": [[[9]]]}
+    server.kill()
+    with closing(sqlite3.connect(server.path, isolation_level=None)) as file:
+        file.execute("DELETE FROM synod_results WHERE entry = 1")
+    server = start()
+    assert [server.execute(take, key="take"), server.execute(overdraw, key="overdraw")] == results
+    assert (server.execute(*CREATE, key="forgotten")["applied"], server.status) == (1, 410)
+    assert "KEY_REUSED" in server.execute(overdraw, key="take")["error"]
+    assert server.status == 400
+    assert server.select() == [[9]]
+
+
+def test_a_new_replica_catches_up_before_it_listens(synod_cluster, synod_log, start):
+    synod_log.append_many([json.dumps(CREATE), *[json.dumps([["SELECT 1"]])] * 300], type="sql")
+    synod_cluster.scale(2)
+    server = start(1)
+    server.kill()
+    with closing(sqlite3.connect(server.path)) as file:
+        assert file.execute("SELECT last FROM synod_position").fetchone() == (301,)

@@ -1,6 +1,6 @@
 //! Runs an example of each language in pods: no write is lost when the leader's pod is deleted.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use synod_cluster::{Result, run};
 use synod_e2e::Test;
 
@@ -77,21 +77,54 @@ fn rust_survives_a_deleted_leader() {
     assert_http_store_survives_leader_deletion("rust");
 }
 
+/// Runs a statement on the table `kv` of examples/sqlite, and returns the first column. An empty key is none.
+fn execute_sql(test: &Test, pod: &str, sql: &str, key: &str) -> Result<String> {
+    // From within the pod, because kubectl sends a body without its length.
+    let post = "import json, sys, urllib.request as http; \
+                headers = {'Idempotency-Key': sys.argv[2]} if sys.argv[2] else {}; \
+                request = http.Request('http://127.0.0.1:8080', sys.argv[1].encode(), headers); \
+                print(*(row[0] for row in json.load(http.urlopen(request))['rows'][1]))";
+    let body = format!(r#"[["CREATE TABLE IF NOT EXISTS kv (key, value)"], ["{sql}"]]"#);
+    let output = test.try_kubectl(&["exec", pod, "-c", "sqlite", "--", "python", "-c", post, &body, key])?;
+    Ok(output.trim().to_owned())
+}
+
+#[test]
+#[ignore = "suite: e2e"]
+fn sqlite_survives_a_rollout_without_a_restore() {
+    let test = Test::new("sqlite-rollout");
+    test.install_operator();
+    test.apply_example("sqlite");
+    let pods = ["sqlite-0", "sqlite-1", "sqlite-2"];
+    let wait_ready = |pod| test.kubectl(&["wait", "--for=condition=Ready", "pod", pod, "--timeout=3m"]);
+    let has_restored = |pod| test.kubectl(&["logs", pod, "-c", "sqlite"]).contains("restored a checkpoint");
+    // Only its first execution returns 1.
+    let insert_once = |pod| execute_sql(&test, pod, "INSERT INTO kv VALUES (0, 0) RETURNING rowid", "once");
+    for pod in pods {
+        wait_ready(pod);
+        assert_eq!(insert_once(pod).unwrap(), "1", "in {pod}");
+        assert!(has_restored(pod), "the empty volume of {pod} needs a checkpoint");
+    }
+
+    let uids = test.pod_uids(&pods);
+    let release = json!({"spec": {"template": {"metadata": {"annotations": {"release": "2"}}}}});
+    test.patch("paxos", "sqlite", &release);
+    test.wait_replaced(&pods, &uids);
+    for pod in pods {
+        wait_ready(pod);
+        assert_eq!(insert_once(pod).unwrap(), "1", "the retry in {pod}");
+        assert_eq!(execute_sql(&test, pod, "SELECT count(*) FROM kv", "").unwrap(), "1", "in {pod}");
+        assert!(!has_restored(pod), "{pod} did not continue from its volume");
+    }
+}
+
 #[test]
 #[ignore = "suite: e2e"]
 fn python_survives_a_deleted_leader() {
     let test = Test::new("recipe-python");
     test.install_operator();
     test.apply_example("sqlite");
-    // From within the pod, because kubectl sends a body without its length.
-    let post = "import json, sys, urllib.request as http; \
-                rows = json.load(http.urlopen('http://127.0.0.1:8080', sys.argv[1].encode()))['rows'][1]; \
-                print(*(row[0] for row in rows))";
-    let execute = |pod: &str, sql: String| {
-        let body = format!(r#"[["CREATE TABLE IF NOT EXISTS kv (key, value)"], ["{sql}"]]"#);
-        let output = test.try_kubectl(&["exec", pod, "-c", "sqlite", "--", "python", "-c", post, &body]);
-        output.map(|output| output.trim().to_owned())
-    };
+    let execute = |pod: &str, sql: String| execute_sql(&test, pod, &sql, "");
     let store = Store {
         test: &test,
         name: "sqlite",
