@@ -1,7 +1,7 @@
 //! Backfills: a wider query applies to entries that the queue may have passed already (docs: decisions/0265).
 //!
 //! The cursors stay where they are, so no finished job runs again. A member finds the entries of a range that only the wider query
-//! matches. Those that a cursor has yet to reach need nothing more, and the others get their rows at once. So each step keeps the
+//! matches. Those that a cursor has yet to reach are left to it, and the others get their rows at once. So each step keeps the
 //! invariant of [`Queue`], and the queue's queries record how far the backfill has come.
 
 use super::Queues;
@@ -10,7 +10,7 @@ use super::operation::Backfill;
 use super::queue::Queue;
 use crate::history::Range;
 use crate::jobs::{Backlog, JobFilter, Match, QueryVersion};
-use crate::query::{Query, QueryItem};
+use crate::query::{Query, QueryItem, TermHash};
 use crate::state_machine::Context;
 use crate::types::Index;
 use alloc::collections::BTreeSet;
@@ -46,10 +46,11 @@ impl Queues {
         queue.scan_epoch = self.last_token;
         Arc::make_mut(&mut queue.filter).versions = backfill.versions;
         for job in &backfill.jobs {
-            if queue.has_missed(job) {
+            if let Some((group, backlog)) = queue.backlog_for(job) {
+                let jobs = backlog.jobs.saturating_add(1);
+                queue.jobs.set_backlog(group, Backlog { through: queue.scanned, jobs, ..backlog });
+            } else if queue.has_missed(job) {
                 queue.add_row(job.index, Job::new(job));
-            } else if let Some((group, backlog)) = job.group.zip(queue.backlog_of(job)) {
-                queue.jobs.set_backlog(group, Backlog { jobs: backlog.jobs.saturating_add(1), ..backlog });
             }
         }
         true
@@ -59,7 +60,15 @@ impl Queues {
 impl Queue {
     /// Whether a new job needs a row now, because no scan will bring it.
     fn has_missed(&self, job: &Match) -> bool {
-        !self.is_pending(job) && !self.was_cancelled(job.index)
+        !self.is_pending(job) && !self.was_cancelled(job.index) && self.backlog_for(job).is_none()
+    }
+
+    /// The backlog that a new job joins: the queue's cursor has passed the job, but that of its group has not. A job after the end of
+    /// the backlog must join it too. With a row, it would run a second time once the backlog has grown past it.
+    fn backlog_for(&self, job: &Match) -> Option<(TermHash, Backlog)> {
+        let group = job.group.filter(|_| !self.filter.has_fired(job))?;
+        let backlog = *self.jobs.backlogs().get(&group)?;
+        Backlog { through: self.scanned, ..backlog }.contains(job.position()).then_some((group, backlog))
     }
 }
 
