@@ -38,6 +38,13 @@ spec:
           image: registry.invalid/journal:0.3.0
           imagePullPolicy: IfNotPresent
           args: [run]
+          # What the namespace's Pod Security level requires.
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65532
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+            seccompProfile: {type: RuntimeDefault}
           resources:
             requests:
               cpu: 10m

@@ -2,7 +2,8 @@
 //!
 //! The sidecar is the first init container with `restartPolicy: Always`, so that none of the user's init
 //! containers can keep the voter from starting. If the template has no containers, the sidecar is the only
-//! ordinary one. docs: operator-rules.md, "Pod".
+//! ordinary one. Only the sidecar is hardened: the application runs as it would in a StatefulSet, apart from the
+//! [`template_adjustments`]. docs: operator-rules.md, "Pod".
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,14 +22,19 @@ use super::{labels, selector};
 
 pub(super) const SOCKET_VOLUME: &str = "synod-socket";
 const TLS_VOLUME: &str = "synod-tls";
+/// An empty volume at the path of the ServiceAccount token. Kubernetes mounts no token in a container that uses this path.
+const NO_TOKEN_VOLUME: &str = "synod-no-token";
+const TOKEN_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 pub(super) const SOCKET_DIR: &str = "/run/synod";
 pub(super) const SOCKET_PATH: &str = "/run/synod/synod.sock";
 /// The socket's path as a gRPC target, in the form that most libraries expect.
 const ENDPOINT: &str = "unix:///run/synod/synod.sock";
 /// User and group id of the sidecar, which no distribution assigns.
 pub(crate) const UID: i64 = 65532;
-/// Shortest grace period in seconds: up to 10 s for the leadership transfer, and the rest for draining requests.
-const MIN_GRACE_PERIOD_SECONDS: i64 = 60;
+/// The grace period of a pod that sets none, in seconds. Source: Kubernetes, `PodSpec`.
+const DEFAULT_GRACE_PERIOD_SECONDS: i64 = 30;
+/// Shortest grace period in seconds: up to 10 for the leadership transfer, and 5 for draining requests.
+const MIN_GRACE_PERIOD_SECONDS: i64 = 15;
 /// Seconds that a member with a backup needs after the application has stopped: 5 for draining, 10 for the last upload.
 const FINAL_UPLOAD_SECONDS: i64 = 15;
 
@@ -44,7 +50,6 @@ pub(super) struct PodInputs<'a> {
 
 /// The pod template of the StatefulSet.
 pub(super) fn template(desired: &Desired, parts: &PodInputs<'_>) -> Value {
-    let restricted = parts.pod_security == PodSecurity::Restricted;
     let user = parts.template.cloned().unwrap_or_default();
     let mut metadata = object_or_empty(user.get("metadata"));
     let mut merged = labels(&desired.name, "member");
@@ -62,7 +67,7 @@ pub(super) fn template(desired: &Desired, parts: &PodInputs<'_>) -> Value {
     let mut containers: Vec<Value> = array_or_empty(spec.get("containers"));
     let mut init: Vec<Value> = array_or_empty(spec.get("initContainers"));
     for container in containers.iter_mut().chain(init.iter_mut()) {
-        inject_socket(container, restricted);
+        inject_socket(container);
     }
     let mut sidecar = sidecar_container(desired, parts);
     if !containers.is_empty() {
@@ -71,6 +76,8 @@ pub(super) fn template(desired: &Desired, parts: &PodInputs<'_>) -> Value {
         spec.insert("initContainers".into(), init.into());
     } else {
         containers.push(sidecar);
+        spec.entry("automountServiceAccountToken").or_insert(false.into());
+        spec.entry("enableServiceLinks").or_insert(false.into());
     }
     spec.insert("containers".into(), containers.into());
 
@@ -78,15 +85,8 @@ pub(super) fn template(desired: &Desired, parts: &PodInputs<'_>) -> Value {
     volumes.extend(sidecar_volumes(desired, parts.tls));
     spec.insert("volumes".into(), volumes.into());
 
-    if restricted {
-        let mut context = object_or_empty(spec.get("securityContext"));
-        context.entry("runAsNonRoot").or_insert(true.into());
-        context.entry("runAsUser").or_insert(UID.into());
-        context.entry("runAsGroup").or_insert(UID.into());
-        context.entry("fsGroup").or_insert(UID.into());
-        context.entry("fsGroupChangePolicy").or_insert("OnRootMismatch".into());
-        context.entry("seccompProfile").or_insert(json!({ "type": "RuntimeDefault" }));
-        spec.insert("securityContext".into(), context.into());
+    if parts.pod_security == PodSecurity::Restricted {
+        spec.insert("securityContext".into(), pod_security_context(desired).into());
     }
     if !desired.default_pull_secrets.is_empty() {
         let secrets = desired.default_pull_secrets.iter().map(|name| json!({ "name": name }));
@@ -97,11 +97,7 @@ pub(super) fn template(desired: &Desired, parts: &PodInputs<'_>) -> Value {
             merge_duplicates(items, key);
         }
     }
-    spec.entry("automountServiceAccountToken").or_insert(false.into());
-    spec.entry("enableServiceLinks").or_insert(false.into());
-    let grace = spec.get("terminationGracePeriodSeconds").and_then(Value::as_i64).unwrap_or(0);
-    let grace = grace.saturating_add(if desired.backup.is_some() { FINAL_UPLOAD_SECONDS } else { 0 });
-    spec.insert("terminationGracePeriodSeconds".into(), grace.max(MIN_GRACE_PERIOD_SECONDS).into());
+    spec.insert("terminationGracePeriodSeconds".into(), grace_period(desired).into());
     let mut affinity = object_or_empty(spec.get("affinity"));
     affinity.entry("podAntiAffinity").or_insert_with(|| anti_affinity(desired));
     spec.insert("affinity".into(), affinity.into());
@@ -109,6 +105,60 @@ pub(super) fn template(desired: &Desired, parts: &PodInputs<'_>) -> Value {
     whole.insert("metadata".into(), metadata.into());
     whole.insert("spec".into(), spec.into());
     Value::Object(whole)
+}
+
+/// A field of the user's pod spec.
+fn user_field<'a>(desired: &'a Desired, key: &str) -> Option<&'a Value> {
+    desired.spec.template.as_ref()?.get("spec")?.get(key)
+}
+
+/// The user's security context with an `fsGroup`, without which the sidecar could not write its volume or read its keys.
+fn pod_security_context(desired: &Desired) -> Map<String, Value> {
+    let mut context = object_or_empty(user_field(desired, "securityContext"));
+    context.entry("fsGroup").or_insert(UID.into());
+    context.entry("fsGroupChangePolicy").or_insert("OnRootMismatch".into());
+    // The application's containers would inherit these, and lose the user of their images.
+    if !desired.has_application() {
+        context.entry("runAsNonRoot").or_insert(true.into());
+        context.entry("runAsUser").or_insert(UID.into());
+        context.entry("runAsGroup").or_insert(UID.into());
+        context.entry("seccompProfile").or_insert(json!({ "type": "RuntimeDefault" }));
+    }
+    context
+}
+
+fn requested_grace_period(desired: &Desired) -> i64 {
+    let requested = user_field(desired, "terminationGracePeriodSeconds").and_then(Value::as_i64);
+    requested.unwrap_or(DEFAULT_GRACE_PERIOD_SECONDS)
+}
+
+/// The pod's grace period in seconds. The leadership transfer runs while the application stops, and the last upload after that.
+fn grace_period(desired: &Desired) -> i64 {
+    let upload = if desired.backup.is_some() { FINAL_UPLOAD_SECONDS } else { 0 };
+    requested_grace_period(desired).max(MIN_GRACE_PERIOD_SECONDS).saturating_add(upload)
+}
+
+/// The settings of the pod that the sidecar needs and the application can notice, each as a sentence that names the field.
+pub(crate) fn template_adjustments(desired: &Desired) -> Vec<String> {
+    let mut adjustments = Vec::new();
+    if !desired.has_application() {
+        return adjustments;
+    }
+    let has_group =
+        user_field(desired, "securityContext").is_some_and(|context| !context["fsGroup"].is_null());
+    if desired.spec.pod_security == PodSecurity::Restricted && !has_group {
+        adjustments.push(format!(
+            "securityContext.fsGroup is set to {UID}, so that the sidecar can write its volume; the pod's other volumes get \
+             that group too. The template may name another one"
+        ));
+    }
+    let (requested, actual) = (requested_grace_period(desired), grace_period(desired));
+    if actual != requested {
+        adjustments.push(format!(
+            "terminationGracePeriodSeconds is raised from {requested} to {actual}, so that the sidecar can stop cleanly"
+        ));
+    }
+    adjustments
 }
 
 /// Merges entries with the same key. Kubernetes accepts duplicates when it creates a StatefulSet, but rejects every later
@@ -174,8 +224,8 @@ pub(crate) fn socket_mount() -> Value {
     json!({ "name": SOCKET_VOLUME, "mountPath": SOCKET_DIR, "readOnly": true })
 }
 
-/// Mounts the socket in an application container, and fills in the defaults that Pod Security `restricted` requires.
-fn inject_socket(container: &mut Value, restricted: bool) {
+/// Mounts the socket in an application container.
+fn inject_socket(container: &mut Value) {
     let Some(container) = container.as_object_mut() else { return };
     let mut env = array_or_empty(container.get("env"));
     // Only the last variable of a name has an effect. Kubernetes accepts duplicates when it creates a StatefulSet, but
@@ -189,12 +239,6 @@ fn inject_socket(container: &mut Value, restricted: bool) {
     let mut mounts = array_or_empty(container.get("volumeMounts"));
     mounts.push(socket_mount());
     container.insert("volumeMounts".into(), mounts.into());
-    if restricted {
-        let mut context = object_or_empty(container.get("securityContext"));
-        context.entry("allowPrivilegeEscalation").or_insert(false.into());
-        context.entry("capabilities").or_insert(json!({ "drop": ["ALL"] }));
-        container.insert("securityContext".into(), context.into());
-    }
 }
 
 fn sidecar_volumes(desired: &Desired, tls: &Tls) -> Vec<Value> {
@@ -204,6 +248,10 @@ fn sidecar_volumes(desired: &Desired, tls: &Tls) -> Vec<Value> {
     ];
     if let Some(secret) = tls_secret(desired, tls) {
         volumes.push(json!({ "name": TLS_VOLUME, "secret": { "secretName": secret, "defaultMode": 0o440 } }));
+    }
+    if desired.has_application() {
+        // Unlike an emptyDir, this kind of volume does not hold up a drain.
+        volumes.push(json!({ "name": NO_TOKEN_VOLUME, "downwardAPI": { "defaultMode": 0o444 } }));
     }
     volumes.extend(desired.access.as_ref().map(|_| api_volume()));
     volumes.extend(secret_volumes(desired).into_iter().map(|(volume, _)| volume));
@@ -220,6 +268,25 @@ fn tls_secret(desired: &Desired, tls: &Tls) -> Option<String> {
     }
 }
 
+fn sidecar_mounts(desired: &Desired, parts: &PodInputs<'_>) -> Vec<Value> {
+    let mut mounts = vec![
+        json!({ "name": PVC, "mountPath": "/data" }),
+        json!({ "name": SOCKET_VOLUME, "mountPath": SOCKET_DIR }),
+        json!({ "name": CONFIG_VOLUME, "mountPath": "/etc/synod/config", "readOnly": true }),
+    ];
+    if parts.tls.mode != TlsMode::Disabled {
+        mounts.push(json!({ "name": TLS_VOLUME, "mountPath": "/etc/synod/tls", "readOnly": true }));
+    }
+    if desired.access.is_some() {
+        mounts.push(json!({ "name": API_VOLUME, "mountPath": API_DIR, "readOnly": true }));
+    }
+    if desired.has_application() {
+        mounts.push(json!({ "name": NO_TOKEN_VOLUME, "mountPath": TOKEN_DIR, "readOnly": true }));
+    }
+    mounts.extend(secret_volumes(desired).into_iter().map(|(_, mount)| mount));
+    mounts
+}
+
 /// The sidecar's container.
 fn sidecar_container(desired: &Desired, parts: &PodInputs<'_>) -> Value {
     let probe = |path: &str, period: u32, failures: u32| {
@@ -231,23 +298,13 @@ fn sidecar_container(desired: &Desired, parts: &PodInputs<'_>) -> Value {
         })
     };
     let port = |name: &str, port: u16| json!({ "name": name, "containerPort": port, "protocol": "TCP" });
-    let mut mounts = vec![
-        json!({ "name": PVC, "mountPath": "/data" }),
-        json!({ "name": SOCKET_VOLUME, "mountPath": SOCKET_DIR }),
-        json!({ "name": CONFIG_VOLUME, "mountPath": "/etc/synod/config", "readOnly": true }),
-    ];
-    if parts.tls.mode != TlsMode::Disabled {
-        mounts.push(json!({ "name": TLS_VOLUME, "mountPath": "/etc/synod/tls", "readOnly": true }));
-    }
     let mut ports = vec![port("peer", PORT_PEER), port("admin", PORT_ADMIN), port("health", PORT_HEALTH)];
     let mut variables = desired.sidecar.clone();
     if desired.access.is_some() {
-        mounts.push(json!({ "name": API_VOLUME, "mountPath": API_DIR, "readOnly": true }));
         ports.push(port("client", PORT_CLIENT));
         variables.push(("SYNOD_CLIENT_LISTEN", format!("[::]:{PORT_CLIENT}")));
         variables.push(("SYNOD_ACCESS_FILE", format!("/etc/synod/config/{ACCESS_FILE}")));
     }
-    mounts.extend(secret_volumes(desired).into_iter().map(|(_, mount)| mount));
     if desired.archive_locations().next().is_some() {
         variables.push(("SYNOD_BACKUP_FILE", format!("/etc/synod/config/{BACKUP_FILE}")));
     }
@@ -262,7 +319,7 @@ fn sidecar_container(desired: &Desired, parts: &PodInputs<'_>) -> Value {
         "args": sidecar_arguments(desired, parts.tls),
         "env": sidecar_environment(parts, &variables),
         "ports": ports,
-        "volumeMounts": mounts,
+        "volumeMounts": sidecar_mounts(desired, parts),
         "resources": resources,
         // Half an hour, because the recovery of a large store must not be interrupted.
         "startupProbe": probe("/startupz", 1, 1800),
@@ -287,10 +344,8 @@ fn sidecar_container(desired: &Desired, parts: &PodInputs<'_>) -> Value {
 
 fn sidecar_environment(parts: &PodInputs, more: &[(&str, String)]) -> Value {
     let Socket { mode, allowed_uids } = parts.socket;
-    let mode = mode.as_deref().unwrap_or(match parts.pod_security {
-        PodSecurity::Restricted => "0660",
-        PodSecurity::Platform => "0666",
-    });
+    // A group would not do: a server that starts as root drops the pod's groups when it switches to its own user.
+    let mode = mode.as_deref().unwrap_or("0666");
     let mut env = vec![
         field_variable("POD_NAME", "metadata.name"),
         field_variable("POD_IP", "status.podIP"),

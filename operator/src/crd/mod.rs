@@ -164,7 +164,7 @@ pub struct PaxosClusterSpec {
     /// Pod template with the application's containers. Without it, the sidecar is the only container.
     ///
     /// Reserved are the container name `synod`, the volumes `synod-*` and `data`, variables `SYNOD_*`, labels
-    /// `synod.dev/*`, and the path /run/synod.
+    /// `synod.dev/*`, the TCP ports 7400 to 7403, and the path /run/synod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "raw::template_schema")]
     pub template: Option<PodTemplate>,
@@ -240,8 +240,8 @@ pub struct PaxosClusterSpec {
     #[serde(default)]
     pub disruption: Disruption,
 
-    /// Security context of the pods. `Restricted` meets the Pod Security Standard `restricted`; `Platform`
-    /// leaves the user and group ids to the platform.
+    /// Security context of the sidecar. `Restricted` meets the Pod Security Standard `restricted`; `Platform`
+    /// leaves the user and group ids to the platform. The application's containers are not affected.
     #[serde(default)]
     pub pod_security: PodSecurity,
 
@@ -452,7 +452,7 @@ pub enum Budget {
     None,
 }
 
-/// Security context of the pods.
+/// Security context of the sidecar.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PodSecurity {
     /// Non-root ids, and everything else that the Pod Security Standard `restricted` requires.

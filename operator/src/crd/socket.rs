@@ -9,8 +9,7 @@ use super::raw;
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Socket {
-    /// File mode of the socket, octal. By default 0660, or 0666 with `podSecurity: Platform`, where the containers may share
-    /// no group. Only the pod's own containers can reach the socket.
+    /// File mode of the socket, octal. By default 0666. Only the pod's own containers can reach the socket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 5))]
     #[x_kube(validation = Rule::new("self.matches('^0[0-7]{3}$')").message(

@@ -5,6 +5,7 @@ use serde_json::{Map, Value, json};
 
 use super::kubectl::to_yaml;
 use super::{Format, Kubectl, PluginError};
+use crate::build::template_adjustments;
 use crate::crd::PaxosCluster;
 use crate::model::names::{ClusterName, MAX_MEMBERS};
 use crate::validate::validate;
@@ -93,7 +94,12 @@ fn to_paxos_cluster(deployment: &Value, name: &str, size: &str) -> Result<(Value
             .to_owned(),
         "The application finds its member's socket in SYNOD_SOCKET.".to_owned(),
     ];
-    if replicas > 0 && replicas.is_multiple_of(2) {
+    if (1..3).contains(&replicas) {
+        notes.push(
+            "With fewer than 3 replicas, the log is down during each release, and a lost volume stops it."
+                .into(),
+        );
+    } else if replicas > 0 && replicas.is_multiple_of(2) {
         notes.push(format!("{replicas} members survive no more losses than {} would.", replicas - 1));
     }
     let volumes = template["spec"]["volumes"].as_array().into_iter().flatten();
@@ -112,6 +118,7 @@ fn to_paxos_cluster(deployment: &Value, name: &str, size: &str) -> Result<(Value
     cluster.metadata.namespace = Some("default".into());
     cluster.metadata.uid = Some(String::new());
     let desired = validate(&cluster, "sidecar", "cluster.local").map_err(|invalid| invalid.to_string())?;
+    notes.extend(template_adjustments(&desired).into_iter().map(|adjustment| adjustment + "."));
     match desired.errors.first() {
         Some(spec_error) => Err(spec_error.why.to_string()),
         None => Ok((object, notes)),
@@ -175,7 +182,7 @@ mod tests {
             "a sidecar would never end"
         );
         assert!(template["spec"]["restartPolicy"].is_null());
-        assert!(notes.iter().any(|note| note.contains("shared")) && notes.len() == 4, "{notes:?}");
+        assert!(notes.iter().any(|note| note.contains("shared")) && notes.len() == 5, "{notes:?}");
     }
 
     #[test]

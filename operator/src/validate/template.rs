@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use super::{objects_in_array, string_field};
-use crate::model::names::{CONTAINER, ClusterName, PVC};
+use crate::model::names::{CONTAINER, ClusterName, PORT_CLIENT, PORT_PEER, PVC};
 
 /// Rejects reserved names and fields. `secrets` are the Secrets that contain the members' keys and credentials.
 pub(super) fn check(
@@ -95,6 +95,25 @@ fn is_reserved(volume: &str) -> bool {
     volume == PVC || volume.starts_with("synod-")
 }
 
+fn check_ports(container: &Map<String, Value>) -> Result<(), String> {
+    let name = string_field(container, "name");
+    let mut seen = BTreeSet::new();
+    for port in objects_in_array(container, "ports") {
+        let number = port.get("containerPort").and_then(Value::as_i64).unwrap_or_default();
+        let protocol = Some(string_field(port, "protocol")).filter(|p| !p.is_empty()).unwrap_or("TCP");
+        if protocol == "TCP" && (i64::from(PORT_PEER)..=i64::from(PORT_CLIENT)).contains(&number) {
+            return Err(format!(
+                "container '{name}': the port {number} is reserved for the sidecar ({PORT_PEER} to {PORT_CLIENT}): use another one"
+            ));
+        }
+        // Kubernetes accepts duplicate ports when it creates a StatefulSet, but rejects every later update.
+        if !seen.insert((number, protocol)) {
+            return Err(format!("container '{name}': the port {number} is listed twice: remove one"));
+        }
+    }
+    Ok(())
+}
+
 fn check_container(
     container: &Map<String, Value>,
     secrets: &[String],
@@ -112,16 +131,7 @@ fn check_container(
             reference.and_then(Value::as_object).map(|r| string_field(r, "name")).unwrap_or_default();
         secrets.iter().any(|own| own == secret)
     };
-    // Kubernetes accepts duplicate ports when it creates a StatefulSet, but rejects every later update.
-    let mut ports = BTreeSet::new();
-    for port in objects_in_array(container, "ports") {
-        let number = port.get("containerPort").and_then(Value::as_i64).unwrap_or_default();
-        if !ports
-            .insert((number, Some(string_field(port, "protocol")).filter(|p| !p.is_empty()).unwrap_or("TCP")))
-        {
-            return Err(format!("container '{name}': the port {number} is listed twice: remove one"));
-        }
-    }
+    check_ports(container)?;
     for variable in objects_in_array(container, "env") {
         let key = string_field(variable, "name");
         if key.starts_with("SYNOD_") {
@@ -196,6 +206,7 @@ mod tests {
             (json!({ "spec": { "containers": [plain], "volumes": [{ "name": "synod-x" }] } }), "volume name"),
             (json!({ "spec": { "containers": [plain], "volumes": [{ "name": "data" }] } }), "volume name"),
             (app(json!({ "env": [{ "name": "SYNOD_X" }] })), "SYNOD_X"),
+            (app(json!({ "ports": [{ "containerPort": 7402 }] })), "7402 is reserved"),
             (
                 app(
                     json!({ "ports": [{ "containerPort": 80 }, { "containerPort": 80, "protocol": "TCP" }] }),

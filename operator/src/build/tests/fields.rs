@@ -145,7 +145,7 @@ fn field_changes() -> Vec<(&'static str, Change)> {
         ("commonMetadata.annotations", |s| s.common_metadata = metadata("annotations")),
         ("storage.metadata.labels", |s| s.storage.metadata = metadata("labels")),
         ("storage.metadata.annotations", |s| s.storage.metadata = metadata("annotations")),
-        ("socket.mode", |s| s.socket.mode = Some("0666".into())),
+        ("socket.mode", |s| s.socket.mode = Some("0660".into())),
         ("socket.allowedUids", |s| s.socket.allowed_uids = vec![1000]),
         ("election.heartbeat", |s| s.election.heartbeat = "50ms".into()),
         ("election.timeout", |s| s.election.timeout = "2s".into()),

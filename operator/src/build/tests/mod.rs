@@ -77,22 +77,46 @@ fn every_application_container_gets_the_socket_read_only() {
 
 /// docs: operator-rules.md, "Pod": PSS restricted. The list follows the Pod Security Standards.
 #[test]
-fn every_container_fits_pod_security_restricted() {
-    for pod in [pod(|_| {}), pod(template(application()))] {
-        let spec = &pod["spec"];
-        assert_eq!(spec["securityContext"]["runAsNonRoot"], true);
-        assert_eq!(spec["securityContext"]["runAsUser"], 65532);
-        assert_eq!(spec["securityContext"]["fsGroupChangePolicy"], "OnRootMismatch");
-        assert_eq!(spec["securityContext"]["seccompProfile"]["type"], "RuntimeDefault");
-        let lists = [&spec["containers"], &spec["initContainers"]];
-        for container in lists.iter().filter_map(|l| l.as_array()).flatten() {
-            let context = &container["securityContext"];
-            assert_eq!(context["allowPrivilegeEscalation"], false, "{container}");
-            assert_eq!(context["capabilities"]["drop"], json!(["ALL"]), "{container}");
-        }
-        assert_eq!(spec["automountServiceAccountToken"], false);
-        assert_eq!(spec["enableServiceLinks"], false);
+fn sidecar_fits_pod_security_restricted() {
+    let (alone, beside) = (pod(|_| {}), pod(template(application())));
+    for sidecar in [&alone["spec"]["containers"][0], &beside["spec"]["initContainers"][0]] {
+        let context = &sidecar["securityContext"];
+        assert_eq!(context["runAsNonRoot"], true);
+        assert_eq!(context["runAsUser"], 65532);
+        assert_eq!(context["seccompProfile"]["type"], "RuntimeDefault");
+        assert_eq!(context["allowPrivilegeEscalation"], false);
+        assert_eq!(context["capabilities"]["drop"], json!(["ALL"]));
     }
+    assert_eq!(alone["spec"]["automountServiceAccountToken"], false);
+    assert_eq!(alone["spec"]["enableServiceLinks"], false);
+}
+
+/// Lists every field, so that a new default for the application cannot go unnoticed.
+#[test]
+fn application_runs_as_in_a_stateful_set() {
+    let spec = pod(template(application()))["spec"].take();
+    let keys = |value: &Value| value.as_object().unwrap().keys().cloned().collect::<Vec<_>>().join(" ");
+    assert_eq!(
+        keys(&spec),
+        "affinity containers initContainers securityContext terminationGracePeriodSeconds volumes"
+    );
+    assert_eq!(keys(&spec["securityContext"]), "fsGroup fsGroupChangePolicy");
+    assert_eq!(spec["terminationGracePeriodSeconds"], 30);
+    for container in [&spec["containers"][0], &spec["initContainers"][1]] {
+        assert_eq!(keys(container), "env image name volumeMounts");
+    }
+}
+
+#[test]
+fn adjustments_are_reported_by_name() {
+    let adjustments = |spec: Value| template_adjustments(&desired(3, template(json!({ "spec": spec }))));
+    let containers = json!([{ "name": "app" }]);
+    let both = adjustments(json!({ "containers": containers, "terminationGracePeriodSeconds": 1 }));
+    assert!(both[0].contains("fsGroup") && both[1].contains("from 1 to 15"), "{both:?}");
+    assert_eq!(
+        adjustments(json!({ "containers": containers, "securityContext": { "fsGroup": 7 } })),
+        [""; 0]
+    );
 }
 
 #[test]
@@ -105,7 +129,7 @@ fn user_ids_of_the_application_and_the_sidecar_are_independent() {
     let context = &pod["spec"]["securityContext"];
     assert_eq!((context["runAsUser"].as_i64(), context["fsGroup"].as_i64()), (Some(1000), Some(1000)));
     assert_eq!(pod["spec"]["initContainers"][0]["securityContext"]["runAsUser"], 65532);
-    assert_eq!(pod["spec"]["terminationGracePeriodSeconds"], 60);
+    assert_eq!(pod["spec"]["terminationGracePeriodSeconds"], 15);
 }
 
 #[test]
@@ -393,7 +417,6 @@ fn only_the_sidecar_mounts_the_token_for_the_api_server() {
     let pod = pod(with_access(json!({})))["spec"].take();
     let mounts_token = |container: &Value| container["volumeMounts"].to_string().contains("synod-api");
     assert!(mounts_token(&pod["initContainers"][0]) && !mounts_token(&pod["containers"][0]));
-    assert_eq!(pod["automountServiceAccountToken"], false);
 }
 
 #[test]
@@ -414,11 +437,11 @@ fn network_policy_admits_the_granted_namespaces_and_reaches_the_issuers() {
     assert_eq!(last(&open["egress"]), json!({ "ports": ports }));
 }
 
-/// Without a platform that sets an fsGroup, the application shares no group with the sidecar.
+/// The application may share no group with the sidecar.
 #[test]
-fn socket_needs_no_shared_group_unless_the_operator_sets_one() {
+fn socket_needs_no_shared_group() {
     for (security, mode, expected) in [
-        (PodSecurity::Restricted, None, "0660"),
+        (PodSecurity::Restricted, None, "0666"),
         (PodSecurity::Platform, None, "0666"),
         (PodSecurity::Platform, Some("0660"), "0660"),
     ] {

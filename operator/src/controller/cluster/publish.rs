@@ -177,6 +177,16 @@ pub(crate) async fn publish_warnings(ctx: &Context, cluster: &PaxosCluster, new:
     }
 }
 
+/// Reports, once for each generation, how the pods differ from the user's template.
+pub(crate) async fn publish_adjustments(ctx: &Context, cluster: &PaxosCluster, desired: &Desired) {
+    if status_of(cluster).observed_generation == cluster.metadata.generation {
+        return;
+    }
+    for note in crate::build::template_adjustments(desired) {
+        publish_event(ctx, cluster, EventType::Normal, "TemplateAdjusted", &note, &note).await;
+    }
+}
+
 pub(crate) async fn publish_event<K: Resource<DynamicType = ()>>(
     ctx: &Context,
     object: &K,
