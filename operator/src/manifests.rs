@@ -174,7 +174,7 @@ pub fn rbac_rules() -> Value {
         rule("synod.dev", &["paxosclusters/status"], &["patch", "update"]),
         rule("synod.dev", &["paxosrecoveries/status"], &["update"]),
         rule("synod.dev", &["paxosclusters/finalizers"], &["update"]),
-        rule("apps", &["statefulsets"], &["get", "list", "watch", "create", "patch"]),
+        rule("apps", &["statefulsets"], &["get", "list", "watch", "create", "patch", "delete"]),
         rule("", &["services", "configmaps"], &["get", "list", "watch", "create", "patch", "delete"]),
         rule("policy", &["poddisruptionbudgets"], &["get", "list", "watch", "create", "patch", "delete"]),
         rule(
@@ -182,7 +182,8 @@ pub fn rbac_rules() -> Value {
             &["networkpolicies"],
             &["get", "list", "watch", "create", "patch", "delete"],
         ),
-        rule("", &["secrets"], &["get", "create", "patch"]),
+        // It deletes no Secret, but under OwnerReferencesPermissionEnforcement an adoption needs that permission.
+        rule("", &["secrets"], &["get", "create", "patch", "delete"]),
         rule("", &["pods"], &["get", "list", "watch", "patch", "delete"]),
         rule("", &["pods/eviction"], &["create"]),
         rule("", &["persistentvolumeclaims"], &["get", "list", "watch", "patch", "delete"]),
