@@ -1,7 +1,7 @@
 //! What happens when each field of the spec is edited. docs: operator-rules.md, "Changes that wait".
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    CustomResourceDefinition, JSONSchemaProps, JSONSchemaPropsOrArray,
+    CustomResourceDefinition, JSON, JSONSchemaProps, JSONSchemaPropsOrArray,
 };
 use kube::CustomResourceExt;
 use serde::Serialize;
@@ -114,18 +114,27 @@ pub fn classified_definition() -> CustomResourceDefinition {
             schema.description = Some(text.trim_start().to_owned());
         }
     });
+    // Tools that follow kstatus, such as `helm --wait`, take an object without a status for ready.
+    for status in top_level_schemas(&mut definition, "status") {
+        status.default = Some(JSON(serde_json::json!({ "observedGeneration": -1 })));
+    }
     definition
 }
 
 type Visitor<'a> = dyn FnMut(&str, &mut JSONSchemaProps) + 'a;
 
+/// The schemas of `spec` or `status`, one for each version.
+fn top_level_schemas<'a>(
+    definition: &'a mut CustomResourceDefinition,
+    field: &'a str,
+) -> impl Iterator<Item = &'a mut JSONSchemaProps> {
+    definition.spec.versions.iter_mut().filter_map(move |version| {
+        version.schema.as_mut()?.open_api_v3_schema.as_mut()?.properties.as_mut()?.get_mut(field)
+    })
+}
+
 fn visit_spec(definition: &mut CustomResourceDefinition, visit: &mut Visitor<'_>) {
-    let schemas = definition
-        .spec
-        .versions
-        .iter_mut()
-        .filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut());
-    for spec in schemas.filter_map(|schema| schema.properties.as_mut()?.get_mut("spec")) {
+    for spec in top_level_schemas(definition, "spec") {
         visit_leaves("", spec, visit);
     }
 }
