@@ -72,7 +72,7 @@ pub(super) async fn write(
         let work = async {
             require_fresh_spec(desired)?;
             after = Some(match set {
-                None if !mutant!(SetCreatedByApply) => create(ctx, desired, &object).await?,
+                None if !mutant!(SetCreatedByApply) => create(ctx, desired, &object, false).await?,
                 _ => {
                     update(
                         ctx,
@@ -127,11 +127,21 @@ fn awaits_rollout_slot(
 
 /// Creates the StatefulSet and returns its generation. An apply would overwrite one, maybe of another size, that was created
 /// since the read; a create fails in that case. docs: decisions/0060.
-async fn create(ctx: &Context, desired: &Desired, object: &Object) -> Result<Option<i64>, Error> {
+async fn create(
+    ctx: &Context,
+    desired: &Desired,
+    object: &Object,
+    dry_run: bool,
+) -> Result<Option<i64>, Error> {
     let api = api(ctx, desired, object.kind);
+    // A create drops a misspelt field, and every later apply would then fail. The create reports all other errors itself.
+    let checked = api.patch(&object.name, &apply_params().dry_run(), &Patch::Apply(&object.value)).await;
+    if let Some(error) = checked.as_ref().err().and_then(schema_error) {
+        return Err(error);
+    }
     let new = serde_json::from_value(object.value.clone()).map_err(kube::Error::SerdeError);
     let new: DynamicObject = new.map_err(Error::api("serializing the StatefulSet"))?;
-    let params = PostParams { field_manager: Some(FIELD_MANAGER.into()), ..PostParams::default() };
+    let params = PostParams { field_manager: Some(FIELD_MANAGER.into()), dry_run };
     match api.create(&params, &new).await {
         Ok(created_set) => Ok(created_set.metadata.generation),
         Err(kube::Error::Api(status)) if status.code == 422 => Err(Error::Template(status.message.clone())),
@@ -266,8 +276,18 @@ async fn dry_run(api: &Api<StatefulSet>, object: &Object) -> Result<(), Error> {
         Ok(_) => Ok(()),
         Err(kube::Error::Api(status)) if status.code == 422 => Err(Error::Template(status.message.clone())),
         Err(e) if http_status(&e) == Some(404) => Ok(()),
-        Err(e) => Err(Error::Api { operation: "validating the StatefulSet in a dry run".into(), source: e }),
+        Err(e) => {
+            Err(schema_error(&e).unwrap_or_else(|| Error::api("validating the StatefulSet in a dry run")(e)))
+        }
     }
+}
+
+/// The error of an apply with an unknown field or a value of the wrong type, which the API server reports with the status 500.
+fn schema_error(error: &kube::Error) -> Option<Error> {
+    let kube::Error::Api(status) = error else { return None };
+    let (_, detail) = status.message.split_once("failed to create typed patch object")?;
+    let fields = detail.split_once("): ").map_or(detail, |(_, fields)| fields);
+    Some(Error::Template(fields.to_owned()))
 }
 
 #[cfg(test)]

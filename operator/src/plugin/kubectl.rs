@@ -118,6 +118,17 @@ impl Kubectl {
         arguments: &[&str],
         input: Option<&str>,
     ) -> Result<String, PluginError> {
+        Ok(String::from_utf8_lossy(&self.output(arguments, input)?.stdout).into_owned())
+    }
+
+    /// Runs a kubectl command, and returns the warnings of the API server.
+    pub(super) fn warnings_of(&self, arguments: &[&str], input: &str) -> Result<Vec<String>, PluginError> {
+        let output = self.output(arguments, Some(input))?;
+        let text = String::from_utf8_lossy(&output.stderr);
+        Ok(text.lines().filter_map(|line| line.strip_prefix("Warning: ")).map(str::to_owned).collect())
+    }
+
+    fn output(&self, arguments: &[&str], input: Option<&str>) -> Result<Output, PluginError> {
         let mut command = Command::new("kubectl");
         command.args(self.flags()).args(arguments).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() });
@@ -128,7 +139,7 @@ impl Kubectl {
         }
         let output = wait_with_timeout(child, KUBECTL_TIMEOUT)?;
         if output.status.success() {
-            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+            return Ok(output);
         }
         Err(failure(&output.stderr))
     }
@@ -207,6 +218,12 @@ impl Kubectl {
 /// The error of a kubectl that has failed with this standard error.
 pub(super) fn failure(stderr: &[u8]) -> PluginError {
     let words = String::from_utf8_lossy(stderr);
+    // A validation error has a heading, and then a line for each field.
+    let mut from_heading = words.trim().lines().skip_while(|line| !line.contains(" is invalid:")).peekable();
+    if from_heading.peek().is_some() {
+        let lines: Vec<&str> = from_heading.filter(|line| exit_code(line).is_none()).collect();
+        return PluginError::Kubectl(lines.join("\n"));
+    }
     // Skip kubectl's line with the exit code; the one before it has the cause.
     let last = words.trim().lines().rfind(|line| exit_code(line).is_none());
     let last = last.unwrap_or("kubectl failed without a message");

@@ -135,6 +135,12 @@ impl Preview {
             collect_changed_fields("", &json!(live.spec), &json!(next.spec), &mut effects.fields);
             effects.compare_pods(&resolve(&live)?, &desired);
         }
+        if !desired.is_invalid(Part::Template) {
+            effects.check_objects(&kubectl, &desired);
+        }
+        if effects.members[0] == 0 || effects.restarts > 0 {
+            effects.notes.extend(build::template_adjustments(&desired));
+        }
         if next.spec.paused {
             effects.notes.push("nothing is applied while spec.paused is true".into());
         }
@@ -164,6 +170,27 @@ impl Effects {
         let template = |desired| build::stateful_set(desired, 1, None).value["spec"]["template"].take();
         if !next.is_invalid(Part::Template) && template(live) != template(next) {
             self.restarts = live.replicas.min(next.replicas);
+        }
+    }
+
+    /// Has the API server validate the objects that take parts of the spec unchecked, such as the pod template.
+    fn check_objects(&mut self, kubectl: &Kubectl, desired: &Desired) {
+        let mut objects = build::supporting_objects(desired, 1);
+        objects.retain(|object| object.kind == build::Kind::NetworkPolicy);
+        objects.push(build::stateful_set(desired, 1, None));
+        for build::Object { kind, name, mut value } in objects {
+            // Another name, because the live object has immutable fields.
+            value["metadata"]["name"] = format!("{name}-dry-run").into();
+            value["metadata"]["ownerReferences"] = Value::Null;
+            let create = ["create", "--dry-run=server", "--validate=strict", "-f", "-"];
+            match kubectl.warnings_of(&create, &value.to_string()).map_err(|error| error.to_string()) {
+                Ok(warnings) => self.notes.extend(warnings),
+                // The user's permissions and quotas say nothing about the operator's update.
+                Err(why) if why.contains("(Forbidden)") => {
+                    self.notes.push(format!("the {kind:?} was not validated: {why}"))
+                }
+                Err(why) => self.errors.push(why),
+            }
         }
     }
 

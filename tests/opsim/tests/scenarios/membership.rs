@@ -119,6 +119,12 @@ fn roll_restarts_the_leader_last() {
         s.edit(json!({ "image": "sidecar:2" }));
         s.reconcile();
         assert_eq!(s.condition("Ready").0, "False", "not Ready by the pods from before the edit");
+        if replicas == 2 {
+            // The first restart ends the quorum, and either member may win the election after it.
+            s.run_until(|s| !synod_opsim::invariants::is_available(s));
+            s.run_until(|s| synod_opsim::invariants::is_available(s) && s.is_healthy(s.member(1)));
+            s.set_leader(leader);
+        }
         s.settle();
         assert_eq!(s.steps, steps);
         assert_eq!(s.object(BUDGET)["spec"], budget);
