@@ -10,6 +10,7 @@ mod budget;
 mod certificates;
 pub(crate) mod changes;
 pub(crate) mod demotion;
+mod field_ownership;
 pub(crate) mod finalizer;
 mod objects;
 mod pvcs;

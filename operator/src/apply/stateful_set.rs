@@ -1,13 +1,12 @@
 //! Writes the StatefulSet.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ManagedFieldsEntry, ObjectMeta};
 use kube::api::{DynamicObject, Patch, PostParams};
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 
-use super::api::{api, apply_params, merge_params, owns_template, require_fresh_spec};
-use super::{Applier, SetWrite};
+use super::api::{api, apply_params, merge_params, require_fresh_spec};
+use super::{Applier, SetWrite, field_ownership};
 use crate::build::{self, Object};
 use crate::context::{Context, key, stateful_set_key};
 use crate::crd::{ConditionType, Reason};
@@ -165,7 +164,7 @@ async fn update(
     has_conflicting_fields: bool,
 ) -> Result<Option<i64>, Error> {
     let api: Api<StatefulSet> = Api::namespaced(ctx.client.clone(), &desired.name.namespace);
-    convert_creation_to_apply(&api, object).await?;
+    take_over_fields(&api, object).await?;
     if has_conflicting_fields {
         remove_conflicting_fields(&api, object).await?;
     }
@@ -177,12 +176,12 @@ async fn update(
     Ok(applied.map_err(Error::api(operation))?.metadata.generation)
 }
 
-/// Records the creation of the StatefulSet as an apply before it is first applied: a field that an apply leaves out is
-/// removed only if an apply had set it. docs: decisions/0060.
-async fn convert_creation_to_apply(api: &Api<StatefulSet>, object: &mut Object) -> Result<(), Error> {
+/// Makes the operator's apply the owner of the whole template, because an apply removes only fields that no other
+/// write owns. docs: decisions/0060.
+async fn take_over_fields(api: &Api<StatefulSet>, object: &mut Object) -> Result<(), Error> {
     let operation = format!("taking over the fields of StatefulSet {}", object.name);
     let live = api.get_metadata_opt(&object.name).await.map_err(Error::api(operation.as_str()))?;
-    let Some(fields) = live.and_then(|live| creation_as_apply(live.metadata)) else { return Ok(()) };
+    let Some(fields) = live.and_then(|live| field_ownership::take_over(live.metadata)) else { return Ok(()) };
     patch_versioned(api, object, json!({ "metadata": { "managedFields": fields } }), operation).await
 }
 
@@ -215,23 +214,6 @@ async fn patch_versioned(
         *version = patched.resource_version().into();
     }
     Ok(())
-}
-
-/// The managed fields of a StatefulSet that was created but never applied, with the creation recorded as an apply; `None`
-/// for any other set. A change of the size alone counts as an update and stays one.
-fn creation_as_apply(meta: ObjectMeta) -> Option<Vec<ManagedFieldsEntry>> {
-    let own = |entry: &ManagedFieldsEntry, operation| {
-        entry.manager.as_deref() == Some(FIELD_MANAGER)
-            && entry.operation.as_deref() == Some(operation)
-            && entry.subresource.as_deref().unwrap_or_default().is_empty()
-    };
-    let mut fields = meta.managed_fields?;
-    if fields.iter().any(|entry| own(entry, "Apply")) {
-        return None;
-    }
-    fields.iter_mut().find(|entry| own(entry, "Update") && owns_template(entry))?.operation =
-        Some("Apply".into());
-    Some(fields)
 }
 
 /// Writes only the size.
@@ -288,35 +270,4 @@ fn schema_error(error: &kube::Error) -> Option<Error> {
     let (_, detail) = status.message.split_once("failed to create typed patch object")?;
     let fields = detail.split_once("): ").map_or(detail, |(_, fields)| fields);
     Some(Error::Template(fields.to_owned()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn entry(manager: &str, operation: &str, fields: Value) -> Value {
-        json!({ "manager": manager, "operation": operation, "apiVersion": "apps/v1", "time": "2026-01-02T03:04:05Z",
-            "fieldsType": "FieldsV1", "fieldsV1": fields })
-    }
-
-    fn converted_fields(entries: &[Value]) -> Option<Value> {
-        let meta = serde_json::from_value(json!({ "managedFields": entries })).unwrap();
-        creation_as_apply(meta).map(|fields| serde_json::to_value(fields).unwrap())
-    }
-
-    /// The API server accepts an entry only as a whole: only the operation may change, and
-    /// entries of others stay.
-    #[test]
-    fn creation_of_a_set_becomes_an_apply_once() {
-        let whole = json!({ "f:spec": { "f:replicas": {}, "f:template": { "f:spec": {} } } });
-        let mut status = entry("kube-controller-manager", "Update", json!({ "f:status": {} }));
-        status["subresource"] = "status".into();
-        let created_set = entry(FIELD_MANAGER, "Update", whole.clone());
-        let applied = entry(FIELD_MANAGER, "Apply", whole.clone());
-        assert_eq!(converted_fields(&[status.clone(), created_set]), Some(json!([status, applied])));
-        let resized = entry(FIELD_MANAGER, "Update", json!({ "f:spec": { "f:replicas": {} } }));
-        assert_eq!(converted_fields(&[applied, resized.clone()]), None);
-        assert_eq!(converted_fields(&[resized, entry("kubectl", "Update", whole)]), None);
-        assert_eq!(converted_fields(&[]), None);
-    }
 }
