@@ -85,6 +85,7 @@ pub enum Mutant {
     BudgetOpenWithoutQuorum,
     CaUsedBeforeClientsTrustIt,
     CordonIgnored,
+    LostPodGetsBadRelease,
     OwnArchiveIgnored,
     ListErrorMeansNoArchive,
     AbandonedRestoreStartsEmpty,

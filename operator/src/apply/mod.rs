@@ -75,7 +75,7 @@ pub async fn execute(
     let Some(step) = &plan.step else {
         return Ok(if set_write == SetWrite::Changed { Outcome::SetWritten } else { Outcome::Nothing });
     };
-    if matches!(step, Step::SyncMetadata { .. }) {
+    if step.is_preparation() {
         // This may prepare a retry of a rejected eviction, so keep reporting that rejection until then.
         let stops =
             observation.observed.pods.keys().map(|ordinal| Write::Stop(*ordinal).key(&observation.observed));

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::api::{api, apply_params, merge_params, require_fresh_spec};
 use super::{Applier, SetWrite, field_ownership};
-use crate::build::{self, Object};
+use crate::build::{self, Kind, Object};
 use crate::context::{Context, key, stateful_set_key};
 use crate::crd::{ConditionType, Reason};
 use crate::error::{Error, http_status};
@@ -51,6 +51,8 @@ pub(super) async fn write(
     }
     object.value["metadata"]["annotations"][ANNOTATION_GENERATION] =
         Value::String(observation.observed.generation.to_string());
+    // Only `set_fallback` changes the strategy.
+    object.value["spec"]["updateStrategy"] = build::update_strategy(set.is_some_and(|s| s.has_fallback));
     let template = build::content_hash(&object.value["spec"]["template"]);
     object.value["metadata"]["annotations"][ANNOTATION_TEMPLATE] = Value::String(template.clone());
     let waiting = set.filter(|set| awaits_rollout_slot(applier, observation, set, &template));
@@ -214,6 +216,24 @@ async fn patch_versioned(
         *version = patched.resource_version().into();
     }
     Ok(())
+}
+
+/// Writes only the update strategy, which must work while the template is invalid.
+pub(super) async fn set_fallback(
+    ctx: &Context,
+    desired: &Desired,
+    set: &ObservedSet,
+    enabled: bool,
+) -> Result<(), Error> {
+    let strategy = build::update_strategy(enabled);
+    let patch = json!({
+        "metadata": { "resourceVersion": set.resource_version },
+        "spec": { "updateStrategy": { "type": strategy["type"], "rollingUpdate": strategy["rollingUpdate"] } },
+    });
+    let name = &desired.name.name;
+    let patched =
+        api(ctx, desired, Kind::StatefulSet).patch(name, &merge_params(), &Patch::Merge(&patch)).await;
+    patched.map(drop).map_err(Error::api(format!("changing the update strategy of StatefulSet {name}")))
 }
 
 /// Writes only the size.

@@ -14,14 +14,14 @@ use crate::members::{MemberError, MemberRequest};
 use crate::model::names::{
     ANNOTATION_CLUSTER, ANNOTATION_MEMBER, ANNOTATION_VOLUME, ClusterId, LABEL_RETIRED, MemberId,
 };
-use crate::model::observation::Write;
+use crate::model::observation::{ObservedSet, Write};
 use crate::model::settings::Settings;
 use crate::observe::Observation;
 use crate::plan::{Change, Plan, PvcIdentity, RESTORE_ORDINAL, RoleLabel, Step};
 use crate::validate::Desired;
 
 use super::budget::{label_pod, update_counted_pods};
-use super::{Applier, Outcome, objects, pvcs};
+use super::{Applier, Outcome, objects, pvcs, stateful_set};
 
 /// Executes a step. Scaling is already done, because the StatefulSet was applied with the plan's size. Steps that only
 /// record something are left to the status stage.
@@ -45,6 +45,9 @@ pub(super) async fn execute_step(
         }
         Step::SyncMetadata { labels, identities, budget } => {
             return sync_metadata(applier, &step_ctx, labels, identities, budget.then_some(plan)).await;
+        }
+        Step::SetFallback { enabled } => {
+            stateful_set::set_fallback(ctx, desired, step_ctx.set()?, *enabled).await?
         }
         Step::Join { ordinal, cluster, digest } => {
             step_ctx
@@ -145,6 +148,11 @@ impl StepContext<'_> {
             Err(Error::Member { source: MemberError::NotCaughtUp(why), .. }) => Ok(Outcome::Blocked(why)),
             sent => sent.map(|()| Outcome::Done),
         }
+    }
+
+    fn set(&self) -> Result<&ObservedSet, Error> {
+        let gone = || Error::Changed { object: format!("StatefulSet {}", self.desired.name.name) };
+        self.observation.observed.set.as_ref().ok_or_else(gone)
     }
 
     fn pvcs(&self) -> Api<PersistentVolumeClaim> {

@@ -26,6 +26,7 @@ pub(crate) use access::{client_hosts, connection_config_map};
 pub use backup::backup_version;
 pub(crate) use metadata::{metadata, metadata_patch, pvc_patch, pvc_template_metadata};
 pub(crate) use pod::{UID, socket_mount, template_adjustments};
+pub(crate) use workload::update_strategy;
 pub use workload::{disruption_budget, stateful_set};
 
 /// Kinds of objects that the operator creates.

@@ -7,7 +7,8 @@ use crate::crd::{
     WhenScaled,
 };
 use crate::model::names::{
-    ANNOTATION_DATA_VERSION, ANNOTATION_SIZE, ANNOTATION_TLS_ID, DATA_VERSION, LABEL_COUNTED, LABEL_ROLE,
+    ANNOTATION_DATA_VERSION, ANNOTATION_SIZE, ANNOTATION_TLS_ID, DATA_VERSION, FALLBACK_PARTITION,
+    LABEL_COUNTED, LABEL_ROLE,
 };
 use crate::model::observation::PvcTemplate;
 use crate::validate::Desired;
@@ -66,7 +67,7 @@ pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&PvcTemplate>
             "replicas": size,
             "serviceName": desired.name.peer_service(),
             "podManagementPolicy": "Parallel",
-            "updateStrategy": { "type": "OnDelete" },
+            "updateStrategy": update_strategy(false),
             "revisionHistoryLimit": 4,
             "persistentVolumeClaimRetentionPolicy": { "whenDeleted": "Retain", "whenScaled": "Retain" },
             "selector": { "matchLabels": selector(&desired.name) },
@@ -79,6 +80,14 @@ pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&PvcTemplate>
     value["metadata"]["annotations"][ANNOTATION_TLS_ID] = desired.name.tls_id.clone().into();
     value["metadata"]["annotations"][ANNOTATION_DATA_VERSION] = DATA_VERSION.into();
     Object::with_content_hash(Kind::StatefulSet, name, value)
+}
+
+/// The update strategy with the fallback on or off. Under both, only the operator restarts pods. docs: decisions/0255.
+pub(crate) fn update_strategy(has_fallback: bool) -> Value {
+    match has_fallback {
+        true => json!({ "type": "RollingUpdate", "rollingUpdate": { "partition": FALLBACK_PARTITION } }),
+        false => json!({ "type": "OnDelete" }),
+    }
 }
 
 fn pvc_template(desired: &Desired, storage: &Storage, existing: Option<&PvcTemplate>) -> Value {

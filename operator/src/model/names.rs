@@ -100,6 +100,8 @@ pub const PORT_HEALTH: u16 = 7402;
 pub const PORT_CLIENT: u16 = 7403;
 /// Maximum number of members of a cluster, which is the upper bound of `spec.replicas`.
 pub const MAX_MEMBERS: u32 = 15;
+/// The partition of a rolling update that is above every ordinal, so that Kubernetes updates no pod.
+pub const FALLBACK_PARTITION: i32 = 10_000;
 
 /// A log as its remote clients name it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

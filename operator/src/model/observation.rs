@@ -98,7 +98,7 @@ pub struct Observed {
     pub nodes: Option<BTreeMap<String, ObservedNode>>,
 }
 
-/// A write that a step needs: to the pod or the PVC of an ordinal, or to the size of the StatefulSet.
+/// A write that a step needs: to the pod or the PVC of an ordinal, or to the StatefulSet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Write {
     /// Labels the pod.
@@ -109,6 +109,8 @@ pub enum Write {
     Pvc(u32),
     /// Changes the replicas of the StatefulSet.
     Size,
+    /// Changes its update strategy.
+    Fallback,
 }
 
 impl Write {
@@ -117,7 +119,7 @@ impl Write {
         let uid = match self {
             Write::Label(ordinal) | Write::Stop(ordinal) => observed.pods.get(&ordinal).map(|p| &p.uid),
             Write::Pvc(ordinal) => observed.pvcs.get(&ordinal).map(|c| &c.uid),
-            Write::Size => observed.set.as_ref().map(|s| &s.uid),
+            Write::Size | Write::Fallback => observed.set.as_ref().map(|s| &s.uid),
         };
         (format!("{self:?}"), uid.map_or("", String::as_str))
     }
@@ -196,8 +198,12 @@ pub struct ObservedSet {
     pub generation: i64,
     /// `status.observedGeneration`: the generation to which `update_revision` applies.
     pub observed_generation: i64,
-    /// `status.updateRevision`. `currentRevision` is never used, because it becomes stale under OnDelete.
+    /// `status.updateRevision`.
     pub update_revision: String,
+    /// `status.currentRevision`: the last revision in which all pods were ready while `has_fallback` was true.
+    pub current_revision: String,
+    /// Whether its update strategy creates a missing pod from `current_revision`.
+    pub has_fallback: bool,
     /// Whether it is being deleted.
     pub deleting: bool,
     /// Whether it has fields that the operator never sets, and that contradict those that it sets.

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod};
 use crate::model::names::{
     ANNOTATION_CLUSTER, ANNOTATION_DATA_VERSION, ANNOTATION_GENERATION, ANNOTATION_MEMBER,
     ANNOTATION_ROLLOUT_SLOT, ANNOTATION_SIZE, ANNOTATION_TEMPLATE, ANNOTATION_VOLUME, CONTAINER, ClusterName,
-    LABEL_CLUSTER, LABEL_COUNTED, LABEL_RETIRED, LABEL_ROLE, LABEL_ZONE,
+    FALLBACK_PARTITION, LABEL_CLUSTER, LABEL_COUNTED, LABEL_RETIRED, LABEL_ROLE, LABEL_ZONE,
 };
 use crate::model::observation::{
     FailureKind, ObservedPod, ObservedPvc, ObservedSet, PodFailure, PvcTemplate,
@@ -23,6 +23,8 @@ pub(super) fn stateful_set(set: &StatefulSet) -> ObservedSet {
     let applied_size = set.metadata.annotations.as_ref().and_then(|a| a.get(ANNOTATION_SIZE));
     let annotation = |key: &str| set.metadata.annotations.as_ref().and_then(|a| a.get(key));
     let source_generation = annotation(ANNOTATION_GENERATION);
+    let rolling_update = spec.and_then(|s| s.update_strategy.as_ref()?.rolling_update.as_ref());
+    let has_fallback = rolling_update.is_some_and(|update| update.partition == Some(FALLBACK_PARTITION));
     ObservedSet {
         template: annotation(ANNOTATION_TEMPLATE).cloned(),
         has_rollout_slot: annotation(ANNOTATION_ROLLOUT_SLOT).is_some(),
@@ -37,10 +39,10 @@ pub(super) fn stateful_set(set: &StatefulSet) -> ObservedSet {
         observed_generation: status.and_then(|s| s.observed_generation).unwrap_or(0),
         update_revision: status.and_then(|s| s.update_revision.clone()).unwrap_or_default(),
         deleting: set.metadata.deletion_timestamp.is_some(),
-        has_conflicting_fields: spec.is_some_and(|s| {
-            let strategy = s.update_strategy.as_ref();
-            s.ordinals.is_some() || strategy.is_some_and(|strategy| strategy.rolling_update.is_some())
-        }),
+        current_revision: status.and_then(|s| s.current_revision.clone()).unwrap_or_default(),
+        has_fallback,
+        has_conflicting_fields: spec.is_some_and(|s| s.ordinals.is_some())
+            || (rolling_update.is_some() && !has_fallback),
         pvc_template: pvcs.and_then(|c| c.first()).and_then(pvc_template),
     }
 }

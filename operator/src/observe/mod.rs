@@ -172,7 +172,7 @@ fn rejected_writes(ctx: &Context, name: &ClusterName, observed: &Observed) -> Ve
         Some((write, ctx.recent_rejection(&name.uid, &key, uid)?))
     };
     let pvcs = observed.pvcs.keys().copied().map(Write::Pvc);
-    pods.chain(pvcs).chain([Write::Size]).filter_map(rejected).collect()
+    pods.chain(pvcs).chain([Write::Size, Write::Fallback]).filter_map(rejected).collect()
 }
 
 /// Whether the deletion of a PaxosCluster orphans its objects. Kubernetes removes its `orphan` finalizer as soon as they

@@ -7,7 +7,7 @@
 //!  1 deleting or paused: status only                             (bootstrap)
 //!  2 recreate, hibernate or wake the StatefulSet                 (size)
 //!  3 adopt, restore or bootstrap the log                         (bootstrap, restore)
-//!  5 update labels, PVC annotations and the budget               (metadata)
+//!  5 update the fallback, labels, PVC annotations and the budget (fallback, metadata)
 //!  6 delete broken outdated pods, and pods whose nodes are gone  (repair)
 //!  7 without a quorum, stop; replace an unreachable leader       (leadership)
 //!  4 wait until a proposed change is in force
@@ -31,6 +31,7 @@ mod bootstrap;
 mod cause;
 pub mod changes;
 mod empty_disks;
+mod fallback;
 mod leadership;
 mod metadata;
 mod pvcs;
@@ -135,7 +136,9 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
     let finalizer = pvcs::finalizer_change(&view);
     let plan = |step, blocker, operation| Plan { size, budget, step, blocker, operation, pvcs, finalizer };
     // Phase 5: before a membership change or a restart, labels and budget must match the state that it leaves.
-    let sync_step = if is_suspended { None } else { metadata::pending_update(&view, leaving, budget) };
+    let sync_step = fallback::pending_update(&view, &decision)
+        .or_else(|| metadata::pending_update(&view, leaving, budget))
+        .filter(|_| !is_suspended);
     match (sync_step, decision) {
         (Some(step), Decision::Do(_, operation)) => plan(Some(step), None, Some(operation)),
         (Some(step), Decision::Wait(_, operation)) => plan(Some(step), None, operation),

@@ -6,11 +6,12 @@ use crate::model::observation::Write;
 use super::{Blocker, BlockerKind, Decision, Step, View};
 
 impl Step {
-    /// The write to a pod or a PVC that this step consists of, if it is one.
+    /// The write to the API server that this step consists of, if it is one.
     pub(crate) fn write(&self) -> Option<Write> {
         match self {
             Step::DeletePod { ordinal, .. } | Step::Evict { ordinal, .. } => Some(Write::Stop(*ordinal)),
             Step::DeletePvc { ordinal, .. } | Step::RetirePvc { ordinal, .. } => Some(Write::Pvc(*ordinal)),
+            Step::SetFallback { .. } => Some(Write::Fallback),
             _ => None,
         }
     }
@@ -31,6 +32,11 @@ impl View<'_> {
             Write::Stop(ordinal) if self.is_pvc_terminating(ordinal) => self.relies_on_pvc(step, ordinal),
             Write::Stop(_) => step.write() == Some(write),
             Write::Label(ordinal) => self.relies_on_label(step, ordinal),
+            // The pod would come back with the revision that it has.
+            Write::Fallback => {
+                self.observed.set.as_ref().is_some_and(|set| set.has_fallback)
+                    && self.restarts_outdated_pod(step)
+            }
             Write::Size => matches!(step, Step::Scale { .. }),
         };
         match self.observed.rejected.iter().find(|(write, _)| self.is_rejected(**write) && needs(**write)) {
@@ -74,6 +80,7 @@ impl View<'_> {
             | Step::CompleteRestore { .. }
             | Step::ConfirmBootstrap
             | Step::SyncMetadata { .. }
+            | Step::SetFallback { .. }
             | Step::SetTiering { .. }
             | Step::ReturnLeadership { .. }
             | Step::ChangeSettings { .. }

@@ -27,7 +27,9 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
         let is_cut_off = view.observed.partitioned.contains(&pod.uid) && pod.obstacle.is_none();
         let stuck = broken && !is_active_member || is_cut_off;
         // A roll would restart it too, but waits for this pod and for a quorum.
-        let due = stuck && !pod.deleting && view.needs_restart(*ordinal);
+        let needs_newest = view.needs_restart(*ordinal) && !view.keeps_last_good_revision(pod);
+        let needs_last_good = pod.created.is_some_and(old) && view.should_revert_canary(*ordinal);
+        let due = stuck && !pod.deleting && (needs_newest || needs_last_good);
         let abandoned = should_force_delete(view, *ordinal, pod);
         if due || abandoned {
             let step = Step::DeletePod { ordinal: *ordinal, uid: pod.uid.clone(), force: abandoned };

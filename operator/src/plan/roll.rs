@@ -9,9 +9,6 @@ use crate::validate::Part;
 use super::view::unreachable_reason;
 use super::{BlockerKind, Decision, Operation, Step, View, scale_up};
 
-/// Seconds for which a pod with an application must have been ready before the next one is restarted.
-const MIN_READY_SECONDS: i64 = 10;
-
 /// The next pod to restart.
 pub(super) fn decide(view: &View<'_>) -> Decision {
     let kind = OperationType::Roll;
@@ -189,27 +186,10 @@ fn wait_for_other_pods(view: &View<'_>, unreachable_voter: Option<u32>) -> Optio
             }
             _ => {}
         }
-        // A member outside the configuration is not ready, whatever its revision, nor is a lagging learner.
-        let lags = |member| !view.is_configured(member) || (!votes && !view.is_caught_up(member));
-        let waits = view.observed.reports.get(&ordinal).is_some_and(|r| lags(r.member));
-        let is_exempt = waits && pod.failure.is_none() && !mutant!(RollWaitsForUnaddedMember);
-        if view.is_outdated(ordinal) == Some(false)
-            && pod.node.is_some()
-            && !is_pod_stable(view, pod)
-            && !is_exempt
-        {
+        if view.is_canary(ordinal) {
             let why = pod.failure.as_ref().map_or("it has not been ready for long enough", |t| &t.message);
             return wait(BlockerKind::MembersNotReady, format!("{name}: {why}"), ordinal);
         }
     }
     None
-}
-
-/// Whether a pod with the new revision counts as stable: an application that fails after some seconds is
-/// ready for a moment in each pod.
-fn is_pod_stable(view: &View<'_>, pod: &ObservedPod) -> bool {
-    let wait = if view.desired.has_application() { MIN_READY_SECONDS } else { 0 };
-    // The time is the kubelet's. A node whose clock is ahead says nothing about how long the pod has been ready.
-    let ready_for = pod.ready_since.map(|since| view.observed.now.duration_since(since).as_secs().abs());
-    pod.ready && ready_for.is_none_or(|seconds| seconds >= wait)
 }

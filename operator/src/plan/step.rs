@@ -141,6 +141,11 @@ pub enum Step {
         /// Whether the budget must be written ([`Plan::budget`]).
         budget: bool,
     },
+    /// Chooses the revision from which Kubernetes creates a missing pod.
+    SetFallback {
+        /// True for the last good revision, false for the newest.
+        enabled: bool,
+    },
     /// Tells an empty member which cluster it will join.
     Join {
         /// The pod's ordinal.
@@ -306,6 +311,11 @@ impl Step {
     pub fn as_str(&self) -> &'static str {
         self.into()
     }
+
+    /// Whether it only prepares other steps, and is of no interest to users.
+    pub(crate) fn is_preparation(&self) -> bool {
+        matches!(self, Step::SyncMetadata { .. } | Step::SetFallback { .. })
+    }
 }
 
 /// Describes a step in a sentence, for Events and logs.
@@ -334,6 +344,8 @@ pub fn describe(desired: &Desired, step: &Step) -> String {
             let budget = if *budget { ", and writes the disruption budget" } else { "" };
             format!("labels {labels} pods with their roles and annotates {identities} PVCs{budget}")
         }
+        Step::SetFallback { enabled: true } => "has lost pods return with the last good revision".into(),
+        Step::SetFallback { enabled: false } => "has the next pod start with the newest revision".into(),
         Step::Join { ordinal, .. } => format!("has {} join the log", pod(ordinal)),
         Step::AddLearner(c) => format!("adds {} as a learner (member {})", pod(&c.ordinal), c.member),
         Step::Promote(c) => format!("promotes {} to a voter (member {})", pod(&c.ordinal), c.member),

@@ -174,7 +174,9 @@ fn not_ready_reason(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(
     if let Outcome::Blocked(why) = outcome {
         return Some((operation_reason(plan), why.clone()));
     }
-    if let (Some(Step::SyncMetadata { .. }), Some(reported)) = (&plan.step, pod_failure(view)) {
+    if plan.step.as_ref().is_some_and(Step::is_preparation)
+        && let Some(reported) = pod_failure(view)
+    {
         return Some(reported);
     }
     if let Some(step) = &plan.step {

@@ -85,6 +85,8 @@ pub enum Fault {
     TemplateInvalid,
     /// A user named an application that crashes.
     TemplateCrashing,
+    /// A pod was deleted during the rollout of a template that cannot work.
+    PodLostDuringBadRelease,
     /// A user changed `whenScaled`.
     WhenScaledChanged,
     /// A user changed `whenDeleted`.

@@ -3,6 +3,7 @@
 mod convergence;
 mod incidents;
 mod policies;
+mod rollouts;
 mod scenario;
 
 use std::collections::VecDeque;
@@ -23,6 +24,7 @@ use crate::operator::{Call, Clock, Operator, Progress, ReadHorizon};
 use crate::trace::{Trace, strip_namespace, summarize_write};
 use crate::world::World;
 
+pub use rollouts::bad_templates;
 pub use scenario::Scenario;
 
 /// Number of caches that are kept, one per second.
@@ -105,6 +107,9 @@ async fn simulate(seed: u64, keep: bool) -> Outcome {
     }
     if run.invariants.violation.is_none() && !destroyed {
         run.run_incident().await;
+    }
+    if run.invariants.violation.is_none() && !destroyed {
+        run.run_bad_release().await;
     }
     if run.invariants.violation.is_some() {
         run.trace_members();

@@ -22,6 +22,8 @@ use crate::members::Members;
 pub const MAX_REPORTING_LAG: i64 = 8_000;
 /// Marks PVCs that a user created without the operator's identity annotations.
 pub const USER_CREATED: &str = "example.com/by-hand";
+/// The name of a ConfigMap, ServiceAccount, node pool or storage class that does not exist.
+pub const ABSENT: &str = "absent";
 /// Time that a pod needs to stop, in milliseconds.
 const POD_STOP_DURATION: i64 = 2_000;
 
@@ -87,6 +89,8 @@ pub struct World {
     ended: BTreeMap<String, i64>,
     set_changed: Option<(i64, i64)>,
     growing: BTreeMap<String, i64>,
+    /// The pod template of each revision.
+    templates: BTreeMap<String, Value>,
     /// When a user recreates the deleted PaxosCluster, and with which spec.
     pub recreate_at: Option<(i64, Value)>,
     seen: usize,
@@ -111,6 +115,7 @@ impl World {
             ended: BTreeMap::new(),
             set_changed: None,
             growing: BTreeMap::new(),
+            templates: BTreeMap::new(),
             recreate_at: None,
             seen: 0,
             count: 0,
@@ -295,6 +300,8 @@ impl World {
             if let Some(volume) = volume.as_ref().filter(|volume| self.unmountable.contains(*volume)) {
                 let message = format!("MountVolume.NewMounter initialization failed for volume \"{volume}\"");
                 self.record_warning(&uid, "FailedMount", &message);
+            } else if mounts_absent_config_map(&pod) {
+                self.record_warning(&uid, "FailedMount", "the ConfigMap does not exist");
             } else if let Some(volume) = volume {
                 let ip = match pod["status"]["podIP"].as_str() {
                     Some(ip) => ip.to_owned(),
@@ -510,4 +517,9 @@ pub fn is_unpullable(image: &str) -> bool {
 /// Whether a pod's application crashes.
 pub fn has_crashing_application(pod: &Value) -> bool {
     containers(pod).any(|c| c["image"] == "app:crash")
+}
+
+/// Whether no container of a pod can start, not even the sidecar.
+pub fn mounts_absent_config_map(pod: &Value) -> bool {
+    pod["spec"]["volumes"][0]["configMap"]["name"] == ABSENT
 }

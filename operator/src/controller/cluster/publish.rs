@@ -214,7 +214,7 @@ pub(crate) async fn publish_step(ctx: &Context, cluster: &PaxosCluster, desired:
     ctx.metrics.count_step(step.as_str());
     let message = plan::describe(desired, step);
     info!(step = step.as_str(), "{message}");
-    if !matches!(step, Step::SyncMetadata { .. }) {
+    if !step.is_preparation() {
         // The action distinguishes steps of the same kind: Events with equal reason and action are merged into a
         // series.
         publish_event(ctx, cluster, EventType::Normal, step.as_str(), &message, &message).await;

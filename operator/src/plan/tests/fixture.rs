@@ -479,5 +479,6 @@ fn step_summary(step: &Step) -> String {
         Step::RecordBootstrap { members, .. } => format!("record {} members", members.len()),
         Step::ConfirmBootstrap => "confirm".into(),
         Step::SyncMetadata { .. } => "sync".into(),
+        Step::SetFallback { enabled } => format!("fallback {enabled}"),
     }
 }

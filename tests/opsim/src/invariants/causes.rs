@@ -7,7 +7,9 @@ use super::{Invariants, MAX_REPORTING_LAG, is_available, is_ready};
 use crate::api::{CLUSTER, PODS, PVCS};
 use crate::members::majority;
 use crate::operator::ReadHorizon;
-use crate::world::{World, has_crashing_application, is_unpullable, sidecar_image};
+use crate::world::{
+    ABSENT, World, has_crashing_application, is_unpullable, mounts_absent_config_map, sidecar_image,
+};
 
 /// Time for which the operator reuses its list of nodes, in milliseconds.
 const NODE_CACHE_TTL: i64 = 10_000;
@@ -128,7 +130,7 @@ fn log_problems(world: &World) -> impl Iterator<Item = &'static str> {
         ("DiskFull", members.disks.values().any(|disk| disk.full)),
         ("DiskStalled", !members.hung.is_empty()),
         ("PvcTerminating", world.server.list_collection(PVCS).iter().any(|(_, pvc)| is_deleting(pvc))),
-        ("FailedCreate", world.quota_exceeded),
+        ("FailedCreate", world.quota_exceeded || spec["template"]["spec"]["serviceAccountName"] == ABSENT),
         ("Paused", spec["paused"] == true),
         ("Hibernated", wanted == 0),
         ("Deleting", cluster.is_some_and(is_deleting)),
@@ -146,7 +148,7 @@ fn pod_and_node_problems(world: &World) -> Vec<String> {
         let all = [
             ("ImagePullFailed", is_unpullable(&sidecar_image(&pod))),
             ("CrashLooping", has_crashing_application(&pod)),
-            ("MountFailed", world.unmountable.contains(&volume)),
+            ("MountFailed", world.unmountable.contains(&volume) || mounts_absent_config_map(&pod)),
             ("Unschedulable", pod["spec"]["nodeName"].is_null()),
             ("stranded", world.node_of_volume(&volume).is_some_and(|node| !node.listed)),
         ];

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::{World, ordinal, uid};
-use crate::api::{EVENTS, PODS, PVCS, SET, VOLUMES, format_timestamp};
+use super::{ABSENT, World, ordinal, uid};
+use crate::api::{EVENTS, Object, PODS, PVCS, SET, VOLUMES, format_timestamp, is_ready};
 use crate::faults::Fault;
 
 impl World {
@@ -22,7 +22,11 @@ impl World {
             return;
         }
         let revision = set.revision();
-        let status = json!({ "observedGeneration": generation, "updateRevision": revision, "replicas": 0 });
+        self.templates.entry(revision.to_owned()).or_insert_with(|| set["spec"]["template"].clone());
+        let current = self.current_revision(&set);
+        let status = json!({
+            "observedGeneration": generation, "updateRevision": revision, "currentRevision": current, "replicas": 0,
+        });
         if set["status"] != status {
             self.server.update(SET, |s| s["status"] = status);
         }
@@ -37,9 +41,23 @@ impl World {
                 self.server.remove(&path);
             }
         }
+        let partition = set["spec"]["updateStrategy"]["rollingUpdate"]["partition"].as_u64().unwrap_or(0);
         for ordinal in 0..replicas {
-            self.create_pod(&set, ordinal, revision);
+            self.create_pod(&set, ordinal, if ordinal < partition { current } else { revision });
         }
+    }
+
+    /// A rolling update is complete when all pods are updated and ready. Under OnDelete none ever is.
+    fn current_revision<'a>(&self, set: &'a Object) -> &'a str {
+        let is_done = |ordinal| {
+            let pod = self.server.get(&format!("{PODS}/demo-{ordinal}"));
+            pod.is_some_and(|pod| {
+                is_ready(pod) && pod["metadata"]["labels"]["controller-revision-hash"] == set.revision()
+            })
+        };
+        let is_complete = set["spec"]["updateStrategy"]["type"] == "RollingUpdate"
+            && (0..set["spec"]["replicas"].as_u64().unwrap_or(0)).all(is_done);
+        set["status"]["currentRevision"].as_str().filter(|_| !is_complete).unwrap_or(set.revision())
     }
 
     fn create_pod(&mut self, set: &Value, ordinal: u64, revision: &str) {
@@ -75,12 +93,16 @@ impl World {
         if pending.is_some() {
             return;
         }
-        let mut metadata = set["spec"]["template"]["metadata"].clone();
+        let template = self.templates[revision].clone();
+        if template["spec"]["serviceAccountName"] == ABSENT {
+            return self.record_warning(&uid(set), "FailedCreate", "the ServiceAccount does not exist");
+        }
+        let mut metadata = template["metadata"].clone();
         metadata["name"] = format!("demo-{ordinal}").into();
         metadata["namespace"] = "ns".into();
         metadata["labels"]["controller-revision-hash"] = revision.into();
         metadata["ownerReferences"] = json!([{ "apiVersion": "apps/v1", "kind": "StatefulSet", "name": "demo", "uid": set["metadata"]["uid"] }]);
-        let spec = set["spec"]["template"]["spec"].clone();
+        let spec = template["spec"].clone();
         self.server
             .insert(&pod, json!({ "metadata": metadata, "spec": spec, "status": { "phase": "Pending" } }));
     }
@@ -154,6 +176,7 @@ impl World {
                 .nodes
                 .iter()
                 .filter(|(_, n)| n.up && n.listed && n.cordoned_since.is_none())
+                .filter(|_| pod["spec"]["nodeSelector"]["pool"] != ABSENT)
                 .filter(|(_, n)| host.as_ref().is_none_or(|h| *h == n.host))
                 .map(|(name, _)| (self.pods_on(name).len(), name.clone()))
                 .collect();

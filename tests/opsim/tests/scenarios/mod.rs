@@ -14,6 +14,7 @@ mod races;
 mod recovery;
 mod rejections;
 mod releases;
+mod rollouts;
 mod takeover;
 mod tiering;
 mod upgrades;
