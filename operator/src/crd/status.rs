@@ -474,6 +474,8 @@ pub enum Reason {
     VoterDown,
     /// A voter is connected, but falls ever further behind the leader.
     VoterLagging,
+    /// A member is healthy, but the application in its pod is not ready.
+    ApplicationNotReady,
     /// A member's PVC is terminating: its data is deleted with its pod.
     PvcTerminating,
     /// A member's disk has no space for appends.

@@ -36,6 +36,8 @@ pub enum BlockerKind {
     CatchingUp,
     /// Members that must be healthy before the next step are not.
     MembersNotReady,
+    /// A member is healthy, but the application in its pod is not. That stops a roll, and nothing else.
+    ApplicationNotReady,
     /// The step would not leave a live quorum.
     QuorumAtRisk,
     /// No member is able to take over leadership.
@@ -121,7 +123,7 @@ impl Blocker {
     /// Whether later phases may continue; `overdue` says whether the deadline has passed.
     pub(super) fn allows_later_phases(&self, overdue: bool) -> bool {
         match self.kind {
-            BlockerKind::Rejected | BlockerKind::RestartBlocked => true,
+            BlockerKind::Rejected | BlockerKind::RestartBlocked | BlockerKind::ApplicationNotReady => true,
             BlockerKind::ChangePending | BlockerKind::Retiring | BlockerKind::ForeignDisks => false,
             _ => overdue,
         }

@@ -8,6 +8,9 @@ use super::view::unreachable_reason;
 use crate::crd::{Reason, ReplacePolicy};
 use crate::model::observation::{FailureKind, ObservedPod, Obstacle, ObstacleKind, PodFailure};
 
+/// Seconds after the creation of a pod in which its application may be starting.
+const APPLICATION_START_SECONDS: i64 = 60;
+
 /// What keeps a pod from running.
 pub(crate) struct Cause {
     /// The reason for a condition.
@@ -67,6 +70,19 @@ impl View<'_> {
             Some(failure) => Some(self.failure_cause(ordinal, pod, failure)),
             None => self.mount_cause(ordinal, pod),
         }
+    }
+
+    /// Whether the member at an ordinal is healthy, but the application beside it crashes, or is not ready long after its start.
+    pub(crate) fn has_failing_application(&self, ordinal: u32) -> bool {
+        let (Some(pod), Some(report)) =
+            (self.observed.pods.get(&ordinal), self.observed.reports.get(&ordinal))
+        else {
+            return false;
+        };
+        let is_late =
+            |created| self.observed.now.duration_since(created).as_secs() > APPLICATION_START_SECONDS;
+        let fails = !pod.ready && (pod.failure.is_some() || pod.created.is_some_and(is_late));
+        fails && pod.sidecar_ready && self.is_healthy(report.member)
     }
 
     /// Why the member at an ordinal is not ready, with its pod's name.

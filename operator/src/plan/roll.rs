@@ -188,7 +188,11 @@ fn wait_for_other_pods(view: &View<'_>, unreachable_voter: Option<u32>) -> Optio
         }
         if view.is_canary(ordinal) {
             let why = pod.failure.as_ref().map_or("it has not been ready for long enough", |t| &t.message);
-            return wait(BlockerKind::MembersNotReady, format!("{name}: {why}"), ordinal);
+            let blocker = match view.has_failing_application(ordinal) {
+                true => BlockerKind::ApplicationNotReady,
+                false => BlockerKind::MembersNotReady,
+            };
+            return wait(blocker, format!("{name}: {why}"), ordinal);
         }
     }
     None

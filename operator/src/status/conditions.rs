@@ -151,8 +151,10 @@ fn not_ready_reason(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(
         ));
     }
     if let Some(blocker) = &plan.blocker {
-        if let (BlockerKind::PodsStarting | BlockerKind::MembersNotReady, Some(reported)) =
-            (blocker.kind, pod_failure(view))
+        if let (
+            BlockerKind::PodsStarting | BlockerKind::MembersNotReady | BlockerKind::ApplicationNotReady,
+            Some(reported),
+        ) = (blocker.kind, pod_failure(view))
         {
             return Some(reported);
         }
@@ -490,9 +492,7 @@ fn degraded_condition(view: &View<'_>) -> ConditionValue {
     {
         return condition_value(true, reason, message);
     }
-    if let Some(value) =
-        voters::shared_node_condition(view).or_else(|| voters::blocked_drains_condition(view))
-    {
+    if let Some(value) = voters::condition(view) {
         return value;
     }
     if let Some(blocker) = view.quorum_blocker().filter(|blocker| blocker.kind == BlockerKind::Unreachable) {

@@ -117,6 +117,7 @@ fn backoff_range(blocker: BlockerKind) -> (Duration, Duration) {
         | BlockerKind::NoLeader
         | BlockerKind::RevisionUnknown
         | BlockerKind::MembersNotReady
+        | BlockerKind::ApplicationNotReady
         | BlockerKind::Restoring
         | BlockerKind::SourceRunning
         | BlockerKind::NoSuccessor => (Duration::from_millis(400), Duration::from_secs(5)),

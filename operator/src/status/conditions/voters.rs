@@ -1,4 +1,4 @@
-//! What `Degraded` says about the number and the placement of the voters.
+//! What `Degraded` says about the number, the placement and the pods of the voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,8 +6,30 @@ use super::{ConditionValue, condition_value};
 use crate::crd::{Budget, Reason};
 use crate::plan::View;
 
+/// The most serious problem of voters that are all healthy.
+pub(super) fn condition(view: &View<'_>) -> Option<ConditionValue> {
+    failing_applications_condition(view)
+        .or_else(|| shared_node_condition(view))
+        .or_else(|| blocked_drains_condition(view))
+}
+
+/// A disruption budget counts ready pods, not healthy sidecars. It cannot be lowered to compensate: Kubernetes would then let
+/// the unready pod go as well. docs: operator-rules.md, "Budget".
+fn failing_applications_condition(view: &View<'_>) -> Option<ConditionValue> {
+    let ordinals = (0..view.size()).filter(|ordinal| view.has_failing_application(*ordinal));
+    let pods: Vec<String> = ordinals.map(|ordinal| view.desired.name.pod(ordinal)).collect();
+    if pods.is_empty() {
+        return None;
+    }
+    let mut message = format!("the application is not ready in {}; the members are healthy", pods.join(", "));
+    if view.desired.spec.disruption.budget == Budget::Quorum {
+        message.push_str(", but the disruption budget counts such a pod as down, which can block drains");
+    }
+    Some(condition_value(true, Reason::ApplicationNotReady, message))
+}
+
 /// Several voters run on one node.
-pub(super) fn shared_node_condition(view: &View<'_>) -> Option<ConditionValue> {
+fn shared_node_condition(view: &View<'_>) -> Option<ConditionValue> {
     // A set, because a lost voter may still be listed at the pod of another one.
     let ordinals: BTreeSet<&u32> =
         view.voters().iter().filter_map(|member| view.member_ordinals.get(member)).collect();
@@ -23,7 +45,7 @@ pub(super) fn shared_node_condition(view: &View<'_>) -> Option<ConditionValue> {
 }
 
 /// With one or two voters the disruption budget allows no eviction.
-pub(super) fn blocked_drains_condition(view: &View<'_>) -> Option<ConditionValue> {
+fn blocked_drains_condition(view: &View<'_>) -> Option<ConditionValue> {
     let (voters, wanted) = (view.voters().len(), view.desired.voters());
     if !(1..=2).contains(&voters) || view.desired.spec.disruption.budget != Budget::Quorum {
         return None;

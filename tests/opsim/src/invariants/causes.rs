@@ -131,6 +131,10 @@ fn log_problems(world: &World) -> impl Iterator<Item = &'static str> {
         ("DiskStalled", !members.hung.is_empty()),
         ("PvcTerminating", world.server.list_collection(PVCS).iter().any(|(_, pvc)| is_deleting(pvc))),
         ("FailedCreate", world.quota_exceeded || spec["template"]["spec"]["serviceAccountName"] == ABSENT),
+        (
+            "ApplicationNotReady",
+            world.server.list_collection(PODS).iter().any(|(_, pod)| has_crashing_application(pod)),
+        ),
         ("Paused", spec["paused"] == true),
         ("Hibernated", wanted == 0),
         ("Deleting", cluster.is_some_and(is_deleting)),

@@ -64,3 +64,14 @@ fn pod_that_is_lost_together_with_the_canary_is_reverted() {
     s.run_for(120);
     assert_eq!(ready_images(&s), ["app:1"; 2]);
 }
+
+#[test]
+fn crashing_application_is_reported_and_does_not_delay_a_scale_up() {
+    let mut s = formed(json!({ "template": template("app:1"), "progressDeadlineSeconds": 86_400 }));
+    s.apply(json!({ "template": template("app:crash") }));
+    assert_eq!(s.condition("Degraded"), ("True", "ApplicationNotReady"));
+    s.assert_message("Degraded", "demo-2");
+    s.apply(json!({ "replicas": 5 }));
+    assert_eq!(s.voters().len(), 5);
+    assert_eq!(ready_images(&s), ["app:1"; 4]);
+}
