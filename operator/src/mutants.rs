@@ -86,6 +86,8 @@ pub enum Mutant {
     CaUsedBeforeClientsTrustIt,
     CordonIgnored,
     LostPodGetsBadRelease,
+    MigrationWithoutSpare,
+    MissingFilesIgnored,
     OwnArchiveIgnored,
     ListErrorMeansNoArchive,
     AbandonedRestoreStartsEmpty,

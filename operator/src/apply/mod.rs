@@ -68,7 +68,11 @@ pub async fn execute(
     let budget = ctx.recent_rejection(&desired.name.uid, &budget_key(desired), "");
     applier.rejections.extend(budget.filter(|_| observation.observed.budget_rejected));
     budget::update_counted_pods(&mut applier, &observation.observed, &[]).await?;
-    let set_write = stateful_set::write(&mut applier, observation, plan.size).await?;
+    let set_write = match plan.step {
+        // Its pod template may mount a claim that only the next StatefulSet has.
+        Some(Step::RecreateSet) if plan.size == 0 => SetWrite::Unchanged,
+        _ => stateful_set::write(&mut applier, observation, plan.size).await?,
+    };
     if set_write == SetWrite::SizeRejected {
         return Ok(Outcome::Deferred);
     }

@@ -1,7 +1,7 @@
 //! Writes the StatefulSet.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use kube::api::{DynamicObject, Patch, PostParams};
+use kube::api::{DeleteParams, DynamicObject, Patch, PostParams, Preconditions};
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ use super::{Applier, SetWrite, field_ownership};
 use crate::build::{self, Kind, Object};
 use crate::context::{Context, key, stateful_set_key};
 use crate::crd::{ConditionType, Reason};
-use crate::error::{Error, http_status};
+use crate::error::{Error, http_status, ignore_not_found};
 use crate::model::names::{
     ANNOTATION_GENERATION, ANNOTATION_ROLLOUT_SLOT, ANNOTATION_SIZE, ANNOTATION_TEMPLATE, FIELD_MANAGER,
 };
@@ -215,6 +215,27 @@ async fn patch_versioned(
     if version.is_string() {
         *version = patched.resource_version().into();
     }
+    Ok(())
+}
+
+/// Deletes the StatefulSet without its pods, if the API server would accept its successor. A later reconcile creates that.
+pub(super) async fn delete_for_recreation(
+    ctx: &Context,
+    desired: &Desired,
+    set: &ObservedSet,
+) -> Result<(), Error> {
+    // The conflict with the existing name is found only after validation and admission have passed.
+    match create(ctx, desired, &build::stateful_set(desired, set.replicas, None), true).await {
+        Ok(_) | Err(Error::Changed { .. }) => {}
+        Err(error) => return Err(error),
+    }
+    let name = &desired.name.name;
+    let params = DeleteParams::orphan()
+        .preconditions(Preconditions { uid: Some(set.uid.clone()), resource_version: None });
+    let deleted = api(ctx, desired, Kind::StatefulSet).delete(name, &params).await;
+    ignore_not_found(deleted).map_err(Error::api(format!("deleting StatefulSet {name} without its pods")))?;
+    // The pod template may have been rejected only because it mounts a claim that the old StatefulSet lacks.
+    ctx.clear_rejection(&desired.name.uid, &stateful_set_key(desired));
     Ok(())
 }
 

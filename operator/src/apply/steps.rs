@@ -14,7 +14,7 @@ use crate::members::{MemberError, MemberRequest};
 use crate::model::names::{
     ANNOTATION_CLUSTER, ANNOTATION_MEMBER, ANNOTATION_VOLUME, ClusterId, LABEL_RETIRED, MemberId,
 };
-use crate::model::observation::{ObservedSet, Write};
+use crate::model::observation::{ObservedSet, UnboundPvc, Write};
 use crate::model::settings::Settings;
 use crate::observe::Observation;
 use crate::plan::{Change, Plan, PvcIdentity, RESTORE_ORDINAL, RoleLabel, Step};
@@ -46,6 +46,8 @@ pub(super) async fn execute_step(
         Step::SyncMetadata { labels, identities, budget } => {
             return sync_metadata(applier, &step_ctx, labels, identities, budget.then_some(plan)).await;
         }
+        Step::RecreateSet => stateful_set::delete_for_recreation(ctx, desired, step_ctx.set()?).await?,
+        Step::DeleteUnboundPvc(pvc) => step_ctx.delete_unbound_pvc(pvc).await?,
         Step::SetFallback { enabled } => {
             stateful_set::set_fallback(ctx, desired, step_ctx.set()?, *enabled).await?
         }
@@ -91,9 +93,7 @@ pub(super) async fn execute_step(
         Step::Evict { ordinal, uid } => return step_ctx.evict(*ordinal, uid).await,
         Step::DeletePvc { ordinal, uid, version } => step_ctx.delete_pvc(*ordinal, uid, version).await?,
         Step::RetirePvc { ordinal, uid, version, member } => {
-            let labels = json!({ LABEL_RETIRED: member.to_string() });
-            let patch = json!({ "metadata": { "resourceVersion": version, "labels": labels } });
-            step_ctx.patch_pvc(*ordinal, uid, patch).await?;
+            step_ctx.retire_pvc(*ordinal, uid, version, *member).await?
         }
     }
     Ok(Outcome::Done)
@@ -246,6 +246,32 @@ impl StepContext<'_> {
         let deleted = self.pvcs().delete(&pvc, &params).await;
         ignore_not_found(deleted).map_err(Error::api(format!("deleting PVC {pvc}")))?;
         Ok(())
+    }
+
+    async fn retire_pvc(
+        &self,
+        ordinal: u32,
+        uid: &str,
+        version: &str,
+        member: MemberId,
+    ) -> Result<(), Error> {
+        let labels = json!({ LABEL_RETIRED: member.to_string() });
+        self.patch_pvc(ordinal, uid, json!({ "metadata": { "resourceVersion": version, "labels": labels } }))
+            .await
+    }
+
+    /// The pod goes too: the StatefulSet controller does not watch PVCs, and would take minutes to create another one.
+    async fn delete_unbound_pvc(&self, pvc: &UnboundPvc) -> Result<(), Error> {
+        let unchanged =
+            Preconditions { uid: Some(pvc.uid.clone()), resource_version: Some(pvc.version.clone()) };
+        let deleted = self.pvcs().delete(&pvc.name, &DeleteParams::default().preconditions(unchanged)).await;
+        let deleted = ignore_not_found(deleted).map_err(Error::api(format!("deleting PVC {}", pvc.name)))?;
+        match self.observation.observed.pods.get(&pvc.ordinal) {
+            Some(pod) if deleted.is_some() && !pod.has_started => {
+                self.delete_pod(pvc.ordinal, &pod.uid, false).await
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn delete_pod(&self, ordinal: u32, uid: &str, force: bool) -> Result<(), Error> {

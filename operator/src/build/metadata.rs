@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{labels, owner_reference};
 use crate::crd::CustomMetadata;
-use crate::model::names::{ANNOTATION_CUSTOM_KEYS, ANNOTATION_NAMESPACE, LABEL_CLUSTER, PVC};
+use crate::model::names::{ANNOTATION_CUSTOM_KEYS, ANNOTATION_NAMESPACE, PVC};
 use crate::validate::Desired;
 
 /// Metadata of every object that a cluster owns.
@@ -25,17 +25,10 @@ pub(crate) fn metadata(desired: &Desired, object: &str, component: &str) -> Valu
 }
 
 /// Metadata of the volumeClaimTemplate. The StatefulSet controller adds the cluster's label.
-pub(crate) fn pvc_template_metadata(desired: &Desired) -> Value {
+pub(super) fn pvc_template_metadata(desired: &Desired) -> Value {
     let mut metadata = json!({ "name": PVC });
     add_custom_metadata(&mut metadata, &desired.pvc_metadata);
     metadata
-}
-
-/// The merge patch for the metadata of a PVC; `None` if it is up to date.
-pub(crate) fn pvc_patch(desired: &Desired, live: &ObjectMeta) -> Option<Value> {
-    let mut wanted = pvc_template_metadata(desired);
-    wanted["labels"][LABEL_CLUSTER] = desired.name.name.clone().into();
-    metadata_patch(&wanted, live)
 }
 
 pub(super) fn add_custom_metadata(metadata: &mut Value, custom: &CustomMetadata) {

@@ -6,6 +6,7 @@
 
 mod access;
 mod backup;
+pub(crate) mod claims;
 mod metadata;
 mod pod;
 pub mod proxy;
@@ -24,7 +25,7 @@ use crate::validate::Desired;
 pub use access::access_version;
 pub(crate) use access::{client_hosts, connection_config_map};
 pub use backup::backup_version;
-pub(crate) use metadata::{metadata, metadata_patch, pvc_patch, pvc_template_metadata};
+pub(crate) use metadata::{metadata, metadata_patch};
 pub(crate) use pod::{UID, socket_mount, template_adjustments};
 pub(crate) use workload::update_strategy;
 pub use workload::{disruption_budget, stateful_set};

@@ -2,10 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::crd::{
-    AutoGrow, Disruption, Election, PaxosClusterSpec, Reads, ReplaceLost, Retention, Storage, WhenDeleted,
-    WhenScaled,
-};
+use crate::crd::{Disruption, Election, PaxosClusterSpec, Reads, Retention};
 use crate::model::names::{
     ANNOTATION_DATA_VERSION, ANNOTATION_SIZE, ANNOTATION_TLS_ID, DATA_VERSION, FALLBACK_PARTITION,
     LABEL_COUNTED, LABEL_ROLE,
@@ -13,7 +10,7 @@ use crate::model::names::{
 use crate::model::observation::PvcTemplate;
 use crate::validate::Desired;
 
-use super::{Kind, Object, metadata, pod, pvc_template_metadata, selector};
+use super::{Kind, Object, claims, metadata, pod, selector};
 
 /// The StatefulSet at the size that the plan chose. `existing` is the volumeClaimTemplate of an existing StatefulSet: it is
 /// immutable, so PVCs are patched one by one (docs: operator-rules.md, rule 11).
@@ -25,7 +22,8 @@ pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&PvcTemplate>
         max_voters: _,
         sidecar: _,
         image: _,
-        storage,
+        storage: _,                // used by `claims`
+        volume_claim_templates: _, // used by `claims`
         template,
         common_metadata: _, // validated into `desired.metadata`
         socket,
@@ -72,7 +70,7 @@ pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&PvcTemplate>
             "persistentVolumeClaimRetentionPolicy": { "whenDeleted": "Retain", "whenScaled": "Retain" },
             "selector": { "matchLabels": selector(&desired.name) },
             "template": pod::template(desired, &parts),
-            "volumeClaimTemplates": [pvc_template(desired, storage, existing)],
+            "volumeClaimTemplates": claims::templates(desired, existing),
         },
     });
     let mut value = value;
@@ -88,28 +86,6 @@ pub(crate) fn update_strategy(has_fallback: bool) -> Value {
         true => json!({ "type": "RollingUpdate", "rollingUpdate": { "partition": FALLBACK_PARTITION } }),
         false => json!({ "type": "OnDelete" }),
     }
-}
-
-fn pvc_template(desired: &Desired, storage: &Storage, existing: Option<&PvcTemplate>) -> Value {
-    let Storage { size, storage_class_name, metadata: _, when_scaled, when_deleted, replace_lost, auto_grow } =
-        storage;
-    // The plan applies these to each PVC; the StatefulSet itself always keeps every PVC.
-    let _: (&WhenScaled, &WhenDeleted, &ReplaceLost) = (when_scaled, when_deleted, replace_lost);
-    let _: &Option<AutoGrow> = auto_grow;
-    let mut spec = json!({
-        "accessModes": ["ReadWriteOnce"],
-        "resources": { "requests": { "storage": existing.map_or(size, |template| &template.size) } },
-    });
-    // An adopted StatefulSet may have another class than the spec.
-    if let Some(class) = existing.map_or(storage_class_name, |template| &template.storage_class) {
-        spec["storageClassName"] = Value::String(class.clone());
-    }
-    json!({
-        "apiVersion": "v1",
-        "kind": "PersistentVolumeClaim",
-        "metadata": existing.map_or_else(|| pvc_template_metadata(desired), |template| template.metadata.clone()),
-        "spec": spec,
-    })
 }
 
 /// The disruption budget: drains and other evictions must leave `min_available` voting

@@ -8,7 +8,7 @@ use crate::build::Kind;
 use crate::crd::PaxosCluster;
 use crate::members::{Access, Target};
 use crate::model::names::MemberId;
-use crate::model::observation::{ObservedPod, ObservedPvc, ObservedSet};
+use crate::model::observation::{ObservedPod, ObservedPvc, ObservedSet, UnboundPvc};
 use crate::model::rejection::Rejection;
 use crate::plan::RoleLabel;
 use crate::validate::Desired;
@@ -23,6 +23,7 @@ pub struct ClusterObjects {
     pub(crate) set_hash: Option<String>,
     pub(crate) pods: BTreeMap<u32, ObservedPod>,
     pub(crate) pvcs: BTreeMap<u32, ObservedPvc>,
+    pub(crate) unbound_pvcs: Vec<UnboundPvc>,
     pub(crate) budget: Option<i32>,
     pub(crate) budget_outdated: bool,
     pub(crate) access: Access,

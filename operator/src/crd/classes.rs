@@ -27,7 +27,11 @@ use FieldClass::{Confirmed, Delayed, Immutable, RaiseOnly, Reversible};
 
 /// Each row has a parent, fields of it, and their class. There are no wildcards, so a new field needs a decision.
 const CLASSES: &[(&str, &str, FieldClass)] = &[
-    ("", "replicas image template paused podSecurity progressDeadlineSeconds", Reversible),
+    (
+        "",
+        "replicas image template volumeClaimTemplates paused podSecurity progressDeadlineSeconds",
+        Reversible,
+    ),
     ("access", "caRotationDelay serviceAccountIssuer", Reversible),
     ("access.external", "annotations dnsNames sourceRanges type", Reversible),
     ("access.grants", "name allow allConsumers", Reversible),
@@ -63,14 +67,13 @@ const CLASSES: &[(&str, &str, FieldClass)] = &[
     ("sidecar", "diskReserve logLevel maxSubscriptions", Reversible),
     ("sidecar.scrub", "every rate", Reversible),
     ("socket", "allowedUids mode", Reversible),
-    ("storage", "whenDeleted whenScaled", Reversible),
+    ("storage", "size storageClassName whenDeleted whenScaled", Reversible),
     ("storage.autoGrow", "at max", Reversible),
     ("storage.metadata", "annotations labels", Reversible),
     ("storage.replaceLost", "after policy", Reversible),
     ("tls", "mode secretName operatorSecretName", Reversible),
     ("tracing", "endpoint", Reversible),
     ("", "maxVoters", RaiseOnly),
-    ("storage", "size", RaiseOnly),
     ("access.grants.quota", "retentionHold", Delayed),
     ("backup", "keep", Delayed),
     ("retention", "maxAge maxBytes maxEntries gracePeriod deduplicationWindow", Delayed),
@@ -80,7 +83,6 @@ const CLASSES: &[(&str, &str, FieldClass)] = &[
     ("restoreFrom", "clusterId branch standby", Confirmed),
     ("restoreFrom.until", "index time", Confirmed),
     ("queues", "orderBy", Immutable),
-    ("storage", "storageClassName", Immutable),
 ];
 
 impl FieldClass {
@@ -139,13 +141,16 @@ fn visit_spec(definition: &mut CustomResourceDefinition, visit: &mut Visitor<'_>
     }
 }
 
-/// Visits the fields that have no fields of their own, also in lists. The pod template counts as one.
+/// Visits the fields that have no fields of their own, also in lists. The pod template and the claim templates count as one each.
 fn visit_leaves(path: &str, schema: &mut JSONSchemaProps, visit: &mut Visitor<'_>) {
     let fields = match &mut schema.items {
         Some(JSONSchemaPropsOrArray::Schema(item)) => &mut item.properties,
         _ => &mut schema.properties,
     };
-    let Some(fields) = fields.as_mut().filter(|_| path != "template") else { return visit(path, schema) };
+    let Some(fields) = fields.as_mut().filter(|_| !matches!(path, "template" | "volumeClaimTemplates"))
+    else {
+        return visit(path, schema);
+    };
     for (name, field) in fields {
         visit_leaves(format!("{path}.{name}").trim_start_matches('.'), field, visit);
     }

@@ -107,12 +107,6 @@ pub use storage::{AutoGrow, ReplaceLost, ReplacePolicy, Storage, WhenDeleted, Wh
         "tls can be changed only while the cluster is hibernated: set replicas to 0 first, wait until its pods are gone, \
          then tls, then replicas. Provided certificates are renewed in their Secret"
     ),
-    validation = Rule::new("!isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) \
-                        || !quantity(self.spec.storage.size).isLessThan(quantity(oldSelf.spec.storage.size)) \
-                        || (has(self.status) && has(self.status.volumeSize) \
-                        && !quantity(self.spec.storage.size).isLessThan(quantity(self.status.volumeSize)))").message(
-        "volumes can only grow: keep storage.size at status.volumeSize or above, or make a new cluster and copy the log"
-    ),
     validation = Rule::new("!has(self.spec.access) || self.spec.tls.mode != 'Disabled'").message(
         "access needs TLS, because clients send tokens: remove it, or change tls.mode"
     ),
@@ -168,6 +162,12 @@ pub struct PaxosClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "raw::template_schema")]
     pub template: Option<PodTemplate>,
+
+    /// PVCs of the application, one of each for every pod, as in a StatefulSet. The operator never deletes one that has a
+    /// volume. An edit applies to the PVCs that have none yet. Claims are added or removed only while `replicas` is 0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "raw::claim_templates_schema")]
+    pub volume_claim_templates: Vec<RawObject>,
 
     /// Labels and annotations for every object of the cluster, including its PVCs and pods. A change restarts the pods one
     /// at a time.
@@ -289,6 +289,7 @@ impl Default for PaxosClusterSpec {
             image: None,
             storage: Storage::default(),
             template: None,
+            volume_claim_templates: Vec::new(),
             common_metadata: None,
             socket: Socket::default(),
             access: None,

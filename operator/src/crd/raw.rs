@@ -94,6 +94,28 @@ pub(super) fn template_schema(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
+/// Schema of `spec.volumeClaimTemplates`. The dry run of the StatefulSet checks the rest.
+pub(super) fn claim_templates_schema(_: &mut SchemaGenerator) -> Schema {
+    let texts = serde_json::json!({ "type": "object", "additionalProperties": { "type": "string" } });
+    json_schema!({
+        "type": "array",
+        "maxItems": 16,
+        "items": {
+            "type": "object",
+            "required": ["metadata", "spec"],
+            "x-kubernetes-preserve-unknown-fields": true,
+            "properties": {
+                "metadata": {
+                    "type": "object",
+                    "required": ["name"],
+                    "properties": { "name": { "type": "string", "maxLength": 63 }, "labels": texts, "annotations": texts },
+                },
+                "spec": { "type": "object", "x-kubernetes-preserve-unknown-fields": true },
+            },
+        },
+    })
+}
+
 /// Schema of `spec.resources`.
 pub(super) fn resources_schema(_: &mut SchemaGenerator) -> Schema {
     let quantities = serde_json::json!({

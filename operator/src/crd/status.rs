@@ -63,10 +63,14 @@ pub struct PaxosClusterStatus {
     #[serde(default, rename = "leftoverPVCs", skip_serializing_if = "Vec::is_empty")]
     pub leftover_pvcs: Vec<LeftoverPvc>,
 
-    /// The smallest size that a member's PVC requests. `storage.size` cannot be lowered below it.
+    /// The smallest size that a member's PVC requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub volume_size: Option<String>,
+
+    /// Whether the members are moving to other volumes. The log has one more member meanwhile.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub migrating_storage: bool,
 
     /// Number of members that vote.
     #[serde(default)]

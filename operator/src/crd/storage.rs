@@ -10,16 +10,13 @@ use super::CustomMetadata;
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)").message(
-        "storage.storageClassName cannot be changed: existing volumes stay where they are; make a new cluster in the other class"
-    ),
     validation = Rule::new("!has(self.autoGrow) || !isQuantity(self.size) || !isQuantity(self.autoGrow.max) || quantity(self.autoGrow.max).compareTo(quantity(self.size)) >= 0").message(
         "storage.autoGrow.max must not be below storage.size"
     )
 )]
 pub struct Storage {
-    /// Size of each volume. Volumes cannot shrink: it can be lowered only to `status.volumeSize`, to revert an expansion that
-    /// the storage class has rejected.
+    /// Size of each volume. Raising it expands the volumes. Lowering it moves the members to new ones, one at a time, if
+    /// the data fits.
     #[serde(default = "default_size")]
     #[schemars(length(min = 1, max = 32))]
     #[x_kube(validation = Rule::new("isQuantity(self) && quantity(self).compareTo(quantity('64Mi')) >= 0").message(
@@ -27,7 +24,8 @@ pub struct Storage {
     ))]
     pub size: String,
 
-    /// Storage class of the volumes. Immutable. Defaults to the cluster's default class.
+    /// Storage class of the volumes. Defaults to the cluster's default class. Naming another one moves the members to new
+    /// volumes, one at a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,

@@ -13,9 +13,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use synod_proto::admin::v1::{
-    ChangeRequest, GenesisMember, InitializeRequest, JobDeclarationResults, JobDeclarations, JoinRequest,
-    PlanRecoveryRequest, PlanRecoveryResponse, RecoverRequest, RenewRequest, SpecRecord,
-    TransferLeaderRequest,
+    ChangeRequest, GenesisMember, InitializeRequest, InspectVolumeRequest, JobDeclarationResults,
+    JobDeclarations, JoinRequest, PlanRecoveryRequest, PlanRecoveryResponse, RecoverRequest, RenewRequest,
+    SpecRecord, TransferLeaderRequest,
 };
 use synod_proto::v1::{Failure, Reason, StatusRequest};
 
@@ -23,7 +23,7 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity
 
 use crate::model::backup::{ArchiveListing, ArchiveLocation, BackupReport, ForcedTakeover, RestoreRequest};
 use crate::model::names::{ClusterId, MemberId, PORT_ADMIN};
-use crate::model::observation::Report;
+use crate::model::observation::{Report, VolumeReport};
 use crate::model::settings::{RetentionSettings, Settings, Tiering};
 use crate::plan::Change;
 use crate::tls::CertifiedKey;
@@ -154,6 +154,8 @@ pub enum MemberRequest {
         /// The new log's id.
         new: ClusterId,
     },
+    /// Requests the content of its volume.
+    InspectVolume,
     /// Requests the state of its backup and restore.
     BackupStatus,
     /// Has it list the archives in a directory.
@@ -181,6 +183,8 @@ impl MemberRequest {
 pub enum MemberResponse {
     /// Its status.
     Report(Box<Report>),
+    /// The content of its volume.
+    Volume(VolumeReport),
     /// What a recovery would do.
     Recovery(Box<PlanRecoveryResponse>),
     /// The state of its backup and restore.
@@ -300,6 +304,15 @@ async fn connect(target: &Target, timeout: Duration) -> Result<Channel, MemberEr
     endpoint.connect().await.map_err(|e| unreachable(format_error_chain(&e)))
 }
 
+async fn inspect_volume(mut client: AdminClient) -> Result<MemberResponse, MemberError> {
+    let response = client.inspect_volume(with_timeout(InspectVolumeRequest {}, STATUS_TIMEOUT)).await;
+    let volume = response.map_err(rpc_error("InspectVolume"))?.into_inner();
+    Ok(MemberResponse::Volume(VolumeReport {
+        data_bytes: volume.data_bytes,
+        missing_files: volume.missing_files,
+    }))
+}
+
 async fn renew(
     mut client: AdminClient,
     member: MemberId,
@@ -318,6 +331,7 @@ async fn dispatch(
     let (mut client, bytes) = (AdminClient::new(channel.clone()), convert::cluster_id_bytes);
     match member_request {
         MemberRequest::Status => return status(client, target).await,
+        MemberRequest::InspectVolume => return inspect_volume(client).await,
         MemberRequest::BackupStatus => return backup::status(channel).await.map(MemberResponse::Backup),
         MemberRequest::ListArchives(at) => {
             return backup::list(channel, &at).await.map(MemberResponse::Archives);

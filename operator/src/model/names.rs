@@ -33,6 +33,8 @@ pub const ANNOTATION_CLUSTER: &str = "synod.dev/cluster-id";
 /// Annotation of a PVC: the volume on which that member was found. The PVC's identity annotations are valid only for this
 /// volume.
 pub const ANNOTATION_VOLUME: &str = "synod.dev/volume";
+/// Annotation of a PVC, as `SIZE/CLASS`: the `spec.storage` that it last agreed with.
+pub const ANNOTATION_STORAGE: &str = "synod.dev/storage";
 /// Annotation of a PaxosCluster: the members that a user declares lost, separated by commas.
 pub const ANNOTATION_REPLACE: &str = "synod.dev/replace";
 /// Annotation of a PaxosCluster: a request to transfer leadership away from a ballot, as `BALLOT` or `BALLOT/POD`.

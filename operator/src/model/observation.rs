@@ -58,6 +58,10 @@ pub struct Observed {
     pub pods: BTreeMap<u32, ObservedPod>,
     /// The PVCs, by ordinal.
     pub pvcs: BTreeMap<u32, ObservedPvc>,
+    /// The PVCs that wait for a volume which the spec no longer asks for.
+    pub unbound_pvcs: Vec<UnboundPvc>,
+    /// The content of the members' volumes, by ordinal; empty unless a volume is about to be given up.
+    pub volumes: BTreeMap<u32, VolumeReport>,
     /// The members' reports, by ordinal.
     pub reports: BTreeMap<u32, Report>,
     /// Their reports on backup and restore, by ordinal; empty for a cluster with neither.
@@ -111,6 +115,8 @@ pub enum Write {
     Size,
     /// Changes its update strategy.
     Fallback,
+    /// Deletes it, so that it is created with other claim templates.
+    Recreate,
 }
 
 impl Write {
@@ -119,7 +125,7 @@ impl Write {
         let uid = match self {
             Write::Label(ordinal) | Write::Stop(ordinal) => observed.pods.get(&ordinal).map(|p| &p.uid),
             Write::Pvc(ordinal) => observed.pvcs.get(&ordinal).map(|c| &c.uid),
-            Write::Size | Write::Fallback => observed.set.as_ref().map(|s| &s.uid),
+            Write::Size | Write::Fallback | Write::Recreate => observed.set.as_ref().map(|s| &s.uid),
         };
         (format!("{self:?}"), uid.map_or("", String::as_str))
     }
@@ -172,6 +178,39 @@ pub struct PvcTemplate {
     pub storage_class: Option<String>,
     /// Its name, labels and annotations.
     pub metadata: Value,
+    /// The claim templates of the application, which follow it.
+    pub application: Vec<Value>,
+}
+
+/// An edit of `spec.storage` that needs new volumes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StorageChange {
+    /// `size` was lowered. The class may have changed too.
+    SmallerSize,
+    /// `storageClassName` has changed.
+    OtherClass,
+}
+
+/// A PVC of a member or of the application that never had a volume, and whose claim template was changed since.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnboundPvc {
+    /// The ordinal of its pod.
+    pub ordinal: u32,
+    /// Its name.
+    pub name: String,
+    /// Its UID.
+    pub uid: String,
+    /// Its resourceVersion, which changes when it is bound.
+    pub version: String,
+}
+
+/// What a member reports about the content of its volume.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct VolumeReport {
+    /// Bytes that a successor of the member would store.
+    pub data_bytes: u64,
+    /// Number of history files and checkpoints that it has yet to fetch.
+    pub missing_files: u64,
 }
 
 /// The StatefulSet.
@@ -316,6 +355,8 @@ pub struct ObservedPvc {
     pub unlabelled: bool,
     /// The merge patch that brings its labels and annotations up to date.
     pub metadata_patch: Option<Value>,
+    /// The edit of the spec that it cannot follow.
+    pub storage_change: Option<StorageChange>,
 }
 
 /// A user's request for a leadership transfer. It names the current ballot, so it is executed at most once.

@@ -43,16 +43,18 @@ pub(super) fn stateful_set(set: &StatefulSet) -> ObservedSet {
         has_fallback,
         has_conflicting_fields: spec.is_some_and(|s| s.ordinals.is_some())
             || (rolling_update.is_some() && !has_fallback),
-        pvc_template: pvcs.and_then(|c| c.first()).and_then(pvc_template),
+        pvc_template: pvcs.and_then(|templates| pvc_template(templates)),
     }
 }
 
-fn pvc_template(template: &PersistentVolumeClaim) -> Option<PvcTemplate> {
+fn pvc_template(templates: &[PersistentVolumeClaim]) -> Option<PvcTemplate> {
+    let (template, application) = templates.split_first()?;
     let spec = template.spec.as_ref()?;
     Some(PvcTemplate {
         size: spec.resources.as_ref()?.requests.as_ref()?.get("storage")?.0.clone(),
         storage_class: spec.storage_class_name.clone(),
         metadata: serde_json::to_value(&template.metadata).ok()?,
+        application: application.iter().map(|template| serde_json::json!(template)).collect(),
     })
 }
 
@@ -214,6 +216,7 @@ fn pvc(name: &ClusterName, pvc: &PersistentVolumeClaim) -> ObservedPvc {
         stranded: false,
         unlabelled: meta.labels.as_ref().and_then(|l| l.get(LABEL_CLUSTER)) != Some(&name.name),
         metadata_patch: None,
+        storage_change: None,
     }
 }
 

@@ -10,6 +10,7 @@ mod objects;
 pub(crate) mod ownership;
 mod placement;
 mod secrets;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,7 @@ use crate::model::names::{
     ANNOTATION_CONFIRM_RESTORE, ANNOTATION_ERASURES, ANNOTATION_FORCE_TAKEOVER, ANNOTATION_IGNORE_ARCHIVE,
     ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER, ClusterName, FINALIZER, MemberId,
 };
-use crate::model::observation::{Observed, Write};
+use crate::model::observation::{Observed, ObservedNode, ObservedPvc, Write};
 use crate::model::rejection::Rejection;
 use crate::plan::{self, BlockerKind};
 use crate::validate::Desired;
@@ -83,6 +84,7 @@ pub async fn observe(
         set_hash,
         mut pods,
         mut pvcs,
+        unbound_pvcs,
         budget,
         budget_outdated,
         access,
@@ -97,11 +99,8 @@ pub async fn observe(
     let needs_nodes = has_unreachable || pods.values().any(|pod| pod.node_unreachable);
     let nodes = if needs_nodes { list_nodes(ctx, &pods, has_lost_member(cluster)).await } else { None };
     if let Some(nodes) = &nodes {
-        for (_, pvc) in pvcs.iter_mut().filter(|(ordinal, _)| !reports.contains_key(ordinal)) {
-            // A volume that cannot be read is not considered stranded.
-            let volume = read_volume(ctx, pvc.volume.as_deref()).await;
-            pvc.stranded = volume.is_some_and(|volume| nodes::is_stranded(&volume, nodes));
-        }
+        let unreachable = pvcs.iter_mut().filter(|(ordinal, _)| !reports.contains_key(ordinal));
+        mark_stranded(ctx, unreachable.map(|(_, pvc)| pvc).collect(), nodes).await;
     }
     let annotation = |key: &str| cluster.annotations().get(key);
     let mut observed = Observed {
@@ -124,6 +123,8 @@ pub async fn observe(
         set,
         pods,
         pvcs,
+        unbound_pvcs,
+        volumes: BTreeMap::new(),
         reports,
         backups: BTreeMap::new(),
         archives: Default::default(),
@@ -145,6 +146,14 @@ pub async fn observe(
     placement::add_obstacles(ctx, desired, &mut observed).await;
     add_rejected_writes(ctx, name, &mut observed, &mut rejections);
     Observation { observed, set_hash, access, rejections }
+}
+
+async fn mark_stranded(ctx: &Context, pvcs: Vec<&mut ObservedPvc>, nodes: &BTreeMap<String, ObservedNode>) {
+    for pvc in pvcs {
+        // A volume that cannot be read is not considered stranded.
+        let volume = read_volume(ctx, pvc.volume.as_deref()).await;
+        pvc.stranded = volume.is_some_and(|volume| nodes::is_stranded(&volume, nodes));
+    }
 }
 
 /// Whether a member is about to be given up. Its node may have returned since the nodes were listed.
@@ -172,7 +181,7 @@ fn rejected_writes(ctx: &Context, name: &ClusterName, observed: &Observed) -> Ve
         Some((write, ctx.recent_rejection(&name.uid, &key, uid)?))
     };
     let pvcs = observed.pvcs.keys().copied().map(Write::Pvc);
-    pods.chain(pvcs).chain([Write::Size, Write::Fallback]).filter_map(rejected).collect()
+    pods.chain(pvcs).chain([Write::Size, Write::Fallback, Write::Recreate]).filter_map(rejected).collect()
 }
 
 /// Whether the deletion of a PaxosCluster orphans its objects. Kubernetes removes its `orphan` finalizer as soon as they

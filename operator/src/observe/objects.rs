@@ -16,7 +16,7 @@ use crate::context::{ClusterObjects, Context, Inherited};
 use crate::error::Error;
 use crate::members::Access;
 use crate::model::names::{ANNOTATION_APPLIED, ANNOTATION_TLS_ID, LABEL_COUNTED, MAX_MEMBERS};
-use crate::model::observation::ObservedPvc;
+use crate::model::observation::{ObservedPvc, UnboundPvc};
 use crate::observe::ownership::{Ownership, check_origin, check_owner, is_owned_by};
 
 use crate::validate::Desired;
@@ -88,6 +88,7 @@ pub async fn read(ctx: &Context, desired: &Desired, is_deleting: bool) -> Result
         set_hash: set.as_ref().and_then(|s| s.annotations().get(ANNOTATION_APPLIED)).cloned(),
         pods,
         pvcs: observed_pvcs(desired, &pvcs),
+        unbound_pvcs: pvcs.iter().filter_map(|pvc| unbound_pvc(desired, pvc)).collect(),
         budget: budget.as_ref().and_then(min_available),
         budget_outdated: budget.is_some_and(|budget| is_outdated(desired, &budget)),
         access,
@@ -126,10 +127,20 @@ fn observed_pvcs(desired: &Desired, pvcs: &[PersistentVolumeClaim]) -> BTreeMap<
     let mut all = convert::pvcs(&desired.name, pvcs);
     for pvc in pvcs {
         if let Some(observed) = desired.name.ordinal_of_pvc(&pvc.name_any()).and_then(|o| all.get_mut(&o)) {
-            observed.metadata_patch = build::pvc_patch(desired, &pvc.metadata);
+            observed.metadata_patch = build::claims::pvc_patch(desired, pvc);
+            observed.storage_change = build::claims::storage_change(desired, pvc);
         }
     }
     all
+}
+
+fn unbound_pvc(desired: &Desired, pvc: &PersistentVolumeClaim) -> Option<UnboundPvc> {
+    // A PVC keeps the name of its volume even when that is lost.
+    if pvc.spec.as_ref()?.volume_name.is_some() || pvc.metadata.deletion_timestamp.is_some() {
+        return None;
+    }
+    let ordinal = build::claims::ordinal_if_outdated(desired, pvc)?;
+    Some(UnboundPvc { ordinal, name: pvc.name_any(), uid: pvc.uid()?, version: pvc.resource_version()? })
 }
 
 /// `minAvailable` of a budget; `None` if its selector was changed, so that the budget is written again.

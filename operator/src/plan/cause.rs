@@ -194,6 +194,23 @@ impl View<'_> {
             ("the pod cannot be scheduled: the node of its volume is gone".to_owned(), advice)
         } else if self.observed.nodes.is_none() && is_volume_conflict(&message) {
             (format!("{message} The operator cannot read nodes, so check the node of its volume"), if_lost())
+        } else if message.contains("unbound") && message.contains("PersistentVolumeClaim") {
+            let is_own = pvc.is_some_and(|pvc| pvc.volume.is_none())
+                && self.desired.spec.volume_claim_templates.is_empty();
+            let fields = if is_own { "spec.storage" } else { "spec.storage and spec.volumeClaimTemplates" };
+            let advice = format!(
+                "if no volume appears, set storageClassName in {fields} to a class that `kubectl get storageclass` lists"
+            );
+            (message, Some(advice))
+        } else if is_volume_conflict(&message) && !self.desired.spec.volume_claim_templates.is_empty() {
+            let advice =
+                "if the application's own volume is on a node that is gone, delete that PVC and then the pod";
+            (message, Some(advice.to_owned()))
+        } else if self.desired.has_spare && ordinal == self.desired.permanent_replicas() {
+            (
+                message,
+                Some("it is the spare member of a storage migration: make room for one more pod".to_owned()),
+            )
         } else {
             (message, None)
         };

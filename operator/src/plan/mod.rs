@@ -5,6 +5,7 @@
 //!
 //! ```text
 //!  1 deleting or paused: status only                             (bootstrap)
+//!  - update the claim templates, and delete unbound PVCs         (migration)
 //!  2 recreate, hibernate or wake the StatefulSet                 (size)
 //!  3 adopt, restore or bootstrap the log                         (bootstrap, restore)
 //!  5 update the fallback, labels, PVC annotations and the budget (fallback, metadata)
@@ -20,6 +21,7 @@
 //! 11 scale up                                                    (scale_up)
 //!  - turn tiering on or off                                      (tiering)
 //!  - return leadership to a preferred zone                       (zones)
+//!  - move a member to another volume                             (migration)
 //! ```
 //!
 //! Phase 4 needs a leader, so it comes after 7. Each phase is idle, chooses a step, or says why it is blocked. A phase
@@ -34,6 +36,7 @@ mod empty_disks;
 mod fallback;
 mod leadership;
 mod metadata;
+mod migration;
 mod pvcs;
 mod rejections;
 mod repair;
@@ -170,6 +173,9 @@ fn current_size(view: &View<'_>, decision: &Decision) -> u32 {
 
 /// Evaluates the phases in their order; the first one that has something to do or to wait for decides.
 fn decide(view: &View<'_>) -> Decision {
+    if let step @ Decision::Do(..) = migration::update_claims(view) {
+        return step;
+    }
     let repair_decision = repair::decide(view);
     match view.wait_if_rejected(bootstrap::decide(view)) {
         Decision::Idle => {}
@@ -190,7 +196,7 @@ fn decide(view: &View<'_>) -> Decision {
     if let Some(blocker) = view.pending_change_blocker() {
         return Decision::Wait(blocker, view.running_operation());
     }
-    let phases: [fn(&View<'_>) -> Decision; 10] = [
+    let phases: [fn(&View<'_>) -> Decision; 11] = [
         replace::restore_voters,
         replace::resume,
         replace::begin,
@@ -201,6 +207,7 @@ fn decide(view: &View<'_>) -> Decision {
         scale_up::decide,
         tiering::decide,
         zones::decide,
+        migration::decide,
     ];
     let mut stuck: Option<(Blocker, Option<Operation>)> = None;
     for phase in phases {

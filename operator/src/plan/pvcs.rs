@@ -2,7 +2,7 @@
 //! independently of the step, with or without a quorum. docs: operator-rules.md, rules 11 and 14.
 
 use crate::crd::WhenDeleted;
-use crate::model::observation::{ObservedPvc, Report};
+use crate::model::observation::{ObservedPvc, Report, StorageChange};
 use crate::validate::AutoGrowRule;
 
 use super::{PvcChange, PvcPatch, View};
@@ -34,8 +34,9 @@ pub(super) fn patches(view: &View<'_>, only_ownership: bool) -> Vec<PvcPatch> {
         if let Some(metadata) = pvc.metadata_patch.as_ref().filter(|_| !only_ownership) {
             patch(PvcChange::Metadata(metadata.clone()));
         }
-        // A retired disk grows when it is used again.
-        if pvc.requested < wanted && pvc.retired.is_none() && !only_ownership {
+        // A retired disk grows when it is used again. One that is about to be replaced may be unable to.
+        if pvc.requested < wanted && pvc.retired.is_none() && pvc.storage_change.is_none() && !only_ownership
+        {
             patch(PvcChange::Resize(match wanted == view.desired.storage_bytes {
                 true => view.desired.spec.storage.size.clone(),
                 false => format_size(wanted),
@@ -72,8 +73,9 @@ impl View<'_> {
     pub(crate) fn volume_bytes(&self) -> u64 {
         let size = self.desired.storage_bytes;
         let Some(rule) = self.desired.auto_grow else { return size };
-        let used =
-            || self.observed.pvcs.iter().filter(|(_, c)| !c.deleting && c.retired.is_none() && !c.unlabelled);
+        let stays =
+            |c: &ObservedPvc| c.retired.is_none() && c.storage_change != Some(StorageChange::SmallerSize);
+        let used = || self.observed.pvcs.iter().filter(|(_, c)| !c.deleting && stays(c) && !c.unlabelled);
         let grown = used().map(|(_, pvc)| pvc.requested).max().unwrap_or(0).min(rule.max);
         let now = size.max(grown);
         let is_full = used().any(|(ordinal, pvc)| {

@@ -12,6 +12,8 @@ impl Step {
             Step::DeletePod { ordinal, .. } | Step::Evict { ordinal, .. } => Some(Write::Stop(*ordinal)),
             Step::DeletePvc { ordinal, .. } | Step::RetirePvc { ordinal, .. } => Some(Write::Pvc(*ordinal)),
             Step::SetFallback { .. } => Some(Write::Fallback),
+            Step::DeleteUnboundPvc(pvc) => Some(Write::Pvc(pvc.ordinal)),
+            Step::RecreateSet => Some(Write::Recreate),
             _ => None,
         }
     }
@@ -30,7 +32,7 @@ impl View<'_> {
             Write::Pvc(ordinal) => self.relies_on_pvc(step, ordinal),
             // The disk is deleted with its pod, and must not get another member meanwhile.
             Write::Stop(ordinal) if self.is_pvc_terminating(ordinal) => self.relies_on_pvc(step, ordinal),
-            Write::Stop(_) => step.write() == Some(write),
+            Write::Stop(_) | Write::Recreate => step.write() == Some(write),
             Write::Label(ordinal) => self.relies_on_label(step, ordinal),
             // The pod would come back with the revision that it has.
             Write::Fallback => {
@@ -75,7 +77,9 @@ impl View<'_> {
             | Step::Evict { ordinal, .. }
             | Step::DeletePvc { ordinal, .. }
             | Step::RetirePvc { ordinal, .. } => *ordinal == pvc,
+            Step::DeleteUnboundPvc(unbound) => unbound.ordinal == pvc,
             Step::Adopt { .. }
+            | Step::RecreateSet
             | Step::CancelRestore
             | Step::CompleteRestore { .. }
             | Step::ConfirmBootstrap

@@ -122,8 +122,8 @@ fn remove(view: &View<'_>, cause: Cause, member: MemberId, ordinal: u32) -> Deci
         if size > view.desired.replicas && view.members_at(size - 1).is_empty() {
             return Decision::Idle;
         }
-        // and admit the members that are about to become voters.
-        for other in 0..view.size().min(view.desired.replicas) {
+        // and admit the members that are about to become voters. A spare may never find a node.
+        for other in 0..view.size().min(view.desired.permanent_replicas()) {
             match scale_up::admit(view, other) {
                 Decision::Idle => {}
                 other => return other,
@@ -159,8 +159,11 @@ fn clean_up_removed_member(view: &View<'_>, ordinal: u32) -> Decision {
     let foreign = pvc.deleting && report.is_some_and(|r| r.cluster.is_some() && r.cluster != view.cluster);
     let is_obsolete = match member.filter(|m| view.was_removed(*m)) {
         Some(member) => {
+            let is_migrated = view.desired.has_spare && pvc.storage_change.is_some();
             view.is_retired(member)
-                && (quarantined || unreachable || (report.is_some() && (declared || pvc.deleting)))
+                && (quarantined
+                    || unreachable
+                    || (report.is_some() && (declared || pvc.deleting || is_migrated)))
         }
         // The disk never belonged to a member. It is deleted only if no member can use it.
         None if mutant!(LostDiskWithoutMemberRetained) => false,

@@ -7,7 +7,7 @@ use crate::crd::{OperationType, WhenScaled};
 use crate::model::names::MemberId;
 use crate::model::observation::Write;
 
-use super::{BlockerKind, Change, Decision, Step, View, operation_id};
+use super::{BlockerKind, Change, Decision, Step, View, majority, operation_id};
 
 /// Seconds after its grace period within which a pod should terminate. After that, its node is assumed to be unreachable.
 const TERMINATION_SLACK_SECONDS: i64 = 60;
@@ -20,7 +20,7 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     }
     let size = view.size();
     if size <= view.desired.replicas {
-        return Decision::Idle;
+        return remove_excess_voter(view);
     }
     let ordinal = size - 1;
     match view.members_at(ordinal).first() {
@@ -34,6 +34,29 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
             None => Decision::step(Step::Scale { from: size, to: ordinal }, OperationType::Shrink, ordinal),
         },
     }
+}
+
+/// Removes a voter beyond `maxVoters`, which then rejoins as a learner. A learner gets such a vote during a storage migration.
+fn remove_excess_voter(view: &View<'_>) -> Decision {
+    let voters = view.voters();
+    let has_excess = u32::try_from(voters.len()).is_ok_and(|count| count > view.desired.max_voters);
+    if !has_excess || !voters.iter().all(|member| view.is_healthy(*member)) {
+        return Decision::Idle;
+    }
+    match view.observed.reports.iter().rfind(|(_, report)| voters.contains(&report.member) && !report.leads) {
+        Some((ordinal, report)) => remove(view, report.member, *ordinal, OperationType::Replace),
+        None => Decision::Idle,
+    }
+}
+
+/// Whether a quorum of the other voters has the files of the member at `leaving`, as far as they report it. The log itself
+/// waits for history files before it retires a member, but not for checkpoints.
+fn has_quorum_with_files(view: &View<'_>, member: MemberId, leaving: u32) -> bool {
+    let mut rest = view.voters();
+    rest.remove(&member);
+    let ordinals = rest.iter().filter_map(|voter| view.member_ordinals.get(voter));
+    let lacking = ordinals.filter(|ordinal| view.has_files_of(**ordinal, leaving) == Some(false)).count();
+    rest.len() - lacking >= majority(rest.len())
 }
 
 /// Waits if this pod and a configured member are both unreachable, because the member's disk may be this pod's.
@@ -61,6 +84,10 @@ pub(super) fn remove(view: &View<'_>, member: MemberId, ordinal: u32, kind: Oper
         };
         let why = format!("without {pod} the remaining voters would have no live quorum{hint}");
         return Decision::wait(BlockerKind::QuorumAtRisk, why, kind, ordinal);
+    }
+    if view.is_healthy(member) && !has_quorum_with_files(view, member, ordinal) {
+        let why = format!("the other voters are fetching history files or checkpoints that {pod} has");
+        return Decision::wait(BlockerKind::CatchingUp, why, kind, ordinal);
     }
     if leader.member == member && !mutant!(LeaderRemovedWithoutTransfer) {
         return match view.next_leader(ordinal) {

@@ -8,6 +8,7 @@ use super::blocker::Blocker;
 use crate::crd::{OperationType, RestoreMode};
 use crate::model::backup::{RestoreRequest, RestoreTarget};
 use crate::model::names::{ClusterId, MemberId};
+use crate::model::observation::UnboundPvc;
 use crate::model::settings::{Settings, Tiering};
 use crate::validate::Desired;
 
@@ -88,6 +89,10 @@ pub enum Step {
         /// The new number.
         to: u32,
     },
+    /// Deletes the StatefulSet and leaves its pods running, because its claim templates are immutable.
+    RecreateSet,
+    /// Deletes a PVC that never had a volume, and the pod that waits for it.
+    DeleteUnboundPvc(UnboundPvc),
     /// Adopts the log that the disks name.
     Adopt {
         /// The cluster's id.
@@ -323,6 +328,8 @@ pub fn describe(desired: &Desired, step: &Step) -> String {
     let pod = |ordinal: &u32| desired.name.pod(*ordinal);
     match step {
         Step::Scale { from, to } => format!("scales the StatefulSet from {from} to {to} pods"),
+        Step::RecreateSet => "recreates the StatefulSet with the new claim templates; no pod stops".into(),
+        Step::DeleteUnboundPvc(pvc) => format!("recreates PVC {}, which never had a volume", pvc.name),
         Step::Adopt { cluster } => format!("adopts the log {cluster} on the existing volumes"),
         Step::RecordRestore { cluster, .. } => format!("log {cluster} will be created from an archive"),
         Step::Restore(request) => describe_restore(request),

@@ -184,6 +184,13 @@ impl<'a> View<'a> {
         self.observed.pvcs.get(&ordinal).is_some_and(|c| c.deleting)
     }
 
+    /// Whether the member at `ordinal` lacks no more history files and checkpoints than the one at `leaving`; `None` if either
+    /// has not reported. A file that every member has lost is no reason to wait.
+    pub(super) fn has_files_of(&self, ordinal: u32, leaving: u32) -> Option<bool> {
+        let missing = |ordinal| self.observed.volumes.get(&ordinal).map(|volume| volume.missing_files);
+        Some(missing(ordinal)? <= missing(leaving)? || mutant!(MissingFilesIgnored))
+    }
+
     /// Whether neither the operator nor the leader can reach a member.
     pub fn is_missing(&self, member: MemberId) -> bool {
         !self.live.contains(&member) && !self.is_reachable(member)

@@ -133,7 +133,9 @@ impl Preview {
         if let Some(live) = kubectl.find(RESOURCE, &name)? {
             let live: PaxosCluster = serde_json::from_value(live)?;
             collect_changed_fields("", &json!(live.spec), &json!(next.spec), &mut effects.fields);
-            effects.compare_pods(&resolve(&live)?, &desired);
+            let live = resolve(&live)?;
+            effects.compare_pods(&live, &desired);
+            effects.compare_volumes(&live, &desired);
         }
         if !desired.is_invalid(Part::Template) {
             effects.check_objects(&kubectl, &desired);
@@ -170,6 +172,20 @@ impl Effects {
         let template = |desired| build::stateful_set(desired, 1, None).value["spec"]["template"].take();
         if !next.is_invalid(Part::Template) && template(live) != template(next) {
             self.restarts = live.replicas.min(next.replicas);
+        }
+    }
+
+    fn compare_volumes(&mut self, live: &Desired, next: &Desired) {
+        let class = &next.spec.storage.storage_class_name;
+        if next.storage_bytes < live.storage_bytes
+            || (class.is_some() && *class != live.spec.storage.storage_class_name)
+        {
+            let note = "members on other volumes are replaced one at a time, if the data fits; one more pod runs meanwhile";
+            self.notes.push(note.into());
+        }
+        if live.spec.volume_claim_templates != next.spec.volume_claim_templates {
+            let note = "the application's bound PVCs stay as they are; adding or removing a claim waits until replicas is 0";
+            self.notes.push(note.into());
         }
     }
 

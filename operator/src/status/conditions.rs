@@ -412,7 +412,7 @@ fn pod_failure(view: &View<'_>) -> Option<(Reason, String)> {
 /// What to do if a PVC was rejected that lacked metadata from the spec: the volumeClaimTemplate of a StatefulSet is immutable.
 fn pvc_template_advice(view: &View<'_>, failure: &str) -> Option<String> {
     let template = view.observed.set.as_ref()?.pvc_template.as_ref()?;
-    let is_outdated = template.metadata != build::pvc_template_metadata(view.desired);
+    let is_outdated = build::claims::is_metadata_outdated(view.desired, template);
     // Kubernetes 1.34 writes "create Claim", and 1.36 "Create Claim".
     (is_outdated && failure.to_lowercase().contains("create claim")).then(|| {
         format!(

@@ -70,6 +70,7 @@ pub fn compose(
     status.members = member_statuses(&view);
     status.leftover_pvcs = leftover_pvcs(&view);
     status.volume_size = view.smallest_volume_size();
+    status.migrating_storage = view.needs_spare();
     status.access = access::access_status(&view);
     status.backup = backup::backup_status(&view);
     status.history = history::history_status(&view, &status);
@@ -101,8 +102,13 @@ fn combine_rejections(view: &View<'_>, rejections: &[Rejection]) -> Option<Rejec
         };
         Rejection { reason, message: spec_error.why.to_string() }
     });
-    let mut all: Vec<Rejection> =
-        errors.chain(history::missing_archive(view)).chain(rejections.iter().cloned()).collect();
+    let migration =
+        view.migration_obstacle().map(|message| Rejection { reason: Reason::InvalidSpec, message });
+    let mut all: Vec<Rejection> = errors
+        .chain(migration)
+        .chain(history::missing_archive(view))
+        .chain(rejections.iter().cloned())
+        .collect();
     let mut reported = BTreeSet::new();
     all.retain(|r| reported.insert(r.message.clone()));
     let reason = all.first()?.reason;

@@ -41,10 +41,12 @@ pub struct Desired {
     pub name: ClusterName,
     /// The spec as written, but with the backup that a tiered log depends on.
     pub spec: PaxosClusterSpec,
-    /// Desired number of members, 0 to 15.
+    /// Desired number of members, 0 to 15, including a spare.
     pub replicas: u32,
-    /// Maximum number of voters, always odd.
+    /// Maximum number of voters, including a spare.
     pub max_voters: u32,
+    /// Whether the last member is the spare of a storage migration.
+    pub has_spare: bool,
     /// Image of the sidecar.
     pub image: String,
     /// The installation's pull secrets, for pods whose template names none.
@@ -133,6 +135,11 @@ impl Desired {
         self.replicas.min(self.max_voters)
     }
 
+    /// Desired number of members without a spare.
+    pub fn permanent_replicas(&self) -> u32 {
+        self.replicas - u32::from(self.has_spare)
+    }
+
     /// The settings of a new log. If there are rules, the default retention is set after them, so that it takes none of their entries.
     pub fn initial_settings(&self) -> Settings {
         let retention =
@@ -211,6 +218,9 @@ pub enum Invalid {
     /// The template uses something reserved or forbidden.
     #[error("spec.template: {0}")]
     Template(String),
+    /// A claim template of the application is invalid, or cannot be added or removed now.
+    #[error("spec.volumeClaimTemplates: {0}")]
+    Claims(String),
     /// A retention rule is invalid.
     #[error("spec.retention.{0}; edit the PaxosCluster")]
     Retention(PolicyError),
@@ -303,6 +313,7 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
     Ok(Desired {
         replicas,
         max_voters,
+        has_spare: false,
         image: spec.image.clone().unwrap_or_else(|| image.to_owned()),
         storage_bytes,
         sidecar,
@@ -333,9 +344,10 @@ fn check_template(spec: &PaxosClusterSpec, name: &ClusterName) -> Result<(), Inv
     if let Some(reserved) = of_stores.iter().find(|secret| secrets.contains(secret)) {
         return Err(Invalid::ReservedSecret(reserved.clone()));
     }
+    let claims = template::claim_names(&spec.volume_claim_templates).map_err(Invalid::Claims)?;
     let Some(template) = &spec.template else { return Ok(()) };
     secrets.extend(of_stores.into_iter().chain(spec.tls.secret_name.clone()));
-    template::check(template, name, &secrets).map_err(Invalid::Template)
+    template::check(template, name, &secrets, &claims).map_err(Invalid::Template)
 }
 
 fn storage_bytes(spec: &PaxosClusterSpec) -> Result<u64, Invalid> {

@@ -8,18 +8,14 @@ use serde_json::{Map, Value};
 use super::{objects_in_array, string_field};
 use crate::model::names::{CONTAINER, ClusterName, PORT_CLIENT, PORT_PEER, PVC};
 
-/// Rejects reserved names and fields. `secrets` are the Secrets that contain the members' keys and credentials.
+/// Rejects reserved names and fields. `secrets` are the Secrets that contain the members' keys and credentials, and
+/// `claims` the names of the application's claim templates.
 pub(super) fn check(
     template: &Map<String, Value>,
     name: &ClusterName,
     secrets: &[String],
+    claims: &BTreeSet<&str>,
 ) -> Result<(), String> {
-    if template.contains_key("volumeClaimTemplates") {
-        return Err(
-            "volumeClaimTemplates is not allowed: the members' volumes come from spec.storage; remove it"
-                .into(),
-        );
-    }
     for (map, what) in [("labels", "label"), ("annotations", "annotation")] {
         let keys = template.get("metadata").and_then(|m| m.get(map)).and_then(Value::as_object);
         if let Some(key) = keys.into_iter().flatten().map(|(k, _)| k).find(|k| k.starts_with("synod.dev/")) {
@@ -27,10 +23,9 @@ pub(super) fn check(
         }
     }
     let spec = template.get("spec").and_then(Value::as_object).ok_or("it has no spec: add one")?;
-    if spec.contains_key("volumeClaimTemplates") {
+    if template.contains_key("volumeClaimTemplates") || spec.contains_key("volumeClaimTemplates") {
         return Err(
-            "volumeClaimTemplates is not allowed: the members' volumes come from spec.storage; remove it"
-                .into(),
+            "volumeClaimTemplates is not part of a pod template: move it to spec.volumeClaimTemplates".into(),
         );
     }
     if spec.get("hostNetwork").and_then(Value::as_bool) == Some(true) {
@@ -47,18 +42,40 @@ pub(super) fn check(
     let mut seen = BTreeSet::new();
     for container in objects_in_array(spec, "containers").chain(objects_in_array(spec, "initContainers")) {
         check_container(container, secrets, &mut seen)?;
-        check_mounts(container, spec)?;
+        check_mounts(container, spec, claims)?;
     }
     Ok(())
 }
 
+/// The names of the application's claim templates, which must be distinct and not reserved.
+pub(super) fn claim_names(claims: &[Map<String, Value>]) -> Result<BTreeSet<&str>, String> {
+    let mut names = BTreeSet::new();
+    for claim in claims {
+        let name = claim.get("metadata").and_then(|metadata| metadata["name"].as_str());
+        let name = name.ok_or("each claim needs metadata.name: add it")?;
+        if is_reserved(name) {
+            return Err(format!("the name '{name}' is reserved (data, synod-*): rename the claim"));
+        }
+        if !names.insert(name) {
+            return Err(format!("two claims are called '{name}': rename one"));
+        }
+    }
+    Ok(names)
+}
+
 /// Rejects mounts of volumes that are not there. Kubernetes before 1.34 notices them only when it creates a pod, and by then
 /// the old pod is gone.
-fn check_mounts(container: &Map<String, Value>, spec: &Map<String, Value>) -> Result<(), String> {
+fn check_mounts(
+    container: &Map<String, Value>,
+    spec: &Map<String, Value>,
+    claims: &BTreeSet<&str>,
+) -> Result<(), String> {
     let mounts =
         ["volumeMounts", "volumeDevices"].into_iter().flat_map(|list| objects_in_array(container, list));
     for volume in mounts.map(|mount| string_field(mount, "name")) {
-        if !objects_in_array(spec, "volumes").any(|known| string_field(known, "name") == volume) {
+        if !claims.contains(volume)
+            && !objects_in_array(spec, "volumes").any(|known| string_field(known, "name") == volume)
+        {
             let name = string_field(container, "name");
             return Err(format!("container '{name}': there is no volume '{volume}': add it to spec.volumes"));
         }
@@ -175,7 +192,7 @@ mod tests {
     fn rejection(template: &Value) -> Option<String> {
         let name = ClusterName::new("ns", "demo", "u", "d");
         let secrets = [name.tls_secret(), name.ca_secret(), "provided".into()];
-        check(template.as_object().unwrap(), &name, &secrets).err()
+        check(template.as_object().unwrap(), &name, &secrets, &BTreeSet::new()).err()
     }
 
     fn app(extra: Value) -> Value {

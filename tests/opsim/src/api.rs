@@ -172,6 +172,9 @@ impl Server {
         if self.objects.contains_key(path.as_str()) {
             return error(409, "already exists");
         }
+        if query.contains("dryRun") {
+            return Ok(Arc::new(Object::new(object)));
+        }
         self.created.insert(path.clone(), object.clone());
         object["metadata"]["uid"] = self.next_id().into();
         set_first_generation(&mut object);
@@ -190,6 +193,9 @@ impl Server {
         let mut next = live.as_ref().map_or_else(|| json!({ "metadata": {} }), |live| (***live).clone());
         apply_fields(&mut next, body, &before);
         check_strategy(&next)?;
+        if live.as_ref().is_some_and(|live| claim_specs(live) != claim_specs(&next)) {
+            return error(422, "the claim templates are immutable");
+        }
         if dry {
             return Ok(Arc::new(Object::new(next)));
         }
@@ -269,6 +275,13 @@ impl Server {
                 self.store(path, next);
             }
             return Ok(live);
+        }
+        if options["propagationPolicy"] == "Orphan" {
+            for (path, pod) in self.list_collection(PODS) {
+                if pod["metadata"]["ownerReferences"][0]["uid"] == live["metadata"]["uid"] {
+                    self.edit(&path, &json!({ "metadata": { "ownerReferences": null } }));
+                }
+            }
         }
         self.remove(path);
         let done = json!({ "kind": "Status", "apiVersion": "v1", "status": "Success" });
@@ -375,6 +388,10 @@ impl Server {
     pub fn all(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Object>)> {
         self.objects.iter()
     }
+}
+
+fn claim_specs(set: &Value) -> Vec<&Value> {
+    set["spec"]["volumeClaimTemplates"].as_array().into_iter().flatten().map(|claim| &claim["spec"]).collect()
 }
 
 fn objects_in_collection<'a>(

@@ -93,6 +93,8 @@ pub enum Fault {
     WhenDeletedChanged,
     /// A user raised the size of the volumes.
     VolumesResized,
+    /// A user named another storage class.
+    StorageClassChanged,
     /// A user paused or resumed the cluster.
     PauseToggled,
     /// A user turned leases on or off.

@@ -5,6 +5,7 @@
 mod causes;
 mod deletion;
 mod drains;
+mod migration;
 mod readiness;
 mod tiering;
 
@@ -495,7 +496,16 @@ impl Invariants {
         // A user has moved the volume to a PVC for which there is no pod.
         let size = before.objects.get(SET).and_then(|s| s["spec"]["replicas"].as_u64()).unwrap_or(0);
         let outside = name < size && home >= size;
-        if !leaves && !outside && intact && !terminating && !lost && !self.declared.contains(&member) {
+        let claim = before.objects.get(format!("{PVCS}/data-demo-{home}").as_str());
+        let is_moved = claim.is_some_and(|claim| self.has_substitute(seen, before, member, claim));
+        if !leaves
+            && !is_moved
+            && !outside
+            && intact
+            && !terminating
+            && !lost
+            && !self.declared.contains(&member)
+        {
             self.fail("a member with an intact disk stays", format!("{member} at {home} was removed"));
         }
     }

@@ -205,6 +205,10 @@ pub struct Members {
     pub backups: Backups,
     /// The source of each log that a restore or a recovery is creating.
     sources: BTreeMap<ClusterId, ClusterId>,
+    /// The size of the data that each member reports.
+    pub data_bytes: u64,
+    /// Names of the pods whose members cannot fetch a checkpoint.
+    pub lacking_checkpoint: BTreeSet<String>,
     /// Pods that the operator cannot reach.
     pub unreachable: BTreeSet<String>,
     /// Time until a configuration is in force, in milliseconds.

@@ -242,7 +242,7 @@ impl Nemesis {
             return None;
         }
         self.edited = world.now;
-        let (fault, patch) = match world.random.below(16) {
+        let (fault, patch) = match world.random.below(17) {
             0..=4 => {
                 let replicas =
                     [0, 1, 2, 3, 3, 4, 5, 5, 6, 7][usize::try_from(world.random.below(10)).unwrap_or(0)];
@@ -286,6 +286,10 @@ impl Nemesis {
             ),
             13 => return self.delete_cluster(world, invariants),
             14 => (Fault::ServiceChanged, json!({ "service": { "ports": [{ "port": 81 }] } })),
+            15 => {
+                let class = if spec["storage"]["storageClassName"] == "fast" { "slow" } else { "fast" };
+                (Fault::StorageClassChanged, json!({ "storage": { "storageClassName": class } }))
+            }
             _ => (Fault::Scaled, json!({ "replicas": 3 })),
         };
         world.inject(fault, |server| server.edit(CLUSTER, &json!({ "spec": patch })));

@@ -426,6 +426,7 @@ impl Run {
         if matches!(
             request,
             MemberRequest::Status
+                | MemberRequest::InspectVolume
                 | MemberRequest::BackupStatus
                 | MemberRequest::ListArchives(_)
                 | MemberRequest::CheckJobs(_)

@@ -463,7 +463,9 @@ impl World {
         let size = self.server.get(SET).map(|s| s["spec"]["replicas"].as_u64().unwrap_or(0));
         self.members.is_serving(member)
             && self.pod_of(member).is_some_and(|(path, pod)| {
-                pod["metadata"]["deletionTimestamp"].is_null() && size.is_some_and(|s| ordinal(&path) < s)
+                let is_orphan = pod["metadata"]["ownerReferences"].is_null();
+                pod["metadata"]["deletionTimestamp"].is_null()
+                    && size.map_or(is_orphan, |s| ordinal(&path) < s)
             })
     }
 

@@ -141,6 +141,10 @@ fn field_changes() -> Vec<(&'static str, Change)> {
         ("template", |s| {
             s.template = json!({ "spec": { "nodeSelector": { "a": "b" } } }).as_object().cloned()
         }),
+        ("volumeClaimTemplates", |s| {
+            s.volume_claim_templates
+                .extend(json!({ "metadata": { "name": "state" }, "spec": {} }).as_object().cloned())
+        }),
         ("commonMetadata.labels", |s| s.common_metadata = metadata("labels")),
         ("commonMetadata.annotations", |s| s.common_metadata = metadata("annotations")),
         ("storage.metadata.labels", |s| s.storage.metadata = metadata("labels")),

@@ -234,8 +234,12 @@ fn ca_key_is_not_mounted() {
 #[test]
 fn stateful_set_retains_pvcs_and_updates_on_delete() {
     let metadata = json!({ "name": "data" });
-    let existing =
-        crate::model::observation::PvcTemplate { size: "5Gi".into(), storage_class: None, metadata };
+    let existing = crate::model::observation::PvcTemplate {
+        size: "5Gi".into(),
+        storage_class: None,
+        metadata,
+        application: Vec::new(),
+    };
     let set = stateful_set(&desired(3, |_| {}), 2, Some(&existing)).value;
     let spec = &set["spec"];
     assert_eq!(

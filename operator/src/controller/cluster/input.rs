@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kube::{Api, ResourceExt};
 
+use super::adjustments;
 use super::publish::{
     publish_condition_events, report_other_operator, report_read_error, report_unparsable, write_status,
 };
@@ -79,6 +80,8 @@ pub(crate) async fn load(
         ..cluster_objects.resolve(desired)
     };
     super::v0_2::hold_until_converted(&mut desired, &cluster, &cluster_objects);
+    adjustments::hold_changed_claims(&mut desired, &cluster_objects);
+    adjustments::add_spare(&mut desired, &status_of(&cluster));
     Ok(ControlFlow::Continue(Input { api, cluster, desired, cluster_objects, change_count }))
 }
 

@@ -5,6 +5,7 @@
 //! (pure)      (reads)    (pure)  (writes)        (writes)
 //! ```
 
+mod adjustments;
 mod input;
 mod poll;
 pub(super) mod publish;
@@ -75,6 +76,7 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
     }
     add_durations(ctx, &desired, &mut observation.observed);
     observation.add_backups(ctx, &desired).await;
+    observation.add_volumes(ctx, &desired).await;
 
     // Plan. Never act on cached reads.
     let plan = plan::plan(&desired, &observation.observed);

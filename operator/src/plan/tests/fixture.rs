@@ -57,6 +57,8 @@ pub(crate) fn empty_observation() -> Observed {
         set: None,
         pods: Default::default(),
         pvcs: Default::default(),
+        unbound_pvcs: Vec::new(),
+        volumes: BTreeMap::new(),
         reports: Default::default(),
         unreachable: Default::default(),
         disk_full: BTreeSet::new(),
@@ -479,6 +481,8 @@ fn step_summary(step: &Step) -> String {
         Step::RecordBootstrap { members, .. } => format!("record {} members", members.len()),
         Step::ConfirmBootstrap => "confirm".into(),
         Step::SyncMetadata { .. } => "sync".into(),
+        Step::RecreateSet => "recreate".into(),
+        Step::DeleteUnboundPvc(pvc) => format!("delete pvc {}", pvc.ordinal),
         Step::SetFallback { enabled } => format!("fallback {enabled}"),
     }
 }

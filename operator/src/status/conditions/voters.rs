@@ -46,7 +46,7 @@ fn shared_node_condition(view: &View<'_>) -> Option<ConditionValue> {
 
 /// With one or two voters the disruption budget allows no eviction.
 fn blocked_drains_condition(view: &View<'_>) -> Option<ConditionValue> {
-    let (voters, wanted) = (view.voters().len(), view.desired.voters());
+    let (voters, wanted) = (view.voters().len(), view.desired.voters() - u32::from(view.desired.has_spare));
     if !(1..=2).contains(&voters) || view.desired.spec.disruption.budget != Budget::Quorum {
         return None;
     }

@@ -85,6 +85,10 @@ pub fn is_ready(world: &World) -> Result<(), String> {
         if pvc["status"]["capacity"]["storage"] != *size {
             return Err(format!("the volume of demo-{ordinal} is not of size {size}"));
         }
+        if super::migration::differs_from(spec, pvc) && pvc["metadata"]["annotations"][USER_CREATED].is_null()
+        {
+            return Err(format!("the volume of demo-{ordinal} is of another class"));
+        }
         if !pvc["metadata"]["deletionTimestamp"].is_null() {
             return Err(format!("the PVC of demo-{ordinal} is terminating"));
         }

@@ -3,7 +3,7 @@
 use synod_operator::members::{MemberError, MemberRequest, MemberResponse};
 use synod_operator::model::names::{ClusterId, MemberId};
 use synod_operator::model::observation::{
-    Ballot, Config, ConfigMember, DiskSpace, MemberState, Peer, Removed, Report, Trust,
+    Ballot, Config, ConfigMember, DiskSpace, MemberState, Peer, Removed, Report, Trust, VolumeReport,
 };
 use synod_operator::model::settings::{RetentionSettings, VersionedSettings};
 use synod_operator::plan::Change;
@@ -13,6 +13,11 @@ use tonic::Code;
 use super::{Chosen, Disk, Genesis, Log, Members, RemovedMember, known_config};
 
 impl Members {
+    fn inspect_volume(&self, pod: &str) -> MemberResponse {
+        let missing_files = u64::from(self.lacking_checkpoint.contains(pod));
+        MemberResponse::Volume(VolumeReport { data_bytes: self.data_bytes, missing_files })
+    }
+
     /// Handles a request to the member at an address.
     ///
     /// # Errors
@@ -31,6 +36,7 @@ impl Members {
         };
         match request {
             MemberRequest::Status => return Ok(MemberResponse::Report(Box::new(self.report(now, &uid)))),
+            MemberRequest::InspectVolume => return Ok(self.inspect_volume(pod)),
             MemberRequest::Initialize { cluster, members, settings } => {
                 let genesis = Genesis { cluster: *cluster, members: members.clone(), settings: *settings };
                 self.initialize(&uid, genesis)?;

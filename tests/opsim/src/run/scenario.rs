@@ -362,6 +362,7 @@ fn member_step(world: &World, pod: &str, request: &MemberRequest) -> Option<Stri
         | MemberRequest::PlanRecovery { .. }
         | MemberRequest::CheckJobs(_)
         | MemberRequest::PutRecord(..)
+        | MemberRequest::InspectVolume
         | MemberRequest::BackupStatus
         | MemberRequest::ListArchives(_) => return None,
         MemberRequest::Restore(_) => format!("restore {at}"),

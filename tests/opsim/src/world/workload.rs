@@ -32,6 +32,9 @@ impl World {
         }
         let replicas = set["spec"]["replicas"].as_u64().unwrap_or(0);
         for (path, pod) in self.server.list_collection(PODS) {
+            if pod["metadata"]["ownerReferences"].is_null() {
+                self.server.update(&path, |pod| pod["metadata"]["ownerReferences"] = owner_references(&set));
+            }
             if pod["metadata"]["ownerReferences"][0]["uid"] != set["metadata"]["uid"] {
                 continue;
             }
@@ -79,13 +82,14 @@ impl World {
                 return self.record_warning(&uid(set), "FailedCreate", &message);
             }
             None => {
-                let requests = &set["spec"]["volumeClaimTemplates"][0]["spec"]["resources"];
+                let template = &set["spec"]["volumeClaimTemplates"][0];
                 let object = json!({
                     "metadata": {
                         "name": format!("data-demo-{ordinal}"), "namespace": "ns",
                         "labels": set["spec"]["selector"]["matchLabels"],
+                        "annotations": template["metadata"]["annotations"],
                     },
-                    "spec": { "resources": requests },
+                    "spec": template["spec"],
                 });
                 self.server.insert(&pvc, object);
             }
@@ -101,7 +105,7 @@ impl World {
         metadata["name"] = format!("demo-{ordinal}").into();
         metadata["namespace"] = "ns".into();
         metadata["labels"]["controller-revision-hash"] = revision.into();
-        metadata["ownerReferences"] = json!([{ "apiVersion": "apps/v1", "kind": "StatefulSet", "name": "demo", "uid": set["metadata"]["uid"] }]);
+        metadata["ownerReferences"] = owner_references(set);
         let spec = template["spec"].clone();
         self.server
             .insert(&pod, json!({ "metadata": metadata, "spec": spec, "status": { "phase": "Pending" } }));
@@ -181,8 +185,13 @@ impl World {
                 .map(|(name, _)| (self.pods_on(name).len(), name.clone()))
                 .collect();
             fit.sort();
-            let Some((_, node)) = fit.into_iter().next() else {
-                let message = "0 nodes are available";
+            let has_class = pvc_object["spec"]["storageClassName"] != ABSENT;
+            let Some((_, node)) = fit.into_iter().next().filter(|_| has_class) else {
+                let message = if has_class {
+                    "0 nodes are available"
+                } else {
+                    "pod has unbound immediate PersistentVolumeClaims"
+                };
                 let reported = json!([{ "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message }]);
                 self.server.update(&path, |p| p["status"]["conditions"] = reported);
                 continue;
@@ -224,4 +233,8 @@ impl World {
             c["status"]["capacity"]["storage"] = c["spec"]["resources"]["requests"]["storage"].clone();
         });
     }
+}
+
+fn owner_references(set: &Value) -> Value {
+    json!([{ "apiVersion": "apps/v1", "kind": "StatefulSet", "name": "demo", "uid": set["metadata"]["uid"] }])
 }

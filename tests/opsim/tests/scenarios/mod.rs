@@ -8,6 +8,7 @@ mod certificates;
 mod changes;
 mod deletion;
 mod membership;
+mod migration;
 mod nodes;
 mod objects;
 mod races;

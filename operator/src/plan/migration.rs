@@ -1,0 +1,176 @@
+//! Storage migration: moves a log to another storage class, or to smaller volumes.
+//!
+//! ```text
+//! recreate the StatefulSet -> add a spare voter -> replace each member in turn -> remove the spare
+//! ```
+//!
+//! A pod has one PVC name, so a member's old volume must go before its new one can exist. The spare stands in meanwhile: the
+//! log never has fewer complete copies than the spec asks for, even if that is one. The other phases add and remove the
+//! spare, because [`crate::validate::Desired::replicas`] includes it. docs: operator-rules.md, "Storage migration".
+
+use super::{BlockerKind, Decision, Step, View, scale_down};
+use crate::build::claims;
+use crate::crd::OperationType;
+use crate::model::names::MAX_MEMBERS;
+use crate::validate::Part;
+
+const KIND: OperationType = OperationType::Replace;
+
+/// The share of a smaller volume that the data may take when a migration begins. The rest is for the reserve and for growth.
+const MAX_USAGE_PERCENT_TO_BEGIN: u64 = 60;
+/// The share at which a migration is abandoned. It is higher, so that a log near the limit does not begin and end in turns.
+const MAX_USAGE_PERCENT_TO_CONTINUE: u64 = 75;
+
+/// Whether the log's data fits the volumes of the spec.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fit {
+    Fits,
+    TooLarge,
+    /// No member has reported its size.
+    Unknown,
+}
+
+/// Gives the StatefulSet the claim templates of the spec, and then deletes the PVCs that wait for a volume of the old kind.
+/// Neither step touches data, so neither needs a log.
+pub(super) fn update_claims(view: &View<'_>) -> Decision {
+    let o = view.observed;
+    let has_set = o.set.as_ref().is_some_and(|set| !set.deleting);
+    if !has_set || o.deleting || view.desired.spec.paused || view.desired.is_invalid(Part::Storage) {
+        return Decision::Idle;
+    }
+    if has_current_templates(view) {
+        let deletions = o.unbound_pvcs.iter().map(|pvc| Step::DeleteUnboundPvc(pvc.clone()));
+        return view
+            .first_actionable(deletions.map(|step| Decision::step(step, OperationType::Repair, None)));
+    }
+    if view.desired.is_invalid(Part::Template) {
+        return Decision::Idle;
+    }
+    // The new StatefulSet gets the pod template of the spec, and knows no last good revision. So a rollout comes first,
+    // unless it may be waiting for a volume.
+    let is_rolled_out = o.pods.keys().all(|ordinal| view.is_outdated(*ordinal) == Some(false));
+    let is_frozen = o.awaits_rollout_slot || o.template_rejected;
+    let is_safe = !is_frozen && (is_rolled_out || !o.unbound_pvcs.is_empty()) && fit(view) == Fit::Fits;
+    if is_safe || (view.size() == 0 && o.pods.is_empty()) {
+        return view.wait_if_rejected(Decision::step(Step::RecreateSet, OperationType::Configure, None));
+    }
+    Decision::Idle
+}
+
+/// Removes the next member with an old volume. The replacement phase then deletes its PVC, and admits its successor.
+pub(super) fn decide(view: &View<'_>) -> Decision {
+    let wait = |why: String| {
+        Decision::wait(BlockerKind::MembersNotReady, format!("storage migration: {why}"), KIND, None)
+    };
+    let leader = view.leader.map(|(ordinal, _)| ordinal);
+    // The leader is last, so that leadership moves only once.
+    let next = view.ordinals_to_migrate().into_iter().min_by_key(|ordinal| Some(*ordinal) == leader);
+    let Some(ordinal) = next.filter(|_| view.migration_obstacle().is_none()) else {
+        return match view.desired.has_spare {
+            true => wait("the spare member stays until all others are healthy".into()),
+            false => Decision::Idle,
+        };
+    };
+    if !has_current_templates(view) || fit(view) == Fit::Unknown {
+        return wait(
+            "it begins when all pods have the newest revision, and the size of the data is known".into(),
+        );
+    }
+    let has_all_voters =
+        u32::try_from(view.voters().len()).is_ok_and(|voters| voters >= view.desired.voters());
+    if !(view.desired.has_spare && has_all_voters) && !mutant!(MigrationWithoutSpare) {
+        return wait("a spare member is added first".into());
+    }
+    for other in (0..view.desired.replicas).filter(|other| *other != ordinal) {
+        if let Some(why) = why_not_a_substitute(view, other, ordinal) {
+            return wait(why);
+        }
+    }
+    match view.observed.reports.get(&ordinal).filter(|report| view.is_configured(report.member)) {
+        Some(report) => scale_down::remove(view, report.member, ordinal, KIND),
+        None => wait(view.not_ready_reason(ordinal)),
+    }
+}
+
+/// Why the pod at `ordinal` cannot yet stand in for the one at `leaving`.
+fn why_not_a_substitute(view: &View<'_>, ordinal: u32, leaving: u32) -> Option<String> {
+    // An application that is starting is waited for, so that its pods are not all down at once. One that crashes is not.
+    let is_settled = view.observed.pods.get(&ordinal).is_some_and(|pod| pod.ready || pod.failure.is_some());
+    if !has_healthy_member(view, ordinal) || !is_settled {
+        return Some(view.not_ready_reason(ordinal));
+    }
+    let has_files = view.has_files_of(ordinal, leaving) == Some(true);
+    (!has_files).then(|| {
+        format!("{} has yet to report all history files and checkpoints", view.desired.name.pod(ordinal))
+    })
+}
+
+fn has_healthy_member(view: &View<'_>, ordinal: u32) -> bool {
+    let report = view.observed.reports.get(&ordinal);
+    report.is_some_and(|r| view.is_configured(r.member) && view.is_healthy(r.member))
+        && !view.is_pvc_terminating(ordinal)
+}
+
+fn has_current_templates(view: &View<'_>) -> bool {
+    let Some(set) = view.observed.set.as_ref().filter(|set| !set.deleting) else { return false };
+    set.pvc_template.as_ref().is_none_or(|live| !claims::are_templates_outdated(view.desired, live))
+}
+
+fn fit(view: &View<'_>) -> Fit {
+    let size = view.volume_bytes();
+    let is_shrinking =
+        view.ordinals_to_migrate().iter().any(|ordinal| view.observed.pvcs[ordinal].requested > size);
+    if !is_shrinking || view.cluster.is_none() {
+        return Fit::Fits;
+    }
+    let percent =
+        if view.desired.has_spare { MAX_USAGE_PERCENT_TO_CONTINUE } else { MAX_USAGE_PERCENT_TO_BEGIN };
+    match view.observed.volumes.values().map(|volume| volume.data_bytes).max() {
+        Some(data) if data <= size / 100 * percent => Fit::Fits,
+        Some(_) => Fit::TooLarge,
+        None => Fit::Unknown,
+    }
+}
+
+impl View<'_> {
+    /// The ordinals that stay, and whose volumes cannot follow an edit of `spec.storage`.
+    pub(crate) fn ordinals_to_migrate(&self) -> Vec<u32> {
+        let staying = self.observed.pvcs.range(..self.desired.permanent_replicas());
+        let outdated =
+            staying.filter(|(_, pvc)| pvc.storage_change.is_some() && pvc.volume.is_some() && !pvc.deleting);
+        outdated.map(|(ordinal, _)| *ordinal).collect()
+    }
+
+    /// Why a migration that is due needs another edit of the spec.
+    pub(crate) fn migration_obstacle(&self) -> Option<String> {
+        if self.desired.permanent_replicas() == MAX_MEMBERS && !self.ordinals_to_migrate().is_empty() {
+            return Some(format!(
+                "spec.storage: moving to other volumes needs a spare member: lower spec.replicas below {MAX_MEMBERS}"
+            ));
+        }
+        (fit(self) == Fit::TooLarge).then(|| {
+            format!(
+                "spec.storage.size is {}, and the log would take over {MAX_USAGE_PERCENT_TO_BEGIN}% of that, so the volumes \
+                 stay: raise the size, or lower the retention",
+                self.desired.spec.storage.size
+            )
+        })
+    }
+
+    /// The next value of `status.migratingStorage`. It is recorded, because nothing else shows that the spare is still needed
+    /// between the deletion of the last old volume and the vote of its successor.
+    pub(crate) fn needs_spare(&self) -> bool {
+        let is_due = !self.ordinals_to_migrate().is_empty() && self.migration_obstacle().is_none();
+        if !self.observed.status.migrating_storage {
+            return is_due && self.leader.is_some() && has_current_templates(self) && fit(self) == Fit::Fits;
+        }
+        let permanent = self.desired.permanent_replicas();
+        let votes =
+            |ordinal: &u32| self.members_at(*ordinal).iter().any(|member| self.voters().contains(member));
+        let voters = u32::try_from((0..permanent).filter(votes).count()).unwrap_or(u32::MAX);
+        let is_complete = permanent > 0
+            && (0..permanent).all(|ordinal| has_healthy_member(self, ordinal))
+            && voters + u32::from(self.desired.has_spare) >= self.desired.voters();
+        is_due || !is_complete
+    }
+}
