@@ -184,6 +184,7 @@ pub fn rbac_rules() -> Value {
         ),
         // It deletes no Secret, but under OwnerReferencesPermissionEnforcement an adoption needs that permission.
         rule("", &["secrets"], &["get", "create", "patch", "delete"]),
+        rule("autoscaling", &["horizontalpodautoscalers"], &["list"]),
         rule("", &["pods"], &["get", "list", "watch", "patch", "delete"]),
         rule("", &["pods/eviction"], &["create"]),
         rule("", &["persistentvolumeclaims"], &["get", "list", "watch", "patch", "delete"]),

@@ -53,8 +53,9 @@ pub use retention::{Keep, Retention, RetentionRule, RetentionStatus};
 pub use sidecar::{Scrub, Sidecar};
 pub use socket::{Socket, Tracing};
 pub use status::{
-    BootstrapMember, BootstrapStatus, Condition, ConditionType, InitialSettings, LeftoverPvc, LeftoverReason,
-    MemberRole, MemberStatus, OperationStatus, OperationType, PaxosClusterStatus, Reason, RecoveryOrder,
+    BlockedScaleDown, BootstrapMember, BootstrapStatus, Condition, ConditionType, InitialSettings,
+    LeftoverPvc, LeftoverReason, MemberRole, MemberStatus, OperationStatus, OperationType,
+    PaxosClusterStatus, Reason, RecoveryOrder,
 };
 pub use storage::{AutoGrow, ReplaceLost, ReplacePolicy, Storage, WhenDeleted, WhenScaled};
 

@@ -72,6 +72,10 @@ pub struct PaxosClusterStatus {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub migrating_storage: bool,
 
+    /// A value of `spec.replicas` that is not applied, because an autoscaler would remove the log's redundancy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked_scale_down: Option<BlockedScaleDown>,
+
     /// Number of members that vote.
     #[serde(default)]
     pub voters: i32,
@@ -136,6 +140,15 @@ pub struct PaxosClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "conditions_schema")]
     pub conditions: Vec<Condition>,
+}
+
+/// A scale-down that waits for a confirmation.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlockedScaleDown {
+    /// The name of the HorizontalPodAutoscaler.
+    pub autoscaler: String,
+    /// The number of members that it asks for.
+    pub replicas: i32,
 }
 
 /// A PVC that no member uses.

@@ -37,6 +37,8 @@ pub const ANNOTATION_VOLUME: &str = "synod.dev/volume";
 pub const ANNOTATION_STORAGE: &str = "synod.dev/storage";
 /// Annotation of a PaxosCluster: the members that a user declares lost, separated by commas.
 pub const ANNOTATION_REPLACE: &str = "synod.dev/replace";
+/// Annotation of a PaxosCluster: the number of members, 1 or 2, to which an autoscaler may shrink it.
+pub const ANNOTATION_MIN_REPLICAS: &str = "synod.dev/min-replicas";
 /// Annotation of a PaxosCluster: a request to transfer leadership away from a ballot, as `BALLOT` or `BALLOT/POD`.
 pub const ANNOTATION_TRANSFER: &str = "synod.dev/transfer-leader";
 /// Annotation of a PaxosCluster: a new value requests a new CA. On the CA's Secret: the last value that was acted on.
@@ -102,6 +104,8 @@ pub const PORT_HEALTH: u16 = 7402;
 pub const PORT_CLIENT: u16 = 7403;
 /// Maximum number of members of a cluster, which is the upper bound of `spec.replicas`.
 pub const MAX_MEMBERS: u32 = 15;
+/// The fewest voters with which a log survives the loss of one.
+pub const MIN_REDUNDANT_VOTERS: u32 = 3;
 /// The partition of a rolling update that is above every ordinal, so that Kubernetes updates no pod.
 pub const FALLBACK_PARTITION: i32 = 10_000;
 

@@ -1,5 +1,6 @@
 //! The observe stage: reads everything that the plan depends on, from the API server and the members. It writes nothing.
 
+pub(crate) mod autoscalers;
 mod backup;
 mod convert;
 mod events;

@@ -6,10 +6,9 @@
 //! again while that pod, the *canary*, has not proved to work. docs: decisions/0255.
 
 use super::{BlockerKind, Decision, Step, View};
+use crate::model::names::MIN_REDUNDANT_VOTERS;
 use crate::model::observation::{FailureKind, ObservedPod, ObservedSet, Write};
 
-/// With fewer pods the canary alone takes the log down, so there is nothing to protect.
-const MIN_PODS: u32 = 3;
 /// Seconds for which each revision is tried while pods cannot be created.
 const ALTERNATION_SECONDS: i64 = 20;
 /// Seconds for which a pod with an application must have been ready before the next one is restarted.
@@ -56,8 +55,10 @@ fn should_be_enabled(view: &View<'_>, set: &ObservedSet, decision: &Decision) ->
     Some((missing > 1 || is_quorum_lost(view)) && is_turn_of_last_good)
 }
 
+/// In a smaller log the canary alone takes the quorum, so there is nothing to protect.
 fn is_protected(view: &View<'_>) -> bool {
-    view.size() >= MIN_PODS && view.observed.status.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.done)
+    view.size() >= MIN_REDUNDANT_VOTERS
+        && view.observed.status.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.done)
 }
 
 fn is_quorum_lost(view: &View<'_>) -> bool {

@@ -4,13 +4,32 @@
 //! it under `whenScaled: Retain`. docs: operator-rules.md, rule 7.
 
 use crate::crd::{OperationType, WhenScaled};
-use crate::model::names::MemberId;
+use crate::model::names::{MIN_REDUNDANT_VOTERS, MemberId};
 use crate::model::observation::Write;
+use crate::validate::Desired;
 
 use super::{BlockerKind, Change, Decision, Step, View, majority, operation_id};
 
 /// Seconds after its grace period within which a pod should terminate. After that, its node is assumed to be unreachable.
 const TERMINATION_SLACK_SECONDS: i64 = 60;
+
+/// What is at stake if a log with this many voters shrinks to fewer than three.
+pub(crate) fn redundancy_warning(voters: u32, desired: &Desired) -> Option<String> {
+    let remaining = desired.voters();
+    if !(1..voters.min(MIN_REDUNDANT_VOTERS)).contains(&remaining) {
+        return None;
+    }
+    let stake = if remaining == 1 {
+        "the loss of one volume loses the log"
+    } else {
+        "the loss of one member stops the log"
+    };
+    let volumes =
+        if desired.spec.storage.when_scaled == WhenScaled::Delete { "deleted" } else { "no longer updated" };
+    Some(format!(
+        "spec.replicas: with {remaining} of {voters} voters left, {stake}; the other volumes are {volumes}"
+    ))
+}
 
 /// The next step of a scale-down.
 pub(super) fn decide(view: &View<'_>) -> Decision {

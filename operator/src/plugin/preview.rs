@@ -155,6 +155,11 @@ impl Preview {
             effects.hibernated = next.status.as_ref().is_some_and(|status| status.cluster_id.is_some());
             effects.notes.push("no log runs here, so retention and jobs were not compared; for a standby, use --inherit-from".into());
         }
+        if let Some(warning) = crate::plan::redundancy_warning(effects.voters[0], &desired) {
+            // Its class would call the edit reversible.
+            effects.fields.remove("replicas");
+            effects.permitted.push(warning);
+        }
         Ok(effects)
     }
 }

@@ -1,8 +1,8 @@
 //! The condition `ChangesPending`.
 
 use super::condition_value::{ConditionValue, condition_value};
-use crate::crd::{ChangesStatus, PendingChange, Prerequisite, Reason};
-use crate::model::names::ANNOTATION_CONFIRM;
+use crate::crd::{BlockedScaleDown, PaxosClusterStatus, PendingChange, Prerequisite, Reason};
+use crate::model::names::{ANNOTATION_CONFIRM, ANNOTATION_MIN_REPLICAS};
 
 /// The number of changes that the condition describes.
 const MAX_DESCRIBED: usize = 4;
@@ -24,9 +24,30 @@ pub fn describe_change(
     }
 }
 
+/// The changes of the spec that wait: those of the log's settings and jobs, and an autoscaler's scale-down.
+pub fn pending_changes(status: &PaxosClusterStatus) -> Vec<PendingChange> {
+    let mut pending = status.changes.as_ref().map(|changes| changes.pending.clone()).unwrap_or_default();
+    if let Some(BlockedScaleDown { autoscaler, replicas }) = &status.blocked_scale_down {
+        let message = format!(
+            "the HorizontalPodAutoscaler {autoscaler} has asked for {replicas}, with which the log would not survive the loss \
+             of a volume, so its members stay. Set its minReplicas to 3, or delete it and scale to 3; or confirm with the \
+             annotation {ANNOTATION_MIN_REPLICAS}={replicas}"
+        );
+        let waits_for = Prerequisite::Confirmation;
+        pending.push(PendingChange {
+            field: "replicas".into(),
+            waits_for,
+            message,
+            applies_at: None,
+            confirmation: None,
+        });
+    }
+    pending
+}
+
 /// `None` if nothing waits.
-pub(super) fn condition(changes: &ChangesStatus) -> Option<ConditionValue> {
-    let mut pending: Vec<&PendingChange> = changes.pending.iter().collect();
+pub(super) fn condition(status: &PaxosClusterStatus) -> Option<ConditionValue> {
+    let mut pending = pending_changes(status);
     // What applies by itself is the most urgent.
     pending.sort_by_key(|change| change.waits_for != Prerequisite::GracePeriod);
     let reason = if pending.first()?.waits_for == Prerequisite::GracePeriod {
@@ -34,7 +55,7 @@ pub(super) fn condition(changes: &ChangesStatus) -> Option<ConditionValue> {
     } else {
         Reason::ChangeBlocked
     };
-    let mut parts: Vec<String> = pending.iter().copied().take(MAX_DESCRIBED).map(describe_change).collect();
+    let mut parts: Vec<String> = pending.iter().take(MAX_DESCRIBED).map(describe_change).collect();
     if pending.len() > MAX_DESCRIBED {
         parts.push("status.changes lists more".to_owned());
     }
@@ -42,11 +63,11 @@ pub(super) fn condition(changes: &ChangesStatus) -> Option<ConditionValue> {
 }
 
 /// The condition `Ready` of a cluster whose members are as desired.
-pub(super) fn ready_condition(changes: Option<&ChangesStatus>) -> ConditionValue {
-    if let Some(error) = changes.and_then(|changes| changes.error.as_ref()) {
+pub(super) fn ready_condition(status: &PaxosClusterStatus) -> ConditionValue {
+    if let Some(error) = status.changes.as_ref().and_then(|changes| changes.error.as_ref()) {
         return condition_value(false, Reason::Configuring, format!("the spec is not applied yet: {error}"));
     }
-    match changes.and_then(condition) {
+    match condition(status) {
         Some(pending) => condition_value(
             true,
             pending.reason,

@@ -78,7 +78,7 @@ pub(super) fn set_all(
             condition_value(false, available.reason, available.message.clone())
         }
         (Some((reason, message)), _) => condition_value(false, *reason, message.clone()),
-        (None, _) => super::changes::ready_condition(status.changes.as_ref()),
+        (None, _) => super::changes::ready_condition(status),
     };
     let mut all = [
         (ConditionType::Ready, ready),
@@ -96,7 +96,7 @@ pub(super) fn set_all(
         (ConditionType::AccessReady, super::access::access_condition(view, rejected.as_ref())),
         (ConditionType::BackupReady, super::backup::backup_condition(view, status)),
         (ConditionType::JobsReady, status.jobs.as_ref().map(|jobs| super::jobs::condition(jobs, generation))),
-        (ConditionType::ChangesPending, status.changes.as_ref().and_then(super::changes::condition)),
+        (ConditionType::ChangesPending, super::changes::condition(status)),
         (ConditionType::ZoneRedundant, super::zones::zone_condition(view)),
     ];
     status.conditions = all

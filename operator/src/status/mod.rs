@@ -31,7 +31,7 @@ use crate::plan::Outcome;
 use crate::plan::{Operation, Plan, Step, View};
 use crate::validate::{Desired, Part};
 
-pub use changes::describe_change;
+pub use changes::{describe_change, pending_changes};
 pub use conditions::{contested_status, invalid_spec_status, restored_status, unreadable_status};
 
 /// Shortest time between two writes that change only positions, in seconds.
@@ -71,6 +71,7 @@ pub fn compose(
     status.leftover_pvcs = leftover_pvcs(&view);
     status.volume_size = view.smallest_volume_size();
     status.migrating_storage = view.needs_spare();
+    status.blocked_scale_down.clone_from(&desired.blocked_scale_down);
     status.access = access::access_status(&view);
     status.backup = backup::backup_status(&view);
     status.history = history::history_status(&view, &status);
@@ -92,7 +93,8 @@ fn combine_rejections(view: &View<'_>, rejections: &[Rejection]) -> Option<Rejec
         let reason = match spec_error.part {
             Part::Template if view.desired.is_unconverted() => Reason::ConversionRequired,
             Part::Template => Reason::InvalidTemplate,
-            Part::Settings
+            Part::Replicas
+            | Part::Settings
             | Part::Storage
             | Part::Tls
             | Part::Access

@@ -20,7 +20,9 @@ use synod_types::settings::MAX_DURATION;
 use synod_types::{ElectionSettings, parse_duration};
 use thiserror::Error;
 
-use crate::crd::{AutoGrow, CustomMetadata, PaxosCluster, PaxosClusterSpec, Scrub, Sidecar, TlsMode};
+use crate::crd::{
+    AutoGrow, BlockedScaleDown, CustomMetadata, PaxosCluster, PaxosClusterSpec, Scrub, Sidecar, TlsMode,
+};
 use crate::model::backup::ArchiveLocation;
 use crate::model::backup::ForcedTakeover;
 use crate::model::names::ClusterName;
@@ -47,6 +49,8 @@ pub struct Desired {
     pub max_voters: u32,
     /// Whether the last member is the spare of a storage migration.
     pub has_spare: bool,
+    /// Why `replicas` is higher than in the spec, apart from a spare.
+    pub blocked_scale_down: Option<BlockedScaleDown>,
     /// Image of the sidecar.
     pub image: String,
     /// The installation's pull secrets, for pods whose template names none.
@@ -111,6 +115,8 @@ pub struct SpecError {
 /// Parts of the spec that can be invalid independently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
+    /// `replicas`: the log keeps its redundancy.
+    Replicas,
     /// `template`: the pods stay as they are.
     Template,
     /// `election`, `reads`, `retention`: the log's settings stay as they are.
@@ -221,6 +227,11 @@ pub enum Invalid {
     /// A claim template of the application is invalid, or cannot be added or removed now.
     #[error("spec.volumeClaimTemplates: {0}")]
     Claims(String),
+    /// The operator cannot tell whether a person asks for fewer than three members.
+    #[error(
+        "spec.replicas may be an autoscaler's ({0}): to apply it anyway, set the annotation synod.dev/min-replicas=1"
+    )]
+    AutoscalersUnknown(String),
     /// A retention rule is invalid.
     #[error("spec.retention.{0}; edit the PaxosCluster")]
     Retention(PolicyError),
@@ -314,6 +325,7 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
         replicas,
         max_voters,
         has_spare: false,
+        blocked_scale_down: None,
         image: spec.image.clone().unwrap_or_else(|| image.to_owned()),
         storage_bytes,
         sidecar,

@@ -2,12 +2,56 @@
 
 use std::collections::BTreeSet;
 
+use kube::ResourceExt;
 use serde_json::Value;
 
-use crate::context::ClusterObjects;
-use crate::crd::PaxosClusterStatus;
-use crate::model::names::MAX_MEMBERS;
+use crate::context::{ClusterObjects, Context, status_of};
+use crate::crd::{BlockedScaleDown, PaxosCluster, PaxosClusterStatus};
+use crate::model::names::{ANNOTATION_MIN_REPLICAS, MAX_MEMBERS, MIN_REDUNDANT_VOTERS};
+use crate::observe::autoscalers;
 use crate::validate::{Desired, Invalid, Part, SpecError};
+
+/// Keeps an autoscaler from removing the log's redundancy: an idle application is no reason to keep only one copy of its data.
+/// This never adds a member, and allows hibernation, which keeps every volume.
+pub(super) async fn limit_autoscaler(
+    ctx: &Context,
+    desired: &mut Desired,
+    cluster: &PaxosCluster,
+    objects: &ClusterObjects,
+) {
+    let status = status_of(cluster);
+    let confirmed = cluster.annotations().get(ANNOTATION_MIN_REPLICAS).and_then(|text| text.parse().ok());
+    let size = objects.set.as_ref().and_then(|set| set.applied_size).filter(|size| *size > 0);
+    let members = size.unwrap_or(status.voters.unsigned_abs());
+    // A log of one or two must not keep the spare of a storage migration.
+    let is_spare =
+        status.migrating_storage && status.blocked_scale_down.is_none() && members == desired.replicas + 1;
+    let floor = confirmed
+        .unwrap_or(MIN_REDUNDANT_VOTERS)
+        .min(MIN_REDUNDANT_VOTERS)
+        .min(members - u32::from(is_spare));
+    if !(1..floor).contains(&desired.replicas) {
+        return;
+    }
+    // Deleting the autoscaler does not confirm the value that it has left in the spec.
+    let known = status.blocked_scale_down.filter(|blocked| blocked.replicas == desired.spec.replicas);
+    let found = match known {
+        Some(blocked) => Ok(Some(blocked.autoscaler)),
+        None => autoscalers::find(ctx, desired).await,
+    };
+    match found {
+        Ok(None) => return,
+        Ok(Some(autoscaler)) => {
+            desired.blocked_scale_down =
+                Some(BlockedScaleDown { autoscaler, replicas: desired.spec.replicas });
+        }
+        Err(error) => {
+            let why = Invalid::AutoscalersUnknown(error.to_string());
+            desired.errors.push(SpecError { part: Part::Replicas, why });
+        }
+    }
+    desired.replicas = floor;
+}
 
 /// Asks for one more voter during a storage migration. docs: operator-rules.md, "Storage migration".
 pub(super) fn add_spare(desired: &mut Desired, status: &PaxosClusterStatus) {

@@ -81,6 +81,7 @@ pub(crate) async fn load(
     };
     super::v0_2::hold_until_converted(&mut desired, &cluster, &cluster_objects);
     adjustments::hold_changed_claims(&mut desired, &cluster_objects);
+    adjustments::limit_autoscaler(ctx, &mut desired, &cluster, &cluster_objects).await;
     adjustments::add_spare(&mut desired, &status_of(&cluster));
     Ok(ControlFlow::Continue(Input { api, cluster, desired, cluster_objects, change_count }))
 }

@@ -32,7 +32,7 @@ use crate::validate::Desired;
 
 use input::Input;
 use publish::{
-    is_status_write_due, publish_adjustments, publish_changes, publish_condition_events, publish_step,
+    is_status_write_due, publish_changes, publish_condition_events, publish_spec_notes, publish_step,
     publish_warnings, write_status,
 };
 pub use requeue::requeue_after;
@@ -114,7 +114,7 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
     if result.is_ok() || !is_ready {
         publish_condition_events(ctx, &cluster, &status).await;
         publish_warnings(ctx, &cluster, &status).await;
-        publish_adjustments(ctx, &cluster, &desired).await;
+        publish_spec_notes(ctx, &cluster, &desired).await;
         written = write_status(ctx, &api, &cluster, status).await?;
     }
     result?;

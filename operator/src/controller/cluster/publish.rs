@@ -162,10 +162,8 @@ pub(crate) async fn publish_changes(ctx: &Context, cluster: &PaxosCluster, chang
 
 /// Sends an Event for each change that begins to wait, and for each new warning of the restore.
 pub(crate) async fn publish_warnings(ctx: &Context, cluster: &PaxosCluster, new: &PaxosClusterStatus) {
-    let waiting = status_of(cluster).changes.unwrap_or_default().pending;
-    for change in
-        new.changes.iter().flat_map(|changes| &changes.pending).filter(|change| !waiting.contains(change))
-    {
+    let waiting = status::pending_changes(&status_of(cluster));
+    for change in status::pending_changes(new).iter().filter(|change| !waiting.contains(change)) {
         let note = status::describe_change(change);
         let action = change.confirmation.as_ref().unwrap_or(&note);
         publish_event(ctx, cluster, EventType::Warning, "ChangePending", action, &note).await;
@@ -177,10 +175,13 @@ pub(crate) async fn publish_warnings(ctx: &Context, cluster: &PaxosCluster, new:
     }
 }
 
-/// Reports, once for each generation, how the pods differ from the user's template.
-pub(crate) async fn publish_adjustments(ctx: &Context, cluster: &PaxosCluster, desired: &Desired) {
+/// Reports, once for each generation, how the pods differ from the user's template, and a scale-down that ends the redundancy.
+pub(crate) async fn publish_spec_notes(ctx: &Context, cluster: &PaxosCluster, desired: &Desired) {
     if status_of(cluster).observed_generation == cluster.metadata.generation {
         return;
+    }
+    if let Some(note) = plan::redundancy_warning(status_of(cluster).voters.unsigned_abs(), desired) {
+        publish_event(ctx, cluster, EventType::Warning, "RedundancyRemoved", &note, &note).await;
     }
     for note in crate::build::template_adjustments(desired) {
         publish_event(ctx, cluster, EventType::Normal, "TemplateAdjusted", &note, &note).await;

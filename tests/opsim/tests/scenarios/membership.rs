@@ -204,3 +204,32 @@ fn members_beyond_max_voters_do_not_vote() {
     let s = formed(json!({ "replicas": 4, "maxVoters": 3 }));
     assert_eq!((s.pods().len(), s.voters().len()), (4, 3));
 }
+
+#[test]
+fn autoscaler_does_not_remove_the_redundancy_until_that_is_confirmed() {
+    let mut s = formed(json!({ "replicas": 5 }));
+    // They expect a Ready log to have the members of its spec.
+    s.checks_invariants = false;
+    let path = "/apis/autoscaling/v1/namespaces/ns/horizontalpodautoscalers/idle";
+    let spec = json!({ "maxReplicas": 5, "scaleTargetRef": { "kind": "PaxosCluster", "name": "demo" } });
+    s.server.insert(path, json!({ "metadata": { "name": "idle" }, "spec": spec }));
+    s.apply(json!({ "replicas": 1 }));
+    assert_eq!(s.voters().len(), 3);
+    s.assert_message("ChangesPending", "HorizontalPodAutoscaler idle");
+
+    s.server.remove(path);
+    s.restart_operator();
+    s.settle();
+    assert_eq!(s.voters().len(), 3, "the value in the spec is still the autoscaler's");
+    super::annotate(&mut s, synod_opsim::api::CLUSTER, "synod.dev/min-replicas", "1");
+    s.settle();
+    assert_eq!((s.voters().len(), s.condition("Ready")), (1, ("True", "AsDesired")));
+}
+
+#[test]
+fn person_scales_to_one_with_a_warning() {
+    let mut s = formed(json!({}));
+    s.apply(json!({ "replicas": 1 }));
+    assert_eq!(s.voters().len(), 1);
+    assert!(s.warnings.iter().any(|warning| warning.starts_with("RedundancyRemoved")), "{:?}", s.warnings);
+}
