@@ -140,7 +140,7 @@ test-e2e: KUBERNETES ?= 1.36
 test-e2e: sdks $(NEXTEST) ## All end-to-end tests, on Kubernetes 1.36 or KUBERNETES=1.33; needs root and Go
 	@$(CLUSTER) programs $(VERSION) > /dev/null
 	@sdk/rust/install > /dev/null
-	@for program in krew olm; do "tests/e2e/tools/$$program" > /dev/null; done
+	@for program in krew nginx olm; do "tests/e2e/tools/$$program" > /dev/null; done
 	@release/programs && release/crane > /dev/null
 	@tests/tools/s3 gofakes3 > /dev/null
 	@tests/tools/lua > /dev/null

@@ -51,7 +51,7 @@ pub struct Test {
 }
 
 impl Test {
-    /// Creates a namespace that enforces Pod Security `restricted`. `name` is the test's name in lower case
+    /// Creates a namespace that enforces Pod Security `baseline`. `name` is the test's name in lower case
     /// with `-`, at most 30 characters.
     ///
     /// # Panics
@@ -67,10 +67,17 @@ impl Test {
         let test = Test { cluster: cluster.into(), namespace, began: Instant::now(), row: Mutex::default() };
         test.apply(&format!(
             "{{apiVersion: v1, kind: Namespace, metadata: {{name: {}, labels: \
-             {{pod-security.kubernetes.io/enforce: restricted}}}}}}",
+             {{pod-security.kubernetes.io/enforce: baseline}}}}}}",
             test.namespace
         ));
         test
+    }
+
+    /// Enforces Pod Security `restricted` from now on. An application then needs a security context of its own.
+    pub fn restricted(self) -> Self {
+        let label = "pod-security.kubernetes.io/enforce=restricted";
+        self.kubectl(&["label", "namespace", &self.namespace, "--overwrite", label]);
+        self
     }
 
     /// The local cluster: see [`TestCluster::local`].

@@ -129,16 +129,16 @@ impl Test {
         json!({ "image": image_value(operator), "sidecarImage": image_value(sidecar) })
     }
 
-    /// Creates a test with the log `log` of three members.
+    /// Creates a test with the log `log` of three members, in a restricted namespace.
     pub fn with_log(name: &str) -> Test {
-        let test = Test::new(name);
+        let test = Test::new(name).restricted();
         test.install_operator();
         test.apply_log("log", 3, "");
         test.wait_log("log", 3);
         test
     }
 
-    /// As [`Test::with_log`], with `journal` as the application.
+    /// Creates a test with the log `log` of three members, and `journal` as the application.
     pub fn with_journal(name: &str) -> Test {
         let test = Test::new(name);
         test.install_operator();

@@ -84,7 +84,7 @@ impl BackedUpLog {
         if restore_from.is_object() {
             spec["restoreFrom"] = restore_from;
         }
-        let labels = json!({ "pod-security.kubernetes.io/enforce": "restricted" });
+        let labels = json!({ "pod-security.kubernetes.io/enforce": "baseline" });
         let namespace = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": self.test.namespace, "labels": labels } });
         let log = json!({ "apiVersion": "synod.dev/v1alpha1", "kind": "PaxosCluster", "metadata": { "name": "log" }, "spec": spec });
         self.test.apply(&format!("{namespace}\n{}\n{log}", secrets()));

@@ -130,21 +130,21 @@ fn members_beyond_max_voters_are_learners() {
     assert_eq!(appended, [1]);
 }
 
-/// Storage can only grow.
+/// The sole voter's volume can go only after a spare has everything.
 #[test]
 #[ignore = "suite: kubernetes"]
-fn storage_does_not_shrink() {
-    let test = Test::new("storage");
+fn sole_voter_moves_to_a_smaller_volume() {
+    let test = Test::new("storage").restricted();
     test.install_operator();
     test.apply(&log_manifest("log", 1, "").replace("64Mi", "128Mi"));
     test.wait_log("log", 1);
-    for (size, why) in [("64Mi", "can only grow"), ("1Mi", "at least 64Mi")] {
-        let patch = json!({"spec": {"storage": {"size": size}}}).to_string();
-        let rejected =
-            test.try_kubectl(&["patch", "paxos", "log", "--type=merge", "-p", &patch]).unwrap_err();
-        assert!(rejected.to_string().contains(why), "{rejected}");
-    }
-    assert_eq!(test.append("log-0", &["still here"]), [1]);
+    test.append("log-0", &["still here"]);
+    let too_small = test.try_apply(&log_manifest("log", 1, "").replace("64Mi", "1Mi")).unwrap_err();
+    assert!(too_small.to_string().contains("at least 64Mi"), "{too_small}");
+    test.apply_log("log", 1, "");
+    test.wait_log("log", 1);
+    assert_eq!(test.get("pvc", "data-log-0")["status"]["capacity"]["storage"], "64Mi");
+    assert_eq!(test.log("log-0"), "1\tstill here\n");
 }
 
 /// An image that does not exist is reported, the quorum stays, and the log recovers by itself

@@ -161,10 +161,14 @@ fn ca_bundle(test: &Test) -> (usize, String) {
 #[test]
 #[ignore = "suite: e2e"]
 fn f23_ca_rotation_during_a_rolling_restart() {
-    let test = Test::new("authority");
+    let test = Test::new("authority").restricted();
     test.install_operator();
     test.apply_journal("log", 3, "", "");
-    let user = json!({"securityContext": {"runAsUser": 1000, "runAsNonRoot": true}});
+    test.patch_application(
+        "securityContext",
+        json!({"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}}),
+    );
+    let user = json!({"securityContext": {"runAsUser": 1000, "runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}}});
     test.patch("paxos", "log", &json!({"spec": {"template": {"spec": user}}}));
     test.wait_log("log", 3);
     assert_eq!(test.get("pod", "log-0")["spec"]["securityContext"]["runAsUser"], 1000);

@@ -82,7 +82,7 @@ fn volumes_belong_to_the_group_and_names_resolve() {
 #[test]
 #[ignore = "suite: e2e, needs: the local cluster"]
 fn unrestricted_pod_is_rejected() {
-    let test = Test::new("restricted");
+    let test = Test::new("restricted").restricted();
     let rejected = test
         .try_apply(&format!(
             "{{apiVersion: v1, kind: Pod, metadata: {{name: a}}, \

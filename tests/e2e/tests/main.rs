@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod adoption;
+mod applications;
 mod backup;
 mod basics;
 mod certificates;
@@ -31,5 +32,6 @@ mod restore;
 mod spec_changes;
 mod stalls;
 mod standby;
+mod storage;
 mod tiering;
 mod upgrades;

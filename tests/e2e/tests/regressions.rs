@@ -292,11 +292,10 @@ fn statefulset_drift_is_reverted_without_a_restart() {
     test.patch("statefulset", "log", &grace);
     test.wait("the template to be reverted", 120, || (template() == own).then_some(()));
     let strategy = || test.get("statefulset", "log")["spec"]["updateStrategy"].clone();
+    let own_strategy = strategy();
     let partition = json!({"type": "RollingUpdate", "rollingUpdate": {"partition": 2}});
     test.patch("statefulset", "log", &json!({"spec": {"updateStrategy": partition}}));
-    test.wait("the update strategy to be reverted", 120, || {
-        (strategy() == json!({"type": "OnDelete"})).then_some(())
-    });
+    test.wait("the update strategy to be reverted", 120, || (strategy() == own_strategy).then_some(()));
     test.wait_log("log", 3);
     assert_eq!(pod_start_history(&test, &PODS), before, "pods were restarted");
     load.finish(&test, &PODS);

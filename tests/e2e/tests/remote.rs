@@ -22,7 +22,7 @@ pub(super) struct Remote {
 impl Remote {
     /// `spec` is merged into the log's.
     fn new(name: &str, spec: Value) -> Remote {
-        let remote = Remote { clients: Test::new(&format!("{name}-app")), log: Test::new(name) };
+        let remote = Remote { clients: Test::new(&format!("{name}-app")).restricted(), log: Test::new(name) };
         remote.log.install_operator();
         remote.create_log("log", 3, spec);
         remote
