@@ -617,8 +617,8 @@ spec:
               podSecurity:
                 default: Restricted
                 description: |-
-                  Security context of the pods. `Restricted` meets the Pod Security Standard `restricted`; `Platform`
-                  leaves the user and group ids to the platform. Edit: reversible.
+                  Security context of the sidecar. `Restricted` meets the Pod Security Standard `restricted`; `Platform`
+                  leaves the user and group ids to the platform. The application's containers are not affected. Edit: reversible.
                 enum:
                 - Restricted
                 - Platform
@@ -1253,9 +1253,7 @@ spec:
                     type: array
                     x-kubernetes-list-type: set
                   mode:
-                    description: |-
-                      File mode of the socket, octal. By default 0660, or 0666 with `podSecurity: Platform`, where the containers may share
-                      no group. Only the pod's own containers can reach the socket. Edit: reversible.
+                    description: 'File mode of the socket, octal. By default 0666. Only the pod''s own containers can reach the socket. Edit: reversible.'
                     maxLength: 5
                     nullable: true
                     type: string
@@ -1336,8 +1334,8 @@ spec:
                   size:
                     default: 10Gi
                     description: |-
-                      Size of each volume. Volumes cannot shrink: it can be lowered only to `status.volumeSize`, to revert an expansion that
-                      the storage class has rejected. Edit: can only be raised.
+                      Size of each volume. Raising it expands the volumes. Lowering it moves the members to new ones, one at a time, if
+                      the data fits. Edit: reversible.
                     maxLength: 32
                     minLength: 1
                     type: string
@@ -1345,7 +1343,9 @@ spec:
                     - message: storage.size must be a quantity of at least 64Mi, such as 10Gi
                       rule: isQuantity(self) && quantity(self).compareTo(quantity('64Mi')) >= 0
                   storageClassName:
-                    description: 'Storage class of the volumes. Immutable. Defaults to the cluster''s default class. Edit: immutable.'
+                    description: |-
+                      Storage class of the volumes. Defaults to the cluster's default class. Naming another one moves the members to new
+                      volumes, one at a time. Edit: reversible.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -1366,8 +1366,6 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: 'storage.storageClassName cannot be changed: existing volumes stay where they are; make a new cluster in the other class'
-                  rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
                 - message: storage.autoGrow.max must not be below storage.size
                   rule: '!has(self.autoGrow) || !isQuantity(self.size) || !isQuantity(self.autoGrow.max) || quantity(self.autoGrow.max).compareTo(quantity(self.size)) >= 0'
               template:
@@ -1375,7 +1373,7 @@ spec:
                   Pod template with the application's containers. Without it, the sidecar is the only container.
 
                   Reserved are the container name `synod`, the volumes `synod-*` and `data`, variables `SYNOD_*`, labels
-                  `synod.dev/*`, and the path /run/synod. Edit: reversible.
+                  `synod.dev/*`, the TCP ports 7400 to 7403, and the path /run/synod. Edit: reversible.
                 nullable: true
                 properties:
                   spec:
@@ -1517,8 +1515,42 @@ spec:
                 required:
                 - endpoint
                 type: object
+              volumeClaimTemplates:
+                description: |-
+                  PVCs of the application, one of each for every pod, as in a StatefulSet. The operator never deletes one that has a
+                  volume. An edit applies to the PVCs that have none yet. Claims are added or removed only while `replicas` is 0. Edit: reversible.
+                items:
+                  properties:
+                    metadata:
+                      properties:
+                        annotations:
+                          additionalProperties:
+                            type: string
+                          type: object
+                        labels:
+                          additionalProperties:
+                            type: string
+                          type: object
+                        name:
+                          maxLength: 63
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    spec:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                  required:
+                  - metadata
+                  - spec
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                maxItems: 16
+                type: array
             type: object
           status:
+            default:
+              observedGeneration: -1
             description: The observed state of a cluster.
             nullable: true
             properties:
@@ -1624,6 +1656,21 @@ spec:
                     type: object
                 required:
                 - url
+                type: object
+              blockedScaleDown:
+                description: A value of `spec.replicas` that is not applied, because an autoscaler would remove the log's redundancy.
+                nullable: true
+                properties:
+                  autoscaler:
+                    description: The name of the HorizontalPodAutoscaler.
+                    type: string
+                  replicas:
+                    description: The number of members that it asks for.
+                    format: int32
+                    type: integer
+                required:
+                - autoscaler
+                - replicas
                 type: object
               bootstrap:
                 description: The bootstrap members of the cluster.
@@ -2129,8 +2176,11 @@ spec:
                   - pod
                   type: object
                 type: array
+              migratingStorage:
+                description: Whether the members are moving to other volumes. The log has one more member meanwhile.
+                type: boolean
               observedGeneration:
-                description: The generation of the spec that this status describes.
+                description: The generation of the spec that this status describes; -1 before the first reconcile.
                 format: int64
                 nullable: true
                 type: integer
@@ -2397,7 +2447,7 @@ spec:
                 nullable: true
                 type: string
               volumeSize:
-                description: The smallest size that a member's PVC requests. `storage.size` cannot be lowered below it.
+                description: The smallest size that a member's PVC requests.
                 maxLength: 32
                 nullable: true
                 type: string
@@ -2416,8 +2466,6 @@ spec:
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]{0,38}[a-z0-9])?$')
         - message: 'tls can be changed only while the cluster is hibernated: set replicas to 0 first, wait until its pods are gone, then tls, then replicas. Provided certificates are renewed in their Secret'
           rule: (self.spec.tls.mode == oldSelf.spec.tls.mode && (!has(self.spec.tls.secretName) || !has(oldSelf.spec.tls.secretName) || self.spec.tls.secretName == oldSelf.spec.tls.secretName)) || (self.spec.replicas == 0 && oldSelf.spec.replicas == 0 && (!has(self.status) || !has(self.status.replicas) || self.status.replicas == 0))
-        - message: 'volumes can only grow: keep storage.size at status.volumeSize or above, or make a new cluster and copy the log'
-          rule: '!isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || !quantity(self.spec.storage.size).isLessThan(quantity(oldSelf.spec.storage.size)) || (has(self.status) && has(self.status.volumeSize) && !quantity(self.spec.storage.size).isLessThan(quantity(self.status.volumeSize)))'
         - message: 'access needs TLS, because clients send tokens: remove it, or change tls.mode'
           rule: '!has(self.spec.access) || self.spec.tls.mode != ''Disabled'''
         - message: restoreFrom needs a url, unless the archive is in the store of spec.backup

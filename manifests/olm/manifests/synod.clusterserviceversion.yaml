@@ -169,6 +169,7 @@ spec:
           - watch
           - create
           - patch
+          - delete
         - apiGroups:
           - ''
           resources:
@@ -211,6 +212,13 @@ spec:
           - get
           - create
           - patch
+          - delete
+        - apiGroups:
+          - autoscaling
+          resources:
+          - horizontalpodautoscalers
+          verbs:
+          - list
         - apiGroups:
           - ''
           resources:
