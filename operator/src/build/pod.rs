@@ -97,6 +97,7 @@ pub(super) fn template(desired: &Desired, parts: &PodInputs<'_>) -> Value {
             merge_duplicates(items, key);
         }
     }
+    set_both_account_fields(&mut spec);
     spec.insert("terminationGracePeriodSeconds".into(), grace_period(desired).into());
     let mut affinity = object_or_empty(spec.get("affinity"));
     affinity.entry("podAntiAffinity").or_insert_with(|| anti_affinity(desired));
@@ -159,6 +160,17 @@ pub(crate) fn template_adjustments(desired: &Desired) -> Vec<String> {
         ));
     }
     adjustments
+}
+
+/// The API server fills in each of these fields from the other. An apply removes only what it has set, so a ServiceAccount
+/// that is named in just one of them would survive the rollback of its release.
+fn set_both_account_fields(spec: &mut Map<String, Value>) {
+    let fields = ["serviceAccountName", "serviceAccount"];
+    if let Some(account) =
+        fields.iter().find_map(|field| spec.get(*field).filter(|name| *name != "")).cloned()
+    {
+        spec.extend(fields.map(|field| (field.to_owned(), account.clone())));
+    }
 }
 
 /// Merges entries with the same key. Kubernetes accepts duplicates when it creates a StatefulSet, but rejects every later
