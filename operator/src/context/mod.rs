@@ -143,6 +143,8 @@ struct Memory {
     partitioned: BTreeMap<String, Timestamp>,
     /// Time since which every reconcile has found a quorum without a leader.
     leaderless_since: Option<Timestamp>,
+    /// Time since which every reconcile has found a pod missing.
+    pod_missing_since: Option<Timestamp>,
     /// When leadership may return to a preferred zone.
     leader_return: LeaderReturn,
     /// Whether the members that lag are gaining on the leader.
@@ -165,6 +167,12 @@ struct Applied {
     stamp: Option<String>,
     /// Time of the write.
     at: Timestamp,
+}
+
+/// Updates the time since which a state holds, and returns its duration in seconds.
+fn track_seconds(since: &mut Option<Timestamp>, holds: bool, now: Timestamp) -> i64 {
+    *since = holds.then(|| since.unwrap_or(now));
+    since.map_or(0, |since| now.duration_since(since).as_secs())
 }
 
 impl Context {
@@ -321,10 +329,13 @@ impl Context {
     /// Records whether a quorum responds without a leader. Returns for how many seconds that has been so.
     pub fn track_leaderless_seconds(&self, uid: &str, is_leaderless: bool) -> i64 {
         let now = self.now();
-        self.with_memory(uid, |m| {
-            m.leaderless_since = is_leaderless.then(|| m.leaderless_since.unwrap_or(now));
-            m.leaderless_since.map_or(0, |since| now.duration_since(since).as_secs())
-        })
+        self.with_memory(uid, |m| track_seconds(&mut m.leaderless_since, is_leaderless, now))
+    }
+
+    /// Records whether the StatefulSet lacks a pod. Returns for how many seconds that has been so.
+    pub(crate) fn track_missing_pod_seconds(&self, uid: &str, is_missing: bool) -> i64 {
+        let now = self.now();
+        self.with_memory(uid, |m| track_seconds(&mut m.pod_missing_since, is_missing, now))
     }
 
     /// Records the leader's view of its peers. Returns those that are falling behind.

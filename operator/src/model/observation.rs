@@ -92,6 +92,8 @@ pub struct Observed {
     pub partitioned: BTreeSet<String>,
     /// Seconds for which every reconcile has found a quorum that responds and has no leader.
     pub leaderless_seconds: i64,
+    /// Seconds for which every reconcile has found that the StatefulSet lacks a pod.
+    pub missing_pod_seconds: i64,
     /// Whether a voter in a better zone than the leader's has been fit to lead for long enough.
     pub is_leader_return_due: bool,
     /// The members that lag far, and have not gained on the leader for a while.

@@ -139,6 +139,7 @@ pub async fn observe(
         publication: ctx.publication(&name.uid),
         partitioned: BTreeSet::new(),
         leaderless_seconds: 0,
+        missing_pod_seconds: 0,
         is_leader_return_due: false,
         falling_behind: BTreeSet::new(),
         template_rejected: ctx.was_recently_rejected(&name.uid, &stateful_set_key(desired)),
@@ -217,6 +218,7 @@ pub(crate) fn add_durations(ctx: &Context, desired: &Desired, observed: &mut Obs
     let is_leaderless = view.unreachable_leader.is_none()
         && view.quorum_blocker().is_some_and(|blocker| blocker.kind == BlockerKind::NoLeader);
     let partitioned = plan::partitioned_pods(&view);
+    let lacks_pod = view.missing_pods() > 0;
     let candidate = view.preferred_leader().zip(view.leader).map(|((_, report), (_, leader))| Candidate {
         member: report.member,
         incarnation: report.incarnation,
@@ -228,5 +230,6 @@ pub(crate) fn add_durations(ctx: &Context, desired: &Desired, observed: &mut Obs
     observed.is_leader_return_due =
         ctx.with_leader_return(&desired.name.uid, |timer| timer.track(candidate, observed.now));
     observed.partitioned = ctx.track_partitioned_pods(&desired.name.uid, partitioned);
+    observed.missing_pod_seconds = ctx.track_missing_pod_seconds(&desired.name.uid, lacks_pod);
     observed.leaderless_seconds = ctx.track_leaderless_seconds(&desired.name.uid, is_leaderless);
 }

@@ -45,14 +45,13 @@ fn should_be_enabled(view: &View<'_>, set: &ObservedSet, decision: &Decision) ->
     if are_all_updated || matches!(decision, Decision::Do(step, _) if view.restarts_outdated_pod(step)) {
         return Some(false);
     }
-    if view.observed.failed_creates.is_empty() {
+    if !view.is_pod_creation_failing() {
         return None;
     }
-    // Admission rejects a pod, and the Event does not say of which revision. One missing pod stands in for the canary: the
+    // Admission rejects a pod, and either revision may be the cause. One missing pod stands in for the canary: the
     // rollout would only restart it again. If more are missing, whichever revision is admitted must get its turn.
-    let missing = (0..view.size()).filter(|ordinal| !pods.contains_key(ordinal)).count();
     let is_turn_of_last_good = view.observed.now.as_second() / ALTERNATION_SECONDS % 2 == 0;
-    Some((missing > 1 || is_quorum_lost(view)) && is_turn_of_last_good)
+    Some((view.missing_pods() > 1 || is_quorum_lost(view)) && is_turn_of_last_good)
 }
 
 /// In a smaller log the canary alone takes the quorum, so there is nothing to protect.

@@ -17,6 +17,9 @@ use crate::validate::Desired;
 
 use super::{Blocker, BlockerKind, Operation, Step};
 
+/// Seconds within which the StatefulSet controller creates a missing pod, if it can.
+const POD_CREATION_SECONDS: i64 = 15;
+
 /// The combined observations of one reconcile.
 pub struct View<'a> {
     /// The desired state.
@@ -100,6 +103,16 @@ impl<'a> View<'a> {
     pub fn size(&self) -> u32 {
         let own = |_: &u32| !mutant!(ManualSizeFollowed);
         self.observed.set.as_ref().map_or(0, |s| s.applied_size.filter(own).unwrap_or(s.replicas))
+    }
+
+    /// The number of ordinals of the StatefulSet that have no pod.
+    pub(crate) fn missing_pods(&self) -> usize {
+        (0..self.size()).filter(|ordinal| !self.observed.pods.contains_key(ordinal)).count()
+    }
+
+    /// Whether a pod cannot be created. Events do not show that reliably: Kubernetes drops them when an object has many.
+    pub(super) fn is_pod_creation_failing(&self) -> bool {
+        self.observed.missing_pod_seconds >= POD_CREATION_SECONDS
     }
 
     /// Ids of the voters.
@@ -556,6 +569,12 @@ pub(super) fn unreachable_reason(view: &View<'_>, ordinal: u32) -> String {
         return format!("{pod}: {cause}");
     }
     match (view.observed.pods.get(&ordinal), view.observed.unreachable.get(&ordinal)) {
+        (None, _) if view.is_pod_creation_failing() => {
+            format!(
+                "{pod} is not being created; see `kubectl describe statefulset {}`",
+                view.desired.name.name
+            )
+        }
         (None, _) => format!("{pod} does not exist yet"),
         (Some(p), _) if p.deleting => format!("{pod} is stopping"),
         (Some(p), Some(why)) => format!("{pod}: {}", p.warning.as_ref().unwrap_or(why)),

@@ -70,6 +70,7 @@ pub(crate) fn empty_observation() -> Observed {
         publication: None,
         partitioned: BTreeSet::new(),
         leaderless_seconds: 0,
+        missing_pod_seconds: 0,
         is_leader_return_due: false,
         falling_behind: BTreeSet::new(),
         template_rejected: false,
