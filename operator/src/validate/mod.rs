@@ -352,6 +352,7 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
 
 fn check_template(spec: &PaxosClusterSpec, name: &ClusterName) -> Result<(), Invalid> {
     let mut secrets = vec![name.tls_secret(), name.ca_secret()];
+    secrets.extend(spec.tls.operator_secret_name.clone());
     let of_stores = backup::confidential_secrets(spec);
     if let Some(reserved) = of_stores.iter().find(|secret| secrets.contains(secret)) {
         return Err(Invalid::ReservedSecret(reserved.clone()));
