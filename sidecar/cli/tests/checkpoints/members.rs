@@ -13,6 +13,8 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::process::Stdio;
 use synod_client::{Consistency, ReadOptions, Reason};
+use synod_proto::admin::v1::InspectVolumeRequest;
+use synod_proto::admin::v1::admin_client::AdminClient;
 
 fn change_membership(cluster: &Cluster, leader: usize, arguments: &[&str]) {
     let output = cluster.members[leader].admin(arguments);
@@ -28,6 +30,22 @@ async fn add_voter(cluster: &mut Cluster) -> usize {
     change_membership(cluster, leader, &["add-learner", "--member", &new_id, "--name", "n3"]);
     change_membership(cluster, leader, &["add-voter", "--member", &new_id]);
     new
+}
+
+/// The operator asks before it gives up another member's volume.
+#[tokio::test(flavor = "multi_thread")]
+async fn volume_reports_its_data_and_a_missing_checkpoint() {
+    let cluster = Cluster::start_formed(1).await;
+    let (member, client) = (&cluster.members[0], cluster.members[0].client());
+    let index = append_numbers(&client, 1).await;
+    client.checkpoints().save(index, Cursor::new(state(1, 5 * MIB))).await.unwrap();
+    let admin = AdminClient::new(super::channel(&member.data_dir.join("admin.sock")).unwrap());
+    let inspect = || async { admin.clone().inspect_volume(InspectVolumeRequest {}).await };
+
+    let volume = until("the volume is measured", inspect).await.into_inner();
+    assert!(volume.data_bytes > 5 << 20 && volume.missing_files == 0, "{volume:?}");
+    fs::remove_file(&complete_files(member)[0]).unwrap();
+    assert_eq!(inspect().await.unwrap().into_inner().missing_files, 1);
 }
 
 /// docs: protocol.md, "Snapshots": a new member gets the checkpoint, also if the log before it is trimmed.
