@@ -4,7 +4,7 @@
 //! it was added, and nothing above the log's level is proposed or sent. The level rises by a log entry, once
 //! every member has said that it reads the next one.
 //!
-//! There is one level so far. A second one, with one operation, exists for the tests of this mechanism
+//! Level 9 is the oldest, and 10 adds the backfill of a queue. A further one, with one operation, exists for the tests of this mechanism
 //! ([`Settings::TEST_FORMAT_LEVEL`]).
 //!
 //! Operations state their levels in `state_machine`. No such function has a catch-all arm: a new kind does not

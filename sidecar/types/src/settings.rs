@@ -195,7 +195,7 @@ pub enum SettingsError {
 
 impl Settings {
     /// The newest format level, which new logs have. Version 0.1.0 and its predecessors used the levels up to 8.
-    pub const FORMAT_LEVEL: u32 = 9;
+    pub const FORMAT_LEVEL: u32 = 10;
     /// The oldest format level that this program can read.
     pub const MIN_FORMAT_LEVEL: u32 = 9;
     /// A level that stands for that of the next version in tests of upgrades (docs: decisions/0144).

@@ -213,6 +213,7 @@ impl Operation {
         match self {
             Operation::Session(operation) => operation.level(),
             Operation::Consumer(operation) => operation.level(),
+            Operation::Queue(operation) => operation.level(),
             Operation::Granted(_, operation) => operation.level(),
             Operation::Append(_)
             | Operation::Grants(_)
@@ -225,7 +226,6 @@ impl Operation {
             | Operation::Demotion(_)
             | Operation::Lock(_)
             | Operation::Schedule(_)
-            | Operation::Queue(_)
             | Operation::History(_)
             | Operation::Clock(_)
             | Operation::ForceTrim(_) => Settings::MIN_FORMAT_LEVEL,

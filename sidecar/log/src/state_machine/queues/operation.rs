@@ -5,7 +5,7 @@ use crate::codec::{DecodeError, Reader, Writer};
 use crate::history::stored::{Stored, read_extended, stored, write_extended};
 use crate::jobs::{Cursor, Match, QueryVersion};
 use crate::query::TermHash;
-use crate::settings::nanos;
+use crate::settings::{Settings, nanos};
 use crate::state_machine::outcome::{CommandError, Receipt};
 use crate::types::Index;
 use crate::{limits, names};
@@ -23,6 +23,9 @@ const DISCARD: u8 = 61;
 const UPDATE: u8 = 62;
 const JOBS: u8 = 63;
 const BACKFILL: u8 = 64;
+
+/// The format level that has added backfills.
+const BACKFILL_LEVEL: u32 = 10;
 
 /// The highest index that can be stored.
 const MAX_INDEX: Index = Index(1 << 62);
@@ -429,6 +432,20 @@ impl Settlement {
 }
 
 impl QueueOperation {
+    pub(in crate::state_machine) fn level(&self) -> u32 {
+        match self.action {
+            QueueAction::Create { .. }
+            | QueueAction::Update(_)
+            | QueueAction::Jobs { .. }
+            | QueueAction::Delete
+            | QueueAction::Claim { .. }
+            | QueueAction::Settle(..)
+            | QueueAction::Requeue(_)
+            | QueueAction::Discard(_) => Settings::MIN_FORMAT_LEVEL,
+            QueueAction::Backfill(_) => BACKFILL_LEVEL,
+        }
+    }
+
     /// An upper bound of the encoded size beyond that of any command, in bytes.
     #[inline(never)]
     pub(crate) fn size(&self) -> usize {
