@@ -8,10 +8,10 @@
 //! log never has fewer complete copies than the spec asks for, even if that is one. The other phases add and remove the
 //! spare, because [`crate::validate::Desired::replicas`] includes it. docs: operator-rules.md, "Storage migration".
 
-use super::{BlockerKind, Decision, Step, View, scale_down};
+use super::{BlockerKind, Decision, Step, View, scale_down, size};
 use crate::build::claims;
 use crate::crd::OperationType;
-use crate::model::names::MAX_MEMBERS;
+use crate::model::names::{MAX_MEMBERS, MIN_REDUNDANT_VOTERS};
 use crate::validate::Part;
 
 const KIND: OperationType = OperationType::Replace;
@@ -43,18 +43,29 @@ pub(super) fn update_claims(view: &View<'_>) -> Decision {
         return view
             .first_actionable(deletions.map(|step| Decision::step(step, OperationType::Repair, None)));
     }
-    if view.desired.is_invalid(Part::Template) {
+    // The StatefulSet would not be created again.
+    if size::has_errors(view) || view.desired.is_invalid(Part::Template) {
         return Decision::Idle;
     }
     // The new StatefulSet gets the pod template of the spec, and knows no last good revision. So a rollout comes first,
     // unless it may be waiting for a volume.
     let is_rolled_out = o.pods.keys().all(|ordinal| view.is_outdated(*ordinal) == Some(false));
     let is_frozen = o.awaits_rollout_slot || o.template_rejected;
-    let is_safe = !is_frozen && (is_rolled_out || !o.unbound_pvcs.is_empty()) && fit(view) == Fit::Fits;
+    let is_safe = !is_frozen && (is_rolled_out || is_rollout_awaiting_volume(view)) && fit(view) == Fit::Fits;
     if is_safe || (view.size() == 0 && o.pods.is_empty()) {
         return view.wait_if_rejected(Decision::step(Step::RecreateSet, OperationType::Configure, None));
     }
     Decision::Idle
+}
+
+/// Whether an unbound PVC may be what holds up a rollout. That of an additional pod does not, if enough voters run.
+fn is_rollout_awaiting_volume(view: &View<'_>) -> bool {
+    let (o, voters) = (view.observed, view.voters());
+    let is_release_suspect = view.is_rollout_halted()
+        && o.pods.iter().any(|(ordinal, pod)| pod.node.is_some() && view.is_canary(*ordinal));
+    let is_redundant = view.leader.is_some() && voters.len() >= MIN_REDUNDANT_VOTERS as usize;
+    let has_voter = |ordinal| view.members_at(ordinal).iter().any(|member| voters.contains(member));
+    !is_release_suspect && o.unbound_pvcs.iter().any(|pvc| !is_redundant || has_voter(pvc.ordinal))
 }
 
 /// Removes the next member with an old volume. The replacement phase then deletes its PVC, and admits its successor.
@@ -78,7 +89,8 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     }
     let has_all_voters =
         u32::try_from(view.voters().len()).is_ok_and(|voters| voters >= view.desired.voters());
-    if !(view.desired.has_spare && has_all_voters) && !mutant!(MigrationWithoutSpare) {
+    let is_spare_voting = view.desired.has_spare && has_all_voters;
+    if !is_spare_voting && !mutant!(MigrationWithoutSpare) {
         return wait("a spare member is added first".into());
     }
     for other in (0..view.desired.replicas).filter(|other| *other != ordinal) {

@@ -77,7 +77,7 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
 }
 
 /// A pinned backup is no reason to stay down: only running members can end it. A log of version 0.2 wakes with its old template.
-fn has_errors(view: &View<'_>) -> bool {
+pub(super) fn has_errors(view: &View<'_>) -> bool {
     view.desired
         .errors
         .iter()

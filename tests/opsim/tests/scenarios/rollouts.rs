@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use synod_opsim::api::{CLUSTER, is_ready};
 use synod_opsim::run::{Scenario, bad_templates};
+use synod_opsim::world::ABSENT;
 
 use super::{formed, pod};
 
@@ -74,4 +75,20 @@ fn crashing_application_is_reported_and_does_not_delay_a_scale_up() {
     s.apply(json!({ "replicas": 5 }));
     assert_eq!(s.voters().len(), 5);
     assert_eq!(ready_images(&s), ["app:1"; 4]);
+}
+
+#[test]
+fn corrected_storage_class_waits_for_a_good_release() {
+    let mut s = formed(json!({ "template": template("app:1") }));
+    s.apply(json!({ "storage": { "storageClassName": ABSENT } }));
+    release(&mut s, bad_templates()[1].clone());
+    s.edit(json!({ "storage": { "storageClassName": "fast" } }));
+    s.run_for(60);
+    let survivor = (0..3).map(pod).find(|path| is_ready(&s.object(path))).unwrap();
+    s.server.delete(&survivor, &Value::Null).unwrap();
+    s.run_for(90);
+    assert_eq!(ready_images(&s), ["app:1"; 2], "{:?}", s.steps);
+
+    release(&mut s, template("app:2"));
+    s.run_until(|s| ready_images(s) == ["app:2"; 3] && s.condition("Ready").0 == "True");
 }
