@@ -2437,6 +2437,11 @@ spec:
               selector:
                 description: Label selector of the pods, for `/scale`.
                 type: string
+              targetReplicas:
+                description: The number of members that the operator works towards, without the spare of a migration. Hibernation does not change it.
+                format: int32
+                nullable: true
+                type: integer
               updatedReplicas:
                 default: 0
                 description: Number of pods of the newest revision.

@@ -72,6 +72,11 @@ pub struct PaxosClusterStatus {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub migrating_storage: bool,
 
+    /// The number of members that the operator works towards, without the spare of a migration. Hibernation does not change it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<i32>")]
+    pub target_replicas: Option<u32>,
+
     /// A value of `spec.replicas` that is not applied, because an autoscaler would remove the log's redundancy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked_scale_down: Option<BlockedScaleDown>,

@@ -71,6 +71,9 @@ pub fn compose(
     status.leftover_pvcs = leftover_pvcs(&view);
     status.volume_size = view.smallest_volume_size();
     status.migrating_storage = view.needs_spare();
+    if desired.replicas > 0 {
+        status.target_replicas = Some(desired.permanent_replicas());
+    }
     status.blocked_scale_down.clone_from(&desired.blocked_scale_down);
     status.access = access::access_status(&view);
     status.backup = backup::backup_status(&view);

@@ -23,13 +23,9 @@ pub(super) async fn limit_autoscaler(
     let confirmed = cluster.annotations().get(ANNOTATION_MIN_REPLICAS).and_then(|text| text.parse().ok());
     let size = objects.set.as_ref().and_then(|set| set.applied_size).filter(|size| *size > 0);
     let members = size.unwrap_or(status.voters.unsigned_abs());
-    // A log of one or two must not keep the spare of a storage migration.
-    let is_spare =
-        status.migrating_storage && status.blocked_scale_down.is_none() && members == desired.replicas + 1;
-    let floor = confirmed
-        .unwrap_or(MIN_REDUNDANT_VOTERS)
-        .min(MIN_REDUNDANT_VOTERS)
-        .min(members - u32::from(is_spare));
+    // The size may include the spare of a storage migration, which a log of one or two must not keep.
+    let members = members.min(status.target_replicas.unwrap_or(members));
+    let floor = confirmed.unwrap_or(MIN_REDUNDANT_VOTERS).min(MIN_REDUNDANT_VOTERS).min(members);
     if !(1..floor).contains(&desired.replicas) {
         return;
     }

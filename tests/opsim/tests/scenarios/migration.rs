@@ -111,3 +111,14 @@ fn claim_of_the_application_is_added_while_no_pod_runs() {
     s.assert_ready();
     assert_eq!(s.object(SET)["spec"]["volumeClaimTemplates"][1]["metadata"]["name"], "state");
 }
+
+#[test]
+fn autoscaler_does_not_keep_the_spare() {
+    let mut s = formed(json!({ "replicas": 1 }));
+    let path = "/apis/autoscaling/v1/namespaces/ns/horizontalpodautoscalers/idle";
+    let spec = json!({ "maxReplicas": 5, "scaleTargetRef": { "kind": "PaxosCluster", "name": "demo" } });
+    s.server.insert(path, json!({ "metadata": { "name": "idle" }, "spec": spec }));
+    s.apply(class("fast"));
+    s.assert_ready();
+    assert_eq!((s.voters().len(), removals(&s)), (1, 2));
+}
