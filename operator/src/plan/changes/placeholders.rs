@@ -91,19 +91,26 @@ impl Placeholders {
             }
         }
         let mut backfill = Backfill::default();
-        for (name, mut held, after) in own {
-            // The tags may have been edited while the type waited. The entries that match both versions stay jobs.
-            let has_type =
-                |wanted: &&Selector| wanted.event_type.is_none() || wanted.event_type == held.event_type;
-            let Some(wanted) = demand.wanted.0.iter().find(has_type) else { continue };
-            held.tags.extend(wanted.tags.iter().cloned());
-            self.obsolete.retain(|other| *other != name);
-            if demand.permitted.includes(wanted) {
-                let after = if mutant!(WideningStartsWhenApplied) { self.declared_after } else { after };
-                let after = end_of_handover(log, demand.queue, &held, after);
-                backfill.queries.push(QueryVersion { after, query: Some(held.to_query()) });
-                backfill.placeholders.push(name);
+        for (name, held, after) in own {
+            // The query may have been edited while it waited. The entries that match both versions stay jobs.
+            let wanted = Vec::from_iter(demand.wanted.0.iter().filter(|wanted| wanted.overlaps(&held)));
+            if wanted.is_empty() {
+                continue;
             }
+            self.obsolete.retain(|other| *other != name);
+            if !wanted.iter().all(|wanted| demand.permitted.includes(wanted)) {
+                continue;
+            }
+            let after = if mutant!(WideningStartsWhenApplied) { self.declared_after } else { after };
+            for wanted in wanted {
+                let common = Selector {
+                    event_type: held.event_type.clone().or_else(|| wanted.event_type.clone()),
+                    tags: &held.tags | &wanted.tags,
+                };
+                let after = end_of_handover(log, demand.queue, &common, after);
+                backfill.queries.push(QueryVersion { after, query: Some(common.to_query()) });
+            }
+            backfill.placeholders.push(name);
         }
         (!backfill.queries.is_empty()).then_some(backfill)
     }

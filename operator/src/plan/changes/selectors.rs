@@ -23,7 +23,7 @@ impl Selector {
     }
 
     /// Whether an entry can match both. It has one type, but any number of tags.
-    fn overlaps(&self, other: &Selector) -> bool {
+    pub(super) fn overlaps(&self, other: &Selector) -> bool {
         self.event_type.is_none() || other.event_type.is_none() || self.event_type == other.event_type
     }
 

@@ -90,6 +90,18 @@ fn reverted_widening_releases_its_entries() {
 }
 
 #[test]
+fn widening_that_is_corrected_to_named_types_keeps_their_jobs() {
+    let mut s = formed(queues(&[("one", &["a"]), ("two", &["b"])]));
+    s.apply(queues(&[("one", &[]), ("two", &["b"])]));
+    s.assert_message("ChangesPending", "two runs them too");
+    for kind in ["b", "c", "d"] {
+        s.jobs().append(kind);
+    }
+    s.apply(queues(&[("one", &["a", "c", "d"]), ("two", &["b"])]));
+    assert_eq!(jobs_of(&mut s, "one"), [1, 2]);
+}
+
+#[test]
 fn rename_that_has_waited_gets_the_jobs_of_its_new_type_only() {
     let mut s = formed(queues(&[("old", &["a"])]));
     s.apply(queues(&[("new", &["a", "b"])]));
