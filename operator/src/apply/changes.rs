@@ -15,7 +15,7 @@ use crate::members::{
 use crate::model::names::ClusterId;
 use crate::observe::Observation;
 use crate::plan::View;
-use crate::plan::changes::{JobReview, Review, declaration, declared_at, last_edit, review};
+use crate::plan::changes::{JobReview, Review, declaration, declared_at, last_edit, review, uncertain_start};
 use crate::validate::Desired;
 
 /// Key of the last rejected attempt in the operator's memory.
@@ -26,11 +26,20 @@ const RETRY_SECONDS: i64 = 60;
 /// A change is due, and the spec is from cached reads.
 pub(crate) struct NeedsFreshReads;
 
+/// What is to be reported in Events.
+#[derive(Default)]
+pub(crate) struct Applied {
+    /// A description of each change.
+    pub(crate) changes: Vec<String>,
+    /// Why the added types of a queue may start too late.
+    pub(crate) uncertain_start: Option<String>,
+}
+
 /// The result of one attempt.
 enum Synchronization {
     NeedsFreshReads,
     Failed(String),
-    Applied(Vec<String>),
+    Applied(Applied),
 }
 
 /// Whether the spec may have queues that the log has not heard of. They are then applied before the pods roll, because the new pods
@@ -41,14 +50,13 @@ pub(crate) fn precedes_rollout(desired: &Desired, observation: &Observation) -> 
     !desired.spec.queues.is_empty() && compared != Some(observed.generation)
 }
 
-/// Applies what differs and is permitted, and updates `status.jobs` and `status.changes` in the observation. Returns a
-/// description of each change.
+/// Applies what differs and is permitted, and updates `status.jobs` and `status.changes` in the observation.
 pub(crate) async fn synchronize(
     ctx: &Context,
     object: &PaxosCluster,
     desired: &Desired,
     observation: &mut Observation,
-) -> Result<Vec<String>, NeedsFreshReads> {
+) -> Result<Applied, NeedsFreshReads> {
     match attempt(ctx, object, desired, observation).await {
         Synchronization::NeedsFreshReads => Err(NeedsFreshReads),
         Synchronization::Applied(applied) => Ok(applied),
@@ -62,7 +70,7 @@ pub(crate) async fn synchronize(
             if !was_ready {
                 observed.status.changes.get_or_insert_default().error = Some(error);
             }
-            Ok(Vec::new())
+            Ok(Applied::default())
         }
     }
 }
@@ -75,7 +83,7 @@ async fn attempt(
 ) -> Synchronization {
     // Members of version 0.2 cannot store the record by which a harmful change waits.
     if desired.is_unconverted() {
-        return Synchronization::Applied(Vec::new());
+        return Synchronization::Applied(Applied::default());
     }
     let observed = &observation.observed;
     let view = View::new(desired, observed);
@@ -87,7 +95,7 @@ async fn attempt(
             // Nothing would notice a revert, so the grace periods begin again when the cluster wakes.
             changes.pending.clear();
         }
-        return Synchronization::Applied(Vec::new());
+        return Synchronization::Applied(Applied::default());
     };
     let leader = Leader { ctx, desired, observation, via, cluster };
     let (mut declarations, declared_at) = (job_declarations(cluster, &desired.spec), declared_at(object));
@@ -102,7 +110,8 @@ async fn attempt(
         || !review.retention.is_empty()
         || review.jobs.is_due()
         || !review.jobs.placeholders.is_empty();
-    let (mut applied, mut is_deferred) = (Vec::new(), false);
+    let uncertain_start = uncertain_start(object).filter(|_| !review.jobs.placeholders.new.is_empty());
+    let (mut changes, mut is_deferred) = (Vec::new(), false);
     if desired.spec.paused || observed.deleting || report.demoted {
         // The record is not written, so no grace period begins and no limit changes.
         let known = observed.status.changes.clone().unwrap_or_default();
@@ -112,8 +121,8 @@ async fn attempt(
     } else if is_due && desired.is_cached {
         return Synchronization::NeedsFreshReads;
     } else if is_due {
-        applied = match leader.apply(&mut review).await {
-            Ok(applied) => applied,
+        changes = match leader.apply(&mut review).await {
+            Ok(changes) => changes,
             Err(error) => return Synchronization::Failed(error.to_string()),
         };
         is_deferred = review.status.error.is_some();
@@ -130,7 +139,7 @@ async fn attempt(
     let status = &mut observation.observed.status;
     status.jobs = (!jobs.queues.is_empty() || !jobs.schedules.is_empty()).then_some(jobs);
     status.changes = Some(review.status).filter(|changes| *changes != ChangesStatus::default());
-    Synchronization::Applied(applied)
+    Synchronization::Applied(Applied { changes, uncertain_start })
 }
 
 /// The member that gets the requests.

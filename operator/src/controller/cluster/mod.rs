@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use tracing::debug;
 
+use crate::apply::changes::Applied;
 use crate::apply::{self, finalizer};
 use crate::context::Context;
 use crate::crd::{PaxosCluster, PaxosClusterStatus, Reason};
@@ -90,12 +91,12 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
     if finalizer::update(ctx, &desired, &cluster.metadata, &plan, &mut rejections).await? {
         return reread();
     }
-    let Some((result, changes)) =
+    let Some((result, applied)) =
         apply_all(ctx, &cluster, &desired, &mut observation, &plan, &mut rejections).await
     else {
         return reread();
     };
-    publish_changes(ctx, &cluster, &changes).await;
+    publish_changes(ctx, &cluster, &applied).await;
     let outcome = result.as_ref().cloned().unwrap_or(Outcome::Nothing);
     observation.observed.awaits_rollout_slot = ctx.awaits_rollout_slot(&desired.name.uid);
     observation.observed.publication = ctx.publication(&desired.name.uid);
@@ -108,7 +109,7 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
     }
     let is_ready = status.conditions.iter().any(|c| c.type_ == "Ready" && c.status == "True");
     // The next review marks the confirmations of these changes as used.
-    let is_settled = is_ready && changes.is_empty() && !is_loading(&status);
+    let is_settled = is_ready && applied.changes.is_empty() && !is_loading(&status);
     // A failed reconcile still reports what the cluster waits for, but has not confirmed that it is Ready.
     let mut written = None;
     if result.is_ok() || !is_ready {
@@ -146,21 +147,21 @@ async fn apply_all(
     observation: &mut Observation,
     plan: &Plan,
     rejections: &mut Vec<Rejection>,
-) -> Option<(Result<Outcome, Error>, Vec<String>)> {
+) -> Option<(Result<Outcome, Error>, Applied)> {
     // As a rule the plan comes first, because a slow leader must not delay a repair.
     let are_changes_first = apply::changes::precedes_rollout(desired, observation);
-    let mut changes = Vec::new();
+    let mut applied = Applied::default();
     if are_changes_first {
-        changes = apply::changes::synchronize(ctx, cluster, desired, observation).await.ok()?;
+        applied = apply::changes::synchronize(ctx, cluster, desired, observation).await.ok()?;
     }
     let result = apply::execute(ctx, desired, observation, plan, rejections).await;
     if desired.is_cached && matches!(result, Err(Error::Changed { .. })) {
         return None;
     }
     if !are_changes_first {
-        changes = apply::changes::synchronize(ctx, cluster, desired, observation).await.ok()?;
+        applied = apply::changes::synchronize(ctx, cluster, desired, observation).await.ok()?;
     }
-    Some((result, changes))
+    Some((result, applied))
 }
 
 /// Whether the members are about to load a part of the spec.

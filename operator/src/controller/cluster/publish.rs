@@ -5,6 +5,7 @@ use kube::runtime::events::{Event, EventType};
 use kube::{Api, Resource, ResourceExt};
 use tracing::{debug, info, warn};
 
+use crate::apply::changes::Applied;
 use crate::context::{Context, status_of};
 use crate::crd::{PaxosCluster, PaxosClusterStatus, Reason};
 use crate::error::Error;
@@ -153,8 +154,11 @@ pub(crate) async fn publish_condition_events(
 }
 
 /// Reports each change of the retention, a queue or a schedule.
-pub(crate) async fn publish_changes(ctx: &Context, cluster: &PaxosCluster, changes: &[String]) {
-    for message in changes {
+pub(crate) async fn publish_changes(ctx: &Context, cluster: &PaxosCluster, applied: &Applied) {
+    if let Some(note) = &applied.uncertain_start {
+        publish_event(ctx, cluster, EventType::Warning, "QueueStartUncertain", note, note).await;
+    }
+    for message in &applied.changes {
         info!("{message}");
         publish_event(ctx, cluster, EventType::Normal, "ChangeApplied", message, message).await;
     }

@@ -43,3 +43,19 @@ pub fn declared_at(cluster: &PaxosCluster) -> Option<Timestamp> {
     // The time is cut to whole seconds. It is rounded up, so that no entry from before the edit becomes a job.
     edit.filter(|_| is_new)?.0.checked_add(SignedDuration::from_secs(1)).ok()
 }
+
+/// A warning for added types if the operator has missed several edits: Kubernetes keeps only the time of the last one.
+pub fn uncertain_start(cluster: &PaxosCluster) -> Option<String> {
+    let status = cluster.status.as_ref()?;
+    let jobs = status.jobs.as_ref();
+    let compared = jobs.map(|jobs| jobs.observed_generation).or(status.observed_generation)?;
+    let missed = cluster.metadata.generation? - compared;
+    if missed < 2 || jobs.is_some_and(|jobs| jobs.deferred_since.is_some()) {
+        return None;
+    }
+    Some(format!(
+        "the spec was edited {missed} times before its queues could be applied, so added types start at the last edit, {}. If \
+         their jobs were appended before that, replay them with `synod queue update NAME --after INDEX`",
+        declared_at(cluster)?
+    ))
+}

@@ -22,7 +22,7 @@ use crate::model::names::ANNOTATION_CONFIRM;
 use crate::model::observation::Report;
 use crate::model::settings::RetentionSettings;
 use crate::validate::{Desired, Part};
-pub use edit_time::{declared_at, last_edit, retain_last_edit};
+pub use edit_time::{declared_at, last_edit, retain_last_edit, uncertain_start};
 use gate::{Gate, Relation};
 pub use jobs::{JobReview, PartialUpdate, declaration, declared_start};
 pub use limits::with_limits_in_force;

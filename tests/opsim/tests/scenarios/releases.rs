@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 use synod_operator::model::names::ANNOTATION_CONFIRM;
 use synod_opsim::api::{CLUSTER, SET};
@@ -99,6 +100,28 @@ fn widening_that_is_corrected_to_named_types_keeps_their_jobs() {
     }
     s.apply(queues(&[("one", &["a", "c", "d"]), ("two", &["b"])]));
     assert_eq!(jobs_of(&mut s, "one"), [1, 2]);
+}
+
+#[test]
+fn start_that_a_second_missed_edit_may_have_moved_is_reported() {
+    let record_edit = |s: &mut Scenario| {
+        let time = Timestamp::from_second(s.now / 1_000).unwrap().to_string();
+        let manager = json!({ "manager": "git", "time": time, "fieldsV1": { "f:spec": { "f:queues": {} } } });
+        s.server.edit(CLUSTER, &json!({ "metadata": { "managedFields": [manager] } }));
+        s.settle();
+    };
+    for has_second_edit in [false, true] {
+        let mut s = formed(queues(&[("one", &["a"])]));
+        record_edit(&mut s);
+        s.edit(queues(&[("one", &["a", "b"])]));
+        s.skip(60);
+        if has_second_edit {
+            s.edit(json!({ "image": "next" }));
+        }
+        record_edit(&mut s);
+        let is_reported = s.warnings.iter().any(|warning| warning.starts_with("QueueStartUncertain"));
+        assert_eq!(is_reported, has_second_edit, "{:?}", s.warnings);
+    }
 }
 
 #[test]
