@@ -68,9 +68,12 @@ pub async fn execute(
     let budget = ctx.recent_rejection(&desired.name.uid, &budget_key(desired), "");
     applier.rejections.extend(budget.filter(|_| observation.observed.budget_rejected));
     budget::update_counted_pods(&mut applier, &observation.observed, &[]).await?;
+    let has_orphaned_pods = observation.observed.set.is_none() && !observation.observed.pods.is_empty();
     let set_write = match plan.step {
         // Its pod template may mount a claim that only the next StatefulSet has.
         Some(Step::RecreateSet) if plan.size == 0 => SetWrite::Unchanged,
+        // An empty StatefulSet would adopt the pods, and stop all of them.
+        _ if has_orphaned_pods && plan.size == 0 && desired.replicas > 0 => SetWrite::Missing,
         _ => stateful_set::write(&mut applier, observation, plan.size).await?,
     };
     if set_write == SetWrite::SizeRejected {

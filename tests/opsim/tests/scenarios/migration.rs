@@ -122,3 +122,20 @@ fn autoscaler_does_not_keep_the_spare() {
     s.assert_ready();
     assert_eq!((s.voters().len(), removals(&s)), (1, 2));
 }
+
+#[test]
+fn error_elsewhere_in_the_spec_stops_no_pod() {
+    for is_set_gone in [false, true] {
+        let mut s = formed(json!({}));
+        let pods = [0, 1, 2].map(|ordinal| s.pod_uid(ordinal));
+        s.edit(class("fast"));
+        if is_set_gone {
+            s.run_until(|s| s.server.get(SET).is_none());
+        }
+        s.apply(json!({ "retention": { "maxAge": "99999d" } }));
+        assert_eq!(s.server.get(SET).is_none(), is_set_gone, "{:?}", s.steps);
+        assert_eq!([0, 1, 2].map(|ordinal| s.pod_uid(ordinal)), pods);
+        s.apply(json!({ "retention": null }));
+        s.assert_ready();
+    }
+}
