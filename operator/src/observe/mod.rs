@@ -99,10 +99,8 @@ pub async fn observe(
     let has_unreachable = (0..set.as_ref().map_or(0, |s| s.replicas)).any(|o| !reports.contains_key(&o));
     let needs_nodes = has_unreachable || pods.values().any(|pod| pod.node_unreachable);
     let nodes = if needs_nodes { list_nodes(ctx, &pods, has_lost_member(cluster)).await } else { None };
-    if let Some(nodes) = &nodes {
-        let unreachable = pvcs.iter_mut().filter(|(ordinal, _)| !reports.contains_key(ordinal));
-        mark_stranded(ctx, unreachable.map(|(_, pvc)| pvc).collect(), nodes).await;
-    }
+    let suspects = pvcs.iter_mut().filter(|(ordinal, _)| !reports.contains_key(ordinal));
+    mark_stranded(ctx, suspects.map(|(_, pvc)| pvc).collect(), nodes.as_deref()).await;
     let annotation = |key: &str| cluster.annotations().get(key);
     let mut observed = Observed {
         now,
@@ -150,7 +148,12 @@ pub async fn observe(
     Observation { observed, set_hash, access, rejections }
 }
 
-async fn mark_stranded(ctx: &Context, pvcs: Vec<&mut ObservedPvc>, nodes: &BTreeMap<String, ObservedNode>) {
+async fn mark_stranded(
+    ctx: &Context,
+    pvcs: Vec<&mut ObservedPvc>,
+    nodes: Option<&BTreeMap<String, ObservedNode>>,
+) {
+    let Some(nodes) = nodes else { return };
     for pvc in pvcs {
         // A volume that cannot be read is not considered stranded.
         let volume = read_volume(ctx, pvc.volume.as_deref()).await;
