@@ -1,5 +1,7 @@
 //! The claim templates of the StatefulSet, and whether a PVC still matches the spec. docs: operator-rules.md, "Storage migration".
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use serde_json::{Value, json};
@@ -10,6 +12,15 @@ use crate::crd::{RawObject, Storage};
 use crate::model::names::{ANNOTATION_APPLIED, ANNOTATION_STORAGE, LABEL_CLUSTER};
 use crate::model::observation::{PvcTemplate, StorageChange};
 use crate::validate::{Desired, Part, parse_quantity};
+
+/// Whether the application's claims have other names in the spec than in the StatefulSet.
+pub(crate) fn is_claim_added_or_removed(desired: &Desired, live: &PvcTemplate) -> bool {
+    let name = |metadata: Option<&Value>| metadata.map(|metadata| metadata["name"].to_string());
+    let live: BTreeSet<_> = live.application.iter().map(|claim| name(claim.get("metadata"))).collect();
+    let wanted: BTreeSet<_> =
+        desired.spec.volume_claim_templates.iter().map(|claim| name(claim.get("metadata"))).collect();
+    live != wanted
+}
 
 /// `volumeClaimTemplates`: the member's, then the application's. Those of an `existing` StatefulSet are immutable.
 pub(super) fn templates(desired: &Desired, existing: Option<&PvcTemplate>) -> Vec<Value> {

@@ -52,7 +52,13 @@ pub(super) fn update_claims(view: &View<'_>) -> Decision {
     let is_rolled_out = o.pods.keys().all(|ordinal| view.is_outdated(*ordinal) == Some(false));
     let is_frozen = o.awaits_rollout_slot || o.template_rejected;
     let is_safe = !is_frozen && (is_rolled_out || is_rollout_awaiting_volume(view)) && fit(view) == Fit::Fits;
-    if is_safe || (view.size() == 0 && o.pods.is_empty()) {
+    // A hibernated log cannot tell whether it fits a smaller size, which thus waits. A new claim cannot: it needs hibernation.
+    let is_hibernated = view.size() == 0 && o.pods.is_empty();
+    let live = o.set.as_ref().and_then(|set| set.pvc_template.as_ref());
+    let has_other_claims = live.is_some_and(|live| claims::is_claim_added_or_removed(view.desired, live));
+    let is_shrinking =
+        o.pvcs.values().any(|pvc| pvc.storage_change.is_some() && pvc.requested > view.volume_bytes());
+    if is_safe || (is_hibernated && (has_other_claims || !is_shrinking)) {
         return view.wait_if_rejected(Decision::step(Step::RecreateSet, OperationType::Configure, None));
     }
     Decision::Idle

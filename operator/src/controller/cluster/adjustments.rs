@@ -1,10 +1,8 @@
 //! Adjusts a validated spec to what the running log needs.
 
-use std::collections::BTreeSet;
-
 use kube::ResourceExt;
-use serde_json::Value;
 
+use crate::build::claims;
 use crate::context::{ClusterObjects, Context, status_of};
 use crate::crd::{BlockedScaleDown, PaxosCluster, PaxosClusterStatus};
 use crate::model::names::{ANNOTATION_MIN_REPLICAS, MAX_MEMBERS, MIN_REDUNDANT_VOTERS};
@@ -62,11 +60,7 @@ pub(super) fn add_spare(desired: &mut Desired, status: &PaxosClusterStatus) {
 /// add the volume to the running pods, fail, and create no missing pod meanwhile.
 pub(super) fn hold_changed_claims(desired: &mut Desired, objects: &ClusterObjects) {
     let Some(live) = objects.set.as_ref().and_then(|set| set.pvc_template.as_ref()) else { return };
-    let name = |metadata: Option<&Value>| metadata.map(|metadata| metadata["name"].to_string());
-    let live: BTreeSet<_> = live.application.iter().map(|claim| name(claim.get("metadata"))).collect();
-    let wanted: BTreeSet<_> =
-        desired.spec.volume_claim_templates.iter().map(|claim| name(claim.get("metadata"))).collect();
-    if live != wanted && !objects.pods.is_empty() {
+    if claims::is_claim_added_or_removed(desired, live) && !objects.pods.is_empty() {
         let why = "a claim can be added or removed only while no pod runs: set replicas to 0, wait until the pods are gone, \
                    and raise it again";
         desired.errors.push(SpecError { part: Part::Template, why: Invalid::Claims(why.into()) });

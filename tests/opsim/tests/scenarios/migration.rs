@@ -139,3 +139,13 @@ fn error_elsewhere_in_the_spec_stops_no_pod() {
         s.assert_ready();
     }
 }
+
+#[test]
+fn hibernation_does_not_apply_a_size_that_is_too_small() {
+    let mut s = formed(json!({}));
+    let before = s.object(SET)["spec"]["volumeClaimTemplates"].clone();
+    s.members.data_bytes = 400 << 20;
+    s.apply(json!({ "replicas": 0, "storage": { "size": "512Mi" } }));
+    s.apply(json!({ "replicas": 3 }));
+    assert_eq!(s.object(SET)["spec"]["volumeClaimTemplates"], before);
+}
