@@ -260,7 +260,7 @@ pub fn readme_image(layout: &Layout) -> Result<Image> {
     fs::write(&passwd, "curl_user:x:100:101::/tmp:/bin/sh\n").at("write", &passwd)?;
     let busybox = busybox()?;
     ImageSpec {
-        name: "docker.io/curlimages/curl".into(),
+        name: "curlimages/curl".into(),
         tag: Some(CURL_TAG.into()),
         links: applet_links(&busybox)?,
         files: vec![
