@@ -12,6 +12,7 @@ use synod_e2e::Test;
 use synod_e2e::s3::S3Server;
 
 const README: &str = "README.md";
+const RELEASE: &str = "docs/guides/release.md";
 
 /// The operator is installed once for all tests. The manifests that a page installs are rendered and
 /// validated by the API server, but not kept.
@@ -63,7 +64,7 @@ fn guides_work_on_kubernetes() {
             .replace("/namespaces/default/pods/", &pods)
     };
     // Objects that one page creates are there for the next one.
-    let guides = PAGES.iter().filter(|page| **page != README).map(ToString::to_string);
+    let guides = PAGES.iter().filter(|page| ![README, RELEASE].contains(page)).map(ToString::to_string);
     for page in guides.chain(runbooks_of(&root)) {
         follow_on_cluster(&test, &page, known);
     }
@@ -78,6 +79,14 @@ fn readme_works_on_kubernetes() {
     let curl = synod_cluster::images::readme_image(test.local().layout()).unwrap();
     test.local().load_images(&[curl]).unwrap();
     follow_on_cluster(&test, README, str::to_owned);
+}
+
+#[test]
+#[ignore = "suite: e2e, needs: the local cluster"]
+fn release_guide_works_on_kubernetes() {
+    let test = Test::new("release-guide");
+    test.install_operator();
+    follow_on_cluster(&test, RELEASE, |text| text.replace("image: busybox:1", "image: localhost/busybox:1"));
 }
 
 /// Runs a page's commands in the test's namespace. `known` replaces the page's placeholders.

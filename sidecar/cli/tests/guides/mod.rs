@@ -214,6 +214,12 @@ fn tiering() {
 
 #[test]
 #[ignore = "suite: interop"]
+fn release() {
+    works("docs/guides/release.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
 fn zones() {
     works("docs/guides/zones.md");
 }

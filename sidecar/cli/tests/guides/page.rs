@@ -65,6 +65,7 @@ pub(crate) const PAGES: &[&str] = &[
     "docs/guides/sizing.md",
     "docs/guides/tiering.md",
     "docs/guides/zones.md",
+    "docs/guides/release.md",
     "docs/guides/gitops.md",
     "docs/guides/sharding.md",
     "docs/guides/local-kubernetes.md",
