@@ -12,6 +12,7 @@ use super::{BlockerKind, Decision, Step, View, scale_down, size};
 use crate::build::claims;
 use crate::crd::OperationType;
 use crate::model::names::{MAX_MEMBERS, MIN_REDUNDANT_VOTERS};
+use crate::model::observation::ObservedPvc;
 use crate::validate::Part;
 
 const KIND: OperationType = OperationType::Replace;
@@ -56,9 +57,7 @@ pub(super) fn update_claims(view: &View<'_>) -> Decision {
     let is_hibernated = view.size() == 0 && o.pods.is_empty();
     let live = o.set.as_ref().and_then(|set| set.pvc_template.as_ref());
     let has_other_claims = live.is_some_and(|live| claims::is_claim_added_or_removed(view.desired, live));
-    let is_shrinking =
-        o.pvcs.values().any(|pvc| pvc.storage_change.is_some() && pvc.requested > view.volume_bytes());
-    if is_safe || (is_hibernated && (has_other_claims || !is_shrinking)) {
+    if is_safe || (is_hibernated && (has_other_claims || fit(view) == Fit::Fits)) {
         return view.wait_if_rejected(Decision::step(Step::RecreateSet, OperationType::Configure, None));
     }
     Decision::Idle
@@ -134,10 +133,16 @@ fn has_current_templates(view: &View<'_>) -> bool {
     set.pvc_template.as_ref().is_none_or(|live| !claims::are_templates_outdated(view.desired, live))
 }
 
+fn needs_migration(pvc: &ObservedPvc) -> bool {
+    pvc.storage_change.is_some() && pvc.volume.is_some() && !pvc.deleting
+}
+
 fn fit(view: &View<'_>) -> Fit {
     let size = view.volume_bytes();
+    // Any volume of a hibernated log may stay when it wakes.
+    let staying = if view.desired.replicas == 0 { MAX_MEMBERS } else { view.desired.permanent_replicas() };
     let is_shrinking =
-        view.ordinals_to_migrate().iter().any(|ordinal| view.observed.pvcs[ordinal].requested > size);
+        view.observed.pvcs.range(..staying).any(|(_, pvc)| needs_migration(pvc) && pvc.requested > size);
     if !is_shrinking || view.cluster.is_none() {
         return Fit::Fits;
     }
@@ -154,8 +159,7 @@ impl View<'_> {
     /// The ordinals that stay, and whose volumes cannot follow an edit of `spec.storage`.
     pub(crate) fn ordinals_to_migrate(&self) -> Vec<u32> {
         let staying = self.observed.pvcs.range(..self.desired.permanent_replicas());
-        let outdated =
-            staying.filter(|(_, pvc)| pvc.storage_change.is_some() && pvc.volume.is_some() && !pvc.deleting);
+        let outdated = staying.filter(|(_, pvc)| needs_migration(pvc));
         outdated.map(|(ordinal, _)| *ordinal).collect()
     }
 
