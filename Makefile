@@ -117,7 +117,7 @@ test-simulation: rust $(NEXTEST) ## The full fixed seed ranges of both simulator
 	@$(call suite,simulation)
 
 test-torture: rust $(NEXTEST) ## Short torture, power-cut and fault-pair runs; needs root and Go
-	@tests/linearizability/build > /dev/null
+	@tests/external/linearizability/build > /dev/null
 	@$(call suite,torture)
 
 # These tests mostly wait for faults to pass, so more of them run at once than there are cores.
@@ -140,12 +140,12 @@ test-e2e: KUBERNETES ?= 1.36
 test-e2e: sdks $(NEXTEST) ## All end-to-end tests, on Kubernetes 1.36 or KUBERNETES=1.33; needs root and Go
 	@$(CLUSTER) programs $(VERSION) > /dev/null
 	@sdk/rust/install > /dev/null
-	@for program in krew nginx olm; do "tests/e2e/tools/$$program" > /dev/null; done
+	@for program in krew nginx olm; do "tests/kubernetes/e2e/tools/$$program" > /dev/null; done
 	@release/programs && release/crane > /dev/null
 	@tests/tools/s3 gofakes3 > /dev/null
 	@tests/tools/lua > /dev/null
 	@tests/tools/podman > /dev/null
-	@for program in synod synod-operator; do sidecar/cli/tests/upgrade/baseline 0.2.0 "$$program" > /dev/null; done
+	@for program in synod synod-operator; do tests/process/upgrade/baseline 0.2.0 "$$program" > /dev/null; done
 	@$(call run,report) --clear
 	@$(call test_cluster,--release); failed=0; \
 	  $(call suite,kubernetes e2e) || failed=1; \
@@ -155,12 +155,12 @@ test-e2e: sdks $(NEXTEST) ## All end-to-end tests, on Kubernetes 1.36 or KUBERNE
 EXPLICIT_CONTEXT = $(if $(filter command line,$(origin CONTEXT)),$(CONTEXT))
 
 test-external: ## The end-to-end tests on a disposable cluster of your KUBECONFIG: CONTEXT=NAME REGISTRY=HOST/PATH
-	@tests/e2e/with-context '$(EXPLICIT_CONTEXT)' '$(REGISTRY)' $(MAKE) --no-print-directory external-suite
+	@tests/kubernetes/e2e/with-context '$(EXPLICIT_CONTEXT)' '$(REGISTRY)' $(MAKE) --no-print-directory external-suite
 
 # With ONLY, the selected tests install their own tools.
 external-suite: rust $(NEXTEST) $(if $(ONLY),,sdks)
 	@release/crane > /dev/null
-	@$(if $(ONLY),,{ sdk/rust/install; tests/e2e/tools/krew; tests/e2e/tools/olm; tests/tools/s3 gofakes3; } > /dev/null)
+	@$(if $(ONLY),,{ sdk/rust/install; tests/kubernetes/e2e/tools/krew; tests/kubernetes/e2e/tools/olm; tests/tools/s3 gofakes3; } > /dev/null)
 	@$(CLUSTER) images
 	@$(call suite,kubernetes e2e) --external $(WAITING)
 
@@ -175,18 +175,18 @@ test-search: rust $(NEXTEST) ## Exhaustive search of small clusters
 test-interop: sdks $(NEXTEST) ## Stock clients, collector, OpenAPI tester, examples, guides; needs Java too
 	@sdk/rust/install > /dev/null
 	@for program in tracing/build http/schemathesis stock/go stock/node; do \
-	  "sidecar/cli/tests/$$program" > /dev/null; \
+	  "tests/process/$$program" > /dev/null; \
 	done
 	@tests/tools/prometheus > /dev/null
 	@folder="$$(mktemp -d)"; trap 'rm -rf "$$folder"' EXIT; \
-	  sidecar/cli/tests/stock/python "$$folder/python" > /dev/null; \
-	  sidecar/cli/tests/stock/grpc-go "$$folder/go" > /dev/null; \
-	  sidecar/cli/tests/stock/grpc-java "$$folder/java" > /dev/null
+	  tests/process/stock/python "$$folder/python" > /dev/null; \
+	  tests/process/stock/grpc-go "$$folder/go" > /dev/null; \
+	  tests/process/stock/grpc-java "$$folder/java" > /dev/null
 	@$(call suite,interop)
 
 test-upgrade: rust $(NEXTEST) ## A rolling upgrade within one minor version, and the conversion from 0.2.0; needs strace, Go, Python and Node
-	@for program in synod conformance-rust; do sidecar/cli/tests/upgrade/baseline 0.2.0 "$$program" > /dev/null; done
-	@sidecar/cli/tests/upgrade/baseline > /dev/null
+	@for program in synod conformance-rust; do tests/process/upgrade/baseline 0.2.0 "$$program" > /dev/null; done
+	@tests/process/upgrade/baseline > /dev/null
 	@$(call suite,upgrade)
 
 test-backup: rust $(NEXTEST) ## Backup and restore with two S3 servers and failing stores; needs root, Go and micromamba
@@ -194,17 +194,17 @@ test-backup: rust $(NEXTEST) ## Backup and restore with two S3 servers and faili
 	@$(call suite,backup)
 
 test-streams: rust $(NEXTEST) ## Conditions, keys and queues under faults, Porcupine, an outside DCB suite; needs root and Go
-	@tests/dcb/run --no-run
+	@tests/external/dcb/run --no-run
 	@$(call suite,streams)
 
 # These tests mostly wait for slow disks and links, so more of them run at once than there are cores.
 test-network: rust $(NEXTEST) ## Progress on slow disks, distant links and gray failures; needs root, Go and Python
-	@tests/linearizability/build > /dev/null
+	@tests/external/linearizability/build > /dev/null
 	@$(call suite,network) -- --test-threads 4
 
 test-judges: rust $(NEXTEST) ## The tests of Celery, eventsourcing, Kubernetes and etcd, and a comparison with UmaDB; needs Go, Python and Redis
 	@for program in tests/tools/redis sdk/python/install sdk/python/judges/install; do "$$program" > /dev/null; done
-	@for judge in kubernetes robustness; do tests/etcd/build "$$judge" > /dev/null; done
+	@for judge in kubernetes robustness; do tests/external/etcd/build "$$judge" > /dev/null; done
 	@$(call suite,judges)
 
 test-ui: rust $(NEXTEST) ## The web UI in a headless Chromium, with screenshots in target/ui; needs Node
@@ -258,34 +258,34 @@ mutants: rust ## Search again for a sweep or test that kills each mutant of the 
 	@$(call run,synod-mutants) $(MUTANTS_ARGS)
 
 spec: ## Model-check the specification of the protocol with Spin; ONLY=TEXT selects cases
-	@spec/check '$(ONLY)'
+	@tests/sim/spec/check '$(ONLY)'
 
 search: rust ## Visit every state of small clusters: make search SEARCH_ARGS='--help'
 	@$(call run,synod-search) --depth-first $(SEARCH_ARGS)
 
 fuzz: rust $(FUZZ) ## Fuzz every decoder, FOR each: make fuzz FOR=10m
-	@CARGO_FUZZ='$(FUZZ)' fuzz/run '$(FOR)' $(TARGETS)
+	@CARGO_FUZZ='$(FUZZ)' tests/fuzz/run '$(FOR)' $(TARGETS)
 
 TORTURE := cargo test --release --locked --package synod-cli --test process -- --nocapture --ignored
 # Volumes of each kind that `make volumes` wipes, rolls back and swaps; cuts of `make powercut`.
 RUNS ?= 200
 
 torture: rust ## Kill, pause, stall and fill real members under load: make torture FOR=20m
-	@tests/linearizability/build > /dev/null
+	@tests/external/linearizability/build > /dev/null
 	@SYNOD_TORTURE='$(FOR)' $(TORTURE) torture::nothing_acknowledged
 
 volumes: rust ## Wipe, roll back and swap the volumes of real members: make volumes RUNS=200
 	@SYNOD_VOLUMES='$(RUNS)' $(TORTURE) torture::volumes
 
 powercut: rust ## Cut the power of all real members at once under load: make powercut RUNS=200
-	@tests/linearizability/build > /dev/null
+	@tests/external/linearizability/build > /dev/null
 	@SYNOD_POWERCUT='$(RUNS)' $(TORTURE) torture::power_cut torture::a_power_cut
 
 fault-pairs: rust ## Damage each file of a member while another is down; ONLY='wal-0 zero' selects cells
 	@SYNOD_FAULT_PAIRS='$(ONLY)' cargo test --locked --workspace --test process -- --nocapture --ignored torture::pairs
 
 chaos: rust ## Inject random faults into a local Kubernetes under load: make chaos FOR=1h [SEED=7]
-	@tests/linearizability/build > /dev/null
+	@tests/external/linearizability/build > /dev/null
 	@$(call test_cluster); $(call run,chaos) $(FOR) $(SEED)
 
 cover: rust $(TARPAULIN) ## Line coverage of sidecar/log and sidecar/paxos by their tests and some simulator seeds
@@ -351,10 +351,10 @@ dist: sbom
 	@$(if $(REGISTRY),release/push target/dist)
 
 sbom: rust $(CYCLONEDX) ## Write the SBOMs (CycloneDX) of the sidecar and the operator to target/sbom; needs Node
-	@tests/supply/sbom '$(CYCLONEDX)' $(SBOM_ARGS)
+	@tests/repository/sbom '$(CYCLONEDX)' $(SBOM_ARGS)
 
 advisories: rust $(DENY) ## Check the lock files against the current RustSec database; needs the internet
-	@failed=0; for manifest in Cargo.toml fuzz/Cargo.toml examples/kv-rust/Cargo.toml; do \
+	@failed=0; for manifest in Cargo.toml tests/fuzz/Cargo.toml examples/kv-rust/Cargo.toml; do \
 	  $(DENY) --locked --manifest-path "$$manifest" check --config deny.toml advisories || failed=1; \
 	done; exit "$$failed"
 

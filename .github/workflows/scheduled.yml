@@ -66,7 +66,7 @@ jobs:
             target/network/*/*.log
             target/network/*/history.jsonl
             target/ui
-            fuzz/artifacts
+            tests/fuzz/artifacts
 
   # NEVER RUN: this job and the next were written without access to Docker or to GitHub's runners.
   kind-install:
@@ -84,7 +84,7 @@ jobs:
         run: |
           sudo sysctl fs.inotify.max_user_instances=1024
           go install sigs.k8s.io/kind@v0.30.0
-          kind create cluster --config tests/e2e/kind.yaml --wait 5m
+          kind create cluster --config tests/kubernetes/e2e/kind.yaml --wait 5m
       - run: make install
       - name: Follow the README, with the public image
         run: |
@@ -113,7 +113,7 @@ jobs:
         run: |
           sudo sysctl fs.inotify.max_user_instances=1024
           go install sigs.k8s.io/kind@v0.30.0
-          kind create cluster --config tests/e2e/kind.yaml --wait 5m
+          kind create cluster --config tests/kubernetes/e2e/kind.yaml --wait 5m
       - name: Start a registry, which the nodes reach under the same name as the runner
         run: |
           docker run --detach --name registry --network kind --publish 127.0.0.1:5000:5000 registry:2

@@ -1,4 +1,4 @@
-//! Mutants: bugs that are activated one at a time, to show that the tests find each. `tests/opsim/mutants.txt` names the
+//! Mutants: bugs that are activated one at a time, to show that the tests find each. `tests/sim/operator/mutants.txt` names the
 //! seed or test. Compiled only with the feature `mutants`, which no released program has. docs: decisions/0094.
 
 use std::cell::Cell;

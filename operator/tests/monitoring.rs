@@ -1,7 +1,7 @@
 //! The operator's metrics as it serves them: docs/metrics.md lists them, and the alerts and the dashboard name
 //! only those that exist.
 
-#[path = "../../sidecar/cli/tests/monitoring/live.rs"]
+#[path = "../../tests/process/monitoring/live.rs"]
 mod live;
 
 use std::net::{SocketAddr, TcpListener};

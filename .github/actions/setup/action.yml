@@ -37,5 +37,5 @@ runs:
     - uses: actions/cache@v4
       with:
         path: ~/.cache/synod
-        key: tools-${{ inputs.cache-name }}-${{ hashFiles('Makefile', 'docs/site/install', 'tests/cluster/programs/**', 'tests/cluster/src/programs/**', 'sdk/**', 'sidecar/cli/tests/stock/**') }}
+        key: tools-${{ inputs.cache-name }}-${{ hashFiles('Makefile', 'docs/site/install', 'tests/kubernetes/cluster/programs/**', 'tests/kubernetes/cluster/src/programs/**', 'sdk/**', 'tests/process/stock/**') }}
         restore-keys: tools-${{ inputs.cache-name }}-

@@ -277,7 +277,7 @@ fn decoders_survive_changed_blocks() {
     assert_eq!(blocks.len(), 10);
     for (number, block) in blocks.iter().enumerate() {
         if std::env::var_os("UPDATE").is_some() {
-            std::fs::write(format!("../../fuzz/corpus/history/block-{number}"), block).unwrap();
+            std::fs::write(format!("../../tests/fuzz/corpus/history/block-{number}"), block).unwrap();
         }
         for (at, byte) in (0..block.len()).flat_map(|at| [0, 1, 0x7f, 0x80, 0xff].map(|byte| (at, byte))) {
             synod_history::check_decoders(&[&block[..at], &[byte], &block[at + 1..]].concat());

@@ -1,4 +1,4 @@
-//! Runs the corpus of the fuzz targets (`fuzz/corpus`), and slightly damaged versions of its files, through
+//! Runs the corpus of the fuzz targets (`tests/fuzz/corpus`), and slightly damaged versions of its files, through
 //! the same decoders (docs: reliability.md, fault 53: malformed input is rejected before the log).
 //!
 //! `UPDATE=1 cargo test -p synod-member --test member fuzz_corpus::` regenerates the seeds from what a small cluster
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use synod_member::fuzzing::DECODERS;
 
 fn corpus(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz/corpus").join(name)
 }
 
 /// The corpus of a target, ordered by name.
@@ -48,7 +48,7 @@ fn no_mutation_of_the_corpus_makes_a_decoder_panic() {
 /// Each decoder has a fuzz target, and each target a decoder.
 #[test]
 fn every_decoder_is_fuzzed() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/fuzz_targets");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz/fuzz_targets");
     let targets: BTreeSet<String> = std::fs::read_dir(folder)
         .expect("the targets are there")
         .map(|entry| entry.expect("readable").path())

@@ -326,7 +326,7 @@ pub trait Storage {
 }
 
 /// The reference disk, in memory: for tests whose disks never fail. The simulator's disk has faults, and that of
-/// `tests/search` records votes.
+/// `tests/sim/search` records votes.
 impl Storage for DurableState {
     type Error = Infallible;
 

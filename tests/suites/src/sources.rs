@@ -8,6 +8,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// Folders of tests outside their package, each with the folder of that package.
+const DETACHED: [(&str, &str); 2] =
+    [("tests/process/", "sidecar/cli"), ("tests/sim/archive/", "tests/sim/log")];
+
 #[derive(Deserialize)]
 struct Metadata {
     workspace_root: PathBuf,
@@ -35,9 +39,11 @@ pub(crate) fn uncompiled(tests: &[Test], skipped: &[&str]) -> Result<Vec<String>
     let mut missing = Vec::new();
     for file in files.lines() {
         let path = root.join(file);
+        let detached = DETACHED.iter().find(|(folder, _)| file.starts_with(folder));
+        let home = root.join(detached.map_or(file, |(_, package)| package));
         let folders = packages.iter().filter_map(|package| package.manifest_path.parent());
         // A file outside every member belongs to another workspace, which has its own command.
-        let Some(package) = folders.filter(|folder| path.starts_with(folder)).max() else { continue };
+        let Some(package) = folders.filter(|folder| home.starts_with(folder)).max() else { continue };
         // Git lists a deleted file until the deletion is staged.
         let is_skipped = |other: &Package| {
             other.manifest_path.parent() == Some(package) && skipped.contains(&other.name.as_str())

@@ -240,13 +240,13 @@ fn every_field_of_the_schema_has_a_test() {
         tested.chain(FIELDS_TESTED_ELSEWHERE.iter().map(|(f, _)| (*f).to_owned())).collect();
     assert_eq!(leaves, tested);
     let tests = [
-        include_str!("../../../../tests/opsim/tests/scenarios/membership.rs"),
-        include_str!("../../../../tests/opsim/tests/scenarios/access.rs"),
-        include_str!("../../../../tests/opsim/tests/scenarios/backup.rs"),
-        include_str!("../../../../tests/opsim/tests/scenarios/takeover.rs"),
-        include_str!("../../../../tests/opsim/tests/scenarios/tiering.rs"),
-        include_str!("../../../../tests/opsim/tests/scenarios/zones.rs"),
-        include_str!("../../../../tests/e2e/tests/certificates.rs"),
+        include_str!("../../../../tests/sim/operator/tests/scenarios/membership.rs"),
+        include_str!("../../../../tests/sim/operator/tests/scenarios/access.rs"),
+        include_str!("../../../../tests/sim/operator/tests/scenarios/backup.rs"),
+        include_str!("../../../../tests/sim/operator/tests/scenarios/takeover.rs"),
+        include_str!("../../../../tests/sim/operator/tests/scenarios/tiering.rs"),
+        include_str!("../../../../tests/sim/operator/tests/scenarios/zones.rs"),
+        include_str!("../../../../tests/kubernetes/e2e/tests/certificates.rs"),
         include_str!("../../plan/tests/replacement.rs"),
         include_str!("../../plan/tests/volumes.rs"),
         include_str!("../../status/tests.rs"),

@@ -1,5 +1,5 @@
 //! Hand-built inputs for the tests of the pure stages. Nothing here carries out a step: sequences of steps are tested
-//! against the simulated Kubernetes, in `tests/opsim/tests/scenarios`.
+//! against the simulated Kubernetes, in `tests/sim/operator/tests/scenarios`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -8,7 +8,7 @@ fn run(what: &str) {
 }
 
 fn run_through_etcd_shim(judge: &str) {
-    assert_succeeds(Command::new(repository_root().join("tests/etcd/run")).arg(judge));
+    assert_succeeds(Command::new(repository_root().join("tests/external/etcd/run")).arg(judge));
 }
 
 #[test]

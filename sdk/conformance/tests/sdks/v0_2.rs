@@ -15,7 +15,7 @@ const CHANGED: [&str; 4] = [
 
 /// A program of version 0.2.0, or its `source`.
 fn baseline(name: &str) -> PathBuf {
-    let mut script = Command::new(repository_root().join("sidecar/cli/tests/upgrade/baseline"));
+    let mut script = Command::new(repository_root().join("tests/process/upgrade/baseline"));
     let output = script.args(["0.2.0", name]).stderr(Stdio::inherit()).output().expect("the script starts");
     assert!(output.status.success(), "{script:?} has failed: its output above says why");
     String::from_utf8_lossy(&output.stdout).trim().into()

@@ -1,4 +1,4 @@
-//! The bounds of locks and schedules. `tests/sim/src/models` checks their behaviour.
+//! The bounds of locks and schedules. `tests/sim/log/src/models` checks their behaviour.
 
 use super::*;
 use synod_log::state_machine::grants::Share;

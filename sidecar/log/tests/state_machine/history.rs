@@ -1,4 +1,4 @@
-//! The bounds of history. `tests/sim/src/models` tests its decisions.
+//! The bounds of history. `tests/sim/log/src/models` tests its decisions.
 
 use std::time::Duration;
 use synod_log::history::{Policy, SnapshotPoint, Timeline, plan};

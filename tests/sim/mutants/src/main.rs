@@ -28,10 +28,10 @@ const WIDTH: u16 = 80;
 struct Options {
     /// Only these bugs; default: all.
     bugs: Vec<String>,
-    /// Do not search: each bug must be detected by what tests/sim/mutants.txt names.
+    /// Do not search: each bug must be detected by what tests/sim/log/mutants.txt names.
     #[arg(long)]
     verify: bool,
-    /// Write what detected each bug to tests/sim/mutants.txt, which --verify uses.
+    /// Write what detected each bug to tests/sim/log/mutants.txt, which --verify uses.
     #[arg(long, conflicts_with = "verify")]
     write: bool,
     /// Only build the programs that look for bugs.
@@ -86,7 +86,7 @@ fn write_table(lines: &[Line]) -> anyhow::Result<()> {
             text += &format!("{name:<58} {detector}\n");
         }
     }
-    std::fs::write(programs::workspace_root().join("tests/sim/mutants.txt"), text)
+    std::fs::write(programs::workspace_root().join("tests/sim/log/mutants.txt"), text)
         .context("cannot write the table")
 }
 

@@ -135,7 +135,9 @@ impl Programs {
                 let sound = run_test(&program.0, &program.1, None, &only)?.is_none();
                 Ok(run_test(&program.0, &program.1, Some(bug), &only)?.filter(|_| sound))
             }
-            None => bail!("tests/sim/mutants.txt lists no sweep or test for {bug}: `make mutants` finds one"),
+            None => {
+                bail!("tests/sim/log/mutants.txt lists no sweep or test for {bug}: `make mutants` finds one")
+            }
         }
     }
 

@@ -1,5 +1,5 @@
 //! A member whose WAL ends in unreadable records, which may have held acknowledged votes (docs: protocol.md, "An undecided
-//! WAL record"; Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018). `spec/log.pml` is
+//! WAL record"; Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018). `tests/sim/spec/log.pml` is
 //! the model.
 //!
 //! Its promise is intact, because that is stored twice. So it votes like any other member. But it cannot testify that it

@@ -1,0 +1,123 @@
+//! Runs the commands in README.md and docs/guides that need Kubernetes, as they are
+//! written (blocks `sh cluster`).
+
+#[path = "../../../process/guides/page.rs"]
+mod page;
+
+use std::fs;
+use std::path::Path;
+
+use page::{On, PAGES, Shell, follow, runbooks_of};
+use synod_e2e::Test;
+use synod_e2e::s3::S3Server;
+
+const README: &str = "README.md";
+const RELEASE: &str = "docs/guides/release.md";
+
+/// The operator is installed once for all tests. The manifests that a page installs are rendered and
+/// validated by the API server, but not kept.
+const SETUP: &str = r#"
+cp "$KUBECONFIG" kubeconfig
+export KUBECONFIG="$PWD/kubeconfig"
+kubectl config set-context --current --namespace="$NAMESPACE" > /dev/null
+# The Prometheus operator is not here, only the kinds that it reads.
+for kind in PodMonitor ServiceMonitor PrometheusRule; do
+  plural="${kind,,}s"
+  echo "{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition,
+    metadata: {name: $plural.monitoring.coreos.com}, spec: {group: monitoring.coreos.com, scope: Namespaced,
+    names: {kind: $kind, plural: $plural}, versions: [{name: v1, served: true, storage: true,
+    schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}}"
+  echo ---
+done | kubectl apply --server-side -f - > /dev/null
+kubectl wait --for=condition=Established crd/{podmonitors,servicemonitors,prometheusrules}.monitoring.coreos.com > /dev/null
+check() { command kubectl apply --server-side --force-conflicts --dry-run=server -f - > /dev/null; }
+helm() {
+  arguments=()
+  for argument in "${@:2}"; do [ "$argument" = --reuse-values ] || arguments+=("$argument"); done
+  command helm template "${arguments[@]}" > rendered.yaml
+  check < rendered.yaml
+}
+kubectl() {
+  if [ "$*" = 'apply --server-side -f -' ]; then check; else command kubectl "$@"; fi
+}
+"#;
+
+#[test]
+#[ignore = "suite: e2e, needs: the local cluster"]
+fn guides_work_on_kubernetes() {
+    let test = Test::new("guides");
+    test.install_operator();
+    let root = synod_e2e::root();
+    let journal = test.image("journal");
+    // The program that docs/guides/state-machines.md builds.
+    let kv = test.example_image("kv-go");
+    let pods = format!("/namespaces/{}/pods/", test.namespace);
+    let s3 = S3Server::start("guides");
+    let image_command =
+        format!("synod-cluster --root {} image --name {}", root.display(), test.local().layout().name);
+    let known = |text: &str| {
+        text.replace("REGISTRY/journal:0.3.0", &journal)
+            .replace("REGISTRY/kv:0.3.0", &kv)
+            .replace("image: busybox:1", "image: localhost/busybox:1")
+            .replace("synod-cluster image", &image_command)
+            .replace("https://s3.example.com", &s3.endpoint())
+            .replace("/namespaces/default/pods/", &pods)
+    };
+    // Objects that one page creates are there for the next one.
+    let guides = PAGES.iter().filter(|page| ![README, RELEASE].contains(page)).map(ToString::to_string);
+    for page in guides.chain(runbooks_of(&root)) {
+        follow_on_cluster(&test, &page, known);
+    }
+}
+
+#[test]
+#[ignore = "suite: e2e, needs: the local cluster"]
+fn readme_works_on_kubernetes() {
+    let test = Test::new("readme");
+    test.install_operator();
+    // As `make cluster` does.
+    let curl = synod_cluster::images::readme_image(test.local().layout()).unwrap();
+    test.local().load_images(&[curl]).unwrap();
+    follow_on_cluster(&test, README, str::to_owned);
+}
+
+#[test]
+#[ignore = "suite: e2e, needs: the local cluster"]
+fn release_guide_works_on_kubernetes() {
+    let test = Test::new("release-guide");
+    test.install_operator();
+    follow_on_cluster(&test, RELEASE, |text| text.replace("image: busybox:1", "image: localhost/busybox:1"));
+}
+
+/// Runs a page's commands in the test's namespace. `known` replaces the page's placeholders.
+pub(super) fn follow_on_cluster(test: &Test, page: &str, known: impl Fn(&str) -> String) {
+    let root = synod_e2e::root();
+    let (kubectl, helm) = (test.cluster.kubectl(), test.cluster.helm());
+    let folder_of = |program: &std::ffi::OsStr| Path::new(program).parent().unwrap().display().to_string();
+    let path = [
+        folder_of(kubectl.get_program()),
+        folder_of(helm.get_program()),
+        root.join("target/debug").display().to_string(),
+        std::env::var("PATH").unwrap(),
+    ];
+    let config = test.local().kubeconfig().display().to_string();
+    let environment =
+        [("PATH", path.join(":")), ("KUBECONFIG", config), ("NAMESPACE", test.namespace.clone())];
+    let folder = root.join("target/e2e/guides").join(page);
+    let _ = fs::remove_dir_all(&folder);
+    fs::create_dir_all(&folder).unwrap();
+    let mut shell = Shell::start(&root, &folder, &environment);
+    let (output, code) = shell.run(&folder, SETUP, true);
+    assert_eq!(code, "0", "{output}");
+    follow(&root, page, On::Cluster, &folder, &mut shell, known);
+    // Including the files for Prometheus.
+    for file in fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path()) {
+        if file.extension().is_some_and(|ending| ending == "yaml") {
+            let text = fs::read_to_string(&file).unwrap();
+            for document in serde_yaml::Deserializer::from_str(&text) {
+                let value: Result<serde_yaml::Value, _> = serde::Deserialize::deserialize(document);
+                assert!(value.is_ok(), "{}: {value:?}", file.display());
+            }
+        }
+    }
+}

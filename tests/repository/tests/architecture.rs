@@ -1,0 +1,54 @@
+//! docs: architecture.md describes the code as it is.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use synod_repository::workspace;
+
+/// The folders of the workspace's members that are no part of the product.
+const TOOLS: [&str; 3] = ["tests/", "examples/", "sdk/conformance"];
+
+fn read(path: &str) -> String {
+    fs::read_to_string(workspace().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
+}
+
+/// The words in backticks.
+fn quoted(text: &str) -> impl Iterator<Item = &str> {
+    text.split('`').skip(1).step_by(2)
+}
+
+#[test]
+fn crate_table_equals_the_manifests() {
+    let (page, mut listed, mut above) = (read("docs/architecture.md"), BTreeSet::new(), BTreeSet::new());
+    for row in page.lines().filter(|line| line.starts_with("| `synod-")) {
+        let [_, name, folder, _, dependencies, _] = row.split('|').collect::<Vec<_>>()[..] else {
+            panic!("{row} must have four columns")
+        };
+        let [name, folder] = [name, folder].map(|cell| cell.trim().trim_matches('`').trim_end_matches('/'));
+        let manifest = read(&format!("{folder}/Cargo.toml"));
+        assert!(manifest.contains(&format!("\nname = \"{name}\"\n")), "{folder} is not {name}");
+        let section =
+            manifest.split("\n[").find(|section| section.starts_with("dependencies]")).unwrap_or_default();
+        let names = section.lines().filter_map(|line| line.split([' ', '.']).next());
+        let actual: BTreeSet<&str> = names.filter(|name| name.starts_with("synod-")).collect();
+        assert_eq!(quoted(dependencies).collect::<BTreeSet<_>>(), actual, "the dependencies of {name}");
+        assert!(actual.iter().all(|other| above.contains(*other)), "{name} uses a crate below it");
+        above.insert(name);
+        listed.insert(folder);
+    }
+    let manifest = read("Cargo.toml");
+    let (members, _) = manifest.split_once("\n]").expect("the manifest begins with the members");
+    let members = members.lines().filter_map(|line| line.trim().strip_prefix('"')?.strip_suffix("\","));
+    let product: BTreeSet<&str> =
+        members.filter(|folder| !TOOLS.iter().any(|tool| folder.starts_with(tool))).collect();
+    assert_eq!(listed, product);
+}
+
+#[test]
+fn named_files_exist() {
+    let page = read("docs/architecture.md");
+    let files: Vec<&str> = page.lines().flat_map(quoted).filter(|word| word.ends_with(".rs")).collect();
+    assert!(files.len() >= 15, "only {files:?} were found");
+    let missing: Vec<_> = files.iter().filter(|file| !workspace().join(file).is_file()).collect();
+    assert!(missing.is_empty(), "{missing:?} do not exist");
+}
