@@ -18,7 +18,7 @@
 //! | [`members`], [`error`], [`context`] | the client of the members; errors; clients, caches and metrics |
 //! | [`observe`], [`apply`] | the stages that read and write |
 //! | [`controller`] | a controller for each custom resource |
-//! | [`manifests`], [`process`], [`plugin`] | generated manifests; leader election and endpoints; `kubectl synod` |
+//! | [`manifests`], [`process`] | generated manifests; leader election and endpoints |
 #![forbid(unsafe_code)]
 
 /// Whether a mutant is active. Always false, except in the build for the operator's simulator.
@@ -48,7 +48,6 @@ pub mod model;
 pub mod mutants;
 pub mod observe;
 pub mod plan;
-pub mod plugin;
 pub mod process;
 pub mod status;
 pub mod tls;

@@ -26,7 +26,8 @@ pub use access::access_version;
 pub(crate) use access::{client_hosts, connection_config_map};
 pub use backup::backup_version;
 pub(crate) use metadata::{metadata, metadata_patch};
-pub(crate) use pod::{UID, socket_mount, template_adjustments};
+pub use pod::template_adjustments;
+pub(crate) use pod::{UID, socket_mount};
 pub(crate) use workload::update_strategy;
 pub use workload::{disruption_budget, stateful_set};
 

@@ -140,7 +140,7 @@ fn grace_period(desired: &Desired) -> i64 {
 }
 
 /// The settings of the pod that the sidecar needs and the application can notice, each as a sentence that names the field.
-pub(crate) fn template_adjustments(desired: &Desired) -> Vec<String> {
+pub fn template_adjustments(desired: &Desired) -> Vec<String> {
     let mut adjustments = Vec::new();
     if !desired.has_application() {
         return adjustments;

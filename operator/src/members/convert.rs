@@ -23,7 +23,7 @@ pub(super) fn cluster_id_bytes(cluster: ClusterId) -> Vec<u8> {
 }
 
 /// The status that a member reports.
-pub(crate) fn report(response: wire::StatusResponse) -> Result<Report, MemberError> {
+pub fn report(response: wire::StatusResponse) -> Result<Report, MemberError> {
     let cluster = match response.cluster_id.len() {
         0 => None,
         16 => {

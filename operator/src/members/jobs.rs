@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The declarations of the spec.
-pub(crate) fn job_declarations(cluster: ClusterId, spec: &PaxosClusterSpec) -> JobDeclarations {
+pub fn job_declarations(cluster: ClusterId, spec: &PaxosClusterSpec) -> JobDeclarations {
     JobDeclarations {
         cluster_id: convert::cluster_id_bytes(cluster).into(),
         queues: spec.queues.iter().cloned().map(queue_request).collect(),

@@ -29,8 +29,9 @@ use crate::plan::Change;
 use crate::tls::CertifiedKey;
 
 pub use access::{Access, MemberAccess, target};
-pub(crate) use convert::report;
-pub(crate) use jobs::{job_declarations, permitted_declarations, placeholder_declarations};
+pub use convert::report;
+pub use jobs::job_declarations;
+pub(crate) use jobs::{permitted_declarations, placeholder_declarations};
 pub use rpc::MemberError;
 use rpc::{STATUS_TIMEOUT, rpc_error, with_timeout};
 

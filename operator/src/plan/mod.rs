@@ -70,8 +70,8 @@ use crate::validate::Desired;
 pub use blocker::{Blocker, BlockerKind};
 pub(crate) use cause::Cause;
 pub(crate) use repair::partitioned_pods;
-pub(crate) use restore::RESTORE_ORDINAL;
-pub(crate) use scale_down::redundancy_warning;
+pub use restore::RESTORE_ORDINAL;
+pub use scale_down::redundancy_warning;
 pub use step::{
     Change, Operation, Outcome, Plan, PvcChange, PvcIdentity, PvcPatch, RoleLabel, Step, describe,
 };

@@ -9,7 +9,7 @@ use crate::model::names::{ANNOTATION_CONFIRM_RESTORE, ANNOTATION_FORCE_TAKEOVER,
 use crate::validate::{Part, RestoreSource};
 
 /// The ordinal of the pod that lists archives and restores.
-pub(crate) const RESTORE_ORDINAL: u32 = 0;
+pub const RESTORE_ORDINAL: u32 = 0;
 
 impl<'a> View<'a> {
     /// The directories that must be listed before a log is created: the cluster's own, and the source's.

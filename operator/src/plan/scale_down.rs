@@ -14,7 +14,7 @@ use super::{BlockerKind, Change, Decision, Step, View, majority, operation_id};
 const TERMINATION_SLACK_SECONDS: i64 = 60;
 
 /// What is at stake if a log with this many voters shrinks to fewer than three.
-pub(crate) fn redundancy_warning(voters: u32, desired: &Desired) -> Option<String> {
+pub fn redundancy_warning(voters: u32, desired: &Desired) -> Option<String> {
     let remaining = desired.voters();
     if !(1..voters.min(MIN_REDUNDANT_VOTERS)).contains(&remaining) {
         return None;

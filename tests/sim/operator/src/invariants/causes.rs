@@ -1,7 +1,7 @@
 //! Whether the causes that `kubectl synod why` names are true.
 
 use k8s_openapi::jiff::Timestamp;
-use synod_operator::plugin::explain_status;
+use synod_plugin::explain_status;
 
 use super::{Invariants, MAX_REPORTING_LAG, is_available, is_ready};
 use crate::api::{CLUSTER, PODS, PVCS};

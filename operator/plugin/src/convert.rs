@@ -5,10 +5,10 @@ use serde_json::{Map, Value, json};
 
 use super::kubectl::to_yaml;
 use super::{Format, Kubectl, PluginError};
-use crate::build::template_adjustments;
-use crate::crd::PaxosCluster;
-use crate::model::names::{ClusterName, MAX_MEMBERS};
-use crate::validate::validate;
+use synod_operator::build::template_adjustments;
+use synod_operator::crd::PaxosCluster;
+use synod_operator::model::names::{ClusterName, MAX_MEMBERS};
+use synod_operator::validate::validate;
 
 #[derive(Debug, Args)]
 pub(super) struct Convert {

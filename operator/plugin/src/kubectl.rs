@@ -10,7 +10,7 @@ use clap::Args;
 use serde_json::Value;
 
 use super::PluginError;
-use crate::manifests::NAMESPACE;
+use synod_operator::manifests::NAMESPACE;
 
 /// Timeout for one run of kubectl.
 const KUBECTL_TIMEOUT: Duration = Duration::from_secs(30);

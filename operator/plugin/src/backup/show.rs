@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 
 use super::member::Member;
 use super::spec::backup_of;
-use crate::crd::{BackupStatus, RestorableRange};
-use crate::plugin::{ClusterArgs, PluginError, tables};
+use crate::{ClusterArgs, PluginError, tables};
+use synod_operator::crd::{BackupStatus, RestorableRange};
 
 #[derive(Debug, Args)]
-pub(in crate::plugin) struct Backup {
+pub(crate) struct Backup {
     #[command(flatten)]
     args: ClusterArgs,
 
@@ -27,7 +27,7 @@ pub(in crate::plugin) struct Backup {
 
 impl Backup {
     /// Runs the command.
-    pub(in crate::plugin) fn run(&self) -> Result<String, PluginError> {
+    pub(crate) fn run(&self) -> Result<String, PluginError> {
         let cluster = &self.args.cluster;
         let object = cluster.object()?;
         let status = &object["status"];

@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::{Cluster, ClusterArgs, PluginError, WAIT_TIMEOUT, poll_until};
-use crate::model::names::{ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER};
+use synod_operator::model::names::{ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER};
 
 #[derive(Debug, Args)]
 pub(super) struct Transfer {
@@ -136,7 +136,7 @@ pub(super) fn rotate_ca(cluster: &Cluster) -> Result<String, PluginError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::observation::Transfer as TransferRequest;
+    use synod_operator::model::observation::Transfer as TransferRequest;
 
     fn status() -> Value {
         let member = |name: &str, voter: bool| json!({ "name": name, "voter": voter });

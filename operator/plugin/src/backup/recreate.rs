@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::spec::{backup_of, replacement};
 use super::{elements, reject, text};
-use crate::model::names::{ANNOTATION_CONFIRM_RESTORE, ANNOTATION_FORCE_TAKEOVER, LABEL_CLUSTER};
-use crate::plugin::{Cluster, PluginError, RESOURCE, poll_for};
+use crate::{Cluster, PluginError, RESOURCE, poll_for};
+use synod_operator::model::names::{ANNOTATION_CONFIRM_RESTORE, ANNOTATION_FORCE_TAKEOVER, LABEL_CLUSTER};
 
 /// Annotation of a PaxosCluster: the user's own `spec.restoreFrom` as JSON, while a command has replaced it.
 const ANNOTATION_ORIGINAL: &str = "synod.dev/original-restore-from";

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use super::kubectl::{CONVERT, to_yaml};
 use super::{Format, Kubectl, PluginError};
-use crate::build::proxy::{Proxy, inject};
-use crate::model::names::{LABEL_LOG, LABEL_LOG_NAMESPACE, LogRef};
+use synod_operator::build::proxy::{Proxy, inject};
+use synod_operator::model::names::{LABEL_LOG, LABEL_LOG_NAMESPACE, LogRef};
 
 /// Longest name of a PaxosCluster, and so of an alias.
 const MAX_NAME_LENGTH: usize = 40;

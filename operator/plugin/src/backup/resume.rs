@@ -5,10 +5,10 @@ use serde_json::json;
 
 use super::member::{Member, Phase};
 use super::reject;
-use crate::plugin::{ClusterArgs, PluginError};
+use crate::{ClusterArgs, PluginError};
 
 #[derive(Debug, Args)]
-pub(in crate::plugin) struct Resume {
+pub(crate) struct Resume {
     #[command(flatten)]
     args: ClusterArgs,
 
@@ -19,7 +19,7 @@ pub(in crate::plugin) struct Resume {
 
 impl Resume {
     /// Runs the command.
-    pub(in crate::plugin) fn run(&self) -> Result<String, PluginError> {
+    pub(crate) fn run(&self) -> Result<String, PluginError> {
         let (member, name) = (Member::find(&self.args.cluster)?, &self.args.cluster.name);
         let before = member.demotion(&["status"])?;
         let successor = before.successor();

@@ -3,10 +3,10 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::crd::RecoveryReport;
-use crate::plugin::Cluster;
-use crate::plugin::tables;
-use crate::plugin::tables::Response;
+use crate::Cluster;
+use crate::tables;
+use crate::tables::Response;
+use synod_operator::crd::RecoveryReport;
 
 /// What would be kept and lost, and the command that approves it.
 pub(super) fn report(cluster: &Cluster, report: &Value, responses: &[Response]) -> String {
@@ -110,7 +110,7 @@ pub(super) fn already_completed_message(cluster: &Cluster) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plugin::{Kubectl, PluginError};
+    use crate::{Kubectl, PluginError};
     use serde_json::json;
 
     #[test]

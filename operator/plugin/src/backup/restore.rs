@@ -6,9 +6,9 @@ use serde_json::{Map, Value, json};
 
 use super::member::Member;
 use super::{in_place, reject, spec};
-use crate::model::names::{ANNOTATION_IGNORE_ARCHIVE, ClusterId, LABEL_CLUSTER};
-use crate::plugin::kubectl::to_yaml;
-use crate::plugin::{Cluster, ClusterArgs, PluginError};
+use crate::kubectl::to_yaml;
+use crate::{Cluster, ClusterArgs, PluginError};
+use synod_operator::model::names::{ANNOTATION_IGNORE_ARCHIVE, ClusterId, LABEL_CLUSTER};
 
 /// The fields of a spec through which a copy would act as, or be taken for, the original.
 const APPLICATION_FIELDS: [&str; 4] = ["service", "access", "backup", "commonMetadata"];
@@ -16,7 +16,7 @@ const APPLICATION_FIELDS: [&str; 4] = ["service", "access", "backup", "commonMet
 const AZURE_IDENTITY_LABEL: &str = "azure.workload.identity/use";
 
 #[derive(Debug, Args)]
-pub(in crate::plugin) struct Restore {
+pub(crate) struct Restore {
     #[command(flatten)]
     args: ClusterArgs,
 
@@ -67,7 +67,7 @@ fn parse_cluster_id(text: &str) -> Result<ClusterId, &'static str> {
 
 impl Restore {
     /// Runs the command.
-    pub(in crate::plugin) fn run(&self) -> Result<String, PluginError> {
+    pub(crate) fn run(&self) -> Result<String, PluginError> {
         let source = &self.args.cluster;
         let Some(to) = &self.to else {
             in_place::run(source, &self.with_choices(json!({})), self.force)?;
@@ -185,8 +185,9 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::plan::tests::fixture::desired;
-    use crate::plugin::{Arguments, Command};
+    use crate::{Arguments, Command};
+    use synod_operator::crd::PaxosCluster;
+    use synod_operator::validate::validate;
 
     fn manifest(flags: &[&str]) -> Result<Value, String> {
         let arguments = Arguments::parse_from([&["kubectl synod", "restore", "shop"], flags].concat());
@@ -217,7 +218,10 @@ mod tests {
             spec,
             json!({ "template": { "spec": { "serviceAccountName": "shop" } }, "restoreFrom": from })
         );
-        assert_eq!(desired(3, |valid| *valid = serde_json::from_value(spec).unwrap()).errors, []);
+        let mut copy = PaxosCluster::new("copy", serde_json::from_value(spec).unwrap());
+        copy.metadata.namespace = Some("ns".into());
+        copy.metadata.uid = Some("uid".into());
+        assert_eq!(validate(&copy, "sidecar:1", "cluster.local").unwrap().errors, []);
     }
 
     #[test]

@@ -9,8 +9,8 @@ use super::recreate::is_overridden;
 use super::spec::{backup_of, moved_access, replacement, standby_of};
 use super::watch::{has_log, is_true};
 use super::{elements, reject, text};
-use crate::model::names::ANNOTATION_IGNORE_ARCHIVE;
-use crate::plugin::{Cluster, PluginError};
+use crate::{Cluster, PluginError};
+use synod_operator::model::names::ANNOTATION_IGNORE_ARCHIVE;
 
 /// Time between two requests to the standby's member. It is short, because nobody may be accepting appends.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

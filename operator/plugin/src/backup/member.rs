@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{reject, text};
-use crate::model::names::CONTAINER;
-use crate::plugin::{Cluster, PluginError};
+use crate::{Cluster, PluginError};
+use synod_operator::model::names::CONTAINER;
 
 /// The phases of a demotion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -82,7 +82,7 @@ impl Member {
 
 /// The pod that restores a cluster's log.
 pub(super) fn restoring_pod(cluster: &Cluster) -> String {
-    format!("{}-{}", cluster.name, crate::plan::RESTORE_ORDINAL)
+    format!("{}-{}", cluster.name, synod_operator::plan::RESTORE_ORDINAL)
 }
 
 /// Runs a command of the sidecar, and returns its JSON.

@@ -5,10 +5,10 @@ use serde_json::Value;
 use super::spec::backup_of;
 use super::watch::has_log;
 use super::{reject, text};
-use crate::crd::Reason;
-use crate::model::names::{ANNOTATION_CONFIRM_RESTORE, PVC};
-use crate::plugin::tables::{Response, condition};
-use crate::plugin::{Cluster, PluginError};
+use crate::tables::{Response, condition};
+use crate::{Cluster, PluginError};
+use synod_operator::crd::Reason;
+use synod_operator::model::names::{ANNOTATION_CONFIRM_RESTORE, PVC};
 
 /// Starts the restore with the user's `choices`, which are fields of `spec.restoreFrom`, and waits until the log exists.
 pub(super) fn run(cluster: &Cluster, choices: &Value, force: bool) -> Result<(), PluginError> {

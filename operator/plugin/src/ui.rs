@@ -13,7 +13,7 @@ use synod_ui::{Backend, Member, Port, Server, Stream};
 use tokio::io::AsyncReadExt;
 
 use super::{Cluster, PluginError, kubectl};
-use crate::model::names::{CONTAINER, PORT_HEALTH};
+use synod_operator::model::names::{CONTAINER, PORT_HEALTH};
 
 /// Age at which the list of pods is requested again.
 const PODS_MAX_AGE: Duration = Duration::from_secs(5);

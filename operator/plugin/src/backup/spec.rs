@@ -4,8 +4,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{reject, text};
-use crate::crd::StoreAccess;
-use crate::plugin::PluginError;
+use crate::PluginError;
+use synod_operator::crd::StoreAccess;
 
 /// The backup that the members of a PaxosCluster use, which must have one.
 pub(super) fn backup_of(object: &Value) -> Result<&Value, PluginError> {

@@ -8,16 +8,16 @@ use serde_json::{Value, json};
 
 use super::spec::backup_of;
 use super::{reject, text};
-use crate::crd::StoreAccess;
-use crate::model::backup::{ArchiveLocation, SecretPurpose};
-use crate::model::names::CONTAINER;
-use crate::plugin::{ClusterArgs, Kubectl, PluginError, RESOURCE, poll_for};
+use crate::{ClusterArgs, Kubectl, PluginError, RESOURCE, poll_for};
+use synod_operator::crd::StoreAccess;
+use synod_operator::model::backup::{ArchiveLocation, SecretPurpose};
+use synod_operator::model::names::CONTAINER;
 
 /// Timeout for the pod to start and to list.
 const POD_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Args)]
-pub(in crate::plugin) struct Archives {
+pub(crate) struct Archives {
     #[command(flatten)]
     args: ClusterArgs,
 
@@ -64,7 +64,7 @@ pub(in crate::plugin) struct Archives {
 
 impl Archives {
     /// Runs the command.
-    pub(in crate::plugin) fn run(&self) -> Result<String, PluginError> {
+    pub(crate) fn run(&self) -> Result<String, PluginError> {
         let (cluster, kubectl) = (&self.args.cluster, &self.args.cluster.kubectl);
         let store = self.store()?;
         let namespace = self.source_namespace.clone().map_or_else(|| kubectl.current_namespace(), Ok)?;

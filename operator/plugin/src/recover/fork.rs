@@ -7,8 +7,8 @@ use serde_json::Value;
 use synod_types::MemberState;
 
 use super::{Recover, WATCH_TIMEOUT, print_progress, rejection_error};
-use crate::model::names::{ANNOTATION_NAMESPACE, LABEL_CLUSTER, LABEL_MANAGED_BY, MANAGED_BY};
-use crate::plugin::{Cluster, ClusterArgs, Format, PluginError, poll_for, tables};
+use crate::{Cluster, ClusterArgs, Format, PluginError, poll_for, tables};
+use synod_operator::model::names::{ANNOTATION_NAMESPACE, LABEL_CLUSTER, LABEL_MANAGED_BY, MANAGED_BY};
 
 /// The kinds that the operator builds, in the order of deletion. Pods come last: the operator waits while one is left.
 const KINDS: &str = "secrets,configmaps,services,networkpolicies,poddisruptionbudgets,statefulsets,pods";
@@ -19,7 +19,7 @@ pub(super) fn is_restored_copy(member: &Value) -> bool {
 }
 
 /// Runs the command.
-pub(in crate::plugin) fn run(cluster: &Cluster) -> Result<String, PluginError> {
+pub(crate) fn run(cluster: &Cluster) -> Result<String, PluginError> {
     let (object, name) = (cluster.object()?, &cluster.name);
     if object["spec"]["paused"] == true || object["spec"]["replicas"] == 0 {
         return rejection_error(format!(

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::tables;
 use super::tables::Response;
 use super::{Cluster, ClusterArgs, PluginError};
-use crate::crd::Reason;
+use synod_operator::crd::Reason;
 
 /// The page that explains every reason. Its advice is what this command prints.
 const TROUBLESHOOTING_PAGE: &str = include_str!("../../../docs/guides/troubleshooting.md");

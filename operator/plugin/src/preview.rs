@@ -13,13 +13,13 @@ use synod_proto::admin::v1::JobDeclarationResults;
 
 use super::kubectl::CONVERT;
 use super::{Cluster, Format, Kubectl, PluginError, RESOURCE};
-use crate::crd::{DeclarationState, FieldClass, PaxosCluster, PendingChange};
-use crate::members::{job_declarations, report};
-use crate::model::names::CONTAINER;
-use crate::model::observation::Report;
-use crate::plan::changes::{Review, review};
-use crate::validate::{Desired, Part, validate};
-use crate::{build, manifests, status};
+use synod_operator::crd::{DeclarationState, FieldClass, PaxosCluster, PendingChange};
+use synod_operator::members::{job_declarations, report};
+use synod_operator::model::names::CONTAINER;
+use synod_operator::model::observation::Report;
+use synod_operator::plan::changes::{Review, review};
+use synod_operator::validate::{Desired, Part, validate};
+use synod_operator::{build, manifests, status};
 
 /// Exit code of a plan with a change that could lose entries, or repeat or skip jobs.
 const AT_RISK: u8 = 4;
@@ -155,7 +155,7 @@ impl Preview {
             effects.hibernated = next.status.as_ref().is_some_and(|status| status.cluster_id.is_some());
             effects.notes.push("no log runs here, so retention and jobs were not compared; for a standby, use --inherit-from".into());
         }
-        if let Some(warning) = crate::plan::redundancy_warning(effects.voters[0], &desired) {
+        if let Some(warning) = synod_operator::plan::redundancy_warning(effects.voters[0], &desired) {
             // Its class would call the edit reversible.
             effects.fields.remove("replicas");
             effects.permitted.push(warning);

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::FromArgMatches;
-use synod_operator::plugin::{Arguments, PluginError, command, run};
+use synod_plugin::{Arguments, PluginError, command, run};
 
 fn main() -> ExitCode {
     let arguments =

@@ -12,7 +12,7 @@ use k8s_openapi::jiff::Timestamp;
 use serde_json::Value;
 
 use super::{Cluster, Format, PluginError, why};
-use crate::model::names::{CONTAINER, LABEL_CLUSTER, PORT_HEALTH};
+use synod_operator::model::names::{CONTAINER, LABEL_CLUSTER, PORT_HEALTH};
 
 /// Lines of each container's log.
 const LOG_TAIL_FLAG: &str = "--tail=5000";

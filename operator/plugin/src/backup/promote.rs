@@ -6,11 +6,11 @@ use serde_json::Value;
 use super::member::{Member, Phase};
 use super::watch::{describe_position, has_log};
 use super::{elements, reject, text};
-use crate::model::names::{ANNOTATION_FORCE_TAKEOVER, ANNOTATION_SUCCESSOR};
-use crate::plugin::{Cluster, ClusterArgs, PluginError, RESOURCE};
+use crate::{Cluster, ClusterArgs, PluginError, RESOURCE};
+use synod_operator::model::names::{ANNOTATION_FORCE_TAKEOVER, ANNOTATION_SUCCESSOR};
 
 #[derive(Debug, Args)]
-pub(in crate::plugin) struct Promote {
+pub(crate) struct Promote {
     #[command(flatten)]
     args: ClusterArgs,
 
@@ -25,7 +25,7 @@ pub(in crate::plugin) struct Promote {
 
 impl Promote {
     /// Runs the command. If it is interrupted, running it again continues.
-    pub(in crate::plugin) fn run(&self) -> Result<String, PluginError> {
+    pub(crate) fn run(&self) -> Result<String, PluginError> {
         let (cluster, name) = (&self.args.cluster, &self.args.cluster.name);
         let mut object = cluster.object()?;
         if object["spec"]["restoreFrom"].is_object() && !has_log(&object) {

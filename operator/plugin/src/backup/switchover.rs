@@ -12,8 +12,8 @@ use super::spec::backup_of;
 use super::standby::Standby;
 use super::watch::{has_log, print_warnings};
 use super::{reject, text};
-use crate::model::names::{LABEL_LOG, LABEL_LOG_NAMESPACE};
-use crate::plugin::{Cluster, ClusterArgs, PluginError};
+use crate::{Cluster, ClusterArgs, PluginError};
+use synod_operator::model::names::{LABEL_LOG, LABEL_LOG_NAMESPACE};
 
 /// Timeout for the standby to replay the demotion. No log accepts appends meanwhile, so the switchover is then aborted.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -22,7 +22,7 @@ const STANDBY_TIMEOUT: Duration = Duration::from_secs(120);
 const RESTORE_STATUS: &[&str] = &["backup", "status"];
 
 #[derive(Debug, Args)]
-pub(in crate::plugin) struct Switchover {
+pub(crate) struct Switchover {
     #[command(flatten)]
     args: ClusterArgs,
 
@@ -49,7 +49,7 @@ pub(in crate::plugin) struct Switchover {
 
 impl Switchover {
     /// Runs the command.
-    pub(in crate::plugin) fn run(&self) -> Result<String, PluginError> {
+    pub(crate) fn run(&self) -> Result<String, PluginError> {
         let source = Member::find(&self.args.cluster)?;
         let demotion = source.demotion(&["status"])?;
         let Some(name) = self.to.clone().filter(|_| !self.abort) else {

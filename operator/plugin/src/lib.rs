@@ -28,7 +28,7 @@ pub use help::command;
 pub use kubectl::Kubectl;
 pub use why::explain_status;
 
-use crate::model::names::{CONTAINER, LABEL_CLUSTER};
+use synod_operator::model::names::{CONTAINER, LABEL_CLUSTER};
 
 /// The fully qualified name of the resource.
 const RESOURCE: &str = "paxosclusters.synod.dev";

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::{elements, reject, text};
-use crate::crd::Reason;
-use crate::model::names::ANNOTATION_FORCE_TAKEOVER;
-use crate::plugin::{Cluster, Format, PluginError, poll_for, print_progress, tables};
+use crate::{Cluster, Format, PluginError, poll_for, print_progress, tables};
+use synod_operator::crd::Reason;
+use synod_operator::model::names::ANNOTATION_FORCE_TAKEOVER;
 
 /// Time for which a restore may be stalled before the command gives up: the member may still report on an earlier request.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);

@@ -277,7 +277,7 @@ fn approved<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plugin::Kubectl;
+    use crate::Kubectl;
 
     const LOG: &str = "6f1c0b4e-0000-4000-8000-000000000000";
 
