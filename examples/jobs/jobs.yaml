@@ -42,5 +42,5 @@ spec:
       securityContext: { runAsNonRoot: true, seccompProfile: { type: RuntimeDefault } }
       containers:
         - name: jobs
-          image: REGISTRY/jobs:0.3.0
+          image: REGISTRY/jobs:0.4.0-dev
           securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }

@@ -46,7 +46,10 @@ fn versions_after<'a>(text: &'a str, prefix: &'a str) -> impl Iterator<Item = &'
 fn every_package_declares_the_version() {
     for (file, prefix) in DECLARATIONS {
         let text = fs::read_to_string(workspace().join(file)).expect(file);
-        assert_eq!(versions_after(&text, prefix).next(), Some(VERSION), "{file}, after {prefix:?}");
+        // Python has its own spelling of a development version (PEP 440).
+        let suffix = if file.starts_with("sdk/python/") { ".dev0" } else { "-dev" };
+        let version = VERSION.replace("-dev", suffix);
+        assert_eq!(versions_after(&text, prefix).next(), Some(version.as_str()), "{file}, after {prefix:?}");
     }
 }
 

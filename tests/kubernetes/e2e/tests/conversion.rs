@@ -82,7 +82,7 @@ fn exclusive_log_of_version_0_2_is_converted_by_the_guide() {
 
     let sidecar = test.image("synod-sidecar");
     follow_on_cluster(&test, "docs/convert.md", |text| {
-        text.replace("shop", "log").replace("REGISTRY/synod-sidecar:0.3.0", &sidecar)
+        text.replace("shop", "log").replace("REGISTRY/synod-sidecar:0.4.0-dev", &sidecar)
     });
     test.wait_log("log", 3);
     assert_eq!(identity(), old_identity);
