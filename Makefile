@@ -145,7 +145,6 @@ test-e2e: sdks $(NEXTEST) ## All end-to-end tests, on Kubernetes 1.36 or KUBERNE
 	@tests/tools/s3 gofakes3 > /dev/null
 	@tests/tools/lua > /dev/null
 	@tests/tools/podman > /dev/null
-	@for program in synod synod-operator; do tests/process/upgrade/baseline 0.2.0 "$$program" > /dev/null; done
 	@$(call run,report) --clear
 	@$(call test_cluster,--release); failed=0; \
 	  $(call suite,kubernetes e2e) || failed=1; \
@@ -184,8 +183,7 @@ test-interop: sdks $(NEXTEST) ## Stock clients, collector, OpenAPI tester, examp
 	  tests/process/stock/grpc-java "$$folder/java" > /dev/null
 	@$(call suite,interop)
 
-test-upgrade: rust $(NEXTEST) ## A rolling upgrade within one minor version, and the conversion from 0.2.0; needs strace, Go, Python and Node
-	@for program in synod conformance-rust; do tests/process/upgrade/baseline 0.2.0 "$$program" > /dev/null; done
+test-upgrade: rust $(NEXTEST) ## A rolling upgrade from the last release
 	@tests/process/upgrade/baseline > /dev/null
 	@$(call suite,upgrade)
 

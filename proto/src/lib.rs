@@ -67,4 +67,4 @@ pub mod peer {
 }
 
 /// The format version that a [`peer::v1::Greeting`] carries: raised when old readers would misread us.
-pub const FORMAT_VERSION: u32 = 3;
+pub const FORMAT_VERSION: u32 = 4;

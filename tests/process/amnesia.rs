@@ -114,7 +114,7 @@ async fn a_fork_of_a_sole_voter_is_quarantined_and_the_majority_continues() {
 }
 
 /// Makes every record of a killed member's WAL unreadable. As after a power cut, the unsynced witness does not help.
-pub(crate) fn lose_wal_records(member: &Member) {
+fn lose_wal_records(member: &Member) {
     let log = member.data_dir.join("log");
     let mut wal = std::fs::read(log.join("wal-0")).unwrap();
     wal[4 << 10..].fill(0);

@@ -10,9 +10,6 @@ runs:
     - name: Free disk space for the builds and the Kubernetes nodes
       shell: bash
       run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet /opt/ghc
-    - name: Install strace, which kills a conversion at each system call
-      shell: bash
-      run: command -v strace || { sudo apt-get update && sudo apt-get install -y strace; }
     - name: Install the Rust of rust-toolchain.toml
       shell: bash
       run: rustup toolchain install

@@ -133,9 +133,6 @@ impl Backend for PodBackend {
             drop(to_pod);
             let output = child.wait_with_output().await?;
             tokio::time::sleep(RETRY_DELAY).await;
-            if String::from_utf8_lossy(&output.stderr).contains("unrecognized subcommand") {
-                return Err(io::Error::other("its sidecar is too old for the web UI: upgrade the cluster"));
-            }
             return Err(io::Error::other(kubectl::failure(&output.stderr)));
         }
         let (stream, other_end) = tokio::io::duplex(BUFFER_BYTES);

@@ -81,8 +81,8 @@ async fn attempt(
     desired: &Desired,
     observation: &mut Observation,
 ) -> Synchronization {
-    // Members of version 0.2 cannot store the record by which a harmful change waits.
-    if desired.is_unconverted() {
+    // Members of an unsupported version could misread the requests.
+    if desired.needs_migration() {
         return Synchronization::Applied(Applied::default());
     }
     let observed = &observation.observed;

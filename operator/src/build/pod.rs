@@ -361,8 +361,7 @@ fn sidecar_environment(parts: &PodInputs, more: &[(&str, String)]) -> Value {
     let mut env = vec![
         field_variable("POD_NAME", "metadata.name"),
         field_variable("POD_IP", "status.podIP"),
-        // From the downward API, so that a restored pod has its real namespace. A variable, not an argument: older
-        // sidecars ignore it.
+        // From the downward API, so that a restored pod has its real namespace.
         field_variable("SYNOD_NAMESPACE", "metadata.namespace"),
         zone_variable(),
         json!({ "name": "SYNOD_SOCKET", "value": SOCKET_PATH }),

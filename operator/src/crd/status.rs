@@ -510,8 +510,8 @@ pub enum Reason {
     Rejected,
     /// An operator upgrade changes the pods, and other clusters are rolled first.
     UpgradePending,
-    /// The log is of version 0.2, and keeps its pods until a user converts it.
-    ConversionRequired,
+    /// The log is of version 0.3.0 or older, and keeps its pods until a user has moved its entries.
+    MigrationRequired,
     /// Two operators are installed for this namespace.
     TwoOperators,
     /// Some members have not loaded the current grants.

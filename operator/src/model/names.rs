@@ -83,11 +83,10 @@ pub const ANNOTATION_SUCCESSOR: &str = "synod.dev/successor";
 pub const ANNOTATION_FORCE_TAKEOVER: &str = "synod.dev/force-takeover";
 /// On a PaxosCluster: `NEW-CLUSTER-ID/undo` or `NEW-CLUSTER-ID/skip-unreadable` lets that restore bring erased streams back.
 pub const ANNOTATION_ERASURES: &str = "synod.dev/erasures";
-/// The minor version of the data on the volumes. The operator records it on the StatefulSet; that of version 0.2 did not. On the
-/// PaxosCluster, a user declares with it that the volumes are converted.
+/// On the StatefulSet: the first version that can read the volumes. It stays the same across rolling upgrades.
 pub const ANNOTATION_DATA_VERSION: &str = "synod.dev/data-version";
 /// Its value for the members of this version.
-pub const DATA_VERSION: &str = "0.3";
+pub const DATA_VERSION: &str = "0.4";
 /// Name of the sidecar's container.
 pub const CONTAINER: &str = "synod";
 /// Name of the pod's volume for the ConfigMap.

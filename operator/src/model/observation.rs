@@ -233,8 +233,8 @@ pub struct ObservedSet {
     pub template: Option<String>,
     /// Whether it has the annotation of a cluster that holds a rollout slot.
     pub has_rollout_slot: bool,
-    /// Whether the operator of version 0.2 wrote its template.
-    pub is_v0_2: bool,
+    /// Whether its members have data that this version cannot read.
+    pub needs_migration: bool,
     /// `metadata.generation`.
     pub generation: i64,
     /// `status.observedGeneration`: the generation to which `update_revision` applies.

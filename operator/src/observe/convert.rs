@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod};
 use crate::model::names::{
     ANNOTATION_CLUSTER, ANNOTATION_DATA_VERSION, ANNOTATION_GENERATION, ANNOTATION_MEMBER,
     ANNOTATION_ROLLOUT_SLOT, ANNOTATION_SIZE, ANNOTATION_TEMPLATE, ANNOTATION_VOLUME, CONTAINER, ClusterName,
-    FALLBACK_PARTITION, LABEL_CLUSTER, LABEL_COUNTED, LABEL_RETIRED, LABEL_ROLE, LABEL_ZONE,
+    DATA_VERSION, FALLBACK_PARTITION, LABEL_CLUSTER, LABEL_COUNTED, LABEL_RETIRED, LABEL_ROLE, LABEL_ZONE,
 };
 use crate::model::observation::{
     FailureKind, ObservedPod, ObservedPvc, ObservedSet, PodFailure, PvcTemplate,
@@ -29,7 +29,8 @@ pub(super) fn stateful_set(set: &StatefulSet) -> ObservedSet {
         template: annotation(ANNOTATION_TEMPLATE).cloned(),
         has_rollout_slot: annotation(ANNOTATION_ROLLOUT_SLOT).is_some(),
         // A StatefulSet that has lost all its annotations is simply written again.
-        is_v0_2: annotation(ANNOTATION_TEMPLATE).is_some() && annotation(ANNOTATION_DATA_VERSION).is_none(),
+        needs_migration: annotation(ANNOTATION_TEMPLATE).is_some()
+            && annotation(ANNOTATION_DATA_VERSION).is_none_or(|version| version != DATA_VERSION),
         source_generation: source_generation.and_then(|generation| generation.parse().ok()),
         applied_size: applied_size.and_then(|size| size.parse().ok()),
         uid: set.metadata.uid.clone().unwrap_or_default(),

@@ -76,12 +76,12 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     }
 }
 
-/// A pinned backup is no reason to stay down: only running members can end it. A log of version 0.2 wakes with its old template.
+/// A pinned backup is no reason to stay down: only running members can end it. A log that awaits its migration wakes with its old template.
 pub(super) fn has_errors(view: &View<'_>) -> bool {
     view.desired
         .errors
         .iter()
-        .any(|error| !matches!(error.why, Invalid::BackupPinned { .. } | Invalid::Unconverted))
+        .any(|error| !matches!(error.why, Invalid::BackupPinned { .. } | Invalid::MigrationRequired))
 }
 
 /// Whether a working backup lacks entries, and hibernation has just begun. The members also upload when they stop, but then

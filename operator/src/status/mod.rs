@@ -94,7 +94,7 @@ pub fn compose(
 fn combine_rejections(view: &View<'_>, rejections: &[Rejection]) -> Option<Rejection> {
     let errors = view.desired.errors.iter().map(|spec_error| {
         let reason = match spec_error.part {
-            Part::Template if view.desired.is_unconverted() => Reason::ConversionRequired,
+            Part::Template if view.desired.needs_migration() => Reason::MigrationRequired,
             Part::Template => Reason::InvalidTemplate,
             Part::Replicas
             | Part::Settings

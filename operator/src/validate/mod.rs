@@ -174,9 +174,9 @@ impl Desired {
         self.errors.iter().any(|f| f.part == part)
     }
 
-    /// Whether the log must stay at version 0.2.
-    pub fn is_unconverted(&self) -> bool {
-        self.errors.iter().any(|error| error.why == Invalid::Unconverted)
+    /// Whether the log is of version 0.3.0 or older, and must stay at that version.
+    pub fn needs_migration(&self) -> bool {
+        self.errors.iter().any(|error| error.why == Invalid::MigrationRequired)
     }
 
     /// Whether the pods contain containers of the user's.
@@ -266,10 +266,10 @@ pub enum Invalid {
     NoSecret,
     /// The members of this version could not use the log's volumes.
     #[error(
-        "this log is of version 0.2, which has no rolling upgrade: it keeps its pod template, retention, queues and schedules \
-         until you stop and convert it, as docs/convert.md describes"
+        "this log is of version 0.3.0 or older, which cannot be upgraded: it keeps its pod template, retention, queues and \
+         schedules. Move its entries to a new log, as docs/guides/migrate.md describes"
     )]
-    Unconverted,
+    MigrationRequired,
 }
 
 /// Validates a PaxosCluster. `image` is the default image of the sidecar, `domain` the DNS domain. An error in one part of
@@ -372,7 +372,6 @@ fn storage_bytes(spec: &PaxosClusterSpec) -> Result<u64, Invalid> {
 }
 
 fn sidecar_variables(spec: &PaxosClusterSpec) -> Result<Vec<(&'static str, String)>, Invalid> {
-    // A variable, not an argument: older sidecars ignore it.
     let budget = memory::budget_mib(spec.resources.as_ref())?;
     let mut variables = vec![("SYNOD_MEMORY_BUDGET", format!("{budget}MiB"))];
     let Some(Sidecar { log_level, disk_reserve, max_subscriptions, scrub }) = &spec.sidecar else {

@@ -25,8 +25,7 @@ pub struct Deletion {
 #[derive(Debug, Default)]
 pub(crate) struct FoundDeletions {
     pub(crate) deletions: Vec<Deletion>,
-    /// The records of the erasures among them. They stand in for objects that the ledger has lost, and for the whole ledger in
-    /// an archive of version 0.2.
+    /// The records of the erasures among them. They stand in for objects that the ledger has lost.
     pub(crate) ledger: Ledger,
 }
 

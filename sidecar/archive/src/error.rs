@@ -1,7 +1,5 @@
 //! Errors, each with the setting that a user can correct.
 
-use synod_log::MIGRATION_ADVICE;
-
 /// The result of an operation on an archive.
 pub type Result<T> = std::result::Result<T, Error>;
 
@@ -49,10 +47,10 @@ pub enum Error {
         /// The check that fails.
         why: String,
     },
-    /// Version 0.1.0 wrote the object with this path.
+    /// Version 0.3.0 or earlier wrote the object with this path.
     #[error(
-        "object {0} was written by Synod 0.1.0, whose format this version cannot read: use another location for new backups. \
-         If that cluster is gone, restore it with version 0.1.0 first. {MIGRATION_ADVICE}"
+        "object {0} was written by Synod 0.3.0 or earlier, whose format this version cannot read: use another location for new backups. \
+         To keep its entries, restore and export them with the program that wrote it (docs/guides/migrate.md)"
     )]
     OldFormat(String),
     /// An object with this path does not exist.

@@ -1,7 +1,7 @@
 //! The container of all objects but history files: compressed blocks, each with a checksum or encrypted.
 //!
 //! ```text
-//!  header  "SYNODAR2" | key id (u32 length, empty: plaintext) | salt 32 | key check 8 | xxh3-64 of these
+//!  header  "SYNODAR3" | key id (u32 length, empty: plaintext) | salt 32 | key check 8 | xxh3-64 of these
 //!  block   is last 1 | plain length 4 | stored length 4 | LZ4 block | tag 16
 //! ```
 //! The tag is that of AES-256-GCM with the block's number as the nonce, or else an xxh3-128. Both cover the header, the
@@ -18,9 +18,9 @@ use synod_log::codec::{DecodeError, Reader, Writer};
 use synod_log::limits;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
-const MAGIC: [u8; 8] = *b"SYNODAR2";
-/// What version 0.1.0 wrote instead.
-const OLD_MAGIC: [u8; 8] = *b"SYNODAR1";
+const MAGIC: [u8; 8] = *b"SYNODAR3";
+/// What version 0.3.0 and its predecessors wrote instead.
+const OLD_MAGICS: [[u8; 8]; 2] = [*b"SYNODAR1", *b"SYNODAR2"];
 /// Largest plain block, in bytes.
 const MAX_BLOCK_BYTES: usize = BLOCK_BYTES + limits::VALUE_BYTES + 4;
 pub(crate) const TAG_BYTES: usize = 16;
@@ -124,7 +124,7 @@ pub(crate) fn open(keys: &Keys, path: &str, object: Bytes, limit: usize) -> Resu
         || Ok((r.array()?, r.text("key id", MAX_ID_BYTES)?, r.array()?, r.array()?, r.u64()?));
     let (magic, id, salt, check, _): ([u8; 8], _, _, _, _) = read_header().map_err(malformed)?;
     let header = encode_header(magic, &id, &salt, check);
-    if magic == OLD_MAGIC && object.starts_with(&header) {
+    if OLD_MAGICS.contains(&magic) && object.starts_with(&header) {
         return Err(Error::OldFormat(path.to_owned()));
     }
     if magic != MAGIC || !object.starts_with(&header) {
@@ -164,9 +164,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_object_of_version_0_1_0_is_not_taken_for_damage() {
-        let object = encode_header(OLD_MAGIC, "", &[0; 32], [0; 8]);
-        let error = open(&Keys::default(), "genesis", object.into(), 1 << 10).unwrap_err();
-        assert_eq!(error, Error::OldFormat("genesis".to_owned()));
+    fn an_object_of_an_old_version_is_not_taken_for_damage() {
+        for magic in OLD_MAGICS {
+            let object = encode_header(magic, "", &[0; 32], [0; 8]);
+            let error = open(&Keys::default(), "genesis", object.into(), 1 << 10).unwrap_err();
+            assert_eq!(error, Error::OldFormat("genesis".to_owned()));
+        }
     }
 }

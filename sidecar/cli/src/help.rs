@@ -26,7 +26,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "completion",
         ],
     ),
-    ("Back up and recover", &["backup", "restore", "demotion", "recover", "convert"]),
+    ("Back up and recover", &["backup", "restore", "demotion", "recover"]),
     ("Read a stopped member's disk", &["inspect", "fsck"]),
 ];
 

@@ -37,7 +37,6 @@ mod table;
 mod tiering;
 mod ui;
 mod units;
-mod v0_2;
 mod wait;
 
 pub use dev::remote::write_credentials;
@@ -144,11 +143,6 @@ enum Command {
     Inspect(offline::InspectOptions),
     /// Check every row of a data directory, and report damage.
     Fsck(offline::InspectOptions),
-    /// Convert the data directories of a stopped log from version 0.2.
-    ///
-    /// Checks them, and shows which entries the retention rules will hide. Changes nothing without --yes. Version 0.2 cannot
-    /// use a converted directory.
-    Convert(v0_2::Options),
     /// Export a log or its backup as Parquet, or a data directory as lines of JSON.
     Export(Box<export::Options>),
     /// Save a running log, and list, verify and prune archives.
@@ -299,7 +293,6 @@ async fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Prestop(options) => wait::prestop(options).await,
         Command::Inspect(options) => offline::inspect(&options),
         Command::Fsck(options) => offline::fsck(&options),
-        Command::Convert(options) => v0_2::convert(&options),
         Command::Export(options) => export::run(*options).await,
         Command::Backup(command) => backup::run(command).await,
         Command::Restore(options) => backup::restore(options).await,

@@ -66,9 +66,6 @@ pub(super) async fn status(options: Options) -> anyhow::Result<()> {
     if status.demoted {
         row("Writes", "rejected: the log is demoted; see `synod demotion status`".to_owned());
     }
-    if status.unkeyed_hashes {
-        row("Hashes", "unkeyed, as in version 0.2: conflicts are confirmed by name".to_owned());
-    }
     if !status.damage.is_empty() {
         row("Damage", status.damage.clone());
     }

@@ -275,14 +275,14 @@ fn an_unknown_format_is_rejected() {
 
 /// docs: storage.md, "Older formats".
 #[test]
-fn directories_of_version_0_1_0_are_rejected() {
+fn directories_of_old_versions_are_rejected() {
     // The segment of a killed member cannot be read without a repair.
     let killed = tempfile::tempdir().unwrap();
     std::fs::create_dir(killed.path().join(DIRECTORY)).unwrap();
     for name in ["segment-0000000001.redb", "journal-0", "journal-1", "journal-witness"] {
         std::fs::write(killed.path().join(DIRECTORY).join(name), "unreadable").unwrap();
     }
-    for dir in [killed, directory_of_format(2), directory_of_format(5)] {
+    for dir in [killed, directory_of_format(2), directory_of_format(7)] {
         for error in rejections(dir.path()) {
             assert!(matches!(error, StorageError::OldFormat { .. }), "{error}");
             assert!(error.to_string().contains("that program's `synod export`"), "{error}");

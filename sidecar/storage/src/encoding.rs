@@ -23,10 +23,8 @@ pub(crate) const SNAPSHOTS: TableDefinition<'_, u64, &[u8]> = TableDefinition::n
 pub(crate) const FETCHED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("fetched");
 
 /// The format of a new segment: the row `format` of the table `meta`. It is the only row without a checksum, so that every
-/// version can read it. Version 0.1.0 and its predecessors wrote the numbers below 6 (docs: decisions/0144).
-pub(crate) const FORMAT: u64 = 7;
-/// The format of version 0.2, which has the same layout. The older segments of a converted directory keep it.
-pub(crate) const V0_2_FORMAT: u64 = 6;
+/// version can read it. Version 0.3.0 and its predecessors wrote the lower numbers (docs: decisions/0144).
+pub(crate) const FORMAT: u64 = 8;
 
 /// Names of meta rows.
 pub(crate) mod name {

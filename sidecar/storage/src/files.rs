@@ -15,6 +15,8 @@ use std::path::{Path, PathBuf};
 pub const DIRECTORY: &str = "log";
 /// Paths in a data directory that only version 0.1.0 and its predecessors wrote.
 const OBSOLETE_FILES: [&str; 3] = ["log/journal-0", "log/journal-witness", "synod.redb"];
+/// How the WAL files of versions 0.2.0 and 0.3.0 begin.
+const OBSOLETE_WAL_HEADER: [u8; 16] = *b"synodwal\x01\0\0\0\0\0\0\0";
 /// File that is locked while the directory is open.
 pub(crate) const LOCK: &str = "LOCK";
 
@@ -124,13 +126,23 @@ impl Directory {
     }
 }
 
-/// Rejects an old directory by the names of its files. The segment of a killed process shows its format only after a repair,
+/// Rejects a directory of version 0.3.0 or older by its WAL. The segment of a killed process shows its format only after a repair,
 /// which would write to it.
 fn reject_obsolete(dir: &Path) -> Result<(), StorageError> {
-    match OBSOLETE_FILES.iter().any(|path| dir.join(path).exists()) {
-        true => Err(StorageError::OldFormat { dir: dir.to_owned() }),
-        false => Ok(()),
+    let has_obsolete_file = OBSOLETE_FILES.iter().any(|path| dir.join(path).exists());
+    if has_obsolete_file || has_obsolete_wal(dir) {
+        return Err(StorageError::OldFormat { dir: dir.to_owned() });
     }
+    Ok(())
+}
+
+/// Whether both WAL files have the old header, which damage to one file cannot imitate. The replay reports unreadable files.
+fn has_obsolete_wal(dir: &Path) -> bool {
+    ["wal-0", "wal-1"].iter().all(|name| {
+        let mut header = [0; OBSOLETE_WAL_HEADER.len()];
+        let Ok(file) = File::open(dir.join(DIRECTORY).join(name)) else { return false };
+        file.read_exact_at(&mut header, 0).is_ok() && header == OBSOLETE_WAL_HEADER
+    })
 }
 
 fn open_at(parent: &File, name: &str, flags: OFlags) -> io::Result<File> {

@@ -41,7 +41,6 @@ mod scrub;
 mod segment;
 mod snapshot_parts;
 mod transaction;
-pub mod v0_2;
 mod view;
 mod wal;
 mod wal_position;
@@ -66,7 +65,6 @@ pub use view::View;
 pub use wal::LogStorage;
 
 use std::path::PathBuf;
-use synod_log::MIGRATION_ADVICE;
 
 /// How the log is split into segment files.
 #[derive(Clone, Copy, Debug)]
@@ -143,18 +141,10 @@ pub enum StorageError {
         /// The newest format that this program supports.
         known: u64,
     },
-    /// Version 0.1.0 or an earlier one wrote the directory.
-    #[error("{} was written by Synod 0.1.0 or earlier, whose format this version cannot read. {MIGRATION_ADVICE}", dir.display())]
+    /// Version 0.3.0 or an earlier one wrote the directory.
+    #[error("{} was written by Synod 0.3.0 or earlier, whose format this version cannot read. Run the log with the program \
+         that wrote it, or move its entries to a new log with that program's `synod export` (docs/guides/migrate.md)", dir.display())]
     OldFormat {
-        /// The data directory.
-        dir: PathBuf,
-    },
-    /// Version 0.2 wrote the directory, and it is not converted.
-    #[error(
-        "{} was written by Synod 0.2: start it with that version, or stop all members and run `synod convert` (docs/convert.md)",
-        dir.display()
-    )]
-    Unconverted {
         /// The data directory.
         dir: PathBuf,
     },

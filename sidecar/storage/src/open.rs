@@ -10,7 +10,6 @@ use crate::segment::checksums;
 use crate::segment::checksums::checksummed_segment_name;
 use crate::segment::contents::{read_lists, summarize_damaged, trimmed_files};
 use crate::segment::layout::{CurrentSegment, Layout};
-use crate::segment::rows::is_v0_2;
 use crate::segment::worker::{Job, SegmentWorker};
 use crate::segment::{
     Db, MissingChecksumPolicy, Segment, SegmentState, begin, check_directory_format, close, file_name,
@@ -83,29 +82,12 @@ pub fn open_on(
 
 fn open_directory(dir: &Path) -> Result<Arc<dyn Files>, StorageError> {
     let directory = Directory::open(dir)?;
-    // No older version wrote WAL files of these names.
+    // An old directory with a WAL is already rejected by the WAL's header.
     let names = directory.list().map_err(|error| explain_io_error(dir, error))?;
     if !names.iter().any(|name| wal::is_wal_file_name(name)) {
         check_directory_format(&directory)?;
     }
-    if is_closed_by_v0_2(&directory, &names) {
-        return Err(StorageError::Unconverted { dir: dir.to_owned() });
-    }
     Ok(Arc::new(directory))
-}
-
-/// Whether version 0.2 has closed the newest segment cleanly. This writes nothing. Whatever else is wrong with the segment is
-/// reported when it is opened.
-fn is_closed_by_v0_2(files: &dyn Files, names: &[String]) -> bool {
-    let Some(newest) = names.iter().filter_map(|name| parse_name(name)).max().map(file_name) else {
-        return false;
-    };
-    if !names.contains(&checksums::checksums_name(&newest)) {
-        return false;
-    }
-    let read =
-        || is_v0_2(&open_read_only(files, &newest, MissingChecksumPolicy::KeepInMemory)?.begin_read()?);
-    read().unwrap_or(false)
 }
 
 fn open_for(
@@ -131,11 +113,6 @@ pub(crate) fn open_store(
     let files = FailStop::wrap(files);
     let segment = match find(&files, wanted)? {
         Some(segment) => {
-            // The segment of a killed member shows its format only now. Its WAL is left for version 0.2 to replay.
-            if is_v0_2(&segment.database.begin_read()?)? {
-                close(&*files, segment.number, segment.database, &segment.file_state)?;
-                return Err(StorageError::Unconverted { dir: files.path().to_owned() });
-            }
             replay_wal(&files, segment, OnCorruption::Fail).map_err(|error| explain(&*files, error))?
         }
         None => {

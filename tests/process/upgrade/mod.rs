@@ -4,9 +4,9 @@
 //! The older version is the release that the script `baseline` names (docs: decisions/0185). The newer one is this
 //! build with the format level that exists only in tests (docs: decisions/0144).
 
-mod conversion;
 mod fixture;
 mod stopped;
+mod unsupported;
 
 use crate::common::{Cluster, Member, stderr, until};
 use crate::torture::load::{Load, Report};
@@ -16,11 +16,11 @@ use std::process::Command;
 use std::sync::LazyLock;
 use synod_proto::v1::MemberState;
 
-/// The newest format level of the baseline.
-const OLD_LEVEL: u32 = 9;
+/// The newest format level of the baseline. It becomes a literal with the first release.
+const OLD_LEVEL: u32 = synod_log::Settings::FORMAT_LEVEL;
 const NEW_LEVEL: u32 = OLD_LEVEL + 1;
 
-/// The program of the baseline; `None` while this tree is that release.
+/// The program of the baseline; `None` until there is a release.
 static BASELINE: LazyLock<Option<PathBuf>> =
     LazyLock::new(|| fixture::run(&mut Command::new(file("baseline"))).lines().next().map(PathBuf::from));
 

@@ -1,12 +1,11 @@
-//! This build converts and continues a cleanly stopped log of the baseline release that uses every feature (docs: decisions/0185).
+//! This build continues a cleanly stopped log of the baseline release that uses every feature (docs: decisions/0185).
 //!
-//! `record-stopped` lists the content. A failure here is an incompatible change, and no reason to record again.
+//! `record-stopped` lists the content.
 
-use super::fixture::run;
+use super::fixture::{record, run};
 use crate::common::{Cluster, Member, binary, free_address};
 use prost::Message;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::process::Command;
 use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::queues_client::QueuesClient;
@@ -16,10 +15,9 @@ use synod_proto::v1::{Acknowledgement, AppendRequest, ClaimRequest};
 const FRAME_HEADER_BYTES: usize = 5;
 const CLUSTER_ID: &str = "00000000-0000-4000-8000-000000000002";
 
-/// Unpacks the recorded members, with new credentials. `client_port` is that of the first one.
-pub(super) fn unpack(client_port: SocketAddr) -> Cluster {
-    let dir = tempfile::tempdir().unwrap();
-    run(Command::new("tar").arg("-xzf").arg(super::file("stopped.tar.gz")).current_dir(dir.path()));
+/// Returns the recorded members, with new credentials. `client_port` is that of the first one.
+fn recorded_cluster(client_port: SocketAddr) -> Cluster {
+    let dir = record("record-stopped");
     std::fs::create_dir(dir.path().join("access")).unwrap();
     synod_cli::write_credentials(&dir.path().join("access"), client_port.ip(), 3).unwrap();
     let mut members = Vec::from(["dev-0", "dev-1", "dev-2"].map(|name| Member::new(dir.path(), name)));
@@ -41,10 +39,9 @@ pub(super) fn unpack(client_port: SocketAddr) -> Cluster {
     Cluster { members, dir, cluster_id: CLUSTER_ID.parse().unwrap() }
 }
 
-/// Starts all members with `program`, or else with this build, and waits until they are ready.
-pub(super) async fn start(cluster: &mut Cluster, program: Option<&Path>) {
+/// Starts all members with this build, and waits until they are ready.
+async fn start(cluster: &mut Cluster) {
     for member in &mut cluster.members {
-        member.program = program.map(Path::to_owned);
         member.start();
     }
     for member in &cluster.members {
@@ -52,29 +49,16 @@ pub(super) async fn start(cluster: &mut Cluster, program: Option<&Path>) {
     }
 }
 
-/// `synod convert` with the directories of these members.
-pub(super) fn convert(members: &[Member]) -> Command {
-    let mut command = binary();
-    command.arg("convert").args(members.iter().map(|member| &member.data_dir));
-    command
-}
-
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "suite: process"]
+#[ignore = "suite: upgrade"]
 async fn continues_a_stopped_log_with_every_feature() {
     let client_port = free_address();
-    let cluster = unpack(client_port);
-    run(convert(&cluster.members).arg("--yes"));
-    assert_continues(cluster, client_port).await;
-}
-
-/// Starts the converted members, compares their state with what the baseline reported, and uses it.
-pub(super) async fn assert_continues(mut cluster: Cluster, client_port: SocketAddr) {
-    start(&mut cluster, None).await;
+    let mut cluster = recorded_cluster(client_port);
+    start(&mut cluster).await;
     let (dir, leader) = (cluster.dir.path(), &cluster.members[cluster.leader().await]);
     let mut dump = Command::new(super::file("dump-stopped"));
     dump.arg(binary().get_program()).arg(&leader.name).arg(format!("https://{client_port}"));
-    assert_eq!(run(dump.current_dir(dir)), std::fs::read_to_string(super::file("stopped.txt")).unwrap());
+    assert_eq!(run(dump.current_dir(dir)), std::fs::read_to_string(dir.join("state.txt")).unwrap());
 
     // Clients continue with what they hold: a session, and the receipt of a job.
     let channel = synod_client::wire::channel(&leader.socket).unwrap();

@@ -19,7 +19,7 @@ use crate::observe::installation;
 use crate::observe::read;
 use crate::plan::changes::with_limits_in_force;
 use crate::status;
-use crate::validate::{Desired, validate};
+use crate::validate::{Desired, Invalid, Part, SpecError, validate};
 
 /// A valid PaxosCluster that this operator runs, and its objects.
 pub(crate) struct Input {
@@ -79,7 +79,11 @@ pub(crate) async fn load(
         default_pull_secrets: ctx.settings.pull_secrets.clone(),
         ..cluster_objects.resolve(desired)
     };
-    super::v0_2::hold_until_converted(&mut desired, &cluster, &cluster_objects);
+    if cluster_objects.set.as_ref().is_some_and(|set| set.needs_migration) {
+        // A rolled member would reject its volume. With an invalid template the StatefulSet keeps its old one, so the log can
+        // still be repaired, scaled, hibernated and woken (docs: decisions/0280).
+        desired.errors.push(SpecError { part: Part::Template, why: Invalid::MigrationRequired });
+    }
     adjustments::hold_changed_claims(&mut desired, &cluster_objects);
     adjustments::limit_autoscaler(ctx, &mut desired, &cluster, &cluster_objects).await;
     adjustments::add_spare(&mut desired, &status_of(&cluster));

@@ -10,7 +10,6 @@ mod input;
 mod poll;
 pub(super) mod publish;
 mod requeue;
-mod v0_2;
 mod watches;
 
 use std::ops::ControlFlow;

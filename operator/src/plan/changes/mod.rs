@@ -101,10 +101,6 @@ pub fn review(
     let retention = retention::review(&mut gate, &live, &wanted, leader.last_index == 0);
     limits::review(&mut gate, &cluster.spec);
     let jobs = jobs::review(&mut gate, &cluster.spec, log);
-    // An older member reports no position, so a placeholder would start at the beginning of the log.
-    if log.last_index.is_none() && !jobs.placeholders.is_empty() {
-        return Err(ReviewError::Unsupported);
-    }
 
     let Gate { mut record, pending, permitted, .. } = gate;
     record.retire_ids(&stored);

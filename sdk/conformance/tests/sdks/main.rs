@@ -8,7 +8,6 @@ mod misuse;
 mod recipes;
 mod testing;
 mod time;
-mod v0_2;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

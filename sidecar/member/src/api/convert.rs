@@ -164,7 +164,6 @@ pub(super) fn status_to_proto(
         access_version: shared.access().version(),
         demoted: shared.handle().summary().demotion.is_some(),
         history: None,
-        unkeyed_hashes: shared.handle().final_hasher() == Some(TermHasher::Unkeyed),
         damage: describe_damage(&status.damaged, shared.handle().tag_index().state().unreadable_entry()),
     }
 }

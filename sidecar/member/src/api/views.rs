@@ -195,8 +195,6 @@ pub struct Status {
     pub access_version: String,
     /// Whether the log rejects writes with `DEMOTED`.
     pub demoted: bool,
-    /// Whether version 0.2 has created the log, so that it hashes names without a secret, and confirms conflicts by name.
-    pub unkeyed_hashes: bool,
     /// Which rows of the log are damaged and what fails until their repair; empty if none is known.
     pub damage: String,
     pub history: Option<Value>,
@@ -280,7 +278,6 @@ impl From<&v1::StatusResponse> for Status {
             disk: wire.disk.as_ref().map(Disk::from),
             access_version: wire.access_version.clone(),
             demoted: wire.demoted,
-            unkeyed_hashes: wire.unkeyed_hashes,
             history: wire.history.as_ref().map(history_status),
             damage: wire.damage.clone(),
             version: wire.version.clone(),

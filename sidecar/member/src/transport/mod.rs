@@ -295,8 +295,8 @@ mod tests {
         assert_eq!(check(&build_greeting(&identity(2, None))), Ok(MemberId(2)));
         assert!(matches!(check(&build_greeting(&identity(2, Some(8)))), Err(GreetingError::Cluster { .. })));
         assert_eq!(check(&build_greeting(&identity(0, Some(7)))), Err(GreetingError::Malformed));
-        // Version 0.1.0 speaks format 1, and 0.2.0 format 2.
-        for found in [1, 2, synod_proto::FORMAT_VERSION + 1] {
+        // Versions 0.1.0 to 0.3.0 speak the formats 1 to 3.
+        for found in [1, 2, 3, synod_proto::FORMAT_VERSION + 1] {
             let other = Greeting { format_version: found, ..build_greeting(&identity(2, Some(7))) };
             assert_eq!(check(&other), Err(GreetingError::Format { found }));
         }

@@ -13,7 +13,7 @@ use crate::read::LogReader;
 use crate::segment::checksums::checksummed_segment_name;
 use crate::segment::contents::{read_lists, trimmed_files};
 use crate::segment::layout::{CurrentSegment, Layout};
-use crate::segment::rows::{RowTable, is_v0_2};
+use crate::segment::rows::RowTable;
 use crate::segment::{
     Db, MissingChecksumPolicy, SegmentState, file_name, open_read_only, parse_name, repair, segment_state,
     summarize, with_file_name,
@@ -99,14 +99,6 @@ impl Offline {
     /// Returns an error if the disk cannot be read.
     pub fn state(&self, rows: Rows) -> Result<DurableState, StorageError> {
         Ok(load(&self.layout, rows)?.state)
-    }
-
-    /// Whether the directory belongs to version 0.2, so that a member needs [`crate::v0_2::convert`] first.
-    ///
-    /// # Errors
-    /// Returns an error if the disk cannot be read.
-    pub fn is_v0_2(&self) -> Result<bool, StorageError> {
-        is_v0_2(&self.layout.current.db.begin_read()?)
     }
 
     /// Describes what this disk has lost with its WAL; `None` if nothing is known to be missing.

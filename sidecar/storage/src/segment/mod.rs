@@ -9,7 +9,7 @@ mod sparse;
 pub(crate) mod worker;
 
 use crate::StorageError;
-use crate::encoding::{self, ExtentRow, FORMAT, META, PEERS, ROWS, Summary, V0_2_FORMAT, name};
+use crate::encoding::{self, ExtentRow, FORMAT, META, PEERS, ROWS, Summary, name};
 use crate::files::{Files, explain_io_error, is_shortage};
 use checksums::{ChecksummedFile, FileState};
 use redb::{
@@ -342,8 +342,8 @@ pub(crate) fn read_meta_values(
 fn reject_other_format(files: &dyn Files, found: u64) -> Result<(), StorageError> {
     let dir = files.path().to_owned();
     match found {
-        FORMAT | V0_2_FORMAT => Ok(()),
-        1..V0_2_FORMAT => Err(StorageError::OldFormat { dir }),
+        FORMAT => Ok(()),
+        1..FORMAT => Err(StorageError::OldFormat { dir }),
         _ => Err(StorageError::UnknownFormat { dir, found, known: FORMAT }),
     }
 }

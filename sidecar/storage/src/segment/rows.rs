@@ -1,7 +1,7 @@
 //! The rows and the format of one segment.
 
 use crate::StorageError;
-use crate::encoding::{self, FORMAT, META, ROWS, V0_2_FORMAT, name};
+use crate::encoding::{self, FORMAT, META, ROWS, name};
 use redb::{OwnedRange, ReadOnlyTable, ReadTransaction, ReadableTable};
 use synod_paxos::Row;
 
@@ -44,7 +44,7 @@ impl Iterator for RowsFrom {
 /// Checks that a segment which the newest one lists has a format that this version reads.
 fn check_format(meta: &impl ReadableTable<&'static str, &'static [u8]>) -> Result<(), StorageError> {
     match stored_format(meta)? {
-        FORMAT | V0_2_FORMAT => Ok(()),
+        FORMAT => Ok(()),
         other => Err(StorageError::damaged("the format", format!("{other} is not that of the log"))),
     }
 }
@@ -56,9 +56,4 @@ pub(crate) fn stored_format(
     let stored =
         meta.get(name::FORMAT)?.ok_or_else(|| StorageError::damaged("the format", "it is missing"))?;
     encoding::read_number("the format", stored.value())
-}
-
-/// Whether a segment has the format of version 0.2.
-pub(crate) fn is_v0_2(transaction: &ReadTransaction) -> Result<bool, StorageError> {
-    Ok(stored_format(&transaction.open_table(META)?)? == V0_2_FORMAT)
 }

@@ -18,7 +18,7 @@ const SECTOR: usize = 512;
 /// Bytes of content in a sector.
 const SECTOR_CONTENT_BYTES: usize = SECTOR - 8;
 const MAGIC: &[u8; 8] = b"synodwal";
-const VERSION: u64 = 1;
+const VERSION: u64 = 2;
 /// Offset of the first record in a file, in bytes: after the header.
 pub(super) const FIRST_RECORD_OFFSET: u64 = BLOCK as u64;
 /// Bytes of a record that fit into one block.

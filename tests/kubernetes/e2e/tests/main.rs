@@ -7,7 +7,6 @@ mod backup;
 mod basics;
 mod certificates;
 mod chart;
-mod conversion;
 mod data_safety;
 mod day_two;
 mod diagnosis;

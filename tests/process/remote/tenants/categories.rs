@@ -259,23 +259,6 @@ async fn queue_follows_the_categories_of_its_grant() {
 }
 
 #[tokio::test]
-async fn queue_with_a_narrowed_query_follows_its_grant_once_it_is_declared_again() {
-    let (secured, [shop, _]) = start(limited(&["order"])).await;
-    // As version 0.2 stored it.
-    let mut query = of_tags(&["order:*"]);
-    query.as_mut().unwrap().items[0].types.push("job".into());
-    let config = Some(QueueConfig { query, ..Default::default() });
-    shop.call::<()>("Queues/Create", CreateQueueRequest { name: shop.own("jobs"), config, after: None })
-        .await
-        .unwrap();
-    shop.create_queue(None).await.unwrap();
-    secured.set_grants(&[limited(&["order", "refund"])]).await;
-    let shop = Tenant::connect(&secured, "shop");
-    shop.append(tagged(&["refund:1"])).await.unwrap();
-    assert_eq!(claim_indexes(&shop, 9).await, [2, 3, 6]);
-}
-
-#[tokio::test]
 async fn wider_queue_of_another_owner_delivers_nothing() {
     let (secured, [shop, _]) = start(limited(&["order"])).await;
     let socket = synod_client::wire::channel(&secured.cluster.members[0].socket).unwrap();

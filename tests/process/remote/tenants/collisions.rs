@@ -1,10 +1,9 @@
-//! A hostile tenant uses names whose unkeyed hashes are those of another's streams.
+//! A hostile tenant uses names whose plain xxh3 hashes are those of another's streams. The log's keyed hashes keep them apart.
 
 use super::*;
 use crate::remote::checkpoints::client_of;
 use serde_json::json;
 use synod_client::Client;
-use synod_log::query::TermHasher;
 
 /// Streams of the victim, each with a tag of the hostile tenant.
 const TWINS: [(&str, &str); 3] = [
@@ -26,9 +25,8 @@ const TWINS: [(&str, &str); 3] = [
 ];
 
 /// Uses a stream as a row, which takes every kind of condition, while entries and tombstones of its twin come in between.
-async fn assert_unaffected(victim: &Client, hostile: &Client, has_rules: bool) {
+async fn assert_unaffected(victim: &Client, hostile: &Client) {
     for (stream, twin) in TWINS {
-        assert_eq!(TermHasher::Unkeyed.tag(stream), TermHasher::Unkeyed.tag(twin));
         let ((table, key), (twin_table, twin_key)) =
             (stream.split_once(':').unwrap(), twin.split_once(':').unwrap());
         let (table, twins) = (victim.table(table), hostile.table(twin_table));
@@ -43,9 +41,7 @@ async fn assert_unaffected(victim: &Client, hostile: &Client, has_rules: bool) {
             assert!(format!("{error:?}").contains("ConditionFailed"), "{error:?}");
         }
         assert_eq!(table.get(key).await.unwrap().unwrap().version, second);
-        // The log of version 0.2 has `keepLast: 1` for this category.
-        let kept = if has_rules && stream.starts_with("config:") { 1 } else { 2 };
-        assert_eq!(victim.stream(stream).load().await.unwrap().0.len(), kept);
+        assert_eq!(victim.stream(stream).load().await.unwrap().0.len(), 2);
         table.delete(key, second).await.unwrap();
         twins.put(twin_key, "twin", 0).await.unwrap();
         table.put(key, "again", 0).await.unwrap();
@@ -57,23 +53,5 @@ async fn colliding_tags_do_not_reach_another_tenant() {
     let mut hostile = grant("t", &["read", "append", "delete"]);
     hostile["categories"] = json!({"read": ["t"], "append": ["t"]});
     let secured = SecuredCluster::start(1, &[grant("bank", &["read", "append", "delete"]), hostile]).await;
-    assert_unaffected(&client_of(&secured, "bank"), &client_of(&secured, "t"), false).await;
-    assert!(!secured.cluster.members[0].status().await.unkeyed_hashes);
-}
-
-#[tokio::test]
-async fn log_of_version_0_2_confirms_conflicts_by_name_and_says_so() {
-    let (dir, fixture) = (
-        tempfile::tempdir().unwrap(),
-        concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/process/upgrade/fixture.tar.gz"),
-    );
-    let tar = std::process::Command::new("tar").args(["-xzf", fixture]).current_dir(dir.path()).status();
-    assert!(tar.unwrap().success());
-    let mut member = Member::new(dir.path(), "member");
-    synod_member::storage::v0_2::convert(&member.data_dir).unwrap();
-    std::fs::write(&member.peers_file, "").unwrap();
-    member.start();
-    member.ready().await;
-    assert_unaffected(&member.client(), &member.client(), true).await;
-    assert!(member.status().await.unkeyed_hashes);
+    assert_unaffected(&client_of(&secured, "bank"), &client_of(&secured, "t")).await;
 }

@@ -94,17 +94,8 @@ pub enum Fatal {
 
 /// Starts the core with the randomness that it cannot draw itself.
 fn new_node(state: DurableState, readable_level: u32) -> Result<Node, Fatal> {
-    let is_undecided = state.undecided;
     let mut node = Node::new(state, clock::now(), clock::random_seed()?)?;
     node.offer_term_key(TermKey(clock::random_bytes()?));
-    // The first leader of any later version begins to count the overhead.
-    let is_v0_2 =
-        node.system().is_some_and(|system| system.newest_leader().is_some() && system.overhead().is_none());
-    if is_undecided && is_v0_2 {
-        let why =
-            "version 0.2 has left an unreadable WAL record, which may have been the only copy of a promise";
-        node.halt(format!("{why}: replace this member"));
-    }
     limit_format_level(&mut node, readable_level)?;
     Ok(node)
 }

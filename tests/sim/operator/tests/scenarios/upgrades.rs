@@ -107,37 +107,23 @@ fn second_installation_takes_over_only_when_the_first_is_gone() {
     assert_eq!((s.voters().len(), &s.status()["operator"]), (3, &json!(second)));
 }
 
-/// docs: decisions/0245.
+/// docs: decisions/0280. Version 0.2.0 wrote no data version.
 #[test]
-fn log_of_version_0_2_keeps_its_template_until_it_is_stopped_and_converted() {
-    const VERSION: &str = "synod.dev/data-version";
-    let mut s = built_by_previous_version();
-    let remove_version = json!({ "metadata": { "annotations": { VERSION: null } } });
-    s.server.edit(SET, &remove_version);
-    s.restart_operator();
-    let template = |s: &Scenario| s.object(SET)["spec"]["template"].clone();
-    let old = template(&s);
-    let scale_while_held = |s: &mut Scenario, replicas: usize| {
-        s.edit(json!({ "replicas": replicas }));
-        s.run_for(120);
-        assert_eq!(s.condition("Stalled"), ("True", "ConversionRequired"));
-        s.assert_message("Ready", "docs/convert.md");
-        assert_eq!(s.condition("Available").0 == "True", replicas > 0);
-        assert_eq!((template(s), evictions(s), s.pods().len()), (old.clone(), 0, replicas));
-    };
-    for replicas in [3, 0, 3] {
-        scale_while_held(&mut s, replicas);
+fn log_of_an_unsupported_version_keeps_its_template() {
+    for version in [None, Some("0.3")] {
+        let mut s = built_by_previous_version();
+        s.server.edit(SET, &json!({ "metadata": { "annotations": { "synod.dev/data-version": version } } }));
+        s.restart_operator();
+        let template = |s: &Scenario| s.object(SET)["spec"]["template"].clone();
+        let old = template(&s);
+        for replicas in [3, 0, 3, 5] {
+            s.edit(json!({ "replicas": replicas }));
+            s.run_for(120);
+            assert_eq!(s.condition("Stalled"), ("True", "MigrationRequired"));
+            s.assert_message("Ready", "docs/guides/migrate.md");
+            assert_eq!(s.condition("Available").0 == "True", replicas > 0);
+            assert_eq!((template(&s), evictions(&s), s.pods().len()), (old.clone(), 0, replicas));
+        }
+        assert_eq!(s.voters().len(), 5);
     }
-    annotate(&mut s, CLUSTER, VERSION, "0.3");
-    scale_while_held(&mut s, 5);
-    assert_eq!(s.voters().len(), 5);
-    s.server.edit(CLUSTER, &remove_version);
-    scale_while_held(&mut s, 0);
-
-    annotate(&mut s, CLUSTER, VERSION, "0.3");
-    s.edit(json!({ "replicas": 5 }));
-    s.settle();
-    s.assert_ready();
-    assert_ne!(template(&s), old);
-    assert_eq!(evictions(&s), 0, "a pod started with the old template");
 }

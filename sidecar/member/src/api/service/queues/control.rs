@@ -82,25 +82,17 @@ impl Service {
         CreateQueueRequest { name, config, after }: CreateQueueRequest,
     ) -> Result<CreateQueueResponse> {
         let mut wanted = context.check_config(&name, config)?;
-        let declared = wanted.query.take();
-        let query = convert::query(declared.clone())?;
+        let query = convert::query(wanted.query.take())?;
         let narrowed = context.narrowed(&query);
         while let Some(state) = self.current_queue(&name, context.deadline).await? {
             // A worker of an earlier release may declare an earlier query.
-            let is_declared = |known: &Query| *known == query || Some(known) == narrowed.as_ref();
             let filter = &state.declared;
             if filter.order_by != wanted.order_by
-                || !filter.versions.iter().any(|version| is_declared(&version.query))
+                || !filter.versions.iter().any(|version| version.query == query)
             {
                 return Err(failure::rejection(&ApplyError::QueueExists { name }.into()).into());
             }
-            let mut wanted = wanted.clone();
-            // Version 0.2 stored the narrowed query. With the declared one, the queue follows its grant from now on.
-            if narrowed.as_ref() == Some(&state.config.query) && filter.versions.len() < limits::QUEUE_QUERIES
-            {
-                wanted.query.clone_from(&declared);
-            }
-            match self.try_update(context, &state, wanted, None, None).await {
+            match self.try_update(context, &state, wanted.clone(), None, None).await {
                 Ok(true) => return Ok(CreateQueueResponse { created: false }),
                 Err(failure) if failure.reason() != Reason::UnknownQueue => return Err(failure),
                 Ok(false) | Err(_) => {}
