@@ -13,7 +13,7 @@ use std::process::Output;
 use synod_client::{AppendOptions, ReadOptions};
 use synod_log::configuration::{Change, ConfigurationEntry};
 use synod_log::value::Value as Entry;
-use synod_paxos::{MemberId, Row, row};
+use synod_paxos::{MemberId, SlotRecord, slot_record};
 
 fn stdout_json(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", stderr(output)))
@@ -118,15 +118,15 @@ async fn recovery_keeps_application_checkpoints() {
 async fn undecodable_entry_is_skipped_only_on_request() {
     let cluster = stopped_cluster(b"state").await;
     let old = synod_member::storage::Offline::open(&cluster.members[0].data_dir, None).unwrap();
-    let mut disk = old.state(synod_member::storage::Rows::All).unwrap();
+    let mut disk = old.state(synod_member::storage::SlotRecords::All).unwrap();
     drop(old);
     // An entry that a leader of an earlier version could write: a learner with a name of 254 bytes.
     let change = Change::AddLearner { member: MemberId(0xaa), name: "x".repeat(254) };
     let entry = ConfigurationEntry { expected_version: 1, operation: [1; 16], change };
-    let slot = disk.rows.keys().next_back().unwrap().next();
+    let slot = disk.records.keys().next_back().unwrap().next();
     let (ballot, value) = (disk.promised, Entry::Configuration(entry).encode());
-    let checksum = row::checksum(disk.genesis.as_ref().unwrap().cluster, slot, ballot, &value);
-    disk.rows.insert(slot, Row { slot, ballot, chosen: true, value, checksum });
+    let checksum = slot_record::checksum(disk.genesis.as_ref().unwrap().cluster, slot, ballot, &value);
+    disk.records.insert(slot, SlotRecord { slot, ballot, chosen: true, value, checksum });
     disk.chosen_through = slot;
     let dir = cluster.dir.path().join("held");
     synod_member::storage::create(&dir, &disk).unwrap();

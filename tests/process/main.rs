@@ -12,7 +12,7 @@ mod common;
 mod connections;
 mod consumers;
 mod coordination;
-mod damaged_rows;
+mod damaged_records;
 mod deletion;
 mod dialling;
 mod duplicate_identity;

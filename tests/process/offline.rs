@@ -9,7 +9,7 @@ use synod_log::value::{self, Append, Fields, Operation, Origin, Value};
 use synod_log::{Genesis, SystemState};
 use synod_member::storage::{DIRECTORY, IndexExtent, Options, open, open_with};
 use synod_paxos::{
-    Ballot, ClusterId, Incarnation, Index, MemberId, RequestId, Row, Slot, Storage, Write, row,
+    Ballot, ClusterId, Incarnation, Index, MemberId, RequestId, Slot, SlotRecord, Storage, Write, slot_record,
 };
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
@@ -33,7 +33,7 @@ fn json(output: &Output) -> Json {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-fn batch(slot: u64, entry: &str) -> Row {
+fn batch(slot: u64, entry: &str) -> SlotRecord {
     let ballot = Ballot { round: 1, member: MemberId(1) };
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(slot) };
     let append = Append::plain(vec![Bytes::from(entry.to_owned())]);
@@ -41,8 +41,8 @@ fn batch(slot: u64, entry: &str) -> Row {
     let value =
         Value::Batch { ballot, advance: std::time::Duration::ZERO, fields: Fields::NONE, commands: calls }
             .encode();
-    let checksum = row::checksum(CLUSTER, Slot(slot), ballot, &value);
-    Row { slot: Slot(slot), ballot, chosen: true, value, checksum }
+    let checksum = slot_record::checksum(CLUSTER, Slot(slot), ballot, &value);
+    SlotRecord { slot: Slot(slot), ballot, chosen: true, value, checksum }
 }
 
 /// The directory of one of three members, with three entries; the checksums of the `damaged` slots are wrong.
@@ -56,11 +56,11 @@ fn create_data_dir(damaged: &[u64]) -> tempfile::TempDir {
     ]);
     let mut writes = vec![Write::Genesis(Genesis::new(CLUSTER, members)), Write::GenesisConfirmed];
     for (slot, entry) in [(1, "one"), (2, "two"), (3, "three")] {
-        let mut row = batch(slot, entry);
+        let mut record = batch(slot, entry);
         if damaged.contains(&slot) {
-            row.checksum ^= 1;
+            record.checksum ^= 1;
         }
-        writes.push(Write::Row(row));
+        writes.push(Write::Record(record));
     }
     writes.push(Write::ChosenThrough(Slot(3)));
     let mark = |n| IndexExtent { first: Index(n), slot: Slot(n), count: 1, skipped: Vec::new() };
@@ -96,7 +96,7 @@ fn export_warns_of_entries_that_it_leaves_out() {
     let dir = create_data_dir(&[]);
     assert_eq!(String::from_utf8(run(&["export", path_str(dir.path())]).stderr).unwrap(), "");
     let mut opened = open(dir.path(), None).unwrap();
-    let accepted = Write::Row(Row { chosen: false, ..batch(4, "four") });
+    let accepted = Write::Record(SlotRecord { chosen: false, ..batch(4, "four") });
     opened.storage.commit(opened.state.written.next(), &mut [accepted].iter()).unwrap();
     drop(opened);
     let exported = run(&["export", path_str(dir.path())]);
@@ -153,7 +153,7 @@ fn a_damaged_snapshot_is_named_and_not_used() {
         ["recover", "--from", path_str(dir.path()), "--to", path_str(&to), "--name", "log-0", "-o", "json"];
     assert_eq!(json(&run(&recover))["last_index"], Json::from(3));
     let opened = open(dir.path(), None).unwrap();
-    assert!(opened.state.snapshots.is_empty() && opened.state.rows.len() == 3);
+    assert!(opened.state.snapshots.is_empty() && opened.state.records.len() == 3);
 }
 
 /// The files of a copy that was cut off are no member, and the next copy removes them.
@@ -204,8 +204,8 @@ fn every_segment_is_checked_and_damage_is_named() {
             [IndexExtent { first: Index(slot), slot: Slot(slot), count: 1, skipped: Vec::new() }],
             Slot(slot),
         );
-        let row = Write::Row(batch(slot, &"x".repeat(1_500)));
-        opened.storage.commit(written, &mut [row, Write::ChosenThrough(Slot(slot))].iter()).unwrap();
+        let record = Write::Record(batch(slot, &"x".repeat(1_500)));
+        opened.storage.commit(written, &mut [record, Write::ChosenThrough(Slot(slot))].iter()).unwrap();
         opened.storage.run_background_work();
     }
     drop(opened);

@@ -1,4 +1,4 @@
-//! Reads that fail temporarily although no byte is damaged: no member ends because of an old row, none is
+//! Reads that fail temporarily although no byte is damaged: no member ends because of an old slot record, none is
 //! marked as damaged permanently, and requests have their responses in the end (docs: reliability.md, fault 4).
 
 use crate::common::long_timeout;
@@ -166,8 +166,8 @@ async fn check_read_error(errno: i32) {
         })
         .await;
         println!("errno {errno}: {} damaged {}", member.name, member.metric("synod_rows_damaged_total"));
-        // A row that could not be read is compared with the peers' first, which may take longer than the reads.
-        until("no row stays unhealed", || async {
+        // A record that could not be read is compared with the peers' first, which may take longer than the reads.
+        until("no record stays unhealed", || async {
             match member.metric("synod_rows_awaiting_repair") {
                 0 => Ok(()),
                 unhealed => Err((unhealed, member.log_tail())),

@@ -91,12 +91,12 @@ async fn a_flipped_bit_is_found_and_healed() {
     assert!(segments.len() > 1, "more than one segment");
     // The scrubber has read everything and found no damage.
     until("a whole pass", || async {
-        let rows = victim.metric("synod_scrub_rows_total");
-        if rows > 2 * ENTRIES as u64 { Ok(()) } else { Err(rows) }
+        let records = victim.metric("synod_scrub_rows_total");
+        if records > 2 * ENTRIES as u64 { Ok(()) } else { Err(records) }
     })
     .await;
     assert_eq!(victim.metric("synod_rows_damaged_total"), 0);
-    // In the middle of the row.
+    // In the middle of the record.
     assert!(
         flip_bits(&segments[0], "payload 0003 ", 20_000) > 0,
         "the fourth entry is in the oldest segment"
@@ -109,7 +109,7 @@ async fn a_flipped_bit_is_found_and_healed() {
         }
     })
     .await;
-    // The row is on disk by now. Before that, it may have been found once more.
+    // The record is on disk by now. Before that, it may have been found once more.
     wait_for_two_passes(victim).await;
     let damaged = victim.metric("synod_rows_damaged_total");
     wait_for_two_passes(victim).await;
@@ -147,7 +147,7 @@ async fn assert_reads_all(client: &Client) {
     assert!(entries.iter().enumerate().all(|(number, entry)| entry.payload == payload(number)));
 }
 
-/// Property: unreadable pages of an old segment end no member and no read: readers wait while the rows
+/// Property: unreadable pages of an old segment end no member and no read: readers wait while the records
 /// are repaired from peers.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
@@ -189,7 +189,7 @@ async fn a_segment_of_which_nothing_is_left_heals() {
 }
 
 /// Property: if the newest segment is damaged while its member is down, the member continues in the next one,
-/// and the lost rows are repaired.
+/// and the lost records are repaired.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn start_on_damaged_newest_segment_opens_a_new_one() {

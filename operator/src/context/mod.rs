@@ -504,13 +504,13 @@ impl Context {
     }
 }
 
-fn count_consecutive(row: &mut (String, u32), what: &str) -> u32 {
-    if row.0 == what {
-        row.1 = row.1.saturating_add(1);
+fn count_consecutive(streak: &mut (String, u32), what: &str) -> u32 {
+    if streak.0 == what {
+        streak.1 = streak.1.saturating_add(1);
     } else {
-        *row = (what.to_owned(), 1);
+        *streak = (what.to_owned(), 1);
     }
-    row.1
+    streak.1
 }
 
 /// The status of a cluster; an empty one if there is none yet.

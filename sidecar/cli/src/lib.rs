@@ -141,7 +141,7 @@ enum Command {
     Prestop(wait::PrestopOptions),
     /// Show what a data directory holds: identity, positions, configuration.
     Inspect(offline::InspectOptions),
-    /// Check every row of a data directory, and report damage.
+    /// Check every slot record of a data directory, and report damage.
     Fsck(offline::InspectOptions),
     /// Export a log or its backup as Parquet, or a data directory as lines of JSON.
     Export(Box<export::Options>),

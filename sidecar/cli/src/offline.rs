@@ -18,7 +18,7 @@ use synod_log::history::{Manifest, Range, Source, Storage};
 use synod_log::value::LogEntry;
 use synod_member::maintenance::checkpoints::{self, Integrity};
 use synod_member::maintenance::history::{self, Disks};
-use synod_member::storage::{self, CheckReport, Offline, Rows, SegmentFile, StorageError};
+use synod_member::storage::{self, CheckReport, Offline, SegmentFile, SlotRecords, StorageError};
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Directory {
@@ -145,9 +145,9 @@ fn entry_span(offline: &Offline, manifest: &Manifest) -> anyhow::Result<Option<(
 }
 
 fn inspect_report(offline: &Offline) -> anyhow::Result<InspectReport> {
-    let state = offline.state(Rows::None)?;
+    let state = offline.state(SlotRecords::None)?;
     let system = stored_system(&state)?;
-    let chosen = offline.state(Rows::AboveApplied).ok().and_then(|state| system_at_chosen(&state));
+    let chosen = offline.state(SlotRecords::AboveApplied).ok().and_then(|state| system_at_chosen(&state));
     let manifest = chosen.map(|system| system.history().manifest.clone()).unwrap_or_default();
     let span = entry_span(offline, &manifest)?;
     let configuration = system.as_ref().map(|system| {
@@ -168,7 +168,7 @@ fn inspect_report(offline: &Offline) -> anyhow::Result<InspectReport> {
         trim_through: state.trim_through.0,
         applied: state.applied.0,
         chosen_through: state.chosen_through.0,
-        rows: offline.row_count()?,
+        rows: offline.record_count()?,
         first_index: span.map(|(first, _)| first.0),
         last_index: span.map(|(_, last)| last.0),
         recoveries: system.as_ref().map_or(0, |system| system.recoveries()),
@@ -248,7 +248,7 @@ pub(super) fn inspect(options: &InspectOptions) -> anyhow::Result<()> {
                 found.trim_through, found.applied, found.chosen_through
             ),
         ),
-        ("Rows", found.rows.to_string()),
+        ("Records", found.rows.to_string()),
         ("Files", describe_segments(&found.segments)),
         ("History", format!("{} files, {} MiB", found.history_files, found.history_bytes >> 20)),
         ("Tiered files", found.remote_history_files.to_string()),
@@ -283,8 +283,8 @@ struct FileReport {
     damaged: Vec<String>,
 }
 
-/// The state after every row that is known to be chosen: the stored one is only written periodically. A row that cannot
-/// be read ends it; the check of the rows names it.
+/// The state after every record that is known to be chosen: the stored one is only written periodically. A record that cannot
+/// be read ends it; the check of the records names it.
 pub(super) fn system_at_chosen(state: &DurableState) -> Option<SystemState> {
     let mut system = stored_system(state).ok()??;
     let cluster = state.genesis.as_ref()?.cluster;
@@ -294,8 +294,8 @@ pub(super) fn system_at_chosen(state: &DurableState) -> Option<SystemState> {
     }
     while system.applied() < state.chosen_through {
         let slot = system.applied().next();
-        let row = state.rows.get(&slot).filter(|row| row.is_intact(cluster));
-        if row.and_then(|row| system.apply(slot, &row.value).ok()).is_none() {
+        let record = state.records.get(&slot).filter(|record| record.is_intact(cluster));
+        if record.and_then(|record| system.apply(slot, &record.value).ok()).is_none() {
             break;
         }
     }
@@ -309,9 +309,9 @@ pub(super) fn damaged_files(offline: &Offline, dir: &Path) -> anyhow::Result<Vec
 
 fn verify_files(offline: &Offline, dir: &Path) -> anyhow::Result<FileReport> {
     let mut report = FileReport::default();
-    let stored = offline.state(Rows::AboveApplied)?;
+    let stored = offline.state(SlotRecords::AboveApplied)?;
     let Some(system) = system_at_chosen(&stored) else { return Ok(report) };
-    // The stored state is checked with the rows.
+    // The stored state is checked with the records.
     if system.applied() > stored.applied
         && let Err(violation) = system.check_invariants()
     {
@@ -343,16 +343,16 @@ fn verify_files(offline: &Offline, dir: &Path) -> anyhow::Result<FileReport> {
     Ok(report)
 }
 
-/// Reads every row, checkpoint and history file; fails if one is damaged.
+/// Reads every record, checkpoint and history file; fails if one is damaged.
 pub(super) fn fsck(options: &InspectOptions) -> anyhow::Result<()> {
     let offline = options.directory.open()?;
-    // If the rows cannot be counted, the check reports why.
-    let progress = indicatif::ProgressBar::new(offline.row_count().unwrap_or_default());
-    let style = indicatif::ProgressStyle::with_template("{bar:30} {pos} of {len} rows, {eta} left")?;
+    // If the records cannot be counted, the check reports why.
+    let progress = indicatif::ProgressBar::new(offline.record_count().unwrap_or_default());
+    let style = indicatif::ProgressStyle::with_template("{bar:30} {pos} of {len} records, {eta} left")?;
     progress.set_style(style);
     let checked = offline.check(|| progress.inc(1))?;
     progress.finish_and_clear();
-    let CheckReport { rows, entries, bytes, snapshots, mut damaged } = checked;
+    let CheckReport { records, entries, bytes, snapshots, mut damaged } = checked;
     let checkpoints = verify_files(&offline, &options.directory.dir).unwrap_or_else(|error| FileReport {
         damaged: vec![format!("the log's list of checkpoints: {error}")],
         ..FileReport::default()
@@ -363,7 +363,7 @@ pub(super) fn fsck(options: &InspectOptions) -> anyhow::Result<()> {
     if options.output == Format::Json {
         let verified = VerifyReport {
             healthy,
-            rows,
+            rows: records,
             entries,
             bytes,
             snapshots,
@@ -376,7 +376,7 @@ pub(super) fn fsck(options: &InspectOptions) -> anyhow::Result<()> {
         print_json(&verified)?;
     } else {
         print_line(format_args!(
-            "{rows} rows, {entries} entries, {bytes} bytes, {snapshots} snapshots, {intact} checkpoints, {history_files} history files"
+            "{records} records, {entries} entries, {bytes} bytes, {snapshots} snapshots, {intact} checkpoints, {history_files} history files"
         ))?;
         if evicted_files > 0 {
             print_line(format_args!(
@@ -413,10 +413,10 @@ fn advice(findings: &[String]) -> String {
 /// The last index if every value that the disk has accepted without a gap is chosen; `None` if there is no retained entry
 /// then, or the state cannot be read.
 fn last_accepted_index(offline: &Offline) -> Option<Index> {
-    let state = offline.state(Rows::AboveApplied).ok()?;
+    let state = offline.state(SlotRecords::AboveApplied).ok()?;
     let mut system = system_at_chosen(&state)?;
-    while let Some(row) = state.rows.get(&system.applied().next()) {
-        system.apply(row.slot, &row.value).ok()?;
+    while let Some(record) = state.records.get(&system.applied().next()) {
+        system.apply(record.slot, &record.value).ok()?;
     }
     (system.last_index() > system.trimming().base.index).then_some(system.last_index())
 }
@@ -424,7 +424,7 @@ fn last_accepted_index(offline: &Offline) -> Option<Index> {
 /// Entries as lines of JSON: `text` where the payload is UTF-8, else `base64`.
 pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
     let offline = options.directory.open()?;
-    let system = system_at_chosen(&offline.state(Rows::AboveApplied)?);
+    let system = system_at_chosen(&offline.state(SlotRecords::AboveApplied)?);
     let history = system.map(|system| system.history().clone()).unwrap_or_default();
     let (manifest, span) = (&history.manifest, entry_span(&offline, &history.manifest)?);
     let last = span.map_or(Index(0), |(_, last)| last);

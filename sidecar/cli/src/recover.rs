@@ -14,7 +14,7 @@ use synod_log::value::Checkpoint;
 use synod_member::maintenance::checkpoints::{self, Integrity};
 use synod_member::maintenance::history::Disks;
 use synod_member::maintenance::recovery::check_erasures;
-use synod_member::storage::{self, LogReader, Offline, Rows, Survivors};
+use synod_member::storage::{self, LogReader, Offline, SlotRecords, Survivors};
 use synod_paxos::recovery::{Plan, RecoveryError, RecoveryOptions};
 use synod_paxos::types::ParseError;
 use synod_paxos::{ClusterId, Digest, DurableState, MemberId, Slot};
@@ -209,7 +209,7 @@ fn open_survivor(dir: &Path) -> anyhow::Result<(DurableState, storage::View, Log
         if let Some(gap) = offline.wal_gap()? {
             eprintln!("warning: {}: {gap}", dir.display());
         }
-        anyhow::Ok((offline.state(Rows::AboveApplied)?, offline.view()?, offline.reader()))
+        anyhow::Ok((offline.state(SlotRecords::AboveApplied)?, offline.view()?, offline.reader()))
     };
     open().with_context(|| format!("{} cannot be used as it is", dir.display()))
 }

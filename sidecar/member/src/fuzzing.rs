@@ -23,7 +23,7 @@ pub type Decoder = fn(&[u8]);
 /// The decoders by name; fuzz targets and their corpora have the same names.
 pub const DECODERS: &[(&str, Decoder)] = &[
     ("peer_message", peer_message),
-    ("stored_row", stored_row),
+    ("stored_record", stored_record),
     ("value", value),
     ("call", call),
     ("snapshot", snapshot),
@@ -63,8 +63,8 @@ pub fn peer_message(bytes: &[u8]) {
     let Ok(incoming) = wire::decode(envelope) else { return };
     match incoming.message {
         Message::Welcome(Welcome { full_genesis: Some(bytes), .. }) => genesis(&bytes),
-        Message::Promise(Promise { rows, .. }) | Message::Learned(Learned { rows, .. }) => {
-            rows.iter().for_each(|row| value(&row.value));
+        Message::Promise(Promise { records, .. }) | Message::Learned(Learned { records, .. }) => {
+            records.iter().for_each(|record| value(&record.value));
         }
         Message::Accept(Accept { value: bytes, .. }) => value(&bytes),
         Message::Forward(Forward { command: bytes, .. }) => call(&bytes),
@@ -73,11 +73,11 @@ pub fn peer_message(bytes: &[u8]) {
     }
 }
 
-/// A stored row of any kind other than values and states.
+/// A stored record of any kind other than values and states.
 ///
 /// # Panics
 /// If a decoder breaks a rule.
-pub fn stored_row(bytes: &[u8]) {
+pub fn stored_record(bytes: &[u8]) {
     crate::storage::check_stored(bytes);
 }
 
@@ -126,7 +126,7 @@ pub fn accepted(bytes: &[u8]) {
     }
 }
 
-/// The system state, which is stored beside the rows and is the content of a snapshot.
+/// The system state, which is stored beside the records and is the content of a snapshot.
 ///
 /// # Panics
 /// If a decoder breaks a rule.

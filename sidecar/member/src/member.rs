@@ -540,7 +540,7 @@ impl Member {
         if tokio::time::timeout(DRAIN_TIMEOUT, draining).await.is_err() {
             tracing::warn!("some requests did not finish in time");
         }
-        // After the last response to a client, and while the core can still make its rows durable.
+        // After the last response to a client, and while the core can still make its records durable.
         self.backup.stop().await;
         self.shared.close();
         self.shared.handle().stop();

@@ -8,15 +8,15 @@ use bytes::Bytes;
 use std::time::Duration;
 use synod_log::Genesis;
 use synod_member::storage::{Opened, Options, StorageError, open_on};
-use synod_paxos::{Ballot, ClusterId, DurableState, MemberId, Row, Slot, Storage, Write, row};
+use synod_paxos::{Ballot, ClusterId, DurableState, MemberId, Slot, SlotRecord, Storage, Write, slot_record};
 use synod_sim::disk_faults::DiskFault;
 use synod_sim::medium::{Disk, Image, Operation, PageCache};
 use synod_sim::wal::WalDamage;
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 const BALLOT: Ballot = Ballot { round: 3, member: MemberId(1) };
-/// Number of rows that are acknowledged before the fault.
-const ROWS: u64 = 6;
+/// Number of records that are acknowledged before the fault.
+const RECORDS: u64 = 6;
 
 /// A member's disk in use, and the state that was acknowledged on it.
 struct TestMember {
@@ -30,8 +30,11 @@ fn open(disk: &Disk) -> Result<Opened, StorageError> {
 }
 
 fn stored_state(opened: &Opened) -> DurableState {
-    let (rows, _) = opened.reader.view().unwrap().read(Slot(0), usize::MAX).unwrap();
-    DurableState { rows: rows.into_iter().map(|row| (row.slot, row)).collect(), ..opened.state.clone() }
+    let (records, _) = opened.reader.view().unwrap().read(Slot(0), usize::MAX).unwrap();
+    DurableState {
+        records: records.into_iter().map(|record| (record.slot, record)).collect(),
+        ..opened.state.clone()
+    }
 }
 
 fn state_after_boot(mut state: DurableState) -> DurableState {
@@ -39,8 +42,8 @@ fn state_after_boot(mut state: DurableState) -> DurableState {
     state
 }
 
-fn is_intact(row: &Row) -> bool {
-    row.checksum == row::checksum(CLUSTER, row.slot, row.ballot, &row.value)
+fn is_intact(record: &SlotRecord) -> bool {
+    record.checksum == slot_record::checksum(CLUSTER, record.slot, record.ballot, &record.value)
 }
 
 impl TestMember {
@@ -52,7 +55,7 @@ impl TestMember {
         let genesis = Genesis::new(CLUSTER, [(MemberId(1), "log-0".to_owned())].into());
         let mut member = TestMember { disk, opened, acknowledged };
         member.commit(vec![Write::Genesis(genesis), Write::Promised(BALLOT)]).unwrap();
-        (1..=ROWS).for_each(|slot| member.append(slot).unwrap());
+        (1..=RECORDS).for_each(|slot| member.append(slot).unwrap());
         member
     }
 
@@ -68,15 +71,15 @@ impl TestMember {
     /// Appends a value. All values have the same size, so that one can replace another.
     fn append(&mut self, slot: u64) -> Result<(), StorageError> {
         let (slot, value) = (Slot(slot), Bytes::from(vec![b'a' + slot as u8; 700]));
-        let checksum = row::checksum(CLUSTER, slot, BALLOT, &value);
-        self.commit(vec![Write::Row(Row { slot, ballot: BALLOT, chosen: false, value, checksum })])
+        let checksum = slot_record::checksum(CLUSTER, slot, BALLOT, &value);
+        self.commit(vec![Write::Record(SlotRecord { slot, ballot: BALLOT, chosen: false, value, checksum })])
     }
 
     /// Makes one more commit, and returns the disk's previous content and the operations of the commit.
     fn record_commit(&mut self) -> (Image, Vec<Operation>) {
         let before = self.disk.medium().image.clone();
         self.disk.medium().recorded = Some(Vec::new());
-        self.append(ROWS + 1).unwrap();
+        self.append(RECORDS + 1).unwrap();
         let operations = self.disk.medium().recorded.take().unwrap();
         (before, operations)
     }
@@ -127,8 +130,8 @@ fn locate(image: &Image, slot: u64) -> (usize, usize) {
     image.files.iter().find_map(place).expect("the value is on the disk")
 }
 
-/// Damages a disk while its member is down: the row of slot 2 must never be returned as intact.
-fn check_damaged_row(damage: impl Fn(&mut Image)) {
+/// Damages a disk while its member is down: the record of slot 2 must never be returned as intact.
+fn check_damaged_record(damage: impl Fn(&mut Image)) {
     let member = TestMember::start();
     let disk = member.disk.clone();
     let acknowledged = member.acknowledged.clone();
@@ -138,13 +141,16 @@ fn check_damaged_row(damage: impl Fn(&mut Image)) {
     damage(&mut image);
     match reopen(image) {
         Ok(state) => {
-            // Slots about which nothing is known may appear as damaged, too, since they may have had a row.
-            let acknowledged = acknowledged.rows;
-            assert!(state.rows.get(&Slot(2)).is_some_and(|row| !is_intact(row)), "{state:?}");
-            for row in state.rows.values().filter(|row| is_intact(row)) {
-                assert_eq!(acknowledged.get(&row.slot), Some(row));
+            // Slots about which nothing is known may appear as damaged, too, since they may have had a record.
+            let acknowledged = acknowledged.records;
+            assert!(state.records.get(&Slot(2)).is_some_and(|record| !is_intact(record)), "{state:?}");
+            for record in state.records.values().filter(|record| is_intact(record)) {
+                assert_eq!(acknowledged.get(&record.slot), Some(record));
             }
-            assert!(acknowledged.keys().all(|slot| state.rows.contains_key(slot)), "a row is not returned");
+            assert!(
+                acknowledged.keys().all(|slot| state.records.contains_key(slot)),
+                "a record is not returned"
+            );
         }
         Err(StorageError::File { .. }) => {}
         Err(error) => panic!("{error}"),
@@ -156,14 +162,14 @@ fn check_failed_commit(break_disk: impl Fn(&Disk), repair_disk: impl Fn(&Disk)) 
     let mut member = TestMember::start();
     let acknowledged = member.acknowledged.clone();
     break_disk(&member.disk);
-    let error = member.append(ROWS + 1).expect_err("the disk failed");
+    let error = member.append(RECORDS + 1).expect_err("the disk failed");
     let mut in_flight = acknowledged.clone();
     repair_disk(&member.disk);
-    assert!(member.append(ROWS + 2).is_err(), "nothing is retried on a handle that failed");
+    assert!(member.append(RECORDS + 2).is_err(), "nothing is retried on a handle that failed");
     drop(member.opened);
     let state = reopen(std::mem::take(&mut member.disk.medium().image)).unwrap();
-    if let Some(row) = state.rows.get(&Slot(ROWS + 1)) {
-        in_flight.rows.insert(row.slot, row.clone());
+    if let Some(record) = state.records.get(&Slot(RECORDS + 1)) {
+        in_flight.records.insert(record.slot, record.clone());
         in_flight.written = in_flight.written.next();
     }
     assert!([acknowledged, in_flight].map(state_after_boot).contains(&state), "{state:?}");
@@ -182,27 +188,27 @@ fn inject(fault: DiskFault) {
         DiskFault::LostUnsynced => check_power_cut("lost"),
         DiskFault::UnreportedSync => check_power_cut("kept"),
         DiskFault::TornWrite => check_power_cut("torn"),
-        DiskFault::FlippedRow => check_damaged_row(|image| {
+        DiskFault::FlippedRecord => check_damaged_record(|image| {
             let (file, offset) = locate(image, 2);
             image.bytes_mut(file)[offset + 300] ^= 1;
         }),
-        DiskFault::FlippedFlag => check_damaged_row(|image| {
+        DiskFault::FlippedFlag => check_damaged_record(|image| {
             // In front of the value: the byte that says whether it is chosen, and the checksum.
             let (file, offset) = locate(image, 2);
             image.bytes_mut(file)[offset - 9] ^= 1;
         }),
-        DiskFault::LostRow => check_damaged_row(|image| {
+        DiskFault::LostRecord => check_damaged_record(|image| {
             // Clear the page with the value, so that it appears to contain none.
             let (file, offset) = locate(image, 2);
             let page = offset / 4_096 * 4_096;
             image.bytes_mut(file)[page..page + 4_096].fill(0);
         }),
-        DiskFault::FlippedByte => check_damaged_row(|image| {
+        DiskFault::FlippedByte => check_damaged_record(|image| {
             // Change the type of the page with the value.
             let (file, offset) = locate(image, 2);
             image.bytes_mut(file)[offset / 4_096 * 4_096] ^= 1;
         }),
-        DiskFault::MisdirectedWrite => check_damaged_row(|image| {
+        DiskFault::MisdirectedWrite => check_damaged_record(|image| {
             let ((file, from), (over, to)) = (locate(image, 5), locate(image, 2));
             let bytes = image.files[&file][from..from + 700].to_vec();
             image.bytes_mut(over)[to..to + 700].copy_from_slice(&bytes);
@@ -226,7 +232,7 @@ fn inject(fault: DiskFault) {
         DiskFault::Slow => {
             let mut member = TestMember::start();
             member.disk.medium().sync_latency = Duration::from_millis(3);
-            member.append(ROWS + 1).unwrap();
+            member.append(RECORDS + 1).unwrap();
             let image = member.disk.medium().image.clone();
             assert_eq!(reopen(image).unwrap(), state_after_boot(member.acknowledged));
         }
@@ -235,7 +241,7 @@ fn inject(fault: DiskFault) {
         DiskFault::RestoredCopy => {
             let mut member = TestMember::start();
             let (older, copy) = (member.acknowledged.clone(), member.disk.medium().image.clone());
-            (1..4).for_each(|more| member.append(ROWS + more).unwrap());
+            (1..4).for_each(|more| member.append(RECORDS + more).unwrap());
             assert_rolled_back(copy, &older, &member.acknowledged);
         }
         DiskFault::DamagedWal => damaged_wal(),
@@ -252,7 +258,7 @@ fn inject(fault: DiskFault) {
 fn check_full_disk() {
     let mut member = TestMember::start();
     member.disk.medium().full = true;
-    for slot in ROWS + 1..ROWS + 5 {
+    for slot in RECORDS + 1..RECORDS + 5 {
         member.append(slot).unwrap();
         member.opened.storage.run_background_work();
     }
@@ -287,7 +293,7 @@ fn damaged_wal() {
     // The background work creates the WAL.
     for more in 1..6 {
         member.opened.storage.run_background_work();
-        member.append(ROWS + more).unwrap();
+        member.append(RECORDS + more).unwrap();
     }
     for damage in WalDamage::LOSSES {
         let mut image = member.disk.medium().image.clone();
@@ -305,7 +311,7 @@ fn check_stalled_sync() {
     let disk = member.disk.clone();
     disk.medium().syncs_hang = true;
     let committing = std::thread::spawn(move || {
-        member.append(ROWS + 1).unwrap();
+        member.append(RECORDS + 1).unwrap();
         member
     });
     while disk.medium().waiting == 0 {

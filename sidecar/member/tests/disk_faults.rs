@@ -9,8 +9,8 @@ use synod_log::Genesis;
 use synod_member::storage::{Files, Opened, Options, StorageError, open_on};
 use synod_paxos::messages::Counters;
 use synod_paxos::{
-    Ballot, ClusterId, DurableState, Incarnation, MemberId, Row, Slot, SnapshotChunk, Storage, Write,
-    WriteCounter, row,
+    Ballot, ClusterId, DurableState, Incarnation, MemberId, Slot, SlotRecord, SnapshotChunk, Storage, Write,
+    WriteCounter, slot_record,
 };
 use synod_sim::medium::{Disk, Image, Operation, PageCache};
 
@@ -24,11 +24,11 @@ fn open(disk: &Disk) -> Result<Opened, StorageError> {
     open_on(disk.files(), None, SMALL_SEGMENTS)
 }
 
-fn row_write(slot: u64, round: u64, size: usize) -> Write {
+fn record_write(slot: u64, round: u64, size: usize) -> Write {
     let (slot, ballot) = (Slot(slot), Ballot { round, member: MemberId(1) });
     let value = Bytes::from(vec![slot.0 as u8; size]);
-    let checksum = row::checksum(CLUSTER, slot, ballot, &value);
-    Write::Row(Row { slot, ballot, chosen: false, value, checksum })
+    let checksum = slot_record::checksum(CLUSTER, slot, ballot, &value);
+    Write::Record(SlotRecord { slot, ballot, chosen: false, value, checksum })
 }
 
 fn snapshot(slot: u64) -> Bytes {
@@ -53,29 +53,32 @@ fn script() -> [Vec<Vec<Write>>; 2] {
     let first = vec![
         vec![Write::Genesis(genesis), Write::GenesisConfirmed],
         vec![Write::Promised(Ballot { round: 1, member: MemberId(1) })],
-        (1..5).map(|slot| row_write(slot, 1, 700)).collect(),
-        vec![row_write(5, 1, 20_000), Write::ChosenThrough(Slot(4)), system(4, 400)],
-        vec![Write::Snapshot { slot: Slot(4), state: snapshot(4) }, row_write(6, 1, 50)],
+        (1..5).map(|slot| record_write(slot, 1, 700)).collect(),
+        vec![record_write(5, 1, 20_000), Write::ChosenThrough(Slot(4)), system(4, 400)],
+        vec![Write::Snapshot { slot: Slot(4), state: snapshot(4) }, record_write(6, 1, 50)],
         vec![Write::Peer { member: MemberId(2), counters }, Write::Lease(Duration::from_secs(1))],
-        vec![Write::Trim { through: Slot(4) }, row_write(7, 1, 3_000)],
+        vec![Write::Trim { through: Slot(4) }, record_write(7, 1, 3_000)],
     ];
     let second = vec![
-        vec![Write::Promised(Ballot { round: 4, member: MemberId(2) }), row_write(7, 4, 100)],
-        (8..20).map(|slot| row_write(slot, 4, 900)).collect(),
+        vec![Write::Promised(Ballot { round: 4, member: MemberId(2) }), record_write(7, 4, 100)],
+        (8..20).map(|slot| record_write(slot, 4, 900)).collect(),
         vec![Write::ChosenThrough(Slot(15)), system(15, 5_000)],
         vec![snapshot_part(0, 400)],
-        vec![snapshot_part(400, 300), row_write(20, 4, 40)],
-        vec![Write::Install { slot: Slot(18), state: snapshot(18) }, row_write(21, 4, 10)],
-        vec![row_write(22, 4, 60_000)],
+        vec![snapshot_part(400, 300), record_write(20, 4, 40)],
+        vec![Write::Install { slot: Slot(18), state: snapshot(18) }, record_write(21, 4, 10)],
+        vec![record_write(22, 4, 60_000)],
         vec![Write::Tombstone { version: 3, slot: Slot(16) }],
     ];
     [first, second]
 }
 
-/// The state on the disk, including all rows.
+/// The state on the disk, including all records.
 fn stored_state(opened: &Opened) -> DurableState {
-    let (rows, _) = opened.reader.view().unwrap().read(Slot(0), usize::MAX).unwrap();
-    DurableState { rows: rows.into_iter().map(|row| (row.slot, row)).collect(), ..opened.state.clone() }
+    let (records, _) = opened.reader.view().unwrap().read(Slot(0), usize::MAX).unwrap();
+    DurableState {
+        records: records.into_iter().map(|record| (record.slot, record)).collect(),
+        ..opened.state.clone()
+    }
 }
 
 /// Each acknowledged state, and the number of disk operations before it.
@@ -110,9 +113,9 @@ fn run_script(disk: &Disk, every: usize) -> Acknowledged {
         }
         run.states.push((disk.medium().operation_count, state.clone()));
         for (number, mut writes) in (1..).zip(commits) {
-            // The core never writes a row that is trimmed.
+            // The core never writes a record that is trimmed.
             let trim = state.trim_through;
-            writes.retain(|write| !matches!(write, Write::Row(row) if row.slot <= trim));
+            writes.retain(|write| !matches!(write, Write::Record(record) if record.slot <= trim));
             state.written = state.written.next();
             writes.iter().for_each(|write| state.apply(write));
             if let Err(error) = opened.storage.commit(state.written, &mut writes.iter()) {
@@ -250,7 +253,7 @@ fn no_start_succeeds_after_one_failed_operation() {
     let options = Options { min_segment_bytes: SMALL_SEGMENTS.max_segment_bytes, ..SMALL_SEGMENTS };
     let disk = Disk::default();
     let mut opened = open_on(disk.files(), None, options).unwrap();
-    opened.storage.commit(WriteCounter(1), &mut [row_write(1, 1, 10_000)].iter()).unwrap();
+    opened.storage.commit(WriteCounter(1), &mut [record_write(1, 1, 10_000)].iter()).unwrap();
     opened.storage.run_background_work();
     let killed = disk.medium().image.clone();
     assert!(killed.names.contains_key("segment-0000000002.redb"), "{:?}", killed.names);
@@ -273,12 +276,12 @@ fn no_space_for_the_next_segment_is_no_failure() {
     let mut append = |opened: &mut Opened, slots: std::ops::Range<u64>| {
         for slot in slots {
             state.written = state.written.next();
-            let writes = [row_write(slot, 1, 900)];
+            let writes = [record_write(slot, 1, 900)];
             writes.iter().for_each(|write| state.apply(write));
             opened.storage.commit(state.written, &mut writes.iter()).unwrap();
             opened.storage.run_background_work();
         }
-        assert_eq!(stored_state(opened).rows, state.rows);
+        assert_eq!(stored_state(opened).records, state.records);
     };
     disk.medium().full = true;
     append(&mut opened, 1..20);
@@ -287,10 +290,10 @@ fn no_space_for_the_next_segment_is_no_failure() {
     append(&mut opened, 20..30);
     assert!(disk.list().unwrap().len() > 2);
     drop(opened);
-    assert_eq!(stored_state(&open(&disk).unwrap()).rows, state.rows);
+    assert_eq!(stored_state(&open(&disk).unwrap()).records, state.records);
 }
 
-/// Property: a power cut at any point of a purge loses nothing, and none after it brings a trimmed row back.
+/// Property: a power cut at any point of a purge loses nothing, and none after it brings a trimmed record back.
 #[test]
 fn purge_removes_trimmed_bytes_and_survives_every_power_cut() {
     let (disk, mut power) = (Disk::default(), PageCache::default());
@@ -298,9 +301,9 @@ fn purge_removes_trimmed_bytes_and_survives_every_power_cut() {
     let mut opened = open(&disk).unwrap();
     let mut state = stored_state(&opened);
     let [mut commits, _] = script();
-    // Slot 3 goes through the WAL, and slot 5 has rows in two segments.
-    commits.insert(3, vec![row_write(3, 2, 300)]);
-    commits.push(vec![row_write(5, 2, 100)]);
+    // Slot 3 goes through the WAL, and slot 5 has records in two segments.
+    commits.insert(3, vec![record_write(3, 2, 300)]);
+    commits.push(vec![record_write(5, 2, 100)]);
     for writes in commits {
         assert!(state.trim_through >= Slot(4) || !opened.storage.purge(Slot(4), u64::MAX).unwrap());
         state.written = state.written.next();
@@ -308,16 +311,16 @@ fn purge_removes_trimmed_bytes_and_survives_every_power_cut() {
         opened.storage.commit(state.written, &mut writes.iter()).unwrap();
         opened.storage.run_background_work();
     }
-    let files_with_row = |disk: &Disk| {
-        let has_row = |name: &String| {
+    let files_with_record = |disk: &Disk| {
+        let has_record = |name: &String| {
             let file = disk.open(name, false).unwrap();
             let mut bytes = vec![0; file.len().unwrap() as usize];
             file.read(0, &mut bytes).unwrap();
             bytes.windows(100).any(|window| window == [3; 100])
         };
-        disk.list().unwrap().into_iter().filter(has_row).collect::<Vec<_>>().join(" ")
+        disk.list().unwrap().into_iter().filter(has_record).collect::<Vec<_>>().join(" ")
     };
-    let before = files_with_row(&disk);
+    let before = files_with_record(&disk);
     assert!(before.contains("wal-") && before.contains(".redb"), "{before}");
     disk.medium().recorded.replace(Vec::new()).unwrap().iter().for_each(|operation| power.record(operation));
     let results = [0, 0, u64::MAX, 0].map(|max_copy_bytes| {
@@ -325,7 +328,7 @@ fn purge_removes_trimmed_bytes_and_survives_every_power_cut() {
         opened.storage.purge(Slot(4), max_copy_bytes).unwrap()
     });
     assert_eq!(results, [false, false, false, true]);
-    assert_eq!(stored_state(&opened).rows, state.rows);
+    assert_eq!(stored_state(&opened).records, state.records);
     let operations = disk.medium().recorded.take().unwrap();
     for (at, operation) in operations.iter().enumerate() {
         power.record(operation);
@@ -334,6 +337,6 @@ fn purge_removes_trimmed_bytes_and_survives_every_power_cut() {
         }
     }
     for (fault, image) in power.power_cut_images() {
-        assert_eq!(files_with_row(&Disk::with(image)), "", "{fault}");
+        assert_eq!(files_with_record(&Disk::with(image)), "", "{fault}");
     }
 }

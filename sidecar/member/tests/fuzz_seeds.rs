@@ -52,12 +52,12 @@ pub(crate) fn all_seeds() -> Vec<Seed> {
     for (at, genesis) in [genesis(), single, other].iter().enumerate() {
         seeds.push(("genesis", format!("seed-{at:02}"), genesis.encode().to_vec()));
     }
-    let mut row = vec![1; 25];
-    seeds.push(("stored_row", "seed-empty-value".into(), row.clone()));
-    row.extend(Value::NoOp.encode());
-    seeds.push(("stored_row", "seed-no-op".into(), row));
+    let mut record = vec![1; 25];
+    seeds.push(("stored_record", "seed-empty-value".into(), record.clone()));
+    record.extend(Value::NoOp.encode());
+    seeds.push(("stored_record", "seed-no-op".into(), record));
     for (name, length) in [("number", 8), ("pair", 16), ("joined", 48)] {
-        seeds.push(("stored_row", format!("seed-{name}"), (1..=length).collect()));
+        seeds.push(("stored_record", format!("seed-{name}"), (1..=length).collect()));
     }
     for at in 0..24_u64 {
         // Any bytes produce requests.
@@ -263,7 +263,7 @@ fn rare_messages(state: &Bytes) -> Vec<Seed> {
     use peer::envelope::Message as Wire;
     let ballot = Some(v1::Ballot { round: 3, member: 1 });
     let value = Value::NoOp.encode();
-    let row = peer::Row { slot: 2, ballot, chosen: true, value, checksum: 99 };
+    let record = peer::SlotRecord { slot: 2, ballot, chosen: true, value, checksum: 99 };
     let point = peer::ChainPoint { slot: 1_024, chain: Bytes::from_static(&[4; 16]) };
     [
         ("busy", Wire::Busy(peer::Busy { ballot, ..peer::Busy::default() })),
@@ -274,7 +274,10 @@ fn rare_messages(state: &Bytes) -> Vec<Seed> {
             "learnrequest",
             Wire::LearnRequest(peer::LearnRequest { from: 1, through: 9, ..Default::default() }),
         ),
-        ("learned", Wire::Learned(peer::Learned { from: 2, rows: vec![row], ..peer::Learned::default() })),
+        (
+            "learned",
+            Wire::Learned(peer::Learned { from: 2, records: vec![record], ..peer::Learned::default() }),
+        ),
         (
             "snapshotrequest",
             Wire::SnapshotRequest(peer::SnapshotRequest { slot: 5, offset: 64, window: None }),
@@ -417,8 +420,8 @@ impl Recorder {
                 }
                 Output::Persist(batch) => writes.push(batch),
                 Output::ReadView { view, from, .. } => {
-                    let rows = disk.rows.range(from..).map(|(_, row)| row.clone()).collect();
-                    answers.push(Input::ViewRows { view, rows, end: true });
+                    let records = disk.records.range(from..).map(|(_, record)| record.clone()).collect();
+                    answers.push(Input::ViewRecords { view, records, end: true });
                 }
                 _ => {}
             }

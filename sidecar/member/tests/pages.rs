@@ -9,19 +9,19 @@ use synod_log::Genesis;
 use synod_log::value::{Append, Command, Entry, Fields, LogEntry, Operation, Origin, Value};
 use synod_member::storage::{IndexExtent, Opened, Options, StorageError, open_on};
 use synod_paxos::{
-    Ballot, ClusterId, DurableState, Incarnation, Index, MemberId, RequestId, Row, Slot, SnapshotChunk,
-    Storage, Time, Write, row,
+    Ballot, ClusterId, DurableState, Incarnation, Index, MemberId, RequestId, Slot, SlotRecord,
+    SnapshotChunk, Storage, Time, Write, slot_record,
 };
 use synod_sim::medium::{Disk, Image};
 use synod_sim::panics::SilentPanics;
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 const SLOTS: u64 = 400;
-/// Rows that are accepted but not known to be chosen.
+/// Records that are accepted but not known to be chosen.
 const VOTES: u64 = 7;
 const PAGE: usize = 4_096;
-/// Size of a row's header in bytes: ballot, chosen flag and checksum.
-const ROW_HEADER_BYTES: usize = 25;
+/// Size of a record's header in bytes: ballot, chosen flag and checksum.
+const RECORD_HEADER_BYTES: usize = 25;
 
 /// Options with which a member of this size has a few segments.
 const SMALL_SEGMENTS: Options =
@@ -31,8 +31,8 @@ fn open(disk: &Disk) -> Result<Opened, StorageError> {
     open_on(disk.files(), None, SMALL_SEGMENTS)
 }
 
-/// A row with two entries, which knows that the slots up to `chosen` are chosen.
-fn batch(slot: u64, chosen: u64) -> Row {
+/// A record with two entries, which knows that the slots up to `chosen` are chosen.
+fn batch(slot: u64, chosen: u64) -> SlotRecord {
     let ballot = Ballot { round: 1, member: MemberId(1) };
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(slot) };
     let entry = |n: u64| Bytes::from(format!("{n:>width$}", width = usize::try_from(n % 700).unwrap()));
@@ -43,8 +43,8 @@ fn batch(slot: u64, chosen: u64) -> Row {
     let fields = Fields::with_time(Some(Time(slot)));
     let commands = vec![Command { origin, operation: Operation::Append(append) }];
     let value = Value::Batch { ballot, advance: Duration::ZERO, fields, commands }.encode();
-    let checksum = row::checksum(CLUSTER, Slot(slot), ballot, &value);
-    Row { slot: Slot(slot), ballot, chosen: slot <= chosen, value, checksum }
+    let checksum = slot_record::checksum(CLUSTER, Slot(slot), ballot, &value);
+    SlotRecord { slot: Slot(slot), ballot, chosen: slot <= chosen, value, checksum }
 }
 
 fn random_bytes(seed: u64, length: u64) -> Bytes {
@@ -70,8 +70,8 @@ fn member_image(slots: u64, end: End) -> Image {
     let mut written = opened.state.written.next();
     opened.storage.commit(written, &mut genesis.iter()).unwrap();
     for first in (1..slots).step_by(40) {
-        let rows = (first..first + 40).map(|slot| Write::Row(batch(slot, slots)));
-        let writes: Vec<Write> = rows.chain([Write::ChosenThrough(Slot(first + 39))]).collect();
+        let records = (first..first + 40).map(|slot| Write::Record(batch(slot, slots)));
+        let writes: Vec<Write> = records.chain([Write::ChosenThrough(Slot(first + 39))]).collect();
         let marks = (first..first + 40).map(|slot| IndexExtent {
             first: Index(2 * slot - 1),
             slot: Slot(slot),
@@ -84,9 +84,9 @@ fn member_image(slots: u64, end: End) -> Image {
         opened.storage.run_background_work();
     }
     let mut votes: Vec<Write> =
-        (slots + 1..=slots + VOTES).map(|slot| Write::Row(batch(slot, slots))).collect();
-    // Learnt before the rows in front of it.
-    votes.push(Write::Row(batch(slots + VOTES + 1, u64::MAX)));
+        (slots + 1..=slots + VOTES).map(|slot| Write::Record(batch(slot, slots))).collect();
+    // Learnt before the records in front of it.
+    votes.push(Write::Record(batch(slots + VOTES + 1, u64::MAX)));
     written = written.next();
     opened.storage.commit(written, &mut votes.iter()).unwrap();
     for slot in [slots / 2, slots] {
@@ -123,15 +123,16 @@ enum Found {
 fn read(image: Image, whole: &DurableState, entries: &[LogEntry], what: &str) -> Found {
     let Ok(opened) = open(&Disk::with(image)) else { return Found::Detected };
     let mut found = Found::Same;
-    let Ok((rows, _)) = opened.reader.view().and_then(|view| view.read(Slot(0), usize::MAX)) else {
+    let Ok((records, _)) = opened.reader.view().and_then(|view| view.read(Slot(0), usize::MAX)) else {
         return Found::Detected;
     };
     // Data that may be lost must appear as damaged: no accepted value may disappear without a trace.
-    let missing = whole.rows.keys().any(|slot| rows.binary_search_by_key(slot, |row| row.slot).is_err());
-    assert!(!missing, "{what}: a row is missing, and no error reports it");
-    for row in &rows {
-        if row.is_intact(CLUSTER) {
-            assert_eq!(row, &whole.rows[&row.slot], "{what}: a row that passes its checksum");
+    let missing =
+        whole.records.keys().any(|slot| records.binary_search_by_key(slot, |record| record.slot).is_err());
+    assert!(!missing, "{what}: a record is missing, and no error reports it");
+    for record in &records {
+        if record.is_intact(CLUSTER) {
+            assert_eq!(record, &whole.records[&record.slot], "{what}: a record that passes its checksum");
         } else {
             found = Found::Detected;
         }
@@ -149,8 +150,9 @@ fn read(image: Image, whole: &DurableState, entries: &[LogEntry], what: &str) ->
             Err(_) => found = Found::Detected,
         }
     }
-    let state = DurableState { rows: BTreeMap::new(), written: whole.written, ..opened.state };
-    let mut right = DurableState { rows: BTreeMap::new(), incarnation: state.incarnation, ..whole.clone() };
+    let state = DurableState { records: BTreeMap::new(), written: whole.written, ..opened.state };
+    let mut right =
+        DurableState { records: BTreeMap::new(), incarnation: state.incarnation, ..whole.clone() };
     // An unreadable snapshot does not count as present, and unreadable parts of a fetch are fetched again.
     if state.snapshots.len() < right.snapshots.len() || state.fetched.len() < right.fetched.len() {
         right.snapshots.retain(|slot, _| state.snapshots.contains_key(slot));
@@ -175,11 +177,11 @@ impl BitFlipper {
     fn of(slots: u64, end: End) -> BitFlipper {
         let image = member_image(slots, end);
         let opened = open(&Disk::with(image.clone())).unwrap();
-        let (rows, _) = opened.reader.view().unwrap().read(Slot(0), usize::MAX).unwrap();
-        assert_eq!(rows.len() as u64, slots + VOTES + 1);
-        assert_eq!(rows.iter().filter(|row| !row.chosen).count() as u64, VOTES);
-        let rows = rows.into_iter().map(|row| (row.slot, row)).collect();
-        let whole = DurableState { rows, ..opened.state.clone() };
+        let (records, _) = opened.reader.view().unwrap().read(Slot(0), usize::MAX).unwrap();
+        assert_eq!(records.len() as u64, slots + VOTES + 1);
+        assert_eq!(records.iter().filter(|record| !record.chosen).count() as u64, VOTES);
+        let records = records.into_iter().map(|record| (record.slot, record)).collect();
+        let whole = DurableState { records, ..opened.state.clone() };
         let entries = opened.reader.entries(Index(1), Index(2 * slots), usize::MAX, usize::MAX).unwrap();
         assert_eq!(entries.len() as u64, 2 * slots);
         drop(opened);
@@ -213,27 +215,27 @@ impl BitFlipper {
     }
 }
 
-/// Property: whichever bit of a row's header is flipped, no accepted value appears as chosen, and no
-/// row with another ballot.
+/// Property: whichever bit of a record's header is flipped, no accepted value appears as chosen, and no
+/// record with another ballot.
 #[test]
 #[ignore = "suite: workspace"]
-fn every_flipped_bit_of_a_row_header_is_detected() {
+fn every_flipped_bit_of_a_record_header_is_detected() {
     let mut flips = BitFlipper::of(40, End::Closed);
     let ballot = [1_u64.to_le_bytes(), 1_u64.to_le_bytes()].concat();
     let mut heads = Vec::new();
     for (name, file) in &flips.image.names {
         let bytes = &flips.image.files[file];
         let found = bytes
-            .windows(ROW_HEADER_BYTES)
+            .windows(RECORD_HEADER_BYTES)
             .enumerate()
             .filter(|(_, head)| head.starts_with(&ballot) && head[16] <= 1 && head[17..] != [0; 8]);
         heads.extend(found.map(|(at, _)| (name.clone(), at)));
     }
     assert!(heads.len() as u64 >= 40 + VOTES, "{} heads", heads.len());
     for (number, (name, at)) in heads.iter().enumerate() {
-        // All bits in a share of the rows, and the first bit of each byte in the others.
+        // All bits in a share of the records, and the first bit of each byte in the others.
         let step = if number % 8 == shard_number() % 8 { 1 } else { 8 };
-        for bit in (0..ROW_HEADER_BYTES * 8).step_by(step) {
+        for bit in (0..RECORD_HEADER_BYTES * 8).step_by(step) {
             flips.flip(name, at + bit / 8, 1 << (bit % 8));
         }
         for bits in [0x02, 0x03, 0x80, 0xff] {
@@ -241,7 +243,7 @@ fn every_flipped_bit_of_a_row_header_is_detected() {
         }
     }
     assert!(flips.detected >= 40, "{} detected", flips.detected);
-    flips.check(&format!("{} heads of rows", heads.len()));
+    flips.check(&format!("{} heads of records", heads.len()));
 }
 
 /// The share of the flips in this run; runs with the numbers from 0 on cover all of them together.
@@ -281,7 +283,7 @@ fn every_page_is_flipped(end: End) {
     for (name, file) in &image.names {
         for page in 0..image.files[file].len().div_ceil(PAGE) {
             pages += 1;
-            // The number of its rows: with a smaller one, redb shows fewer and says nothing.
+            // The number of its records: with a smaller one, redb shows fewer and says nothing.
             for bit in 0..4 {
                 flips.flip(name, page * PAGE + 2, 1 << bit);
             }

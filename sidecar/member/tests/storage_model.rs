@@ -11,8 +11,8 @@ use synod_log::value::{Append, Command, Condition, Fields, Operation, Origin, Va
 use synod_member::storage::{DIRECTORY, IndexExtent, Opened, Options, StorageError, open, open_with};
 use synod_paxos::messages::Counters;
 use synod_paxos::{
-    Ballot, ClusterId, Digest, DurableState, Incarnation, Index, MemberId, RequestId, Row, Slot,
-    SnapshotChunk, Storage, Write, WriteCounter, row,
+    Ballot, ClusterId, Digest, DurableState, Incarnation, Index, MemberId, RequestId, Slot, SlotRecord,
+    SnapshotChunk, Storage, Write, WriteCounter, slot_record,
 };
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
@@ -21,12 +21,12 @@ fn ballots() -> impl Strategy<Value = Ballot> {
     (1..9_u64, 1..4_u64).prop_map(|(round, member)| Ballot { round, member: MemberId(member) })
 }
 
-fn rows() -> impl Strategy<Value = Row> {
+fn records() -> impl Strategy<Value = SlotRecord> {
     (1..40_u64, ballots(), any::<bool>(), vec(any::<u8>(), 0..6_000)).prop_map(
         |(slot, ballot, chosen, value)| {
             let (slot, value) = (Slot(slot), Bytes::from(value));
-            let checksum = row::checksum(CLUSTER, slot, ballot, &value);
-            Row { slot, ballot, chosen, value, checksum }
+            let checksum = slot_record::checksum(CLUSTER, slot, ballot, &value);
+            SlotRecord { slot, ballot, chosen, value, checksum }
         },
     )
 }
@@ -38,7 +38,7 @@ fn writes() -> impl Strategy<Value = Write> {
     });
     prop_oneof![
         1 => ballots().prop_map(Write::Promised),
-        6 => rows().prop_map(Write::Row),
+        6 => records().prop_map(Write::Record),
         1 => (0..40_u64).prop_map(|slot| Write::ChosenThrough(Slot(slot))),
         1 => (0..40_u64, vec(any::<u8>(), 1..300))
             .prop_map(|(slot, state)| Write::System { applied: Slot(slot), state: state.into() }),
@@ -68,18 +68,19 @@ fn writes() -> impl Strategy<Value = Write> {
 const SMALL_SEGMENTS: Options =
     Options { max_segment_bytes: 16 << 10, min_segment_bytes: 8 << 10, background: false };
 
-fn all_rows(opened: &Opened) -> BTreeMap<Slot, Row> {
-    let (rows, end) = opened.reader.view().unwrap().read(Slot(0), usize::MAX).unwrap();
-    assert!(end && rows.is_sorted_by_key(|row| row.slot));
-    rows.into_iter().map(|row| (row.slot, row)).collect()
+fn all_records(opened: &Opened) -> BTreeMap<Slot, SlotRecord> {
+    let (records, end) = opened.reader.view().unwrap().read(Slot(0), usize::MAX).unwrap();
+    assert!(end && records.is_sorted_by_key(|record| record.slot));
+    records.into_iter().map(|record| (record.slot, record)).collect()
 }
 
-/// The state on the disk, including all rows.
+/// The state on the disk, including all records.
 fn stored_state(opened: &Opened) -> DurableState {
-    let all = all_rows(opened);
-    let above = all.range(opened.state.applied.next()..).map(|(slot, row)| (*slot, row.clone())).collect();
-    assert_eq!(opened.state.rows, above, "a start loads the rows above the applied position");
-    DurableState { rows: all, ..opened.state.clone() }
+    let all = all_records(opened);
+    let above =
+        all.range(opened.state.applied.next()..).map(|(slot, record)| (*slot, record.clone())).collect();
+    assert_eq!(opened.state.records, above, "a start loads the records above the applied position");
+    DurableState { records: all, ..opened.state.clone() }
 }
 
 proptest! {
@@ -99,7 +100,7 @@ proptest! {
         for commits in lives {
             prop_assert_eq!(stored_state(&opened), model.clone());
             for mut writes in commits {
-                // The core never moves the trim back, and never writes a trimmed row or a
+                // The core never moves the trim back, and never writes a trimmed record or a
                 // part without its predecessor.
                 let mut trim = model.trim_through;
                 let mut last = model.fetched.last().cloned();
@@ -115,7 +116,7 @@ proptest! {
                         last = Some(part.clone());
                         true
                     }
-                    Write::Row(row) => row.slot > trim,
+                    Write::Record(record) => record.slot > trim,
                     Write::Trim { through: slot } | Write::Install { slot, .. } => {
                         let on = *slot > trim;
                         trim = trim.max(*slot);
@@ -129,7 +130,7 @@ proptest! {
                 model.written = model.written.next();
                 opened.storage.commit(model.written, &mut writes.iter()).unwrap();
                 writes.iter().for_each(|write| model.apply(write));
-                prop_assert_eq!(all_rows(&opened), model.rows.clone());
+                prop_assert_eq!(all_records(&opened), model.records.clone());
                 opened.storage.run_background_work();
             }
             drop(opened);
@@ -140,7 +141,7 @@ proptest! {
     }
 }
 
-fn batch(slot: u64, expected: Option<u64>, entries: &[&str]) -> Row {
+fn batch(slot: u64, expected: Option<u64>, entries: &[&str]) -> SlotRecord {
     let (slot, ballot) = (Slot(slot), Ballot { round: 1, member: MemberId(1) });
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
     let entries = entries.iter().map(|entry| Bytes::copy_from_slice(entry.as_bytes())).collect();
@@ -150,8 +151,8 @@ fn batch(slot: u64, expected: Option<u64>, entries: &[&str]) -> Row {
     let added = Append::plain(entries).with_condition(expected.map(Index).map(Condition::at_tail));
     let commands = vec![command(rejected), command(added)];
     let value = Value::Batch { ballot, advance: Duration::ZERO, fields: Fields::NONE, commands }.encode();
-    let checksum = row::checksum(CLUSTER, slot, ballot, &value);
-    Row { slot, ballot, chosen: true, value, checksum }
+    let checksum = slot_record::checksum(CLUSTER, slot, ballot, &value);
+    SlotRecord { slot, ballot, chosen: true, value, checksum }
 }
 
 fn with_log(dir: &Path) -> Opened {
@@ -160,9 +161,9 @@ fn with_log(dir: &Path) -> Opened {
     let void = batch(4, None, &["void"]);
     let writes = [
         Write::Genesis(genesis),
-        Write::Row(batch(2, None, &["one", "", "three"])),
-        Write::Row(void),
-        Write::Row(batch(5, Some(3), &["four"])),
+        Write::Record(batch(2, None, &["one", "", "three"])),
+        Write::Record(void),
+        Write::Record(batch(5, Some(3), &["four"])),
     ];
     let mark =
         |first, slot, count| IndexExtent { first: Index(first), slot: Slot(slot), count, skipped: vec![0] };
@@ -189,33 +190,33 @@ fn entries_are_read_by_index() {
     assert_eq!(read(4, 4, 99), ["four"]);
 }
 
-/// docs: reliability.md, faults 4 and 6: a damaged row is reported, never served.
+/// docs: reliability.md, faults 4 and 6: a damaged record is reported, never served.
 #[test]
-fn a_damaged_row_is_never_served() {
+fn a_damaged_record_is_never_served() {
     let dir = tempfile::tempdir().unwrap();
     let mut opened = with_log(dir.path());
     let mut damaged = batch(5, Some(3), &["four"]);
     damaged.checksum ^= 1;
-    opened.storage.commit(WriteCounter(9), &mut [Write::Row(damaged)].iter()).unwrap();
+    opened.storage.commit(WriteCounter(9), &mut [Write::Record(damaged)].iter()).unwrap();
     assert_eq!(opened.reader.entries(Index(1), Index(3), 99, 99).unwrap().len(), 3);
     let error = opened.reader.entries(Index(4), Index(4), 99, 99).unwrap_err();
-    assert!(matches!(error, StorageError::DamagedRow { slot: Slot(5) }), "{error}");
+    assert!(matches!(error, StorageError::DamagedRecord { slot: Slot(5) }), "{error}");
 }
 
-/// A view shows the rows as they were when it was opened (docs: protocol.md, "Acceptor").
+/// A view shows the records as they were when it was opened (docs: protocol.md, "Acceptor").
 #[test]
 fn view_is_a_stable_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let mut opened = with_log(dir.path());
     let view = opened.reader.view().unwrap();
-    opened.storage.commit(WriteCounter(9), &mut [Write::Row(batch(6, None, &["five"]))].iter()).unwrap();
-    let slots = |rows: Vec<Row>| rows.iter().map(|row| row.slot.0).collect::<Vec<_>>();
-    let (rows, end) = view.read(Slot(3), 1 << 20).unwrap();
-    assert_eq!((slots(rows), end), (vec![4, 5], true));
-    let (rows, end) = view.read(Slot(2), 1).unwrap();
-    assert_eq!((slots(rows), end), (vec![2], false), "one row at least");
-    let (rows, _) = opened.reader.view().unwrap().read(Slot(6), 1).unwrap();
-    assert_eq!(slots(rows), [6]);
+    opened.storage.commit(WriteCounter(9), &mut [Write::Record(batch(6, None, &["five"]))].iter()).unwrap();
+    let slots = |records: Vec<SlotRecord>| records.iter().map(|record| record.slot.0).collect::<Vec<_>>();
+    let (records, end) = view.read(Slot(3), 1 << 20).unwrap();
+    assert_eq!((slots(records), end), (vec![4, 5], true));
+    let (records, end) = view.read(Slot(2), 1).unwrap();
+    assert_eq!((slots(records), end), (vec![2], false), "one record at least");
+    let (records, _) = opened.reader.view().unwrap().read(Slot(6), 1).unwrap();
+    assert_eq!(slots(records), [6]);
 }
 
 #[test]
@@ -290,14 +291,14 @@ fn directories_of_old_versions_are_rejected() {
     }
 }
 
-/// A directory in which a new segment begins every few commits. Each commit has a row of 3 kB and an extent, and
+/// A directory in which a new segment begins every few commits. Each commit has a record of 3 kB and an extent, and
 /// there is a snapshot at `snapshot`.
 fn open_segmented_log(dir: &Path, slots: u64, snapshot: u64) -> Opened {
     let mut opened = open_with(dir, None, SMALL_SEGMENTS).unwrap();
     let genesis = Genesis::new(CLUSTER, BTreeMap::from([(MemberId(1), "a".to_owned())]));
     opened.storage.commit(WriteCounter(1), &mut [Write::Genesis(genesis)].iter()).unwrap();
     for slot in 1..=slots {
-        let mut writes = vec![Write::Row(batch(slot, Some(slot - 1), &[&"x".repeat(3_000)]))];
+        let mut writes = vec![Write::Record(batch(slot, Some(slot - 1), &[&"x".repeat(3_000)]))];
         if slot == snapshot {
             writes.push(Write::Snapshot { slot: Slot(slot), state: Bytes::from("snapshot") });
         }
@@ -309,7 +310,7 @@ fn open_segmented_log(dir: &Path, slots: u64, snapshot: u64) -> Opened {
     opened
 }
 
-/// docs: decisions/0009: a trim deletes complete files, but none that is being read, and none with a row,
+/// docs: decisions/0009: a trim deletes complete files, but none that is being read, and none with a record,
 /// extent or snapshot that is still needed (docs: reliability.md, fault 37).
 #[test]
 fn a_trim_removes_whole_segments() {
@@ -327,41 +328,41 @@ fn a_trim_removes_whole_segments() {
     opened.storage.run_background_work();
     let after = segment_numbers(dir.path());
     assert!(after.len() < before.len() / 2, "{after:?} of {before:?}");
-    assert_eq!(all_rows(&opened).into_keys().collect::<Vec<_>>(), (41..=60).map(Slot).collect::<Vec<_>>());
+    assert_eq!(all_records(&opened).into_keys().collect::<Vec<_>>(), (41..=60).map(Slot).collect::<Vec<_>>());
     let entries = opened.reader.entries(Index(41), Index(60), 99, 1 << 20).unwrap();
     assert_eq!(entries.len(), 20);
     drop(opened);
     let opened = open_with(dir.path(), None, SMALL_SEGMENTS).unwrap();
     assert_eq!(opened.state.snapshots.keys().collect::<Vec<_>>(), [&Slot(40)]);
-    assert_eq!((opened.state.trim_through, all_rows(&opened).len()), (Slot(40), 20));
+    assert_eq!((opened.state.trim_through, all_records(&opened).len()), (Slot(40), 20));
 }
 
-/// docs: decisions/0009: a trimmed log without new appends gives its space back, although its rows were in
+/// docs: decisions/0009: a trimmed log without new appends gives its space back, although its records were in
 /// the file that is being written.
 #[test]
 fn rest_of_a_trimmed_segment_is_copied_into_the_next() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options { max_segment_bytes: 1 << 30, min_segment_bytes: 1 << 20, background: false };
     let mut opened = open_with(dir.path(), None, options).unwrap();
-    let rows: Vec<Write> =
-        (1..=2_000).map(|slot| Write::Row(batch(slot, None, &["x".repeat(999).as_str()]))).collect();
-    opened.storage.commit(WriteCounter(1), &mut rows.iter()).unwrap();
+    let records: Vec<Write> =
+        (1..=2_000).map(|slot| Write::Record(batch(slot, None, &["x".repeat(999).as_str()]))).collect();
+    opened.storage.commit(WriteCounter(1), &mut records.iter()).unwrap();
     let through = Slot(1_990);
     let trim = [Write::Snapshot { slot: through, state: Bytes::from("s") }, Write::Trim { through }];
     opened.storage.commit(WriteCounter(2), &mut trim.iter()).unwrap();
     opened.storage.run_background_work();
-    let kept = all_rows(&opened);
+    let kept = all_records(&opened);
     opened.storage.commit(WriteCounter(3), &mut [Write::ChosenThrough(Slot(2_000))].iter()).unwrap();
     opened.storage.run_background_work();
     assert_eq!(segment_numbers(dir.path()), [2]);
-    assert_eq!((kept.len(), all_rows(&opened)), (10, kept));
+    assert_eq!((kept.len(), all_records(&opened)), (10, kept));
     drop(opened);
     let opened = open_with(dir.path(), None, options).unwrap();
-    assert_eq!((opened.state.trim_through, all_rows(&opened).len()), (through, 10));
+    assert_eq!((opened.state.trim_through, all_records(&opened).len()), (through, 10));
     assert_eq!(opened.state.snapshots.len(), 1);
 }
 
-/// Entries are found by index in whichever segments their extents and rows are, also after a restart.
+/// Entries are found by index in whichever segments their extents and records are, also after a restart.
 #[test]
 fn entries_are_read_across_segments() {
     let dir = tempfile::tempdir().unwrap();
@@ -372,23 +373,24 @@ fn entries_are_read_across_segments() {
         assert_eq!(found.len() as u64, 51 - from);
     }
     let view = opened.reader.view().unwrap();
-    let (rows, end) = view.read(Slot(13), 10_000).unwrap();
-    assert_eq!((rows.first().unwrap().slot, rows.len(), end), (Slot(13), 3, false));
+    let (records, end) = view.read(Slot(13), 10_000).unwrap();
+    assert_eq!((records.first().unwrap().slot, records.len(), end), (Slot(13), 3, false));
 }
 
 /// A part becomes one message, whose size is bounded also if the values are tiny.
 #[test]
-fn a_part_of_small_rows_is_bounded() {
-    use synod_paxos::{Ballot, DurableState, MemberId, Row};
+fn a_part_of_small_records_is_bounded() {
+    use synod_paxos::{Ballot, DurableState, MemberId, SlotRecord};
     let dir = tempfile::tempdir().unwrap();
     let mut state = DurableState::empty(MemberId(1));
     let value = synod_log::value::Value::NoOp.encode();
-    let row = |slot| Row { slot, ballot: Ballot::ZERO, chosen: false, value: value.clone(), checksum: 0 };
-    state.rows = (1..=1_000).map(|slot| (Slot(slot), row(Slot(slot)))).collect();
+    let record =
+        |slot| SlotRecord { slot, ballot: Ballot::ZERO, chosen: false, value: value.clone(), checksum: 0 };
+    state.records = (1..=1_000).map(|slot| (Slot(slot), record(Slot(slot)))).collect();
     synod_member::storage::create(dir.path(), &state).unwrap();
     let opened = open_with(dir.path(), None, SMALL_SEGMENTS).unwrap();
-    let (rows, end) = opened.reader.view().unwrap().read(Slot(1), 6_400).unwrap();
-    assert!(!end && (1..=100).contains(&rows.len()), "{} rows", rows.len());
+    let (records, end) = opened.reader.view().unwrap().read(Slot(1), 6_400).unwrap();
+    assert!(!end && (1..=100).contains(&records.len()), "{} records", records.len());
 }
 
 /// A listed file that is missing is reported by its name; one that was only prepared is not part of the log.

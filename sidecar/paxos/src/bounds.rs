@@ -2,21 +2,21 @@
 
 use core::time::Duration;
 
-/// Maximum payload of the rows in one message, in bytes.
+/// Maximum payload of the records in one message, in bytes.
 pub const CHUNK_BYTES: usize = 1 << 20;
 /// The same for a member that catches up while appends continue. Smaller messages delay the appends for a
 /// shorter time.
 pub const SMALL_CHUNK_BYTES: usize = 64 << 10;
 /// When the writes that wait for its disk take this much memory, in bytes, a member that catches up asks for no more.
 pub const LEARN_BACKLOG_BYTES: usize = 16 << 20;
-/// Rate at which a member serves rows to all members that catch up while appends continue, in bytes per second.
+/// Rate at which a member serves records to all members that catch up while appends continue, in bytes per second.
 /// Twice the rate of the appends is added, so that a member catches up whatever is appended.
 pub const LEARN_BYTES_PER_SECOND: u64 = 40 << 20;
 /// The slowest link, in bytes per second, for which timers allow at first. They back off on slower ones.
 pub const SLOWEST_LINK: u64 = 512 << 10;
 /// Maximum size of the values that are in flight to one member, in Accepts or forwarded commands that it has not
 /// answered, in bytes. Further ones wait for a response. A single value that is larger goes alone. It is also the largest
-/// window of catch-up, and bounds the rows that a member holds far beyond a gap.
+/// window of catch-up, and bounds the records that a member holds far beyond a gap.
 pub const PIPELINE_BYTES: usize = 8 << 20;
 /// Maximum size of the values that a leader has proposed and that are not known to be chosen, in bytes. Above
 /// it the leader forms no new batch. It bounds what the next leader has to read and propose again.

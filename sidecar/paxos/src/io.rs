@@ -3,7 +3,7 @@
 pub use crate::admin::{AdminCommand, AdminOutcome};
 
 use crate::messages::{Incoming, Outgoing, ViewId};
-use crate::row::Row;
+use crate::slot_record::SlotRecord;
 use crate::space::{SpaceEvent, Volume};
 use crate::status::MemberState;
 use crate::storage::{Completed, WriteBatch};
@@ -45,12 +45,12 @@ pub enum Input {
     /// Writes became durable.
     Persisted(Completed),
     /// The response to [`Output::ReadView`].
-    ViewRows {
+    ViewRecords {
         /// The view that was read.
         view: ViewId,
-        /// The next rows, in ascending order.
-        rows: Vec<Row>,
-        /// The view has no rows after these.
+        /// The next records, in ascending order.
+        records: Vec<SlotRecord>,
+        /// The view has no records after these.
         end: bool,
     },
     /// The response to [`Output::ReadSnapshot`].
@@ -61,7 +61,7 @@ pub enum Input {
         /// [`Input::DamagedSnapshot`] instead.
         state: Option<Bytes>,
     },
-    /// The row of this slot was found damaged on the disk, or is missing although the slot is known to be
+    /// The record of this slot was found damaged on the disk, or is missing although the slot is known to be
     /// chosen.
     Damaged(Slot),
     /// The snapshot at this slot was found damaged on the disk, or is missing although it is listed.
@@ -233,13 +233,13 @@ pub enum Output {
     /// Make this batch durable, in order, then answer with [`Input::Persisted`] (see
     /// [`crate::storage::commit`]).
     Persist(WriteBatch),
-    /// Open a view of the rows that are durable now.
+    /// Open a view of the records that are durable now.
     OpenView {
         /// The id that later outputs use for this view.
         view: ViewId,
     },
-    /// Read rows of a view, ascending from `from`: about `bytes` of values, but at least one row if there is
-    /// one. Answered by [`Input::ViewRows`].
+    /// Read records of a view, ascending from `from`: about `bytes` of values, but at least one record if there is
+    /// one. Answered by [`Input::ViewRecords`].
     ReadView {
         /// The view to read.
         view: ViewId,
@@ -264,7 +264,7 @@ pub enum Output {
         /// The last index in it.
         index: Index,
     },
-    /// The log now begins after this snapshot point. Rows up to it may be deleted from this disk.
+    /// The log now begins after this snapshot point. Records up to it may be deleted from this disk.
     Trimmed {
         /// The slot of the snapshot point.
         slot: Slot,
@@ -376,11 +376,11 @@ pub enum Notice {
         /// Whether there was no other voter to ask, so that the records were dropped unverified.
         alone: bool,
     },
-    /// A row or a message has a wrong checksum.
+    /// A record or a message has a wrong checksum.
     Damaged {
         /// The slot of the damaged value.
         slot: Slot,
-        /// The sender of the message; `None` if the row is on this disk.
+        /// The sender of the message; `None` if the record is on this disk.
         from: Option<MemberId>,
     },
     /// The members' chains differ: at least one member applied the same log to a different result.
@@ -395,9 +395,9 @@ pub enum Notice {
         /// The member that sent it.
         from: MemberId,
     },
-    /// A damaged row of this disk was replaced by an intact one.
+    /// A damaged record of this disk was replaced by an intact one.
     Healed {
-        /// The row's slot.
+        /// The record's slot.
         slot: Slot,
     },
     /// A snapshot on this disk is damaged.

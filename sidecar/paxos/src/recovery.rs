@@ -4,7 +4,7 @@
 //! Consensus cannot tell what the lost members had chosen. An administrator decides to continue without them and
 //! attests that they are destroyed. An entry after everything that was kept records that decision.
 
-use crate::row::{self, Row};
+use crate::slot_record::{self, SlotRecord};
 use crate::storage::DurableState;
 use crate::types::{Ballot, ClusterId, Digest, Index, MemberId, Slot, WriteCounter};
 use alloc::collections::BTreeMap;
@@ -117,11 +117,11 @@ pub struct Plan {
     /// The log begins after this index.
     pub trimmed: Index,
     snapshot: bytes::Bytes,
-    /// The kept rows of the slots that a survivor has in memory.
-    rows: Vec<Row>,
-    /// A hash of all kept rows.
-    rows_hash: u64,
-    /// Size of the values of all kept rows, in bytes.
+    /// The kept records of the slots that a survivor has in memory.
+    records: Vec<SlotRecord>,
+    /// A hash of all kept records.
+    records_hash: u64,
+    /// Size of the values of all kept records, in bytes.
     pub value_bytes: u64,
     /// The highest ballot that a survivor has promised.
     pub promised: Ballot,
@@ -148,7 +148,7 @@ pub struct Plan {
     pub missing: Vec<MemberId>,
 }
 
-/// Plans a recovery from the survivors' disks, which must include all rows. Changes nothing.
+/// Plans a recovery from the survivors' disks, which must include all records. Changes nothing.
 ///
 /// # Errors
 /// See [`RecoveryError`].
@@ -164,10 +164,10 @@ pub fn plan_with(survivors: &[DurableState], choices: &RecoveryOptions) -> Resul
     plan_streaming(survivors, choices, &mut ())
 }
 
-/// Supplies the rows that a plan does not get in memory, and receives the kept log.
-pub trait RowStream {
-    /// The row of a slot on the disk of the survivor at this position. Slots are requested in ascending order.
-    fn row(&mut self, _survivor: usize, _slot: Slot) -> Option<Row> {
+/// Supplies the records that a plan does not get in memory, and receives the kept log.
+pub trait RecordStream {
+    /// The record of a slot on the disk of the survivor at this position. Slots are requested in ascending order.
+    fn record(&mut self, _survivor: usize, _slot: Slot) -> Option<SlotRecord> {
         None
     }
 
@@ -178,10 +178,10 @@ pub trait RowStream {
     fn keep(&mut self, _value: &bytes::Bytes, _effect: &Effect, _state: &SystemState) {}
 }
 
-/// For survivors that have all their rows in memory.
-impl RowStream for () {}
+/// For survivors that have all their records in memory.
+impl RecordStream for () {}
 
-/// Like [`plan_with`], for survivors that have at least their rows above the chosen prefix in memory. The others come
+/// Like [`plan_with`], for survivors that have at least their records above the chosen prefix in memory. The others come
 /// from `stream`, so that memory does not depend on the size of the log.
 ///
 /// # Errors
@@ -189,7 +189,7 @@ impl RowStream for () {}
 pub fn plan_streaming(
     survivors: &[DurableState],
     choices: &RecoveryOptions,
-    stream: &mut dyn RowStream,
+    stream: &mut dyn RecordStream,
 ) -> Result<Plan, RecoveryError> {
     let skipped = &choices.skipped;
     let genesis = common_genesis(survivors)?;
@@ -201,19 +201,19 @@ pub fn plan_streaming(
     let (snapshot, mut state) = starting_state(&genesis, survivors, trim_through)?;
     let trimmed = state.last_index();
     stream.begin(&genesis, &state);
-    let (mut kept, mut rows_hash, mut value_bytes) = (Vec::new(), Xxh3::new(), 0);
-    let top = survivors.iter().filter_map(|disk| disk.rows.keys().next_back()).max();
+    let (mut kept, mut records_hash, mut value_bytes) = (Vec::new(), Xxh3::new(), 0);
+    let top = survivors.iter().filter_map(|disk| disk.records.keys().next_back()).max();
     let top = top.copied().unwrap_or(trim_through).max(base.chosen_through);
     let (mut slot, mut tasks) = (trim_through.next(), Vec::new());
     while slot <= top {
-        let Some(mut row) = select_row_to_keep(survivors, stream, cluster, slot) else { break };
-        let effect = apply_row(&mut state, &mut row, skipped.get(&slot), &mut tasks)?;
-        stream.keep(&row.value, &effect, &state);
-        [slot.0, row.ballot.round, row.checksum]
+        let Some(mut record) = select_record_to_keep(survivors, stream, cluster, slot) else { break };
+        let effect = apply_record(&mut state, &mut record, skipped.get(&slot), &mut tasks)?;
+        stream.keep(&record.value, &effect, &state);
+        [slot.0, record.ballot.round, record.checksum]
             .iter()
-            .for_each(|number| rows_hash.update(&number.to_le_bytes()));
-        value_bytes += row.value.len() as u64;
-        kept.extend(survivors.iter().any(|disk| disk.rows.contains_key(&slot)).then_some(row));
+            .for_each(|number| records_hash.update(&number.to_le_bytes()));
+        value_bytes += record.value.len() as u64;
+        kept.extend(survivors.iter().any(|disk| disk.records.contains_key(&slot)).then_some(record));
         slot = slot.next();
     }
     let kept_through = slot.previous();
@@ -223,7 +223,7 @@ pub fn plan_streaming(
     let mut lost = Vec::new();
     while slot <= top {
         let chosen = survivors.iter().any(|disk| disk.chosen_through >= slot);
-        let held = select_row_to_keep(survivors, stream, cluster, slot).is_some();
+        let held = select_record_to_keep(survivors, stream, cluster, slot).is_some();
         lost.push(LostSlot { slot, chosen, held });
         slot = slot.next();
     }
@@ -251,30 +251,30 @@ pub fn plan_streaming(
         lost,
         later,
         missing: state.configurations().latest().voters().filter(|voter| !given(voter)).collect(),
-        rows: kept,
-        rows_hash: rows_hash.digest(),
+        records: kept,
+        records_hash: records_hash.digest(),
         value_bytes,
         state,
         genesis,
     })
 }
 
-/// Applies a kept row, which becomes a no-op if it is unreadable and `skipped` is its digest. Records a commit in `tasks`.
-fn apply_row(
+/// Applies a kept record, which becomes a no-op if it is unreadable and `skipped` is its digest. Records a commit in `tasks`.
+fn apply_record(
     state: &mut SystemState,
-    row: &mut Row,
+    record: &mut SlotRecord,
     skipped: Option<&Digest>,
     tasks: &mut Vec<CommittedTask>,
 ) -> Result<Effect, RecoveryError> {
     if let Some(named) = skipped {
-        if Value::decode(row.value.clone()).is_ok() || *named != digest(&row.value) {
-            return Err(RecoveryError::NotSkipped(row.slot));
+        if Value::decode(record.value.clone()).is_ok() || *named != digest(&record.value) {
+            return Err(RecoveryError::NotSkipped(record.slot));
         }
-        row.value = Value::NoOp.encode();
+        record.value = Value::NoOp.encode();
     }
-    let undecodable = |_| RecoveryError::Undecodable { slot: row.slot, digest: digest(&row.value) };
+    let undecodable = |_| RecoveryError::Undecodable { slot: record.slot, digest: digest(&record.value) };
     let (task, before) = (state.history().task.clone(), state.history().manifest.clone());
-    let effect = state.apply(row.slot, &row.value).map_err(undecodable)?;
+    let effect = state.apply(record.slot, &record.value).map_err(undecodable)?;
     if let Some(task) = task.filter(|_| state.history().manifest.version > before.version) {
         tasks.drain(..tasks.len().saturating_sub(MAX_TASKS - 1));
         tasks.push(CommittedTask { task, before, after: state.history().manifest.clone() });
@@ -291,8 +291,8 @@ impl Plan {
             Value::internal_batch(ballot, [synod_log::value::HistoryOperation::SetEpochTime(time).into()]);
         let value = batch.encode();
         self.state.apply_decoded(slot, &value, batch);
-        let checksum = row::checksum(self.genesis.cluster, slot, ballot, &value);
-        self.rows.push(Row { slot, ballot, chosen: true, value, checksum });
+        let checksum = slot_record::checksum(self.genesis.cluster, slot, ballot, &value);
+        self.records.push(SlotRecord { slot, ballot, chosen: true, value, checksum });
         self.kept_through = slot;
         self
     }
@@ -304,13 +304,16 @@ impl Plan {
     /// Returns an error if ids or names are rejected, or if the number of members is out of bounds.
     ///
     /// # Panics
-    /// Panics if rows were streamed: the plan does not have them.
+    /// Panics if records were streamed: the plan does not have them.
     pub fn bootstrap(
         &self,
         cluster: ClusterId,
         members: &BTreeMap<MemberId, String>,
     ) -> Result<Vec<DurableState>, RecoveryError> {
-        assert!(self.trim_through.plus(self.rows.len() as u64) == self.kept_through, "rows were streamed");
+        assert!(
+            self.trim_through.plus(self.records.len() as u64) == self.kept_through,
+            "records were streamed"
+        );
         let genesis = Genesis { cluster, ..self.genesis.clone() };
         let used = |member: &MemberId| genesis.members.contains_key(member) || *member == MemberId::NONE;
         if members.is_empty() || members.len() > limits::MEMBERS || members.keys().any(used) {
@@ -319,11 +322,11 @@ impl Plan {
         members.values().try_for_each(|name| names::check(name))?;
         let slot = self.kept_through.next();
         let recovered = Value::Recovered { members: members.clone() }.encode();
-        let mut rows = BTreeMap::new();
-        let kept = self.rows.iter().map(|row| (row.slot, row.ballot, row.value.clone()));
+        let mut records = BTreeMap::new();
+        let kept = self.records.iter().map(|record| (record.slot, record.ballot, record.value.clone()));
         for (slot, ballot, value) in kept.chain([(slot, self.promised, recovered)]) {
-            let checksum = row::checksum(cluster, slot, ballot, &value);
-            rows.insert(slot, Row { slot, ballot, chosen: true, value, checksum });
+            let checksum = slot_record::checksum(cluster, slot, ballot, &value);
+            records.insert(slot, SlotRecord { slot, ballot, chosen: true, value, checksum });
         }
         let disk = |member: &MemberId| {
             let mut disk = DurableState::empty(*member);
@@ -338,15 +341,15 @@ impl Plan {
                 disk.system = self.snapshot.clone();
                 disk.snapshots.insert(self.trim_through, self.snapshot.clone());
             }
-            disk.rows = rows.clone();
+            disk.records = records.clone();
             disk
         };
         Ok(members.keys().map(disk).collect())
     }
 
-    /// The kept rows after a slot, as a survivor has them in memory.
-    pub fn retained_rows_after(&self, slot: Slot) -> impl Iterator<Item = &Row> {
-        self.rows.iter().filter(move |row| row.slot > slot)
+    /// The kept records after a slot, as a survivor has them in memory.
+    pub fn retained_records_after(&self, slot: Slot) -> impl Iterator<Item = &SlotRecord> {
+        self.records.iter().filter(move |record| record.slot > slot)
     }
 
     /// A code that changes with everything that would be kept, lost or destroyed. An administrator who enters it has
@@ -359,7 +362,7 @@ impl Plan {
         [self.base.0, self.trim_through.0, self.kept_through.0, self.promised.round, self.promised.member.0]
             .into_iter()
             .for_each(&mut number);
-        number(self.rows_hash);
+        number(self.records_hash);
         self.lost
             .iter()
             .for_each(|lost| number(lost.slot.0 << 2 | u64::from(lost.chosen) << 1 | u64::from(lost.held)));
@@ -412,20 +415,21 @@ fn digest(value: &[u8]) -> Digest {
 
 /// Returns the value to keep in a slot: one known to be chosen, or else the one accepted under the highest
 /// ballot.
-fn select_row_to_keep(
+fn select_record_to_keep(
     survivors: &[DurableState],
-    stream: &mut dyn RowStream,
+    stream: &mut dyn RecordStream,
     cluster: ClusterId,
     slot: Slot,
-) -> Option<Row> {
-    let rows = survivors.iter().enumerate().filter_map(|(position, disk)| {
-        let streamed = || (slot <= disk.chosen_through).then(|| stream.row(position, slot))?;
-        let row = disk.rows.get(&slot).cloned().or_else(streamed).filter(|row| row.is_intact(cluster))?;
-        Some(((row.chosen || disk.chosen_through >= slot, row.ballot), row))
+) -> Option<SlotRecord> {
+    let records = survivors.iter().enumerate().filter_map(|(position, disk)| {
+        let streamed = || (slot <= disk.chosen_through).then(|| stream.record(position, slot))?;
+        let record =
+            disk.records.get(&slot).cloned().or_else(streamed).filter(|record| record.is_intact(cluster))?;
+        Some(((record.chosen || disk.chosen_through >= slot, record.ballot), record))
     });
-    let ((chosen, _), row) = rows.max_by_key(|(rank, _)| *rank)?;
-    // A disk that knows the slot to be chosen has lost its row. An older vote on another disk need not be the
+    let ((chosen, _), record) = records.max_by_key(|(rank, _)| *rank)?;
+    // A disk that knows the slot to be chosen has lost its record. An older vote on another disk need not be the
     // chosen value.
     let lost = survivors.iter().any(|disk| disk.chosen_through >= slot && disk.trim_through < slot);
-    (chosen || !lost).then_some(row)
+    (chosen || !lost).then_some(record)
 }

@@ -4,7 +4,7 @@
 //!  free space    plenty   | low         | full       | spent
 //!                         4 x reserve   reserve      reserve / 2
 //!  appends       accepted | accepted    | rejected   | rejected
-//!  peers' rows   stored   | stored      | stored     | dropped, unless the quorum needs this member
+//!  peers' records   stored   | stored      | stored     | dropped, unless the quorum needs this member
 //! ```
 
 /// The level is low if less than this multiple of the reserve is free.
@@ -21,7 +21,7 @@ pub enum SpaceLevel {
     Low,
     /// Less than the reserve: appends are rejected.
     Full,
-    /// Less than half of the reserve: rows from peers are rejected as well while they
+    /// Less than half of the reserve: records from peers are rejected as well while they
     /// can do without this member.
     Spent,
 }

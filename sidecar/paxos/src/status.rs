@@ -97,7 +97,7 @@ pub struct Status {
     pub snapshot_points: usize,
     /// The chain at the last applied slot.
     pub chain: u128,
-    /// Damaged rows of this disk that are not healed yet, ascending.
+    /// Damaged records of this disk that are not healed yet, ascending.
     pub damaged: Vec<Slot>,
     /// Whether this member has caught up with a leader since it started.
     pub caught_up_once: bool,

@@ -11,7 +11,7 @@
 
 use crate::admin::AdminOutcome;
 use crate::messages::{Counters, Message, SnapshotChunk};
-use crate::row::Row;
+use crate::slot_record::SlotRecord;
 use crate::types::{Ballot, ClusterId, Digest, Incarnation, MemberId, RequestId, Slot, WriteCounter};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -26,9 +26,9 @@ use synod_log::genesis::Genesis;
 pub enum Write {
     /// The member answers no ballot below this one any more, in any slot.
     Promised(Ballot),
-    /// A slot's row, which replaces an earlier one.
-    Row(Row),
-    /// Every slot up to this one is chosen, and its row is stored.
+    /// A slot's record, which replaces an earlier one.
+    Record(SlotRecord),
+    /// Every slot up to this one is chosen, and its record is stored.
     ChosenThrough(Slot),
     /// The encoded [`synod_log::state_machine::SystemState`].
     System {
@@ -44,8 +44,8 @@ pub enum Write {
         /// The encoded system state at that slot.
         state: Bytes,
     },
-    /// Rows up to this slot and snapshots below it are no longer needed, and the storage may delete them at
-    /// any time. The slot only rises, and no row at or below it is written afterwards.
+    /// Records up to this slot and snapshots below it are no longer needed, and the storage may delete them at
+    /// any time. The slot only rises, and no record at or below it is written afterwards.
     Trim {
         /// The slot of a snapshot point whose snapshot is on this disk.
         through: Slot,
@@ -54,7 +54,7 @@ pub enum Write {
     /// replaces everything that was fetched before; each later one follows the last.
     SnapshotPart(SnapshotChunk),
     /// Replaces the log up to a slot by a snapshot, in one step. The snapshot becomes the system state, and
-    /// every row up to its slot and all fetched parts are deleted. The promised ballot, rows above the slot
+    /// every record up to its slot and all fetched parts are deleted. The promised ballot, records above the slot
     /// and the identity do not change (docs: protocol.md, "Snapshots", install).
     Install {
         /// The snapshot's slot.
@@ -102,7 +102,7 @@ impl Write {
     /// Whether an undecided member can do without this write, because it gets the data from its peers again.
     pub(crate) fn may_be_lost_with_tail(&self) -> bool {
         match self {
-            Write::Row(_) | Write::ChosenThrough(_) | Write::System { .. } | Write::Peer { .. } => true,
+            Write::Record(_) | Write::ChosenThrough(_) | Write::System { .. } | Write::Peer { .. } => true,
             Write::Promised(_) if mutant!(PromiseStoredOnce) => true,
             _ => false,
         }
@@ -150,8 +150,8 @@ pub struct DurableState {
     pub fetched: Vec<SnapshotChunk>,
     /// See [`Write::Lease`].
     pub lease: Duration,
-    /// See [`Write::Row`]. [`crate::Node::new`] needs only the rows above `applied`.
-    pub rows: BTreeMap<Slot, Row>,
+    /// See [`Write::Record`]. [`crate::Node::new`] needs only the records above `applied`.
+    pub records: BTreeMap<Slot, SlotRecord>,
     /// See [`Write::Peer`].
     pub peers: BTreeMap<MemberId, Counters>,
     /// See [`Write::Tombstone`].
@@ -180,7 +180,7 @@ impl DurableState {
             snapshots: BTreeMap::new(),
             fetched: Vec::new(),
             lease: Duration::ZERO,
-            rows: BTreeMap::new(),
+            records: BTreeMap::new(),
             peers: BTreeMap::new(),
             tombstone: None,
             quarantined: None,
@@ -197,8 +197,8 @@ impl DurableState {
     pub fn apply(&mut self, write: &Write) {
         match write {
             Write::Promised(ballot) => self.promised = *ballot,
-            Write::Row(row) => {
-                self.rows.insert(row.slot, row.clone());
+            Write::Record(record) => {
+                self.records.insert(record.slot, record.clone());
             }
             Write::ChosenThrough(slot) => self.chosen_through = *slot,
             Write::System { applied, state } => {
@@ -210,7 +210,7 @@ impl DurableState {
             }
             Write::Trim { through } => {
                 self.trim_through = *through;
-                self.rows.retain(|slot, _| slot > through);
+                self.records.retain(|slot, _| slot > through);
                 self.snapshots.retain(|slot, _| slot >= through);
                 self.fetched.retain(|part| part.slot > *through);
             }
@@ -224,7 +224,7 @@ impl DurableState {
                 (self.applied, self.chosen_through, self.trim_through) = (*slot, *slot, *slot);
                 self.system = state.clone();
                 self.snapshots = BTreeMap::from([(*slot, state.clone())]);
-                self.rows.retain(|row, _| row > slot);
+                self.records.retain(|record, _| record > slot);
                 self.fetched.clear();
             }
             Write::Lease(longest) => self.lease = *longest,
@@ -246,7 +246,7 @@ impl DurableState {
 pub(crate) enum Gated {
     /// Send a message.
     Send(MemberId, Message),
-    /// Send a promise, whose rows are read from a view that is opened only then.
+    /// Send a promise, whose records are read from a view that is opened only then.
     Promise {
         /// The candidate.
         to: MemberId,
@@ -254,7 +254,7 @@ pub(crate) enum Gated {
         ballot: Ballot,
         /// The first slot to report.
         from: Slot,
-        /// The end of the chosen prefix when the promise was made. All its rows are on disk before the
+        /// The end of the chosen prefix when the promise was made. All its records are on disk before the
         /// promise is.
         chosen: Slot,
     },
@@ -296,7 +296,7 @@ impl WriteBatch {
     /// Approximate size of the values in the batch, in bytes.
     pub fn value_bytes(&self) -> usize {
         let values = self.writes.iter().map(|write| match write {
-            Write::Row(row) => row.value.len(),
+            Write::Record(record) => record.value.len(),
             Write::SnapshotPart(part) => part.bytes.len(),
             _ => 0,
         });

@@ -5,6 +5,6 @@ mod common;
 mod gate;
 mod papers;
 mod protocol;
-mod rows;
+mod records;
 mod scale;
 mod scripts;

@@ -1,12 +1,12 @@
 //! Copies what is not trimmed out of a segment, so that its file can be removed.
 
 use crate::StorageError;
-use crate::encoding::{EXTENTS, ExtentRow, ROWS, SKIPPED, SNAPSHOTS};
+use crate::encoding::{EXTENTS, ExtentRecord, RECORDS, SKIPPED, SNAPSHOTS};
 use crate::transaction::Manifest;
 use redb::{ReadTransaction, ReadableTable, WriteTransaction};
 
-/// Approximate bytes of a row's key and extent.
-const ROW_OVERHEAD_BYTES: u64 = 64;
+/// Approximate bytes of a record's key and extent.
+const RECORD_OVERHEAD_BYTES: u64 = 64;
 
 impl Manifest {
     /// Bytes that [`Manifest::carry`] would copy from segment `number`; `None` if they exceed `max`. It reads the same
@@ -18,19 +18,19 @@ impl Manifest {
         max: u64,
     ) -> Result<Option<u64>, StorageError> {
         let (mut bytes, trim) = (0, self.trim_through.0);
-        for row in from.open_table(ROWS)?.range(trim + 1..)? {
-            bytes += row?.1.value().len() as u64 + ROW_OVERHEAD_BYTES;
+        for record in from.open_table(RECORDS)?.range(trim + 1..)? {
+            bytes += record?.1.value().len() as u64 + RECORD_OVERHEAD_BYTES;
             if bytes > max {
                 return Ok(None);
             }
         }
         for extent in from.open_table(EXTENTS)?.iter()?.rev() {
-            if ExtentRow::from(extent?.1.value()).slot <= trim {
+            if ExtentRecord::from(extent?.1.value()).slot <= trim {
                 break;
             }
         }
-        for row in from.open_table(SKIPPED)?.range(trim + 1..)? {
-            bytes += row?.1.value().len() as u64;
+        for record in from.open_table(SKIPPED)?.range(trim + 1..)? {
+            bytes += record?.1.value().len() as u64;
         }
         let snapshots = from.open_table(SNAPSHOTS)?;
         for (slot, _) in self.snapshots.iter().filter(|(_, segment)| **segment == number) {
@@ -39,7 +39,7 @@ impl Manifest {
         Ok((bytes <= max).then_some(bytes))
     }
 
-    /// Copies from segment `number` into the one that this manifest describes. A row replaces an earlier copy, so
+    /// Copies from segment `number` into the one that this manifest describes. A record replaces an earlier copy, so
     /// segments must be carried oldest first.
     pub(crate) fn carry(
         &mut self,
@@ -48,24 +48,24 @@ impl Manifest {
         to: &WriteTransaction,
     ) -> Result<(), StorageError> {
         let trim = self.trim_through.0;
-        let mut rows = to.open_table(ROWS)?;
-        for row in from.open_table(ROWS)?.range(trim + 1..)? {
-            let (slot, stored) = row?;
-            rows.insert(slot.value(), stored.value())?;
-            self.summary.add_row(slot.value());
+        let mut records = to.open_table(RECORDS)?;
+        for record in from.open_table(RECORDS)?.range(trim + 1..)? {
+            let (slot, stored) = record?;
+            records.insert(slot.value(), stored.value())?;
+            self.summary.add_record(slot.value());
         }
         let (mut extents, mut skipped) = (to.open_table(EXTENTS)?, to.open_table(SKIPPED)?);
         for extent in from.open_table(EXTENTS)?.iter()?.rev() {
             let (first, location) = extent?;
-            let slot = ExtentRow::from(location.value()).slot;
+            let slot = ExtentRecord::from(location.value()).slot;
             if slot <= trim {
                 break;
             }
             extents.insert(first.value(), location.value())?;
             self.summary.add_extent(first.value(), slot);
         }
-        for row in from.open_table(SKIPPED)?.range(trim + 1..)? {
-            let (slot, positions) = row?;
+        for record in from.open_table(SKIPPED)?.range(trim + 1..)? {
+            let (slot, positions) = record?;
             skipped.insert(slot.value(), positions.value())?;
         }
         let (mut snapshots, stored) = (to.open_table(SNAPSHOTS)?, from.open_table(SNAPSHOTS)?);

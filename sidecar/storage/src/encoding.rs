@@ -1,4 +1,4 @@
-//! Encoding of rows and meta values: little-endian, each with a header of fixed size.
+//! Encoding of slot records and meta values: little-endian, each with a header of fixed size.
 
 use crate::StorageError;
 use bytes::Bytes;
@@ -6,10 +6,12 @@ use redb::TableDefinition;
 use std::collections::BTreeMap;
 use synod_log::codec::{DecodeError, Reader, Writer};
 use synod_paxos::messages::Counters;
-use synod_paxos::{Ballot, ClusterId, Digest, Incarnation, MemberId, Row, Slot, WriteCounter, row};
+use synod_paxos::{
+    Ballot, ClusterId, Digest, Incarnation, MemberId, Slot, SlotRecord, WriteCounter, slot_record,
+};
 use xxhash_rust::xxh3::Xxh3;
 
-pub(crate) const ROWS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("rows");
+pub(crate) const RECORDS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("rows");
 pub(crate) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 /// Member -> the highest counters that were seen of it, and [`peer_checksum`].
 pub(crate) const PEERS: TableDefinition<'_, u64, (u64, u64, u64)> = TableDefinition::new("counters");
@@ -22,11 +24,11 @@ pub(crate) const SNAPSHOTS: TableDefinition<'_, u64, &[u8]> = TableDefinition::n
 /// Offset -> a part of the snapshot that is being fetched.
 pub(crate) const FETCHED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("fetched");
 
-/// The format of a new segment: the row `format` of the table `meta`. It is the only row without a checksum, so that every
+/// The format of a new segment: the record `format` of the table `meta`. It is the only record without a checksum, so that every
 /// version can read it. Version 0.3.0 and its predecessors wrote the lower numbers (docs: decisions/0144).
 pub(crate) const FORMAT: u64 = 8;
 
-/// Names of meta rows.
+/// Names of meta records.
 pub(crate) mod name {
     pub(crate) const FORMAT: &str = "format";
     pub(crate) const MEMBER: &str = "member";
@@ -128,7 +130,7 @@ pub(crate) fn unseal_snapshot(slot: u64, stored: &[u8]) -> Result<&[u8], Storage
     }
 }
 
-/// Returns the checksum of a peer's row.
+/// Returns the checksum of a peer's record.
 pub(crate) fn peer_checksum(member: u64, incarnation: u64, written: u64) -> u64 {
     let mut hash = Xxh3::new();
     [member, incarnation, written].iter().for_each(|number| hash.update(&number.to_le_bytes()));
@@ -156,7 +158,7 @@ impl Span {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Summary {
     pub(crate) number: u64,
-    /// Slots of the rows.
+    /// Slots of the records.
     pub(crate) slots: Span,
     /// First indexes of the extents.
     pub(crate) extents: Span,
@@ -167,7 +169,7 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    pub(crate) fn add_row(&mut self, slot: u64) {
+    pub(crate) fn add_record(&mut self, slot: u64) {
         self.slots.include(slot);
     }
 
@@ -219,38 +221,40 @@ pub(crate) fn read_catalog(bytes: &[u8]) -> Result<BTreeMap<u64, u64>, StorageEr
     })
 }
 
-/// Size of a row's header: ballot (16), chosen (1), checksum (8).
-pub(crate) const ROW_HEADER_BYTES: usize = 25;
+/// Size of a record's header: ballot (16), chosen (1), checksum (8).
+pub(crate) const RECORD_HEADER_BYTES: usize = 25;
 /// Offset of the chosen byte in the header.
 const CHOSEN_OFFSET: usize = 16;
 
-/// Encodes a row into `space`, which must have `ROW_HEADER_BYTES` bytes plus the length of the value.
-pub(crate) fn write_row(row: &Row, space: &mut [u8]) {
-    let checksum = row::mask_checksum(row.checksum, u8::from(row.chosen));
-    space[0..8].copy_from_slice(&row.ballot.round.to_le_bytes());
-    space[8..CHOSEN_OFFSET].copy_from_slice(&row.ballot.member.0.to_le_bytes());
-    space[CHOSEN_OFFSET] = u8::from(row.chosen);
-    space[CHOSEN_OFFSET + 1..ROW_HEADER_BYTES].copy_from_slice(&checksum.to_le_bytes());
-    space[ROW_HEADER_BYTES..].copy_from_slice(&row.value);
+/// Encodes a record into `space`, which must have `RECORD_HEADER_BYTES` bytes plus the length of the value.
+pub(crate) fn write_record(record: &SlotRecord, space: &mut [u8]) {
+    let checksum = slot_record::mask_checksum(record.checksum, u8::from(record.chosen));
+    space[0..8].copy_from_slice(&record.ballot.round.to_le_bytes());
+    space[8..CHOSEN_OFFSET].copy_from_slice(&record.ballot.member.0.to_le_bytes());
+    space[CHOSEN_OFFSET] = u8::from(record.chosen);
+    space[CHOSEN_OFFSET + 1..RECORD_HEADER_BYTES].copy_from_slice(&checksum.to_le_bytes());
+    space[RECORD_HEADER_BYTES..].copy_from_slice(&record.value);
 }
 
-/// Decodes a stored row. An invalid one is returned with a wrong checksum, because every reader checks that
-/// and can handle a damaged row.
-pub(crate) fn read_row(slot: u64, stored: &[u8]) -> Row {
-    let Some((head, value)) = stored.split_at_checked(ROW_HEADER_BYTES) else { return damaged_row(slot) };
+/// Decodes a stored record. An invalid one is returned with a wrong checksum, because every reader checks that
+/// and can handle a damaged record.
+pub(crate) fn read_record(slot: u64, stored: &[u8]) -> SlotRecord {
+    let Some((head, value)) = stored.split_at_checked(RECORD_HEADER_BYTES) else {
+        return damaged_record(slot);
+    };
     let number = |from: usize| {
         let mut bytes = [0; 8];
         bytes.copy_from_slice(&head[from..from + 8]);
         u64::from_le_bytes(bytes)
     };
-    let (chosen, checksum) = row::unmask_checksum(number(CHOSEN_OFFSET + 1), head[CHOSEN_OFFSET]);
+    let (chosen, checksum) = slot_record::unmask_checksum(number(CHOSEN_OFFSET + 1), head[CHOSEN_OFFSET]);
     let ballot = Ballot { round: number(0), member: MemberId(number(8)) };
-    Row { slot: Slot(slot), ballot, chosen, checksum, value: Bytes::copy_from_slice(value) }
+    SlotRecord { slot: Slot(slot), ballot, chosen, checksum, value: Bytes::copy_from_slice(value) }
 }
 
-/// Returns a row with a wrong checksum, in place of one that cannot be read.
-pub(crate) fn damaged_row(slot: u64) -> Row {
-    Row { slot: Slot(slot), ballot: Ballot::ZERO, chosen: false, value: Bytes::new(), checksum: 0 }
+/// Returns a record with a wrong checksum, in place of one that cannot be read.
+pub(crate) fn damaged_record(slot: u64) -> SlotRecord {
+    SlotRecord { slot: Slot(slot), ballot: Ballot::ZERO, chosen: false, value: Bytes::new(), checksum: 0 }
 }
 
 /// Returns the checksum of an extent and the calls that it skips: a flipped bit must not serve an entry under
@@ -266,26 +270,26 @@ pub(crate) fn extent_checksum(first: u64, slot: u64, count: u32, skipped: &[u8])
 
 /// A value of the table [`EXTENTS`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ExtentRow {
+pub(crate) struct ExtentRecord {
     pub(crate) slot: u64,
     pub(crate) count: u32,
     pub(crate) checksum: u64,
 }
 
-impl From<(u64, u32, u64)> for ExtentRow {
-    fn from((slot, count, checksum): (u64, u32, u64)) -> ExtentRow {
-        ExtentRow { slot, count, checksum }
+impl From<(u64, u32, u64)> for ExtentRecord {
+    fn from((slot, count, checksum): (u64, u32, u64)) -> ExtentRecord {
+        ExtentRecord { slot, count, checksum }
     }
 }
 
 /// Verifies a stored extent, and returns the calls that it skips.
 pub(crate) fn read_extent(
     first: u64,
-    row: ExtentRow,
+    record: ExtentRecord,
     skipped: Option<&[u8]>,
 ) -> Result<Vec<u32>, StorageError> {
     let skipped = skipped.unwrap_or_default();
-    if row.checksum != extent_checksum(first, row.slot, row.count, skipped) {
+    if record.checksum != extent_checksum(first, record.slot, record.count, skipped) {
         return Err(StorageError::damaged(
             "an index extent",
             format!("that of index {first} fails its checksum"),

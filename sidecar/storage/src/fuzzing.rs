@@ -1,24 +1,24 @@
 //! Checks of the stored formats, for the fuzz targets and the test over their corpus.
 
 use crate::encoding::{
-    ExtentRow, ROW_HEADER_BYTES, encode_catalog, encode_joined, encode_positions, encode_segments,
-    extent_checksum, number, pair, read_catalog, read_extent, read_joined, read_number, read_pair, read_row,
-    read_segments, seal, seal_snapshot, unseal, unseal_snapshot, write_row,
+    ExtentRecord, RECORD_HEADER_BYTES, encode_catalog, encode_joined, encode_positions, encode_segments,
+    extent_checksum, number, pair, read_catalog, read_extent, read_joined, read_number, read_pair,
+    read_record, read_segments, seal, seal_snapshot, unseal, unseal_snapshot, write_record,
 };
 use crate::snapshot_parts;
 
-/// Decodes bytes as everything that a start reads: a row, a number, a pair, a joined cluster, positions of
+/// Decodes bytes as everything that a start reads: a record, a number, a pair, a joined cluster, positions of
 /// calls, the lists of segments and of snapshots, a seal. Whatever is accepted must be encoded to the same
 /// bytes again.
 ///
 /// # Panics
 /// Panics if it is not; the fuzz targets and the test over their corpus call this.
 pub fn check_stored(bytes: &[u8]) {
-    let row = read_row(7, bytes);
-    if matches!(bytes.get(16), Some(0 | 1)) && bytes.len() >= ROW_HEADER_BYTES {
-        let mut again = vec![0; ROW_HEADER_BYTES + row.value.len()];
-        write_row(&row, &mut again);
-        assert_eq!(again, bytes, "{row:?}");
+    let record = read_record(7, bytes);
+    if matches!(bytes.get(16), Some(0 | 1)) && bytes.len() >= RECORD_HEADER_BYTES {
+        let mut again = vec![0; RECORD_HEADER_BYTES + record.value.len()];
+        write_record(&record, &mut again);
+        assert_eq!(again, bytes, "{record:?}");
     }
     if let Ok(value) = read_number("a number", bytes) {
         assert_eq!(number(value), bytes);
@@ -46,11 +46,11 @@ pub fn check_stored(bytes: &[u8]) {
         assert_eq!(snapshot_parts::encode(&part), bytes);
     }
     // The positions of an extent with the right checksum are returned unchanged.
-    let extent = ExtentRow { slot: 2, count: 3, checksum: extent_checksum(1, 2, 3, bytes) };
+    let extent = ExtentRecord { slot: 2, count: 3, checksum: extent_checksum(1, 2, 3, bytes) };
     let skipped = read_extent(1, extent, Some(bytes));
     assert_eq!(
         skipped.map(|skipped| encode_positions(&skipped)).ok().as_deref(),
         Some(&bytes[..bytes.len() / 4 * 4])
     );
-    assert!(read_extent(1, ExtentRow { checksum: extent.checksum ^ 1, ..extent }, Some(bytes)).is_err());
+    assert!(read_extent(1, ExtentRecord { checksum: extent.checksum ^ 1, ..extent }, Some(bytes)).is_err());
 }

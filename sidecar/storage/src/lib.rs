@@ -6,7 +6,7 @@
 //!  log/segment-0000000042.redb  read only
 //!  log/segment-0000000043.redb  every commit is one transaction here
 //!
-//!  rows   slot        -> ballot, chosen, checksum, value     one row a slot, keys ascending
+//!  records   slot        -> ballot, chosen, checksum, value     one record a slot, keys ascending
 //!  meta   name        -> identity, promise, watermarks, system state, genesis ... of the newest segment only
 //!  counters   member  -> the most that was seen of them      of the newest segment only
 //!  extents first index -> slot, count                        index extents: which slots added entries
@@ -48,7 +48,7 @@ mod write;
 
 pub use files::{DIRECTORY, Files, is_bad_sector};
 pub use fuzzing::check_stored;
-pub use load::Rows;
+pub use load::SlotRecords;
 pub use offline::create::{check_empty, create, create_on};
 pub use offline::draft::{Destination, Draft, Survivors};
 pub use offline::replace::{
@@ -171,7 +171,7 @@ pub enum StorageError {
         /// The cluster that was requested.
         wanted: synod_paxos::ClusterId,
     },
-    /// Data on the disk, other than a row, cannot be read.
+    /// Data on the disk, other than a record, cannot be read.
     #[error(
         "{what} on the disk cannot be read: {why}; restore the volume, or remove this member and give it an empty one"
     )]
@@ -181,10 +181,10 @@ pub enum StorageError {
         /// The reason.
         why: String,
     },
-    /// One row cannot be read or is missing. A peer's row has the same value.
-    #[error("the row of slot {slot} is damaged on this disk: it is being fetched from peers")]
-    DamagedRow {
-        /// The row's slot.
+    /// One record cannot be read or is missing. A peer's record has the same value.
+    #[error("the record of slot {slot} is damaged on this disk: it is being fetched from peers")]
+    DamagedRecord {
+        /// The record's slot.
         slot: synod_paxos::Slot,
     },
     /// The database returned an error.
@@ -196,7 +196,7 @@ impl StorageError {
     /// Whether the contents of the disk are damaged. Otherwise the disk could not be accessed.
     pub fn is_damage(&self) -> bool {
         match self {
-            StorageError::File { .. } | StorageError::Damaged { .. } | StorageError::DamagedRow { .. } => {
+            StorageError::File { .. } | StorageError::Damaged { .. } | StorageError::DamagedRecord { .. } => {
                 true
             }
             StorageError::Database(error) => matches!(error, redb::Error::Corrupted(_)),

@@ -15,14 +15,14 @@ use std::time::Duration;
 use synod_log::Genesis;
 use synod_paxos::{Ballot, DurableState, Incarnation, MemberId, Slot, WriteCounter};
 
-/// The rows to load.
+/// The records to load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rows {
+pub enum SlotRecords {
     /// Those above the applied position, which a start needs.
     AboveApplied,
     /// All that are not trimmed, for tools that inspect a disk.
     All,
-    /// No rows.
+    /// No records.
     None,
     /// Those above the applied position. Snapshots are only listed, with empty bytes.
     Start,
@@ -37,25 +37,26 @@ pub(crate) struct Loaded {
 }
 
 /// Loads the contents of a disk.
-pub(crate) fn load(layout: &Layout, which: Rows) -> Result<Loaded, StorageError> {
+pub(crate) fn load(layout: &Layout, which: SlotRecords) -> Result<Loaded, StorageError> {
     let number = layout.current.number;
-    let mut loaded = with_file_name(&*layout.files, number, load_newest(layout, which == Rows::Start))?;
+    let mut loaded =
+        with_file_name(&*layout.files, number, load_newest(layout, which == SlotRecords::Start))?;
     let from = match which {
-        Rows::AboveApplied | Rows::Start => loaded.state.applied,
-        Rows::All => loaded.state.trim_through,
-        Rows::None => return Ok(loaded),
+        SlotRecords::AboveApplied | SlotRecords::Start => loaded.state.applied,
+        SlotRecords::All => loaded.state.trim_through,
+        SlotRecords::None => return Ok(loaded),
     };
-    let mut rows = BTreeMap::new();
+    let mut records = BTreeMap::new();
     let view = View::open(Arc::new(layout.clone()))?;
-    view.for_each_row(from.next(), |row| {
-        rows.insert(row.slot, row);
+    view.for_each_record(from.next(), |record| {
+        records.insert(record.slot, record);
         Ok(true)
     })?;
-    loaded.state.rows = rows;
+    loaded.state.records = records;
     Ok(loaded)
 }
 
-/// Loads everything except the rows. Snapshots may be in any segment.
+/// Loads everything except the records. Snapshots may be in any segment.
 pub(crate) fn load_newest(layout: &Layout, lists_only: bool) -> Result<Loaded, StorageError> {
     let transaction = layout.current.db.begin_read()?;
     let SegmentState::Active(meta) = segment_state(&*layout.files, layout.current.number, &transaction)?

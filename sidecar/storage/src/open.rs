@@ -3,7 +3,7 @@
 use crate::encoding::{self, META, Summary, name};
 use crate::fail_stop::FailStop;
 use crate::files::{Directory, Files, explain_io_error};
-use crate::load::{Loaded, Rows, load};
+use crate::load::{Loaded, SlotRecords, load};
 use crate::random::random_member_id;
 use crate::read::LogReader;
 use crate::segment::checksums;
@@ -33,7 +33,7 @@ use synod_paxos::{ClusterId, DurableState};
 /// An open data directory: its contents, its writer and its readers.
 #[derive(Debug)]
 pub struct Opened {
-    /// The state for [`synod_paxos::Node::new`]; of the rows it has only those above `applied`.
+    /// The state for [`synod_paxos::Node::new`]; of the records it has only those above `applied`.
     pub state: DurableState,
     /// The only writer.
     pub storage: LogStorage,
@@ -57,7 +57,7 @@ pub fn open(dir: &Path, wanted: Option<ClusterId>) -> Result<Opened, StorageErro
 /// # Errors
 /// Returns the errors of [`open`].
 pub fn open_member(dir: &Path, wanted: Option<ClusterId>) -> Result<Opened, StorageError> {
-    open_for(open_directory(dir)?, wanted, Options::default(), Rows::Start)
+    open_for(open_directory(dir)?, wanted, Options::default(), SlotRecords::Start)
 }
 
 /// Opens the data directory `dir` with other segment sizes.
@@ -77,7 +77,7 @@ pub fn open_on(
     wanted: Option<ClusterId>,
     options: Options,
 ) -> Result<Opened, StorageError> {
-    open_for(files, wanted, options, Rows::AboveApplied)
+    open_for(files, wanted, options, SlotRecords::AboveApplied)
 }
 
 fn open_directory(dir: &Path) -> Result<Arc<dyn Files>, StorageError> {
@@ -94,9 +94,9 @@ fn open_for(
     files: Arc<dyn Files>,
     wanted: Option<ClusterId>,
     options: Options,
-    rows: Rows,
+    records: SlotRecords,
 ) -> Result<Opened, StorageError> {
-    let (state, store) = open_store(files, wanted, options, rows)?;
+    let (state, store) = open_store(files, wanted, options, records)?;
     let (layout, recent) = (store.layout.clone(), Recent::default());
     let storage = LogStorage::start(store, recent.clone())?;
     let reader = LogReader::of(layout, recent, Arc::downgrade(storage.shared()));
@@ -108,7 +108,7 @@ pub(crate) fn open_store(
     files: Arc<dyn Files>,
     wanted: Option<ClusterId>,
     options: Options,
-    rows: Rows,
+    records: SlotRecords,
 ) -> Result<(DurableState, RedbStorage), StorageError> {
     let files = FailStop::wrap(files);
     let segment = match find(&files, wanted)? {
@@ -121,7 +121,7 @@ pub(crate) fn open_store(
         }
     };
     begin_incarnation(&segment).map_err(|error| explain(&*files, error))?;
-    let (state, store) = assemble_opened(files.clone(), segment, options, rows)?;
+    let (state, store) = assemble_opened(files.clone(), segment, options, records)?;
     if state.quarantined.is_none() {
         wal::check_segment(&*files, store.current.number, state.written)?;
     }
@@ -139,7 +139,7 @@ pub(crate) fn replay_wal(
         return Ok(segment);
     }
     let options = Options { background: false, ..Options::default() };
-    let (_, mut store) = assemble_opened(files.clone(), segment, options, Rows::None)?;
+    let (_, mut store) = assemble_opened(files.clone(), segment, options, SlotRecords::None)?;
     wal::replay(&mut store, on_corruption)?;
     Ok(store.current.clone())
 }
@@ -203,7 +203,7 @@ pub(crate) fn find(
 }
 
 /// Continues the log in a new segment, because some blocks of the newest one changed since it was closed
-/// cleanly. The damaged one is only read from now on. The data about the member must be intact; lost rows are
+/// cleanly. The damaged one is only read from now on. The data about the member must be intact; lost records are
 /// healed from peers.
 fn roll_past_damage(
     shared: &Arc<dyn Files>,
@@ -303,7 +303,7 @@ fn assemble_opened(
     files: Arc<dyn Files>,
     segment: Segment,
     options: Options,
-    rows: Rows,
+    records: SlotRecords,
 ) -> Result<(DurableState, RedbStorage), StorageError> {
     let number = segment.number;
     let transaction = segment.database.begin_read()?;
@@ -328,7 +328,7 @@ fn assemble_opened(
     }
     let db = Db::Writable(segment.database.clone(), segment.file_state.clone());
     let layout = Layout::new(files.clone(), CurrentSegment { number, db }, &older, true);
-    let Loaded { state, damaged } = load(&layout, rows)?;
+    let Loaded { state, damaged } = load(&layout, records)?;
     for error in damaged {
         tracing::warn!(%error, "a snapshot is not served any more; the log is trimmed past it as before");
     }

@@ -1,11 +1,11 @@
-//! Reads entries by index, for clients, and views of rows, for the core.
+//! Reads entries by index, for clients, and views of slot records, for the core.
 
 use crate::StorageError;
-use crate::encoding::{self, EXTENTS, ExtentRow, META, SKIPPED, Span, Summary, name};
+use crate::encoding::{self, EXTENTS, ExtentRecord, META, SKIPPED, Span, Summary, name};
 use crate::load::load_newest;
 use crate::segment::contents::IndexExtent;
 use crate::segment::layout::{CurrentLayout, CurrentSegment, Layout, OlderSegment, layout};
-use crate::segment::rows::RowTable;
+use crate::segment::records::RecordTable;
 use crate::segment::{Db, trim_through, with_file_name};
 use crate::view::View;
 use crate::wal::{Recent, Shared};
@@ -31,7 +31,7 @@ pub struct LogReader {
 /// The tables of one segment.
 struct Tables {
     summary: Summary,
-    rows: RowTable,
+    records: RecordTable,
     extents: ExtentTable,
     skipped: SkippedTable,
     /// Declared after the tables that are read from it, so that it is dropped last.
@@ -127,16 +127,18 @@ impl IndexReader {
         let slot = slot.0;
         let cluster = self.cluster;
         let read = |tables: &Tables| {
-            let row = match tables.rows.get(slot)? {
-                Some(row) => row,
-                // The lost row may have replaced the one in an older segment.
-                None if tables.db.is_damaged() => return Err(StorageError::DamagedRow { slot: Slot(slot) }),
+            let record = match tables.records.get(slot)? {
+                Some(record) => record,
+                // The lost record may have replaced the one in an older segment.
+                None if tables.db.is_damaged() => {
+                    return Err(StorageError::DamagedRecord { slot: Slot(slot) });
+                }
                 None => return Ok(None),
             };
-            if !cluster.is_some_and(|cluster| row.is_intact(cluster)) {
-                return Err(StorageError::DamagedRow { slot: Slot(slot) });
+            if !cluster.is_some_and(|cluster| record.is_intact(cluster)) {
+                return Err(StorageError::DamagedRecord { slot: Slot(slot) });
             }
-            let added = entries_added(row.value, skipped);
+            let added = entries_added(record.value, skipped);
             let added = added.map_err(|e| StorageError::damaged("a value", e))?;
             if added.len() as u64 != u64::from(*count) {
                 let why = format!("slot {slot} holds {} entries, not {count}", added.len());
@@ -146,13 +148,13 @@ impl IndexReader {
         };
         let found = self.search(|summary| (summary.slots.first..=summary.slots.last).contains(&slot), read);
         let found = match found {
-            // Peers have the same rows as the unreadable file.
-            Err(StorageError::File { .. }) => return Err(StorageError::DamagedRow { slot: Slot(slot) }),
+            // Peers have the same records as the unreadable file.
+            Err(StorageError::File { .. }) => return Err(StorageError::DamagedRecord { slot: Slot(slot) }),
             found => found?,
         };
         match found {
             Some((_, added)) => Ok(added),
-            None => Err(StorageError::DamagedRow { slot: Slot(slot) }),
+            None => Err(StorageError::DamagedRecord { slot: Slot(slot) }),
         }
     }
 
@@ -200,16 +202,16 @@ impl IndexReader {
     fn read_batch_entries(&mut self, slot: u64) -> Result<Option<Vec<LogEntry>>, StorageError> {
         let cluster = self.cluster;
         let read = |tables: &Tables| {
-            let row = match tables.rows.get(slot)? {
-                Some(row) if cluster.is_some_and(|cluster| row.is_intact(cluster)) => row,
+            let record = match tables.records.get(slot)? {
+                Some(record) if cluster.is_some_and(|cluster| record.is_intact(cluster)) => record,
                 None if !tables.db.is_damaged() => return Ok(None),
-                _ => return Err(StorageError::DamagedRow { slot: Slot(slot) }),
+                _ => return Err(StorageError::DamagedRecord { slot: Slot(slot) }),
             };
-            Ok(Some(entries_added(row.value, &[]).map_err(|e| StorageError::damaged("a value", e))?))
+            Ok(Some(entries_added(record.value, &[]).map_err(|e| StorageError::damaged("a value", e))?))
         };
         let found = self.search(|summary| (summary.slots.first..=summary.slots.last).contains(&slot), read);
         match found {
-            Err(StorageError::File { .. }) => Err(StorageError::DamagedRow { slot: Slot(slot) }),
+            Err(StorageError::File { .. }) => Err(StorageError::DamagedRecord { slot: Slot(slot) }),
             found => Ok(found?.map(|(_, added)| added)),
         }
     }
@@ -232,7 +234,7 @@ impl Nearest for Option<IndexExtent> {
 }
 
 impl Tables {
-    fn extent(&self, first: u64, stored: ExtentRow) -> Result<IndexExtent, StorageError> {
+    fn extent(&self, first: u64, stored: ExtentRecord) -> Result<IndexExtent, StorageError> {
         let positions = self.skipped.get(stored.slot)?;
         let skipped =
             encoding::read_extent(first, stored, positions.as_ref().map(|positions| positions.value()))?;
@@ -243,7 +245,7 @@ impl Tables {
 fn tables(summary: Summary, db: Db, transaction: &ReadTransaction) -> Result<Tables, StorageError> {
     Ok(Tables {
         summary,
-        rows: RowTable::open(transaction)?,
+        records: RecordTable::open(transaction)?,
         extents: transaction.open_table(EXTENTS)?,
         skipped: transaction.open_table(SKIPPED)?,
         db,
@@ -283,7 +285,7 @@ impl LogReader {
         Ok(nearest.map(Index))
     }
 
-    /// Returns what the disk holds besides its rows; of the snapshots only the one that the log begins with.
+    /// Returns what the disk holds besides its records; of the snapshots only the one that the log begins with.
     ///
     /// # Errors
     /// Returns an error if the disk cannot be read.
@@ -301,24 +303,24 @@ impl LogReader {
         Ok(state)
     }
 
-    /// Returns a view of the rows that are durable now.
+    /// Returns a view of the records that are durable now.
     ///
     /// # Errors
     /// Returns an error if the disk cannot be read.
     pub fn view(&self) -> Result<View, StorageError> {
-        // Hold the lock until the database view is open, so that every row is in one of the two.
+        // Hold the lock until the database view is open, so that every record is in one of the two.
         let recent = self.recent.lock();
         View::open_with_recent(layout(&self.layout), recent.clone())
     }
 
     /// Returns the entries `from ..= through`, at most `entries` of them and about `bytes`, but at least one.
     ///
-    /// The caller must know that all slots up to that of `through` are chosen, and that their rows and extents
+    /// The caller must know that all slots up to that of `through` are chosen, and that their records and extents
     /// are durable.
     ///
     /// # Errors
-    /// Returns an error if the disk cannot be read. If the row of the first entry is damaged or missing, this
-    /// is [`StorageError::DamagedRow`].
+    /// Returns an error if the disk cannot be read. If the record of the first entry is damaged or missing, this
+    /// is [`StorageError::DamagedRecord`].
     pub fn entries(
         &self,
         from: Index,
@@ -358,7 +360,7 @@ impl LogReader {
     }
 
     /// Returns the entries at the first of these indexes: about `bytes` of them, but at least one. Adjacent indexes of one
-    /// slot share a read of its row. The caller must know of each what [`LogReader::entries`] requires.
+    /// slot share a read of its record. The caller must know of each what [`LogReader::entries`] requires.
     /// `on_sparse` gets the first index and all entries of each slot of which less than half was wanted.
     ///
     /// # Errors
@@ -389,7 +391,7 @@ impl LogReader {
             }
             while let Some(logged) = indexes.first().and_then(in_slot) {
                 total += logged.entry.size();
-                // A clone would keep the whole row in memory.
+                // A clone would keep the whole record in memory.
                 found.push(LogEntry { time: logged.time, entry: logged.entry.copied() });
                 indexes = &indexes[1..];
                 if total >= bytes {

@@ -2,7 +2,7 @@
 //! storage.md, "The scrubber").
 
 use crate::StorageError;
-use crate::encoding::{self, EXTENTS, ExtentRow, META, ROW_HEADER_BYTES, SKIPPED, name};
+use crate::encoding::{self, EXTENTS, ExtentRecord, META, RECORD_HEADER_BYTES, SKIPPED, name};
 use crate::load::snapshot;
 use crate::read::{LogReader, cluster};
 use crate::segment::layout::{CurrentSegment, Layout, layout};
@@ -19,8 +19,8 @@ const EXTENT_BYTES: u64 = 28;
 /// The position of a scrub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScrubPosition {
-    /// The row of this slot.
-    Row(Slot),
+    /// The record of this slot.
+    Record(Slot),
     /// The extents of this segment, or of the next existing one.
     Extents(u64),
     /// The snapshot of this slot, or the next existing one.
@@ -29,18 +29,18 @@ pub enum ScrubPosition {
 
 impl Default for ScrubPosition {
     fn default() -> ScrubPosition {
-        ScrubPosition::Row(Slot(0))
+        ScrubPosition::Record(Slot(0))
     }
 }
 
 /// The result of one piece of a scrub.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScrubReport {
-    /// Number of rows read.
-    pub rows: u64,
+    /// Number of records read.
+    pub records: u64,
     /// Number of bytes read.
     pub bytes: u64,
-    /// Slots whose row has a wrong checksum, or is missing although the disk knows the slot to be chosen.
+    /// Slots whose record has a wrong checksum, or is missing although the disk knows the slot to be chosen.
     pub damaged: Vec<Slot>,
     /// Slots of unreadable snapshots.
     pub snapshots: Vec<Slot>,
@@ -63,23 +63,23 @@ impl LogReader {
         }
     }
 
-    /// Scrubs one piece: about `bytes` of the rows in use, the extents of one segment, or one snapshot.
+    /// Scrubs one piece: about `bytes` of the records in use, the extents of one segment, or one snapshot.
     ///
-    /// It skips rows that were written again later, since they are never served.
+    /// It skips records that were written again later, since they are never served.
     ///
     /// # Errors
     /// Returns an error if the newest segment cannot be read. Other damage is part of the result.
     pub fn scrub(&self, from: ScrubPosition, bytes: u64) -> Result<ScrubReport, StorageError> {
         let layout = Arc::new(layout(&self.layout).without_cache());
         match from {
-            ScrubPosition::Row(slot) => scrub_rows(layout, slot, bytes),
+            ScrubPosition::Record(slot) => scrub_records(layout, slot, bytes),
             ScrubPosition::Extents(segment) => scrub_extents(&layout, segment),
             ScrubPosition::Snapshots(slot) => scrub_snapshot(&layout, slot),
         }
     }
 }
 
-fn scrub_rows(layout: Arc<Layout>, from: Slot, max_bytes: u64) -> Result<ScrubReport, StorageError> {
+fn scrub_records(layout: Arc<Layout>, from: Slot, max_bytes: u64) -> Result<ScrubReport, StorageError> {
     let CurrentSegment { number, db } = layout.current.clone();
     let read = || {
         let transaction = db.begin_read()?;
@@ -91,21 +91,21 @@ fn scrub_rows(layout: Arc<Layout>, from: Slot, max_bytes: u64) -> Result<ScrubRe
         Ok((cluster(&transaction)?, trim_through(&transaction)?, chosen))
     };
     let (cluster, trim, chosen) = with_file_name(&*layout.files, number, read())?;
-    // Read the watermark before the view is opened, so that the view has the rows of all slots up to it.
+    // Read the watermark before the view is opened, so that the view has the records of all slots up to it.
     let view = View::open(layout.clone())?;
     let mut found = ScrubReport::default();
     let mut next = from.max(trim.next()).0;
-    let walked = view.for_each_row(Slot(next), |row| {
+    let walked = view.for_each_record(Slot(next), |record| {
         if found.bytes >= max_bytes {
             return Ok(false);
         }
-        let slot = row.slot.0;
+        let slot = record.slot.0;
         found.damaged.extend((next..slot.min(chosen + 1)).map(Slot));
         next = slot + 1;
-        found.rows += 1;
-        found.bytes += (ROW_HEADER_BYTES + row.value.len()) as u64;
-        if !cluster.is_some_and(|cluster| row.is_intact(cluster)) {
-            found.damaged.push(row.slot);
+        found.records += 1;
+        found.bytes += (RECORD_HEADER_BYTES + record.value.len()) as u64;
+        if !cluster.is_some_and(|cluster| record.is_intact(cluster)) {
+            found.damaged.push(record.slot);
         }
         Ok(true)
     });
@@ -114,13 +114,13 @@ fn scrub_rows(layout: Arc<Layout>, from: Slot, max_bytes: u64) -> Result<ScrubRe
             found.damaged.extend((next..=chosen).map(Slot));
             found.next = Some(ScrubPosition::Extents(0));
         }
-        Ok(false) => found.next = Some(ScrubPosition::Row(Slot(next))),
+        Ok(false) => found.next = Some(ScrubPosition::Record(Slot(next))),
         Err(StorageError::File { file, why, .. }) => {
             found.broken.push(format!("{}: {why}", file.display()));
             // Continue after the unreadable file.
             let after = layout.older.iter().map(|older| older.summary.slots.last).find(|last| *last >= next);
             found.next =
-                Some(after.map_or(ScrubPosition::Extents(0), |last| ScrubPosition::Row(Slot(last + 1))));
+                Some(after.map_or(ScrubPosition::Extents(0), |last| ScrubPosition::Record(Slot(last + 1))));
         }
         Err(error) => return Err(error),
     }
@@ -142,7 +142,7 @@ fn scrub_extents(layout: &Layout, from: u64) -> Result<ScrubReport, StorageError
         for extent in extents.range(0..)? {
             let (first, location) = extent?;
             bytes += EXTENT_BYTES;
-            let positions = skipped.get(ExtentRow::from(location.value()).slot)?;
+            let positions = skipped.get(ExtentRecord::from(location.value()).slot)?;
             let positions = positions.as_ref().map(|positions| positions.value());
             if let Err(error) = encoding::read_extent(first.value(), location.value().into(), positions) {
                 damaged.push(format!("{}: {error}", file_name(number)));

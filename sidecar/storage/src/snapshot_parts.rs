@@ -68,8 +68,8 @@ pub(crate) fn trim(transaction: &WriteTransaction, through: Slot) -> Result<(), 
 /// Returns the consecutive parts from the first byte on.
 pub(crate) fn load(transaction: &ReadTransaction) -> Result<Vec<SnapshotChunk>, StorageError> {
     let mut parts: Vec<SnapshotChunk> = Vec::new();
-    for row in transaction.open_table(FETCHED)?.iter()? {
-        let (offset, stored) = row?;
+    for record in transaction.open_table(FETCHED)?.iter()? {
+        let (offset, stored) = record?;
         match decode(offset.value(), stored.value()) {
             Some(part) if parts.last().map_or(part.offset == 0, |last| part.directly_follows(last)) => {
                 parts.push(part)
@@ -86,8 +86,8 @@ pub(crate) fn copy_to_next_segment(
     transaction: &WriteTransaction,
 ) -> Result<(), StorageError> {
     let mut to = transaction.open_table(FETCHED)?;
-    for row in before.open_table(FETCHED)?.iter()? {
-        let (offset, stored) = row?;
+    for record in before.open_table(FETCHED)?.iter()? {
+        let (offset, stored) = record?;
         to.insert(offset.value(), stored.value())?;
     }
     Ok(())

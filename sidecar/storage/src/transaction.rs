@@ -2,8 +2,8 @@
 
 use crate::StorageError;
 use crate::encoding::{
-    self, EXTENTS, META, PEERS, ROW_HEADER_BYTES, ROWS, SKIPPED, SNAPSHOTS, Summary, name, peer_checksum,
-    seal,
+    self, EXTENTS, META, PEERS, RECORD_HEADER_BYTES, RECORDS, SKIPPED, SNAPSHOTS, Summary, name,
+    peer_checksum, seal,
 };
 use crate::segment::contents::IndexExtent;
 use crate::segment::read_meta_values;
@@ -65,18 +65,19 @@ impl Manifest {
     ) -> Result<(), StorageError> {
         let mut meta = transaction.open_table(META)?;
         let mut last = LatestValues::default();
-        let mut rows = None;
+        let mut records = None;
         for write in writes {
             match write {
-                Write::Row(row) => {
-                    let rows = match &mut rows {
-                        Some(rows) => rows,
-                        none => none.insert(transaction.open_table(ROWS)?),
+                Write::Record(record) => {
+                    let records = match &mut records {
+                        Some(records) => records,
+                        none => none.insert(transaction.open_table(RECORDS)?),
                     };
-                    let mut space = rows.insert_reserve(row.slot.0, ROW_HEADER_BYTES + row.value.len())?;
-                    encoding::write_row(row, space.as_mut());
-                    self.summary.add_row(row.slot.0);
-                    self.summary.bytes += (ROW_HEADER_BYTES + row.value.len()) as u64;
+                    let mut space =
+                        records.insert_reserve(record.slot.0, RECORD_HEADER_BYTES + record.value.len())?;
+                    encoding::write_record(record, space.as_mut());
+                    self.summary.add_record(record.slot.0);
+                    self.summary.bytes += (RECORD_HEADER_BYTES + record.value.len()) as u64;
                 }
                 Write::Promised(ballot) => last.promised = Some(*ballot),
                 Write::ChosenThrough(slot) => last.chosen_through = Some(*slot),
@@ -116,8 +117,8 @@ impl Manifest {
                 Write::GenesisConfirmed => put(&mut meta, name::CONFIRMED, &[])?,
                 Write::Peer { member, counters } => {
                     let (incarnation, written) = (counters.incarnation.0, counters.written.0);
-                    let row = (incarnation, written, peer_checksum(member.0, incarnation, written));
-                    transaction.open_table(PEERS)?.insert(member.0, row)?;
+                    let record = (incarnation, written, peer_checksum(member.0, incarnation, written));
+                    transaction.open_table(PEERS)?.insert(member.0, record)?;
                 }
                 Write::Tombstone { version, slot } => {
                     put(&mut meta, name::TOMBSTONE, &encoding::pair(*version, slot.0))?;
@@ -200,8 +201,8 @@ pub(crate) fn copy_member_state(
     let mut peers = transaction.open_table(PEERS)?;
     let stored = before.open_table(PEERS)?;
     let mut carried = 0;
-    for row in stored.iter()? {
-        let (member, counters) = row?;
+    for record in stored.iter()? {
+        let (member, counters) = record?;
         peers.insert(member.value(), counters.value())?;
         carried += 1;
     }

@@ -1,25 +1,25 @@
-//! Views: the rows at one moment. The current version of a row is in the WAL, or else in the newest
+//! Views: the slot records at one moment. The current version of a slot record is in the WAL, or else in the newest
 //! segment that has its slot.
 
 use crate::StorageError;
 use crate::encoding::{self, Span, Summary};
 use crate::segment::layout::{CurrentSegment, Layout, OlderSegment};
-use crate::segment::rows::{RowTable, RowsFrom};
+use crate::segment::records::{RecordTable, RecordsFrom};
 use crate::segment::{Db, trim_through, with_file_name};
-use crate::wal::Rows as Recent;
+use crate::wal::SlotRecords as Recent;
 use std::iter::Peekable;
 use std::sync::Arc;
 use synod_paxos::bounds::ITEM_BYTES;
-use synod_paxos::{Row, Slot};
+use synod_paxos::{Slot, SlotRecord};
 
-/// The rows that were durable when the view was opened.
+/// The records that were durable when the view was opened.
 pub struct View {
-    rows: RowTable,
-    /// Rows up to this slot are trimmed, even if they are not deleted yet.
+    records: RecordTable,
+    /// Records up to this slot are trimmed, even if they are not deleted yet.
     trim_through: Slot,
-    /// Rows that were not in the database yet.
+    /// Records that were not in the database yet.
     recent: Arc<Recent>,
-    /// Declared after `rows`: the last holder of a database closes it.
+    /// Declared after `records`: the last holder of a database closes it.
     layout: Arc<Layout>,
 }
 
@@ -29,44 +29,49 @@ impl std::fmt::Debug for View {
     }
 }
 
-/// The rows of one segment from some slot on. If the segment has damaged blocks, every slot in its span gets
-/// a row. One that is not found is returned as damaged, because an older segment may have only an outdated
+/// The records of one segment from some slot on. If the segment has damaged blocks, every slot in its span gets
+/// a record. One that is not found is returned as damaged, because an older segment may have only an outdated
 /// version.
-struct SegmentRows {
+struct SegmentRecords {
     number: u64,
-    /// The rows and their database, which is dropped last; `None` if the segment cannot be opened.
-    open: Option<(Peekable<RowsFrom>, Db)>,
+    /// The records and their database, which is dropped last; `None` if the segment cannot be opened.
+    open: Option<(Peekable<RecordsFrom>, Db)>,
     /// The next slot to return, and the last slot that the segment may have, if known.
     next: u64,
     last: Option<u64>,
 }
 
-impl SegmentRows {
-    fn new(summary: &Summary, db: Db, table: &RowTable, from: u64) -> Result<SegmentRows, StorageError> {
-        let rows = table.from(from)?.peekable();
+impl SegmentRecords {
+    fn new(
+        summary: &Summary,
+        db: Db,
+        table: &RecordTable,
+        from: u64,
+    ) -> Result<SegmentRecords, StorageError> {
+        let records = table.from(from)?.peekable();
         let last = (summary.slots.last < u64::MAX).then_some(summary.slots.last);
-        Ok(SegmentRows {
+        Ok(SegmentRecords {
             number: summary.number,
-            open: Some((rows, db)),
+            open: Some((records, db)),
             next: from.max(summary.slots.first),
             last,
         })
     }
 
     /// Returns a source for a segment that cannot be opened.
-    fn unreadable(summary: &Summary, from: u64) -> SegmentRows {
+    fn unreadable(summary: &Summary, from: u64) -> SegmentRecords {
         let next = from.max(summary.slots.first);
-        SegmentRows { number: summary.number, open: None, next, last: Some(summary.slots.last) }
+        SegmentRecords { number: summary.number, open: None, next, last: Some(summary.slots.last) }
     }
 
-    /// The slot of the next row.
+    /// The slot of the next record.
     fn slot(&mut self) -> Result<Option<u64>, StorageError> {
         let last = self.last;
         let absent = |next: u64| last.is_some_and(|last| next <= last).then_some(next);
-        let Some((rows, db)) = &mut self.open else { return Ok(absent(self.next)) };
-        let found = match rows.peek() {
-            Some(Ok(row)) => Some(row.slot.0),
-            Some(Err(_)) => match rows.next() {
+        let Some((records, db)) = &mut self.open else { return Ok(absent(self.next)) };
+        let found = match records.peek() {
+            Some(Ok(record)) => Some(record.slot.0),
+            Some(Err(_)) => match records.next() {
                 Some(Err(error)) if !error.is_damage() => return Err(error),
                 _ => {
                     self.open = None;
@@ -76,18 +81,17 @@ impl SegmentRows {
             None => None,
         };
         let gap = found.is_none_or(|found| self.next < found);
-        // Check for damage only now: looking for the row has read the block that would contain it.
+        // Check for damage only now: looking for the record has read the block that would contain it.
         Ok(if gap && db.is_damaged() { absent(self.next).or(found) } else { found })
     }
 
-    /// Returns the row that [`SegmentRows::slot`] announced.
-    fn take(&mut self, slot: u64) -> Result<Row, StorageError> {
+    /// Returns the record that [`SegmentRecords::slot`] announced.
+    fn take(&mut self, slot: u64) -> Result<SlotRecord, StorageError> {
         self.next = slot + 1;
-        let found = self
-            .open
-            .as_mut()
-            .and_then(|(rows, _)| rows.next_if(|row| row.as_ref().is_ok_and(|row| row.slot.0 == slot)));
-        found.unwrap_or_else(|| Ok(encoding::damaged_row(slot)))
+        let found = self.open.as_mut().and_then(|(records, _)| {
+            records.next_if(|record| record.as_ref().is_ok_and(|record| record.slot.0 == slot))
+        });
+        found.unwrap_or_else(|| Ok(encoding::damaged_record(slot)))
     }
 }
 
@@ -97,69 +101,69 @@ impl View {
         View::open_with_recent(layout, Arc::default())
     }
 
-    /// Returns a view of the database, with `recent` rows that it may not have yet.
+    /// Returns a view of the database, with `recent` records that it may not have yet.
     pub(crate) fn open_with_recent(layout: Arc<Layout>, recent: Arc<Recent>) -> Result<View, StorageError> {
         let transaction = layout.current.db.begin_read()?;
         let trim_through = trim_through(&transaction)?;
-        Ok(View { rows: RowTable::open(&transaction)?, trim_through, recent, layout })
+        Ok(View { records: RecordTable::open(&transaction)?, trim_through, recent, layout })
     }
 
-    /// Returns rows in ascending order from `from` on: about `bytes` of them, but at least one row if there
-    /// is one. Also returns whether the view has no rows after these.
+    /// Returns records in ascending order from `from` on: about `bytes` of them, but at least one record if there
+    /// is one. Also returns whether the view has no records after these.
     ///
     /// # Errors
     /// Returns an error if the disk cannot be read.
-    pub fn read(&self, from: Slot, bytes: usize) -> Result<(Vec<Row>, bool), StorageError> {
-        let mut rows = Vec::new();
+    pub fn read(&self, from: Slot, bytes: usize) -> Result<(Vec<SlotRecord>, bool), StorageError> {
+        let mut records = Vec::new();
         let mut total = 0;
-        let end = self.for_each_row(from, |row| {
-            // A row takes more than its value in a message, which has a maximum size.
-            let size = row.value.len() + ITEM_BYTES;
-            if !rows.is_empty() && total + size > bytes {
+        let end = self.for_each_record(from, |record| {
+            // A record takes more than its value in a message, which has a maximum size.
+            let size = record.value.len() + ITEM_BYTES;
+            if !records.is_empty() && total + size > bytes {
                 return Ok(false);
             }
             total += size;
-            rows.push(row);
+            records.push(record);
             Ok(true)
         })?;
-        Ok((rows, end))
+        Ok((records, end))
     }
 
-    /// Passes the rows from `from` on to `each`, in ascending order, until it returns false. Returns whether
+    /// Passes the records from `from` on to `each`, in ascending order, until it returns false. Returns whether
     /// the end was reached.
-    pub(crate) fn for_each_row(
+    pub(crate) fn for_each_record(
         &self,
         from: Slot,
-        mut each: impl FnMut(Row) -> Result<bool, StorageError>,
+        mut each: impl FnMut(SlotRecord) -> Result<bool, StorageError>,
     ) -> Result<bool, StorageError> {
         let first = from.max(self.trim_through.next()).0;
         let mut recent = self.recent.range(first..).peekable();
-        let is_end = self.for_each_stored_row(from, |row| {
-            while let Some((_, (_, before))) = recent.next_if(|(slot, _)| **slot < row.slot.0) {
+        let is_end = self.for_each_stored_record(from, |record| {
+            while let Some((_, (_, before))) = recent.next_if(|(slot, _)| **slot < record.slot.0) {
                 if !each(before.clone())? {
                     return Ok(false);
                 }
             }
-            let newer = recent.next_if(|(slot, _)| **slot == row.slot.0);
-            each(newer.map_or(row, |(_, (_, newer))| newer.clone()))
+            let newer = recent.next_if(|(slot, _)| **slot == record.slot.0);
+            each(newer.map_or(record, |(_, (_, newer))| newer.clone()))
         })?;
         if !is_end {
             return Ok(false);
         }
-        for (_, (_, row)) in recent {
-            if !each(row.clone())? {
+        for (_, (_, record)) in recent {
+            if !each(record.clone())? {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    /// Like [`View::for_each_row`], but only for the database. Each older segment is opened when its first
+    /// Like [`View::for_each_record`], but only for the database. Each older segment is opened when its first
     /// slot is reached.
-    fn for_each_stored_row(
+    fn for_each_stored_record(
         &self,
         from: Slot,
-        mut each: impl FnMut(Row) -> Result<bool, StorageError>,
+        mut each: impl FnMut(SlotRecord) -> Result<bool, StorageError>,
     ) -> Result<bool, StorageError> {
         let from = from.max(self.trim_through.next()).0;
         let (layout, files) = (&*self.layout, &*self.layout.files);
@@ -169,7 +173,8 @@ impl View {
         waiting.sort_by_key(|older| std::cmp::Reverse(older.summary.slots.first));
         let CurrentSegment { number, db } = layout.current.clone();
         let current = Summary { number, slots: Span::ALL, ..Summary::default() };
-        let mut open = vec![with_file_name(files, number, SegmentRows::new(&current, db, &self.rows, from))?];
+        let mut open =
+            vec![with_file_name(files, number, SegmentRecords::new(&current, db, &self.records, from))?];
         loop {
             let mut lowest: Option<u64> = None;
             for source in &mut open {
@@ -184,8 +189,8 @@ impl View {
                 let number = older.summary.number;
                 open.push(match with_file_name(files, number, self.source(older, from)) {
                     Err(error) if error.is_damage() => {
-                        tracing::error!(%error, "its rows are fetched from peers");
-                        SegmentRows::unreadable(&older.summary, from)
+                        tracing::error!(%error, "its records are fetched from peers");
+                        SegmentRecords::unreadable(&older.summary, from)
                     }
                     source => source?,
                 });
@@ -193,7 +198,7 @@ impl View {
                 continue;
             }
             let Some(lowest) = lowest else { return Ok(true) };
-            // With ascending numbers, the last segment that has the slot has its newest row.
+            // With ascending numbers, the last segment that has the slot has its newest record.
             open.sort_by_key(|source| source.number);
             let mut newest = None;
             for source in &mut open {
@@ -201,10 +206,13 @@ impl View {
                     newest = Some((source.number, source.take(lowest)?));
                 }
             }
-            if let Some((number, row)) = newest {
-                let row =
-                    if self.may_be_replaced(number, lowest)? { encoding::damaged_row(lowest) } else { row };
-                if !with_file_name(files, number, each(row))? {
+            if let Some((number, record)) = newest {
+                let record = if self.may_be_replaced(number, lowest)? {
+                    encoding::damaged_record(lowest)
+                } else {
+                    record
+                };
+                if !with_file_name(files, number, each(record))? {
                     return Ok(false);
                 }
             }
@@ -218,7 +226,7 @@ impl View {
         }
     }
 
-    /// Whether the newest segment may have had, and lost, a later version of a row in an older segment.
+    /// Whether the newest segment may have had, and lost, a later version of a record in an older segment.
     fn may_be_replaced(&self, number: u64, slot: u64) -> Result<bool, StorageError> {
         let CurrentSegment { number: current, db } = &self.layout.current;
         if number == *current || !db.is_damaged() {
@@ -228,9 +236,9 @@ impl View {
         Ok(slot + crate::segment::contents::accept_window(&db.begin_read()?)? > before)
     }
 
-    fn source(&self, older: &Arc<OlderSegment>, from: u64) -> Result<SegmentRows, StorageError> {
+    fn source(&self, older: &Arc<OlderSegment>, from: u64) -> Result<SegmentRecords, StorageError> {
         let db = self.layout.open(older)?;
-        let table = RowTable::open(&db.begin_read()?)?;
-        SegmentRows::new(&older.summary, db, &table, from)
+        let table = RecordTable::open(&db.begin_read()?)?;
+        SegmentRecords::new(&older.summary, db, &table, from)
     }
 }

@@ -1,6 +1,6 @@
 //! The database writer: each commit is one transaction in the newest segment.
 
-use crate::encoding::{self, EXTENTS, META, ROWS, SKIPPED, SNAPSHOTS, Summary, name};
+use crate::encoding::{self, EXTENTS, META, RECORDS, SKIPPED, SNAPSHOTS, Summary, name};
 use crate::files::explain_io_error;
 use crate::segment::contents::{IndexExtent, summarize_damaged};
 use crate::segment::layout::{CurrentLayout, CurrentSegment, Layout, OlderSegment, layout};
@@ -141,7 +141,7 @@ impl RedbStorage {
         Ok(self.manifest.bytes_to_carry(summary.number, &transaction, max)?.is_some())
     }
 
-    /// Starts the next segment with everything that the current one has about the member. It copies the rows
+    /// Starts the next segment with everything that the current one has about the member. It copies the records
     /// only if they are few. Afterwards `manifest` describes the new segment.
     fn roll_over(
         &self,
@@ -156,12 +156,12 @@ impl RedbStorage {
         manifest.summary = Summary { number, ..Summary::default() };
         copy_member_state(&before, transaction)?;
         if damaged {
-            // The damaged segment's rows are read from where they are, and lost ones are healed from peers.
+            // The damaged segment's records are read from where they are, and lost ones are healed from peers.
             let mut kept = summarize_damaged(left.number, &before, &manifest.older)?;
             if left.slots.last != 0 {
                 // The slots that this process wrote are known exactly.
-                kept.add_row(left.slots.first);
-                kept.add_row(left.slots.last);
+                kept.add_record(left.slots.first);
+                kept.add_record(left.slots.last);
             }
             manifest.older.push(Summary { bytes: left.bytes, ..kept });
             return Ok(());
@@ -219,15 +219,15 @@ impl RedbStorage {
         Ok(())
     }
 
-    /// Removes the rows, extents and snapshots after `state`, and closes the database. Only for a draft: a member must
+    /// Removes the records, extents and snapshots after `state`, and closes the database. Only for a draft: a member must
     /// never forget a vote.
     pub(crate) fn truncate(mut self, state: &SystemState) -> Result<(), StorageError> {
         let next = state.applied().next().0;
         if self.manifest.older.iter().any(|older| older.slots.last >= next) {
-            return Err(StorageError::damaged("the draft", "a closed segment has rows after its state"));
+            return Err(StorageError::damaged("the draft", "a closed segment has records after its state"));
         }
         let transaction = begin(&self.current.database)?;
-        transaction.open_table(ROWS)?.retain_in(next.., |_, _| false)?;
+        transaction.open_table(RECORDS)?.retain_in(next.., |_, _| false)?;
         transaction.open_table(SKIPPED)?.retain_in(next.., |_, _| false)?;
         transaction.open_table(SNAPSHOTS)?.retain_in(next.., |_, _| false)?;
         transaction.open_table(EXTENTS)?.retain_in(state.last_index().next().0.., |_, _| false)?;
@@ -261,7 +261,7 @@ impl RedbStorage {
         if let Some(next) = next {
             let summary = match self.manifest.older.last() {
                 Some(last) if last.number == self.current.number => *last,
-                // Its rows were copied, so the segment is not needed.
+                // Its records were copied, so the segment is not needed.
                 _ => Summary { number: self.current.number, ..Summary::default() },
             };
             let db = Db::Writable(self.current.database.clone(), self.current.file_state.clone());

@@ -9,7 +9,7 @@ use synod_sim::random::Random;
 const STREAMS: [&str; 8] = ["a", "a:1", "a:2", "a:3", "ab:1", "b:1", "b:2", "b:2:x"];
 
 #[derive(Clone, Debug, PartialEq)]
-struct Row {
+struct ModelEntry {
     index: u64,
     event_type: String,
     tags: Vec<String>,
@@ -17,21 +17,21 @@ struct Row {
 }
 
 /// Leaves out the entries that fill a seal, and tombstones, which the log may drop at any time.
-fn rows(entries: Result<Vec<Entry>, RequestError>) -> Vec<Row> {
-    let row = |entry: Entry| {
+fn model_entries(entries: Result<Vec<Entry>, RequestError>) -> Vec<ModelEntry> {
+    let modelled = |entry: Entry| {
         assert_eq!(entry.payload.is_empty(), entry.redacted || entry.tombstone.is_some(), "{entry:?}");
-        Some(Row {
+        Some(ModelEntry {
             index: entry.index,
             event_type: entry.event_type?,
             tags: entry.tags,
             is_redacted: entry.redacted,
         })
     };
-    entries.unwrap().into_iter().filter_map(row).collect()
+    entries.unwrap().into_iter().filter_map(modelled).collect()
 }
 
 struct Model {
-    rows: Vec<Row>,
+    entries: Vec<ModelEntry>,
     /// The streams that each entry was appended to.
     streams: BTreeMap<u64, Vec<&'static str>>,
     random: Random,
@@ -51,47 +51,58 @@ impl Model {
             let index = append(client, &event_type, &tags).await;
             self.streams.insert(index, tags.clone());
             let tags = tags.into_iter().map(str::to_owned).collect();
-            self.rows.push(Row { index, event_type, tags, is_redacted: false });
+            self.entries.push(ModelEntry { index, event_type, tags, is_redacted: false });
         }
     }
 
     async fn delete(&mut self, client: &Client, tag: &str, erases: bool) {
         let (stream, version) = (client.stream(tag), self.versions().get(tag).copied().unwrap_or(0));
         if erases { stream.erase(version).await } else { stream.delete(version).await }.unwrap();
-        for row in self.rows.iter_mut().filter(|row| self.streams[&row.index].contains(&tag)) {
-            row.tags.retain(|own| own != tag);
-            row.is_redacted |= erases;
+        for modelled in
+            self.entries.iter_mut().filter(|modelled| self.streams[&modelled.index].contains(&tag))
+        {
+            modelled.tags.retain(|own| own != tag);
+            modelled.is_redacted |= erases;
         }
-        self.rows.retain(|row| !row.tags.is_empty());
+        self.entries.retain(|modelled| !modelled.tags.is_empty());
     }
 
     fn versions(&self) -> BTreeMap<String, u64> {
-        self.rows.iter().flat_map(|row| row.tags.iter().map(|tag| (tag.clone(), row.index))).collect()
+        self.entries
+            .iter()
+            .flat_map(|modelled| modelled.tags.iter().map(|tag| (tag.clone(), modelled.index)))
+            .collect()
     }
 
-    async fn check_query(&self, client: &Client, query: Option<Query>, matches: impl Fn(&&Row) -> bool) {
-        let mut expected: Vec<Row> = self.rows.iter().filter(matches).cloned().collect();
+    async fn check_query(
+        &self,
+        client: &Client,
+        query: Option<Query>,
+        matches: impl Fn(&&ModelEntry) -> bool,
+    ) {
+        let mut expected: Vec<ModelEntry> = self.entries.iter().filter(matches).cloned().collect();
         let options = ReadOptions { query: query.clone(), ..ReadOptions::default() };
-        assert_eq!(rows(read(client, options.clone()).await), expected, "{options:?}");
+        assert_eq!(model_entries(read(client, options.clone()).await), expected, "{options:?}");
         let replayed = replay(client, SubscribeOptions { query, ..SubscribeOptions::default() }).await;
-        assert_eq!(rows(replayed), expected, "subscription, {options:?}");
+        assert_eq!(model_entries(replayed), expected, "subscription, {options:?}");
         expected.reverse();
-        assert_eq!(rows(read(client, ReadOptions { reverse: true, ..options }).await), expected);
+        assert_eq!(model_entries(read(client, ReadOptions { reverse: true, ..options }).await), expected);
     }
 
     async fn check(&self, member: &Member) {
         let (client, mut versions) = (connect(member), self.versions());
         self.check_query(&client, None, |_| true).await;
-        self.check_query(&client, Some(Query::types(["x"])), |row| row.event_type == "x").await;
-        self.check_query(&client, Some(Query::category("a")), |row| {
-            row.tags.iter().any(|tag| tag.starts_with("a:"))
+        self.check_query(&client, Some(Query::types(["x"])), |modelled| modelled.event_type == "x").await;
+        self.check_query(&client, Some(Query::category("a")), |modelled| {
+            modelled.tags.iter().any(|tag| tag.starts_with("a:"))
         })
         .await;
         for tag in STREAMS {
             let (entries, version) = client.stream(tag).load().await.unwrap();
-            let expected = self.rows.iter().filter(|row| row.tags.iter().any(|own| own == tag)).cloned();
+            let expected =
+                self.entries.iter().filter(|modelled| modelled.tags.iter().any(|own| own == tag)).cloned();
             assert_eq!(
-                (rows(Ok(entries)), version),
+                (model_entries(Ok(entries)), version),
                 (expected.collect(), versions.get(tag).copied().unwrap_or(0)),
                 "{tag}"
             );
@@ -139,14 +150,15 @@ impl Model {
                 }
             }
             found.sort_unstable();
-            assert_eq!(found, self.rows.iter().map(|row| row.index).collect::<Vec<_>>());
+            assert_eq!(found, self.entries.iter().map(|modelled| modelled.index).collect::<Vec<_>>());
         }
     }
 }
 
 async fn compare(members: usize, rounds: usize) {
     let (mut cluster, client) = start(members).await;
-    let mut model = Model { streams: BTreeMap::new(), rows: Vec::new(), random: Random::new(rounds as u64) };
+    let mut model =
+        Model { streams: BTreeMap::new(), entries: Vec::new(), random: Random::new(rounds as u64) };
     let reader = members - 1;
     for round in 0..rounds {
         model.change(&client).await;

@@ -3,9 +3,9 @@
 use super::*;
 
 /// Path, further arguments for curl, expected status and reason.
-type Row<'a> = (&'a str, &'a [&'a str], u16, &'a str);
+type Case<'a> = (&'a str, &'a [&'a str], u16, &'a str);
 
-const ROWS: &[Row<'static>] = &[
+const CASES: &[Case<'static>] = &[
     ("/", &[], 404, "INVALID"),
     ("/v1/entry", &[], 404, "INVALID"),
     ("/v1/entries/", &[], 404, "INVALID"),
@@ -157,7 +157,7 @@ async fn bad_requests_have_reasons_and_change_nothing() {
     let headers = file(dir, "headers", most(1, 33).as_bytes());
     let all_headers = file(dir, "all_headers", most(300, 32).as_bytes());
     let chunked = ["-H", "transfer-encoding: chunked"];
-    let sent: &[Row<'_>] = &[
+    let sent: &[Case<'_>] = &[
         ("/v1/entries", &["--data-binary", &large], 413, "ENTRY_TOO_LARGE"),
         ("/v1/entries", &["--data-binary", &huge], 413, "REQUEST_TOO_LARGE"),
         ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &long], 413, "REQUEST_TOO_LARGE"),
@@ -169,7 +169,7 @@ async fn bad_requests_have_reasons_and_change_nothing() {
         ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &all_headers], 413, "REQUEST_TOO_LARGE"),
     ];
     for version in HTTP_VERSIONS {
-        for (path, arguments, status, reason) in ROWS.iter().chain(sent) {
+        for (path, arguments, status, reason) in CASES.iter().chain(sent) {
             let response = curl(socket, path, &[&[version][..], arguments].concat()).await;
             assert_eq!(response.reason(), (*status, *reason), "{version} {path} {arguments:?}: {response:?}");
             let is_append =

@@ -265,11 +265,11 @@ impl Source for Member<'_> {
             return Err(Error::local("trimmed"));
         }
         // Above its chosen prefix a disk has votes, which may be for other values.
-        let row = |slot: u64| match slot <= self.view.end.slot.0 {
+        let record = |slot: u64| match slot <= self.view.end.slot.0 {
             true => self.log.values[slot as usize - 1].clone(),
             false => Value::NoOp.encode(),
         };
-        Ok((slots.start().0..=slots.end().0).take(3).map(row).collect())
+        Ok((slots.start().0..=slots.end().0).take(3).map(record).collect())
     }
 
     async fn snapshot(&self, slot: Slot) -> Result<Bytes> {

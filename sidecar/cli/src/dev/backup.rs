@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use synod_member::maintenance::{checkpoints, history};
 use synod_member::runtime::clock;
-use synod_member::storage::{self, Offline, Rows};
+use synod_member::storage::{self, Offline, SlotRecords};
 use synod_paxos::ClusterId;
 use synod_paxos::recovery::{self, Plan, RecoveryOptions};
 use tempfile::TempDir;
@@ -26,7 +26,7 @@ impl Backup {
         let checkpoints = tempfile::Builder::new().prefix("backup-").tempdir_in(parent)?;
         let mut disks = Vec::new();
         for dir in sources {
-            let disk = Offline::open(dir, None).and_then(|offline| offline.state(Rows::All));
+            let disk = Offline::open(dir, None).and_then(|offline| offline.state(SlotRecords::All));
             disks.push(disk.with_context(|| format!("{} cannot be read", dir.display()))?);
             checkpoints::copy_all(dir, checkpoints.path())?;
             history::copy_all(dir, checkpoints.path())?;

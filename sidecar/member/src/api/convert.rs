@@ -168,19 +168,19 @@ pub(super) fn status_to_proto(
     }
 }
 
-/// What is damaged and what fails for it, given the rows that await a repair and the entry at which the tag index has stopped.
-fn describe_damage(rows: &[synod_log::Slot], unindexed: Option<u64>) -> String {
-    let rows = rows.first().map(|first| {
+/// What is damaged and what fails for it, given the records that await a repair and the entry at which the tag index has stopped.
+fn describe_damage(records: &[synod_log::Slot], unindexed: Option<u64>) -> String {
+    let records = records.first().map(|first| {
         format!(
-            "rows of the log are damaged ({}, from slot {}), so reads of their entries fail",
-            rows.len(),
+            "records of the log are damaged ({}, from slot {}), so reads of their entries fail",
+            records.len(),
             first.0
         )
     });
     let index = unindexed.map(|index| {
         format!("the tag index cannot read entry {index}, so appends with a key or a condition may fail with BEHIND")
     });
-    let causes: Vec<String> = rows.into_iter().chain(index).collect();
+    let causes: Vec<String> = records.into_iter().chain(index).collect();
     match causes.is_empty() {
         true => String::new(),
         false => format!(

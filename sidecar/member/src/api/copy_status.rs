@@ -5,13 +5,13 @@ use synod_log::state_machine::history::KnownCopy;
 use synod_log::{Index, SystemState};
 use synod_proto::v1::CopyStatus;
 
-/// The rows of a status, as they are collected.
-struct Rows {
+/// The statuses of the copies, as they are collected.
+struct Statuses {
     last_deletion: Index,
-    rows: Vec<CopyStatus>,
+    statuses: Vec<CopyStatus>,
 }
 
-impl Rows {
+impl Statuses {
     fn add(
         &mut self,
         kind: &str,
@@ -20,23 +20,23 @@ impl Rows {
         waits_for: &str,
         due_in: Option<Duration>,
     ) {
-        let mut row = CopyStatus {
+        let mut status = CopyStatus {
             kind: kind.into(),
             name: name.into(),
             clean_through: clean_through.0,
             ..CopyStatus::default()
         };
         if clean_through < self.last_deletion {
-            row.waits_for = waits_for.into();
-            row.due_in_ms = due_in.and_then(|span| span.as_millis().try_into().ok());
+            status.waits_for = waits_for.into();
+            status.due_in_ms = due_in.and_then(|span| span.as_millis().try_into().ok());
         }
-        self.rows.push(row);
+        self.statuses.push(status);
     }
 
     fn add_unknown(&mut self, kind: &str, name: &str, clean_through: Index, waits_for: &str) {
         self.add(kind, name, clean_through, waits_for, None);
-        if let Some(row) = self.rows.last_mut() {
-            row.unknown = true;
+        if let Some(status) = self.statuses.last_mut() {
+            status.unknown = true;
         }
     }
 
@@ -53,34 +53,34 @@ impl Rows {
 /// The copies of a log. `purge_waits_for` describes what delays the purge of its members' volumes.
 pub(super) fn copies(state: &SystemState, purge_waits_for: &str) -> Vec<CopyStatus> {
     let history = state.history();
-    let mut rows = Rows { last_deletion: history.deletions.last, rows: Vec::new() };
+    let mut statuses = Statuses { last_deletion: history.deletions.last, statuses: Vec::new() };
     let purge_due = state.purge_status().age.map(|age| history.rules.policy.purge_within.saturating_sub(age));
     for id in state.configurations().latest().members.keys() {
         let cleared = history.progress_of(*id).cleared_through.min(history.deletions.trimmed);
-        rows.add("member", &id.to_string(), cleared, purge_waits_for, purge_due);
+        statuses.add("member", &id.to_string(), cleared, purge_waits_for, purge_due);
     }
     for (id, name) in state.leftover_volumes() {
         let advice =
             format!("you to destroy the volume of the former member {name}, and run `synod erasure forget`");
-        rows.add_unknown("volume", &id.to_string(), Index(0), &advice);
+        statuses.add_unknown("volume", &id.to_string(), Index(0), &advice);
     }
     if state.archive().is_some() {
-        add_directory(&mut rows, state, purge_due.unwrap_or_default());
+        add_directory(&mut statuses, state, purge_due.unwrap_or_default());
     } else if let Some(last) = &state.copies().inventory {
         // The backup was removed, so nothing keeps this up to date.
-        rows.add_unreachable(&last.own_archive, &KnownCopy::archive(&last.location));
-        last.copies.iter().for_each(|(name, copy)| rows.add_unreachable(name, copy));
+        statuses.add_unreachable(&last.own_archive, &KnownCopy::archive(&last.location));
+        last.copies.iter().for_each(|(name, copy)| statuses.add_unreachable(name, copy));
     }
-    state.copies().unreachable.iter().for_each(|(name, copy)| rows.add_unreachable(name, copy));
-    rows.rows
+    state.copies().unreachable.iter().for_each(|(name, copy)| statuses.add_unreachable(name, copy));
+    statuses.statuses
 }
 
 /// Adds the log's own archive, and the copies that its directory shows.
-fn add_directory(rows: &mut Rows, state: &SystemState, purge_due: Duration) {
+fn add_directory(statuses: &mut Statuses, state: &SystemState, purge_due: Duration) {
     let (copies, archive_purged) = (state.copies(), state.history().deletions.archive_purged);
     let listed_through = copies.inventory.as_ref().map_or(Index(0), |inventory| inventory.through);
-    if listed_through < rows.last_deletion {
-        rows.add_unknown(
+    if listed_through < statuses.last_deletion {
+        statuses.add_unknown(
             "unlisted",
             "archives and standbys",
             listed_through,
@@ -96,16 +96,16 @@ fn add_directory(rows: &mut Rows, state: &SystemState, purge_due: Duration) {
         Some(_) => "the backup's keep to pass after the purge",
         None => "you to give the backup a keep",
     };
-    rows.add("archive", &inventory.own_archive, archive_purged, own_delay, archive_due);
+    statuses.add("archive", &inventory.own_archive, archive_purged, own_delay, archive_due);
     for (name, copy) in &inventory.copies {
         if name == KnownCopy::CLONED_VOLUMES {
-            rows.add_unreachable(name, copy);
+            statuses.add_unreachable(name, copy);
         } else if copy.is_standby {
             let delay = "it to follow the purge; if it is destroyed, run `synod erasure forget`";
-            rows.add("standby", name, copy.clean_through, delay, Some(purge_due));
+            statuses.add("standby", name, copy.clean_through, delay, Some(purge_due));
         } else {
             let delay = "its expiry if it is a former log's; any other log needs an erasure of its own";
-            rows.add("archive", name, copy.clean_through, delay, None);
+            statuses.add("archive", name, copy.clean_through, delay, None);
         }
     }
 }

@@ -195,7 +195,7 @@ pub struct Status {
     pub access_version: String,
     /// Whether the log rejects writes with `DEMOTED`.
     pub demoted: bool,
-    /// Which rows of the log are damaged and what fails until their repair; empty if none is known.
+    /// Which records of the log are damaged and what fails until their repair; empty if none is known.
     pub damage: String,
     pub history: Option<Value>,
     pub version: String,

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 pub struct Votes {
     pub(super) promised: Ballot,
     pub(super) after: Slot,
-    pub(super) rows: BTreeMap<Slot, (Ballot, u64)>,
+    pub(super) records: BTreeMap<Slot, (Ballot, u64)>,
     /// What the new log keeps in the same slots. This member may learn it from the other survivors at any time.
     pub(super) kept: BTreeMap<Slot, (Ballot, u64)>,
 }

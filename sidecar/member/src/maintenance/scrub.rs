@@ -1,4 +1,4 @@
-//! The scrubber: rereads the whole log in the background at intervals, and has damaged rows repaired from peers
+//! The scrubber: rereads the whole log in the background at intervals, and has damaged slot records repaired from peers
 //! (docs: storage.md, "The scrubber"; protocol.md, "Integrity").
 
 use crate::maintenance::history;
@@ -16,9 +16,9 @@ use tokio::time::{Instant, sleep};
 
 /// Bytes read in one step.
 const STEP_BYTES: u64 = 1 << 20;
-/// How long a damaged row may stay unhealed before it is reported.
+/// How long a damaged record may stay unhealed before it is reported.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Interval between checks for rows that wait to be repaired.
+/// Interval between checks for records that wait to be repaired.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Settings of the scrubber.
@@ -50,7 +50,7 @@ impl Scrubber {
         tokio::select! {
             () = self.shared.stopped() => {}
             () = self.scrub() => {}
-            () = self.report_unhealed_rows() => {}
+            () = self.report_unhealed_records() => {}
         }
     }
 
@@ -75,12 +75,12 @@ impl Scrubber {
         while let Some(position) = next {
             let handle = self.shared.handle();
             let found = handle.scrub(position, STEP_BYTES).await?;
-            self.metrics.scrub_rows.inc_by(found.rows);
+            self.metrics.scrub_records.inc_by(found.records);
             self.metrics.scrub_bytes.inc_by(found.bytes);
-            if let Some(ScrubPosition::Row(slot)) = found.next {
+            if let Some(ScrubPosition::Record(slot)) = found.next {
                 self.metrics.scrub_slot.set(i64::try_from(slot.0).unwrap_or(i64::MAX));
             }
-            found.damaged.into_iter().for_each(|slot| handle.report_damaged_row(slot));
+            found.damaged.into_iter().for_each(|slot| handle.report_damaged_record(slot));
             found.snapshots.into_iter().for_each(|slot| handle.report_damaged_snapshot(slot));
             for what in found.broken {
                 self.metrics.scrub_unrepairable.inc();
@@ -92,8 +92,8 @@ impl Scrubber {
         indexer::compare_with_log(&self.shared.handle(), limiter).await
     }
 
-    /// Reports damaged rows that no peer has supplied.
-    async fn report_unhealed_rows(&self) {
+    /// Reports damaged records that no peer has supplied.
+    async fn report_unhealed_records(&self) {
         let mut known: BTreeSet<Slot> = BTreeSet::new();
         let mut since = Instant::now();
         loop {
@@ -109,7 +109,7 @@ impl Scrubber {
                 tracing::error!(
                     count = known.len(),
                     slots = slots.join(" "),
-                    "damaged rows, and no peer has sent them for {} s: connect the others, or if they have lost \
+                    "damaged records, and no peer has sent them for {} s: connect the others, or if they have lost \
                      them too, {}",
                     HEAL_TIMEOUT.as_secs(),
                     self.advice()

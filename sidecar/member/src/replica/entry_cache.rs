@@ -1,5 +1,5 @@
 //! The most recently applied entries, in memory: for subscribers at the tail, and for slots that are chosen
-//! and applied here before their rows are durable here.
+//! and applied here before their slot records are durable here.
 //!
 //! Invariant: the cache ends at the last applied index, and every slot before its first one is durable and
 //! known to be chosen on disk. So each index is in the cache or can be read from the disk.

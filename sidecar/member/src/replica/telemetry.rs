@@ -47,18 +47,18 @@ pub struct Metrics {
     pub stream_cache_hits: Counter,
     /// Those that it has not.
     pub stream_cache_misses: Counter,
-    /// Rows on this disk that failed their checksum or were missing.
-    pub rows_damaged: Counter,
-    /// Damaged rows that were rewritten, from memory or from a peer's copy.
-    pub rows_repaired: Counter,
+    /// Records on this disk that failed their checksum or were missing.
+    pub records_damaged: Counter,
+    /// Damaged records that were rewritten, from memory or from a peer's copy.
+    pub records_repaired: Counter,
     /// Proposals that got no vote from this member because this version cannot read them.
     pub proposals_unreadable: Counter,
     /// Damaged snapshots on this disk that were rewritten from memory.
     pub snapshots_repaired: Counter,
     /// Complete passes of the scrubber over the log.
     pub scrub_passes: Counter,
-    /// Rows read by the scrubber.
-    pub scrub_rows: Counter,
+    /// Records read by the scrubber.
+    pub scrub_records: Counter,
     /// Bytes read by the scrubber.
     pub scrub_bytes: Counter,
     /// Damage found by the scrubber that peers cannot heal: in files and index extents.
@@ -130,12 +130,12 @@ impl Default for Metrics {
             stream_cache_hits: Counter::default(),
             stream_cache_misses: Counter::default(),
             loop_iterations: Counter::default(),
-            rows_damaged: Counter::default(),
-            rows_repaired: Counter::default(),
+            records_damaged: Counter::default(),
+            records_repaired: Counter::default(),
             proposals_unreadable: Counter::default(),
             snapshots_repaired: Counter::default(),
             scrub_passes: Counter::default(),
-            scrub_rows: Counter::default(),
+            scrub_records: Counter::default(),
             scrub_bytes: Counter::default(),
             scrub_unrepairable: Counter::default(),
             scrub_slot: Gauge::default(),
@@ -166,12 +166,12 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Counts a notice of the core about rows and snapshots.
+    /// Counts a notice of the core about records and snapshots.
     pub(crate) fn count_notice(&self, notice: &Notice) {
         match notice {
-            Notice::Damaged { from: None, .. } => drop(self.rows_damaged.inc()),
+            Notice::Damaged { from: None, .. } => drop(self.records_damaged.inc()),
             Notice::Unreadable { .. } => drop(self.proposals_unreadable.inc()),
-            Notice::Healed { .. } => drop(self.rows_repaired.inc()),
+            Notice::Healed { .. } => drop(self.records_repaired.inc()),
             Notice::DamagedSnapshot { healed: true, .. } => drop(self.snapshots_repaired.inc()),
             _ => {}
         }

@@ -40,7 +40,7 @@ use tokio::sync::{broadcast, watch};
 use tonic::Status;
 use tonic::transport::Channel;
 
-/// Largest encoding of a message, in bytes: a chunk of rows, whose last row may exceed the bound
+/// Largest encoding of a message, in bytes: a chunk of records, whose last record may exceed the bound
 /// by a full batch.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 8 << 20;
 /// Bytes that a connection, and its one stream, may have in transit before the receiver has read them. The core keeps up to

@@ -79,8 +79,8 @@ impl Member {
                     self.answered += 1;
                 }
                 Output::ReadView { view, from, bytes } => {
-                    let (rows, end) = self.reader.view().unwrap().read(from, bytes).unwrap();
-                    self.handle(Input::ViewRows { view, rows, end });
+                    let (records, end) = self.reader.view().unwrap().read(from, bytes).unwrap();
+                    self.handle(Input::ViewRecords { view, records, end });
                 }
                 _ => {}
             }

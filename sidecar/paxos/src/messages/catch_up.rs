@@ -1,11 +1,11 @@
 //! Fetching chosen values.
 
-use crate::row::Row;
+use crate::slot_record::SlotRecord;
 use crate::types::{Ballot, Slot};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-/// The flow control of a transfer of rows or of a snapshot. The default starts a transfer, and asks for one part.
+/// The flow control of a transfer of records or of a snapshot. The default starts a transfer, and asks for one part.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Window {
     /// The receiver of the request sends parts until this many bytes are unacknowledged, and at least one.
@@ -44,14 +44,14 @@ pub struct LearnRequest {
 /// Chosen values from slot `from` on, without a gap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Learned {
-    /// The slot of the first row: the `from` of the [`LearnRequest`], or the end of the previous part.
+    /// The slot of the first record: the `from` of the [`LearnRequest`], or the end of the previous part.
     pub from: Slot,
     /// The sender has deleted every slot up to this one, so the receiver needs a snapshot for them.
     pub trim_through: Slot,
     /// The end of the sender's chosen prefix.
     pub chosen_through: Slot,
-    /// Rows in ascending order, each marked as chosen.
-    pub rows: Vec<Row>,
-    /// The prefix that the rows extend. It is boxed because most messages are much smaller.
+    /// Records in ascending order, each marked as chosen.
+    pub records: Vec<SlotRecord>,
+    /// The prefix that the records extend. It is boxed because most messages are much smaller.
     pub lineage: Option<Box<Lineage>>,
 }

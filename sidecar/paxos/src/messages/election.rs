@@ -1,6 +1,6 @@
 //! Pre-vote and phase 1.
 
-use crate::row::Row;
+use crate::slot_record::SlotRecord;
 use crate::types::{Ballot, Slot};
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -47,7 +47,7 @@ pub struct Prepare {
     pub leader_transfer: Option<Ballot>,
 }
 
-/// Phase 1b: one chunk of the rows accepted from slot `from` on, read from one storage view.
+/// Phase 1b: one chunk of the records accepted from slot `from` on, read from one storage view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Promise {
     /// The candidate's ballot.
@@ -64,8 +64,8 @@ pub struct Promise {
     pub trim_through: Slot,
     /// The end of the sender's chosen prefix.
     pub chosen_through: Slot,
-    /// Ascending rows; each says whether its value is known to be chosen.
-    pub rows: Vec<Row>,
+    /// Ascending records; each says whether its value is known to be chosen.
+    pub records: Vec<SlotRecord>,
     /// Whether the sender may have forgotten votes, because the end of its WAL was unreadable.
     pub undecided: bool,
 }

@@ -26,7 +26,7 @@ pub use replication::{
 };
 pub use snapshots::{SnapshotChunk, SnapshotRequest};
 
-use crate::row::Row;
+use crate::slot_record::SlotRecord;
 use core::fmt;
 
 /// Which of the three streams to a peer carries a message (docs: architecture.md, "The member").
@@ -36,7 +36,7 @@ pub enum Lane {
     Control,
     /// Accepts, their responses and forwarded commands.
     Data,
-    /// Promise chunks, learnt rows and snapshots.
+    /// Promise chunks, learnt records and snapshots.
     Bulk,
 }
 
@@ -89,8 +89,8 @@ impl Message {
     pub fn value_bytes(&self) -> usize {
         match self {
             Message::Accept(accept) => accept.value.len(),
-            Message::Promise(Promise { rows, .. }) | Message::Learned(Learned { rows, .. }) => {
-                rows.iter().map(|row: &Row| row.value.len()).sum()
+            Message::Promise(Promise { records, .. }) | Message::Learned(Learned { records, .. }) => {
+                records.iter().map(|record: &SlotRecord| record.value.len()).sum()
             }
             Message::SnapshotChunk(chunk) => chunk.bytes.len(),
             Message::Forward(forward) => forward.command.len(),

@@ -15,7 +15,7 @@ pub struct Accept {
     pub slot: Slot,
     /// The encoded value.
     pub value: Bytes,
-    /// The [`crate::row::checksum`] of the value in this slot under this ballot.
+    /// The [`crate::slot_record::checksum`] of the value in this slot under this ballot.
     pub checksum: u64,
     /// The end of the leader's chosen prefix.
     pub chosen_through: Slot,

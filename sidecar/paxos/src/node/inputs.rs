@@ -29,7 +29,7 @@ impl Node {
             }
             Input::PeerGone { member, incarnation } => self.handle_peer_gone(now, member, incarnation),
             Input::Persisted(completed) => self.handle_persisted(now, completed),
-            Input::ViewRows { view, rows, end } => self.handle_view_rows(now, view, rows, end),
+            Input::ViewRecords { view, records, end } => self.handle_view_records(now, view, records, end),
             Input::Damaged(slot) => self.handle_damaged(slot),
             Input::DamagedSnapshot(slot) => self.snapshots.handle_damaged(&mut self.shared, now, slot),
             Input::SnapshotRead { slot, state } => {
@@ -216,7 +216,7 @@ impl Node {
             | Input::PeerDisconnected(_)
             | Input::PeerGone { .. }
             | Input::Persisted(_)
-            | Input::ViewRows { .. }
+            | Input::ViewRecords { .. }
             | Input::Damaged(_)
             | Input::DamagedSnapshot(_)
             | Input::FullDisks(_)

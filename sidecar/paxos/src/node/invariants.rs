@@ -21,15 +21,15 @@ impl Node {
             self.shared.disk.durable_chosen_through(),
             self.shared.chosen_through
         );
-        if let Some(slot) = self.rows.all().next().map(|row| row.slot) {
+        if let Some(slot) = self.records.all().next().map(|record| record.slot) {
             assert!(
                 slot > self.shared.chosen_through,
-                "row {slot:?} at or below {:?}",
+                "record {slot:?} at or below {:?}",
                 self.shared.chosen_through
             );
         }
-        for row in self.rows.all().filter(|row| !row.chosen) {
-            assert!(row.ballot <= self.promised, "accepted {row:?} above promised {:?}", self.promised);
+        for record in self.records.all().filter(|record| !record.chosen) {
+            assert!(record.ballot <= self.promised, "accepted {record:?} above promised {:?}", self.promised);
         }
         self.check_proposer();
     }

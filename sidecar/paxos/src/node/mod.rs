@@ -9,9 +9,9 @@
 //! |---|---|---|
 //! | `identity` | genesis, handshake, quarantining, tombstones | a peer's incarnations; an unreadable end of the WAL; forks |
 //! | `election` | leader contact, pre-vote, Prepare, stepping down | evidence of a dead leader |
-//! | `acceptor` | promises and votes | rows; views of the disk; leases; undecodable values |
+//! | `acceptor` | promises and votes | slot records; views of the disk; leases; undecodable values |
 //! | `proposer` | recovery, LeaderStart, the steady state | phase 1; batches; forwarded commands; flow control; heartbeats; read rounds; retention; stalls; slow leaders; divergence |
-//! | `learner` | what is chosen, and applying it | catch-up, its window and its rate limit; repair of rows; snapshots |
+//! | `learner` | what is chosen, and applying it | catch-up, its window and its rate limit; repair of slot records; snapshots |
 //! | `clients` | the requests of this member's clients | commands; reads |
 //! | `membership` | changes, retirement, leadership transfer | |
 //! | `pings` | round trips, and a leader that cannot be reached | |
@@ -45,7 +45,7 @@ use synod_log::value::Value;
 
 /// The protocol state of one member. The crate's documentation has the calling order.
 ///
-/// Invariants: `trim_through <= system.applied == chosen_through`; every row in `rows` is above
+/// Invariants: `trim_through <= system.applied == chosen_through`; every record in `records` is above
 /// `chosen_through`; while this member proposes, its ballot equals `promised`.
 #[derive(Debug)]
 pub struct Node {
@@ -64,10 +64,10 @@ pub struct Node {
 
     /// The highest promised ballot; this member answers no lower one. It is durable before any response is sent.
     promised: Ballot,
-    rows: acceptor::rows::Rows,
+    records: acceptor::records::SlotRecords,
     decode_cache: acceptor::decode_cache::DecodeCache,
-    /// Damaged rows of applied slots, which are fetched again from other members.
-    row_repair: learner::row_repair::RowRepair,
+    /// Damaged records of applied slots, which are fetched again from other members.
+    record_repair: learner::record_repair::RecordRepair,
     views: acceptor::views::Views,
     leases: acceptor::lease::Leases,
     snapshots: learner::snapshots::Snapshots,
@@ -120,9 +120,9 @@ impl Node {
             forks: identity::forks::Forks::default(),
             undecided: None,
             promised: if mutant!(PromiseForgotten) { Ballot::ZERO } else { disk.promised },
-            rows: acceptor::rows::Rows::default(),
+            records: acceptor::records::SlotRecords::default(),
             decode_cache: acceptor::decode_cache::DecodeCache::default(),
-            row_repair: learner::row_repair::RowRepair::default(),
+            record_repair: learner::record_repair::RecordRepair::default(),
             views: acceptor::views::Views::default(),
             leases: acceptor::lease::Leases::new(now, disk.lease),
             snapshots: learner::snapshots::Snapshots::new(disk.snapshots, disk.fetched),
@@ -146,7 +146,7 @@ impl Node {
             genesis: disk.genesis,
         };
         node.shared.record_chain();
-        node.load_rows(disk.rows, disk.chosen_through);
+        node.load_records(disk.records, disk.chosen_through);
         node.shared.disk.note_loaded(node.shared.chosen_through);
         if disk.undecided {
             node.begin_wal_recovery();

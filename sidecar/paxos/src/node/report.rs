@@ -42,7 +42,7 @@ impl Node {
             chain: system.map_or(0, |s| s.chain().head),
             caught_up_once: self.catch_up.has_ever_caught_up()
                 || self.proposer.as_ref().is_some_and(|p| p.is_serving()),
-            damaged: self.row_repair.slots().union(self.rows.damaged_slots()).copied().collect(),
+            damaged: self.record_repair.slots().union(self.records.damaged_slots()).copied().collect(),
             peers: self.peer_statuses(now),
             removed: self.removed_members(),
             waiting_appends: self.appends.len(),
@@ -64,7 +64,7 @@ impl Node {
             .map_or(first, |manifest| manifest.last_expired_by_default.next())
     }
 
-    /// The first index whose row this member has not deleted.
+    /// The first index whose record this member has not deleted.
     pub fn first_slot_index(&self) -> Index {
         let Some(system) = &self.shared.system else { return Index(1) };
         // An installed snapshot is at a snapshot point; the trim to it is applied a few slots later.
@@ -109,7 +109,7 @@ impl Node {
 
     /// The ballot of this member's vote in `slot`. Votes are in memory only for slots above the applied one.
     pub fn vote(&self, slot: Slot) -> Option<Ballot> {
-        self.rows.get(slot).map(|row| row.ballot)
+        self.records.get(slot).map(|record| record.ballot)
     }
 
     /// The member's role in its configuration. Cheaper than [`Node::status`].

@@ -9,7 +9,7 @@ use synod_paxos::messages::{Counters, ViewId};
 use synod_paxos::status::Role;
 use synod_paxos::{
     AdminCommand, Applied, Ballot, ClusterId, DurableState, Incarnation, Incoming, Input, Instant, MemberId,
-    Message, Node, Output, Rejection, RequestId, Row, Slot, WriteBatch, row,
+    Message, Node, Output, Rejection, RequestId, Slot, SlotRecord, WriteBatch, slot_record,
 };
 
 /// The cluster of every test here.
@@ -22,7 +22,7 @@ pub(crate) struct TestMember {
     pub(crate) node: Node,
     pub(crate) disk: DurableState,
     pub(crate) writes: VecDeque<WriteBatch>,
-    views: BTreeMap<ViewId, BTreeMap<Slot, Row>>,
+    views: BTreeMap<ViewId, BTreeMap<Slot, SlotRecord>>,
     pub(crate) applied: Vec<Applied>,
     pub(crate) outputs: Vec<Output>,
 }
@@ -35,8 +35,8 @@ pub(crate) struct Lab {
     pub(crate) messages: VecDeque<Incoming>,
     /// What happened, one line per event, for comparison in scripts.
     pub(crate) log: Vec<String>,
-    /// Maximum number of rows per read of a view.
-    pub(crate) chunk_rows: usize,
+    /// Maximum number of records per read of a view.
+    pub(crate) chunk_records: usize,
     /// Whether pings are sent. By default they are lost, so that they fill no trace, and every round trip counts as zero.
     pub(crate) has_pings: bool,
     /// Members without a running process.
@@ -65,11 +65,11 @@ pub(crate) fn batch(text: &str, ballot: Ballot) -> Value {
     Value::Batch { ballot, advance: Duration::ZERO, fields: Fields::NONE, commands }
 }
 
-/// Returns a row as an acceptor stores it.
-pub(crate) fn accepted(slot: u64, ballot: Ballot, value: &Value) -> Row {
+/// Returns a record as an acceptor stores it.
+pub(crate) fn accepted(slot: u64, ballot: Ballot, value: &Value) -> SlotRecord {
     let value = value.encode();
-    let checksum = row::checksum(CLUSTER, Slot(slot), ballot, &value);
-    Row { slot: Slot(slot), ballot, chosen: false, value, checksum }
+    let checksum = slot_record::checksum(CLUSTER, Slot(slot), ballot, &value);
+    SlotRecord { slot: Slot(slot), ballot, chosen: false, value, checksum }
 }
 
 impl Lab {
@@ -116,7 +116,7 @@ impl Lab {
             members: BTreeMap::new(),
             messages: VecDeque::new(),
             log: Vec::new(),
-            chunk_rows: usize::MAX,
+            chunk_records: usize::MAX,
             has_pings: false,
             down: BTreeSet::new(),
             starts: 0,
@@ -197,7 +197,7 @@ impl Lab {
     pub(crate) fn drain_outputs(&mut self, n: u64) {
         let now = self.now;
         let mut responses = Vec::new();
-        let chunk_rows = self.chunk_rows;
+        let chunk_records = self.chunk_records;
         while let Some(output) = self.member(n).node.poll_output(now) {
             let is_ping =
                 matches!(&output, Output::Send(outgoing) if matches!(outgoing.message(), Message::Ping(_)));
@@ -210,13 +210,13 @@ impl Lab {
                 Output::Send(outgoing) => self.messages.push_back(outgoing.to_incoming()),
                 Output::Persist(batch) => member.writes.push_back(batch),
                 Output::OpenView { view } => {
-                    let rows = member.disk.rows.clone();
-                    member.views.insert(view, rows);
+                    let records = member.disk.records.clone();
+                    member.views.insert(view, records);
                 }
                 Output::ReadView { view, from, bytes: _ } => {
                     let mut left = member.views[&view].range(from..).map(|(_, r)| r.clone());
-                    let rows = left.by_ref().take(chunk_rows).collect();
-                    responses.push(Input::ViewRows { view, rows, end: left.next().is_none() });
+                    let records = left.by_ref().take(chunk_records).collect();
+                    responses.push(Input::ViewRecords { view, records, end: left.next().is_none() });
                 }
                 Output::CloseView(view) => drop(member.views.remove(&view)),
                 Output::ReadSnapshot { slot } => {

@@ -11,7 +11,7 @@ use synod_paxos::messages::{
     LeaderTransfer, LearnRequest, Learned, Nack, PreVote, PreVoteReply, Prepare, Promise, PromiseMore,
     ReadPoint, ReadPointRequest, Retire, SnapshotChunk, SnapshotRequest, Welcome,
 };
-use synod_paxos::{Ballot, Incoming, Message, Notice, Output, Row, Write};
+use synod_paxos::{Ballot, Incoming, Message, Notice, Output, SlotRecord, Write};
 
 /// `1>2 Prepare b1.1 from s1`
 pub(crate) fn incoming(incoming: &Incoming) -> String {
@@ -47,10 +47,13 @@ fn message(message: &Message) -> String {
             let why = leader_transfer.map(|b| format!(" transferred by {b:?}")).unwrap_or_default();
             format!("{ballot:?} from {from:?}{why}")
         }
-        Message::Promise(Promise { ballot, chunk, last, trim_through, chosen_through, rows, .. }) => {
+        Message::Promise(Promise { ballot, chunk, last, trim_through, chosen_through, records, .. }) => {
             let last = if *last { " last" } else { "" };
             let trim = if trim_through.0 > 0 { format!(", trimmed {trim_through:?}") } else { String::new() };
-            format!("{ballot:?} chunk {chunk}{last}, chosen {chosen_through:?}{trim}:{}", self::rows(rows))
+            format!(
+                "{ballot:?} chunk {chunk}{last}, chosen {chosen_through:?}{trim}:{}",
+                self::records(records)
+            )
         }
         Message::PromiseMore(PromiseMore { ballot, chunk, .. }) => format!("{ballot:?} chunk {chunk}"),
         Message::Nack(Nack { ballot, promised, .. }) => format!("{ballot:?}, promised {promised:?}"),
@@ -66,8 +69,8 @@ fn message(message: &Message) -> String {
             format!("{ballot:?}, chosen {chosen_through:?}, durable {durable_through:?}")
         }
         Message::LearnRequest(LearnRequest { from, through, .. }) => format!("{from:?} to {through:?}"),
-        Message::Learned(Learned { chosen_through, rows, .. }) => {
-            format!("chosen {chosen_through:?}:{}", self::rows(rows))
+        Message::Learned(Learned { chosen_through, records, .. }) => {
+            format!("chosen {chosen_through:?}:{}", self::records(records))
         }
         Message::Forward(Forward { request, ballot, sequence, .. }) => {
             format!("{request:?} under {ballot:?} number {sequence}")
@@ -96,20 +99,20 @@ fn message(message: &Message) -> String {
     [kind, body].join(" ").trim_end().to_string()
 }
 
-fn rows(rows: &[Row]) -> String {
-    if rows.is_empty() {
+fn records(records: &[SlotRecord]) -> String {
+    if records.is_empty() {
         return " nothing".into();
     }
-    rows.iter().map(|r| format!(" {}", row(r))).collect::<Vec<_>>().join(",")
+    records.iter().map(|r| format!(" {}", record(r))).collect::<Vec<_>>().join(",")
 }
 
-/// Formats a row: `s1@b1.1 [x]`. A `!` after the ballot marks a row that is known to be chosen.
-pub(crate) fn row(row: &Row) -> String {
-    let mark = if row.chosen { "!" } else { "" };
-    format!("{:?}@{:?}{mark} {}", row.slot, row.ballot, value(&row.value, row.ballot))
+/// Formats a record: `s1@b1.1 [x]`. A `!` after the ballot marks a record that is known to be chosen.
+pub(crate) fn record(record: &SlotRecord) -> String {
+    let mark = if record.chosen { "!" } else { "" };
+    format!("{:?}@{:?}{mark} {}", record.slot, record.ballot, value(&record.value, record.ballot))
 }
 
-/// Formats a value as briefly as possible. A batch shows its ballot only if it differs from the row's.
+/// Formats a value as briefly as possible. A batch shows its ballot only if it differs from the record's.
 fn value(bytes: &bytes::Bytes, under: Ballot) -> String {
     match Value::decode(bytes.clone()) {
         Ok(Value::NoOp) => "no-op".into(),
@@ -145,7 +148,7 @@ pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Formats an output of a member; `None` for outputs that only move rows between the core and its disk.
+/// Formats an output of a member; `None` for outputs that only move records between the core and its disk.
 pub(crate) fn output(member: u64, output: &Output) -> Option<String> {
     Some(match output {
         Output::Send(outgoing) => incoming(&outgoing.to_incoming()),
@@ -203,7 +206,7 @@ pub(crate) fn output(member: u64, output: &Output) -> Option<String> {
 fn write(write: &Write) -> Option<String> {
     Some(match write {
         Write::Promised(ballot) => format!("promised {ballot:?}"),
-        Write::Row(row) => format!("row {}", self::row(row)),
+        Write::Record(record) => format!("record {}", self::record(record)),
         Write::ChosenThrough(slot) => format!("chosen {slot:?}"),
         Write::System { applied, .. } => format!("state {applied:?}"),
         Write::Genesis(_) => "genesis".into(),

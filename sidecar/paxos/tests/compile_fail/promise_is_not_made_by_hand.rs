@@ -12,7 +12,7 @@ fn main() {
         undecided: false,
         trim_through: Slot(0),
         chosen_through: Slot(0),
-        rows: Vec::new(),
+        records: Vec::new(),
     });
     let _ = Outgoing {
         cluster: ClusterId([0; 16]),

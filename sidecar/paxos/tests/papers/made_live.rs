@@ -6,19 +6,19 @@ use std::time::Duration;
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::{AdminCommand, DurableState, Input, Message, RequestId, Slot};
 
-/// Section 5.1, disk corruption: "a file's contents may change", which checksums detect. A damaged row is
+/// Section 5.1, disk corruption: "a file's contents may change", which checksums detect. A damaged record is
 /// never taken for an empty slot: the replica promises nothing until others have filled the slot.
 #[test]
 fn a_replica_with_a_damaged_file_promises_nothing() {
     let old = ballot(1, 3);
     let mut lab = Lab::new(3, |_, disk| {
         disk.promised = old;
-        let mut row = accepted(1, old, &super::batch("kept", old));
+        let mut record = accepted(1, old, &super::batch("kept", old));
         if disk.member == m(2) {
-            row.checksum ^= 1;
+            record.checksum ^= 1;
         }
         if disk.member != m(1) {
-            disk.rows.insert(Slot(1), row);
+            disk.records.insert(Slot(1), record);
         }
     });
     lab.campaign(1);

@@ -1,7 +1,7 @@
 //! L. Lamport: *Paxos Made Simple*, 2001.
 
 use super::{
-    accept, append, batch, elect, inject, payload_texts, prepare, proposals, settle_among, stored_row,
+    accept, append, batch, elect, inject, payload_texts, prepare, proposals, settle_among, stored_record,
     take_response_kind,
 };
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
@@ -9,7 +9,7 @@ use synod_log::state_machine::SystemState;
 use synod_log::value::Value;
 use synod_paxos::messages::Promise;
 use synod_paxos::status::Role;
-use synod_paxos::{Message, Row, Slot, row};
+use synod_paxos::{Message, Slot, SlotRecord, slot_record};
 
 /// Section 2.2, P1: "An acceptor must accept the first proposal that it receives."
 #[test]
@@ -18,7 +18,7 @@ fn p1_the_first_proposal_is_accepted() {
     let value = batch("first", ballot(1, 1));
     inject(&mut lab, 1, 2, accept(ballot(1, 1), 1, &value));
     assert_eq!(take_response_kind(&mut lab, 2), "Accepted");
-    assert_eq!(stored_row(&mut lab, 2, 1), Some((ballot(1, 1), value)));
+    assert_eq!(stored_record(&mut lab, 2, 1), Some((ballot(1, 1), value)));
 }
 
 /// Section 2.2, P1a: "An acceptor can accept a proposal numbered n iff it has not responded to a prepare request
@@ -31,7 +31,7 @@ fn p1_a_an_accept_below_a_promise_is_rejected_and_no_other() {
     for slot in [1, 7] {
         inject(&mut lab, 1, 2, accept(ballot(2, 1), slot, &Value::NoOp));
         assert_eq!(take_response_kind(&mut lab, 2), "Nack");
-        assert_eq!(stored_row(&mut lab, 2, slot), None);
+        assert_eq!(stored_record(&mut lab, 2, slot), None);
     }
     inject(&mut lab, 3, 2, accept(ballot(2, 3), 1, &Value::NoOp));
     assert_eq!(take_response_kind(&mut lab, 2), "Accepted", "equal to the promise");
@@ -71,7 +71,7 @@ fn p2c_the_highest_numbered_proposal_of_a_majority_binds() {
             let mut lab = Lab::new(3, |member, disk| {
                 disk.promised = ballot(2, 2);
                 if let Some((under, text)) = holds(member.0) {
-                    disk.rows.insert(Slot(1), accepted(1, under, &batch(text, under)));
+                    disk.records.insert(Slot(1), accepted(1, under, &batch(text, under)));
                 }
             });
             lab.campaign(1);
@@ -120,11 +120,11 @@ fn an_acceptor_remembers_across_a_restart() {
     inject(&mut lab, 3, 2, prepare(ballot(3, 3), 1));
     lab.sync(2);
     let reported = lab.messages.iter().find_map(|i| match &i.message {
-        Message::Promise(Promise { rows, .. }) => Some(rows.clone()),
+        Message::Promise(Promise { records, .. }) => Some(records.clone()),
         _ => None,
     });
-    let row = accepted(1, ballot(1, 1), &batch("kept", ballot(1, 1)));
-    assert_eq!(reported, Some(vec![row]));
+    let record = accepted(1, ballot(1, 1), &batch("kept", ballot(1, 1)));
+    assert_eq!(reported, Some(vec![record]));
 }
 
 /// Section 2.5: "Different proposers choose their numbers from disjoint sets of numbers", and each remembers "the
@@ -153,8 +153,8 @@ fn the_example_with_slots_135_to_140() {
     let old = ballot(1, 3);
     let known = |slot: u64, chosen: bool| {
         let value = batch(&format!("c{slot}"), old).encode();
-        let checksum = row::checksum(CLUSTER, Slot(slot), old, &value);
-        Row { slot: Slot(slot), ballot: old, chosen, value, checksum }
+        let checksum = slot_record::checksum(CLUSTER, Slot(slot), old, &value);
+        SlotRecord { slot: Slot(slot), ballot: old, chosen, value, checksum }
     };
     let mut lab = Lab::new(3, |member, disk| {
         let mut system = SystemState::new(disk.genesis.as_ref().expect("a founder"));
@@ -170,7 +170,7 @@ fn the_example_with_slots_135_to_140() {
             2 => &[(135, false), (138, false), (139, false), (140, false)],
             _ => &[],
         };
-        disk.rows.extend(above.iter().map(|(slot, chosen)| (Slot(*slot), known(*slot, *chosen))));
+        disk.records.extend(above.iter().map(|(slot, chosen)| (Slot(*slot), known(*slot, *chosen))));
     });
     lab.campaign(1);
     let proposed = proposals(&mut lab, 2, &[1, 2]);

@@ -12,7 +12,7 @@ mod window;
 use crate::common::lab::{CLUSTER, Lab, ballot, batch, inject, m};
 use synod_log::value::{Append, Operation, Value};
 use synod_paxos::messages::{Accept, Prepare};
-use synod_paxos::{Ballot, Message, Slot, row};
+use synod_paxos::{Ballot, Message, Slot, slot_record};
 
 fn prepare(ballot: Ballot, from: u64) -> Message {
     Message::Prepare(Prepare { ballot, from: Slot(from), leader_transfer: None })
@@ -20,7 +20,7 @@ fn prepare(ballot: Ballot, from: u64) -> Message {
 
 fn accept(ballot: Ballot, slot: u64, value: &Value) -> Message {
     let (slot, value) = (Slot(slot), value.encode());
-    let checksum = row::checksum(CLUSTER, slot, ballot, &value);
+    let checksum = slot_record::checksum(CLUSTER, slot, ballot, &value);
     Message::Accept(Accept { ballot, slot, value, checksum, chosen_through: Slot(0), has_quorum: false })
 }
 
@@ -105,9 +105,9 @@ fn payload_texts(lab: &mut Lab, n: u64) -> Vec<String> {
 }
 
 /// Returns the ballot and value that a member's disk has in a slot.
-fn stored_row(lab: &mut Lab, n: u64, slot: u64) -> Option<(Ballot, Value)> {
-    let row = lab.member(n).disk.rows.get(&Slot(slot))?;
-    Some((row.ballot, Value::decode(row.value.clone()).expect("a value")))
+fn stored_record(lab: &mut Lab, n: u64, slot: u64) -> Option<(Ballot, Value)> {
+    let record = lab.member(n).disk.records.get(&Slot(slot))?;
+    Some((record.ballot, Value::decode(record.value.clone()).expect("a value")))
 }
 
 #[test]

@@ -26,7 +26,7 @@ fn lab_from_table(knows: &[u64]) -> Lab {
     Lab::new(3, |member, disk: &mut DurableState| {
         disk.promised = old;
         for (slot, text) in TABLE[member.0 as usize - 1] {
-            disk.rows.insert(Slot(*slot), accepted(*slot, old, &batch(text, old)));
+            disk.records.insert(Slot(*slot), accepted(*slot, old, &batch(text, old)));
         }
         if knows.contains(&member.0) {
             disk.chosen_through = Slot(2);

@@ -21,7 +21,7 @@ fn append_entries(lab: &mut Lab, requests: std::ops::Range<u64>, size: usize, wi
 }
 
 /// Delivers all messages except those to `without`. Wherever members report their load, that of `busy` is set
-/// high. Returns the members that were asked for rows, in order.
+/// high. Returns the members that were asked for records, in order.
 fn settle_with_load(lab: &mut Lab, busy: u64, without: Option<u64>) -> Vec<u64> {
     let mut requests = Vec::new();
     loop {
@@ -66,16 +66,16 @@ fn lagging_member_fetches_from_the_least_loaded_peer() {
     }
 }
 
-/// Number of messages with rows that were sent to one member since the message queue was emptied.
+/// Number of messages with records that were sent to one member since the message queue was emptied.
 fn count_served_messages(lab: &mut Lab) -> usize {
     let count = lab.count_messages(|message| matches!(message, Message::Learned(_)));
     lab.messages.clear();
     count
 }
 
-/// Member 3 asks for rows from `from` on. Each request has another position, since it has received the
+/// Member 3 asks for records from `from` on. Each request has another position, since it has received the
 /// earlier ones.
-fn request_rows(lab: &mut Lab, from: u64, retries: u32) {
+fn request_records(lab: &mut Lab, from: u64, retries: u32) {
     let message = Message::LearnRequest(LearnRequest {
         from: Slot(from),
         through: Slot(40),
@@ -90,7 +90,7 @@ fn request_rows(lab: &mut Lab, from: u64, retries: u32) {
 #[test]
 fn catch_up_is_rate_limited_during_appends() {
     let mut lab = Lab::with_leader(3);
-    lab.chunk_rows = 1;
+    lab.chunk_records = 1;
     lab.disconnect(3);
     lab.advance(Duration::from_millis(1));
     lab.settle_without(3);
@@ -98,10 +98,10 @@ fn catch_up_is_rate_limited_during_appends() {
     lab.connect(3);
     lab.settle_without(3);
     lab.messages.clear();
-    request_rows(&mut lab, 2, 0);
+    request_records(&mut lab, 2, 0);
     assert_eq!(count_served_messages(&mut lab), 1, "the first is served at once");
     for _ in 0..3 {
-        request_rows(&mut lab, 3, 0);
+        request_records(&mut lab, 3, 0);
     }
     assert_eq!(count_served_messages(&mut lab), 0, "the next one waits");
     let due = lab.member(2).node.next_deadline().unwrap();
@@ -118,7 +118,7 @@ fn catch_up_is_rate_limited_during_appends() {
     }
     lab.messages.clear();
     for turn in 0..9 {
-        request_rows(&mut lab, 2 + turn % 2, 0);
+        request_records(&mut lab, 2 + turn % 2, 0);
         assert_eq!(count_served_messages(&mut lab), 1);
     }
 }
@@ -128,7 +128,7 @@ fn catch_up_is_rate_limited_during_appends() {
 fn rate_limit_rises_for_a_member_that_lags_again() {
     let wait = |retries: u32| {
         let mut lab = Lab::with_leader(3);
-        lab.chunk_rows = 1;
+        lab.chunk_records = 1;
         lab.disconnect(3);
         append_entries(&mut lab, 1..4, LARGE_ENTRY_BYTES, 3);
         lab.connect(3);
@@ -136,7 +136,7 @@ fn rate_limit_rises_for_a_member_that_lags_again() {
         lab.messages.clear();
         let began = lab.now;
         for turn in 0..20 {
-            request_rows(&mut lab, 2 + turn % 2, retries);
+            request_records(&mut lab, 2 + turn % 2, retries);
             while count_served_messages(&mut lab) == 0 {
                 let due = lab.member(2).node.next_deadline().unwrap();
                 lab.advance(due.since(lab.now));
@@ -155,7 +155,7 @@ fn rate_limit_rises_for_a_member_that_lags_again() {
 #[test]
 fn slow_disk_throttles_catch_up_requests() {
     let mut lab = Lab::with_leader(3);
-    lab.chunk_rows = 1;
+    lab.chunk_records = 1;
     lab.disconnect(3);
     append_entries(&mut lab, 1..41, LARGE_ENTRY_BYTES, 3);
     lab.connect(3);
@@ -177,7 +177,7 @@ fn slow_disk_throttles_catch_up_requests() {
     let before = lab.status(3).chosen_through.0;
     rounds(&mut lab, false);
     let taken = lab.status(3).chosen_through.0 - before;
-    assert!((10..25).contains(&taken), "{taken} rows of 1 MB");
+    assert!((10..25).contains(&taken), "{taken} records of 1 MB");
     rounds(&mut lab, true);
     assert_eq!(lab.status(3).chosen_through, lab.status(1).chosen_through);
 }

@@ -145,23 +145,23 @@ fn a_late_read_point_serves_no_read_that_arrived_after_its_request() {
 }
 
 #[test]
-fn a_distant_member_catches_up_in_few_round_trips_and_gets_each_row_once() {
+fn a_distant_member_catches_up_in_few_round_trips_and_gets_each_record_once() {
     let mut slow = Slow::new(
         |incoming| Some(40 * u32::from(incoming.to == m(3) || incoming.from == m(3)) * SECOND / 1_000),
         Duration::ZERO,
     );
-    slow.lab.chunk_rows = 1;
+    slow.lab.chunk_records = 1;
     slow.run_for(4 * SECOND);
-    let (rows, bytes) = (400, 30_000);
-    for request in 0..rows {
+    let (records, bytes) = (400, 30_000);
+    for request in 0..records {
         slow.append_bytes(1, request, bytes);
         slow.lab.settle_without(3);
     }
     slow.lab.connect(3);
-    let took = slow.run_until(|lab| lab.status(3).last_index.0 == rows);
-    // One row for each round trip would take 36 s.
+    let took = slow.run_until(|lab| lab.status(3).last_index.0 == records);
+    // One record for each round trip would take 36 s.
     assert!(took < 4 * SECOND, "{took:?}");
-    assert!(slow.sent[&3] < rows as usize * bytes * 11 / 10, "{:?}", slow.sent);
+    assert!(slow.sent[&3] < records as usize * bytes * 11 / 10, "{:?}", slow.sent);
 }
 
 #[test]

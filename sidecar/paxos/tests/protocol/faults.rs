@@ -11,9 +11,9 @@ use synod_paxos::{ClusterId, Incarnation, Incoming, Input, Slot};
 fn an_entry_that_is_damaged_on_all_members_stops_the_log() {
     let mut lab = Lab::new(3, |_, disk| {
         disk.promised = ballot(1, 3);
-        let mut row = accepted(1, ballot(1, 3), &batch("acknowledged", 1, 3));
-        row.checksum ^= 1;
-        disk.rows.insert(Slot(1), row);
+        let mut record = accepted(1, ballot(1, 3), &batch("acknowledged", 1, 3));
+        record.checksum ^= 1;
+        disk.records.insert(Slot(1), record);
     });
     lab.run_for(Duration::from_secs(20));
     for n in 1..=3 {

@@ -84,9 +84,9 @@ fn a_forked_sole_voter_is_quarantined_and_the_majority_continues() {
     }
 }
 
-/// The rows themselves show their ancestry, so nothing depends on the handshake.
+/// The records themselves show their ancestry, so nothing depends on the handshake.
 #[test]
-fn rows_of_a_fork_are_not_learnt_without_a_handshake() {
+fn records_of_a_fork_are_not_learnt_without_a_handshake() {
     let mut lab = with_forked_sole_voter(2, 400);
     lab.connect(1);
     for _ in 0..100 {

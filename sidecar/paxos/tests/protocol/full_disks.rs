@@ -48,7 +48,7 @@ fn spent_member_stores_no_entries_while_a_quorum_has_space() {
     set_space(&mut lab, &[3], SpaceLevel::Spent, 1 << 20);
     append_each(&mut lab, 0..50);
     assert_eq!([1, 2, 3].map(|n| lab.status(n).last_index.0), [50, 50, 0]);
-    assert!(lab.member(3).disk.rows.len() < 10, "only snapshot points are stored");
+    assert!(lab.member(3).disk.records.len() < 10, "only snapshot points are stored");
     assert_eq!([1, 2, 3].map(|n| lab.member(n).node.disk_full()), [None, None, Some(DiskFull::Own)]);
     set_space(&mut lab, &[], SpaceLevel::Plenty, 0);
     lab.run_for(SECOND);

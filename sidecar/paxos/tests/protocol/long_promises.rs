@@ -11,11 +11,11 @@ use synod_paxos::{Incoming, Input, Message};
 /// Returns three members with 40 votes each, which are sent one by one; the first campaigns.
 fn lab_with_vote_backlog() -> Lab {
     let mut lab = Lab::new(3, |_, disk| {
-        let rows = (1..=40).map(|slot| accepted(slot, ballot(1, 3), &batch("x", 1, 3)));
-        disk.rows = rows.map(|row| (row.slot, row)).collect();
+        let records = (1..=40).map(|slot| accepted(slot, ballot(1, 3), &batch("x", 1, 3)));
+        disk.records = records.map(|record| (record.slot, record)).collect();
         disk.promised = ballot(1, 3);
     });
-    lab.chunk_rows = 1;
+    lab.chunk_records = 1;
     lab.campaign(1);
     lab
 }

@@ -19,7 +19,7 @@ fn second_change_from_the_same_base_is_void() {
     };
     let (first, second) = (ballot(1, 2), ballot(2, 1));
     let mut lab = Lab::new(3, |member, disk| {
-        let rows = match member.0 {
+        let records = match member.0 {
             // It led, was cut off with a change in slot 3, and no other disk has that change.
             2 => vec![
                 accepted(1, first, &Value::LeaderStart { ballot: first }),
@@ -34,7 +34,7 @@ fn second_change_from_the_same_base_is_void() {
             ],
         };
         disk.promised = if member == m(2) { first } else { second };
-        disk.rows = rows.into_iter().map(|row| (row.slot, row)).collect();
+        disk.records = records.into_iter().map(|record| (record.slot, record)).collect();
     });
     lab.crash(1);
     lab.messages.clear();
@@ -114,7 +114,7 @@ fn a_removed_leader_steps_down_if_its_successor_cannot_campaign() {
         let mut lab = Lab::new(3, |_, disk| {
             disk.genesis.as_mut().unwrap().alpha = 1;
             disk.promised = old;
-            disk.rows.insert(Slot(1), accepted(1, old, &removal));
+            disk.records.insert(Slot(1), accepted(1, old, &removal));
         });
         lab.campaign(1);
         lab.admin(stopping, AdminCommand::PrepareStop);

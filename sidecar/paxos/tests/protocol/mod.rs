@@ -16,7 +16,7 @@ mod leases;
 mod levels;
 mod log_time;
 mod long_promises;
-mod lost_rows;
+mod lost_records;
 mod membership;
 mod queues;
 mod recovery;
@@ -111,19 +111,19 @@ fn new_leader_reconciles_its_predecessors_slots() {
     let old = ballot(1, 3);
     let mut lab = Lab::new(3, |member, disk| {
         disk.promised = old;
-        let rows: &[(u64, &str)] = match member.0 {
+        let records: &[(u64, &str)] = match member.0 {
             1 => &[(1, "C0"), (2, "C1"), (3, "C2"), (5, "C4")],
             2 => &[(1, "C0"), (2, "C1"), (5, "C4")],
             _ => &[(1, "C0"), (2, "C1")],
         };
-        for (slot, text) in rows {
+        for (slot, text) in records {
             let text: &'static str = match *text {
                 "C0" => "C0",
                 "C1" => "C1",
                 "C2" => "C2",
                 _ => "C4",
             };
-            disk.rows.insert(Slot(*slot), accepted(*slot, old, &batch(text, 1, 3)));
+            disk.records.insert(Slot(*slot), accepted(*slot, old, &batch(text, 1, 3)));
         }
         disk.chosen_through = Slot(2);
     });
@@ -163,27 +163,27 @@ fn the_highest_ballot_is_adopted() {
     let (low, high) = (ballot(1, 3), ballot(2, 2));
     let mut lab = Lab::new(3, |member, disk| {
         disk.promised = high;
-        let row = match member.0 {
+        let record = match member.0 {
             1 => accepted(1, low, &batch("low", 1, 3)),
             2 => accepted(1, high, &batch("high", 2, 2)),
             _ => return,
         };
-        disk.rows.insert(Slot(1), row);
+        disk.records.insert(Slot(1), record);
     });
     lab.members.remove(&m(3));
     lab.elect(1);
     assert_eq!(payload_texts(&mut lab, 1), ["high"]);
 }
 
-/// "Leader", rule 6: a follower treats a slot as chosen only if its row has *exactly* the ballot of the
+/// "Leader", rule 6: a follower treats a slot as chosen only if its record has *exactly* the ballot of the
 /// message that says so; otherwise it asks for the value.
 #[test]
-fn row_of_an_older_ballot_is_not_inferred_chosen() {
+fn record_of_an_older_ballot_is_not_inferred_chosen() {
     let old = ballot(1, 3);
     let mut lab = Lab::new(3, |member, disk| {
         if member == m(2) {
             disk.promised = old;
-            disk.rows.insert(Slot(1), accepted(1, old, &batch("stale", 1, 3)));
+            disk.records.insert(Slot(1), accepted(1, old, &batch("stale", 1, 3)));
         }
     });
     // 1 leads with 3 and gets two slots chosen; 2 receives nothing of it.
@@ -192,7 +192,7 @@ fn row_of_an_older_ballot_is_not_inferred_chosen() {
     lab.input(1, append(1, None, "new"));
     lab.settle_without(2);
     assert_eq!(lab.status(1).chosen_through, Slot(2));
-    // Now 2 receives a heartbeat that says that slot 1 is chosen; its own row there has another ballot.
+    // Now 2 receives a heartbeat that says that slot 1 is chosen; its own record there has another ballot.
     lab.advance(Duration::from_millis(100));
     assert!(lab.deliver(|i| i.to == m(2) && matches!(i.message, Message::Heartbeat(_))));
     assert_eq!(lab.status(2).chosen_through, Slot(0));

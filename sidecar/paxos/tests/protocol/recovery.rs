@@ -99,7 +99,7 @@ fn the_highest_ballot_is_kept_up_to_the_first_hole() {
     let end = disks[0].chosen_through.0;
     let put = |disk: &mut DurableState, slot: u64, round: u64, text: &'static str| {
         let by = ballot(round, 2);
-        disk.rows.insert(Slot(slot), accepted(slot, by, &batch(text, round, 2)));
+        disk.records.insert(Slot(slot), accepted(slot, by, &batch(text, round, 2)));
     };
     put(&mut disks[0], end + 1, 5, "old");
     put(&mut disks[1], end + 1, 6, "new");
@@ -115,14 +115,14 @@ fn the_highest_ballot_is_kept_up_to_the_first_hole() {
     assert_eq!(payload_texts(&mut lab, 11), ["a", "b", "new", "after"]);
 }
 
-/// A damaged row has no value. Another survivor's row is kept; without one, the slot is a gap that is
+/// A damaged record has no value. Another survivor's record is kept; without one, the slot is a gap that is
 /// reported as chosen.
 #[test]
-fn a_damaged_row_is_taken_from_another_survivor_or_reported() {
+fn a_damaged_record_is_taken_from_another_survivor_or_reported() {
     let mut disks = survivor_disks();
     let slot = disks[0].chosen_through;
     for disk in &mut disks[..2] {
-        disk.rows.get_mut(&slot).unwrap().checksum ^= 1;
+        disk.records.get_mut(&slot).unwrap().checksum ^= 1;
     }
     assert_eq!(plan(&disks).unwrap().lost, []);
     let alone = plan(&disks[..1]).unwrap();
@@ -135,13 +135,13 @@ fn a_damaged_row_is_taken_from_another_survivor_or_reported() {
 fn recovered_log_may_begin_after_the_first_hole() {
     let mut disk = survivor_disks().swap_remove(0);
     let (end, mut state) = (disk.chosen_through, SystemState::new(disk.genesis.as_ref().unwrap()));
-    for (slot, row) in disk.rows.range(..=end) {
-        state.apply(*slot, &row.value).unwrap();
+    for (slot, record) in disk.records.range(..=end) {
+        state.apply(*slot, &record.value).unwrap();
     }
     disk.snapshots.insert(end, state.encode());
-    disk.rows.get_mut(&end.previous()).unwrap().checksum ^= 1;
+    disk.records.get_mut(&end.previous()).unwrap().checksum ^= 1;
     let behind = accepted(end.next().0, ballot(9, 1), &batch("behind", 9, 1));
-    disk.rows.insert(end.next(), behind);
+    disk.records.insert(end.next(), behind);
     let disks = [disk];
     let short = plan(&disks).unwrap();
     assert_eq!((short.kept_through, &short.later[..]), (end.previous().previous(), &[end][..]));
@@ -195,10 +195,11 @@ fn undecodable_entry_is_skipped_only_on_request() {
     let value = bytes::Bytes::from_static(&[1, 99]);
     let by = ballot(3, 1);
     for disk in &mut disks {
-        let checksum = synod_paxos::row::checksum(crate::common::lab::CLUSTER, slot, by, &value);
-        let row = synod_paxos::Row { slot, ballot: by, chosen: true, value: value.clone(), checksum };
-        disk.rows.insert(slot, row);
-        disk.rows.insert(slot.next(), accepted(slot.next().0, by, &batch("behind", 3, 1)));
+        let checksum = synod_paxos::slot_record::checksum(crate::common::lab::CLUSTER, slot, by, &value);
+        let record =
+            synod_paxos::SlotRecord { slot, ballot: by, chosen: true, value: value.clone(), checksum };
+        disk.records.insert(slot, record);
+        disk.records.insert(slot.next(), accepted(slot.next().0, by, &batch("behind", 3, 1)));
         disk.chosen_through = slot.next();
     }
     let Err(RecoveryError::Undecodable { slot: named, digest }) = plan(&disks) else { panic!("it is named") };

@@ -9,9 +9,9 @@ use synod_paxos::messages::{
     Accept, Accepted, AlreadyChosen, Learned, Nack, Promise, ReadPoint, ReadPointRequest, ViewId,
 };
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::{DurableState, Index, Input, Message, Output, RequestId, Row, Slot, row};
+use synod_paxos::{DurableState, Index, Input, Message, Output, RequestId, Slot, SlotRecord, slot_record};
 
-fn promise(ballot: synod_paxos::Ballot, trim: u64, chosen: u64, rows: Vec<Row>) -> Message {
+fn promise(ballot: synod_paxos::Ballot, trim: u64, chosen: u64, records: Vec<SlotRecord>) -> Message {
     Message::Promise(Promise {
         ballot,
         from: Slot(1),
@@ -20,7 +20,7 @@ fn promise(ballot: synod_paxos::Ballot, trim: u64, chosen: u64, rows: Vec<Row>) 
         last: true,
         trim_through: Slot(trim),
         chosen_through: Slot(chosen),
-        rows,
+        records,
         undecided: false,
     })
 }
@@ -80,10 +80,10 @@ fn a_leader_that_learns_another_batch_in_its_slot_steps_down() {
         });
         let value = if leads { mine.unwrap() } else { batch(text, 2, 3).encode() };
         let by = ballot(2, 3);
-        let checksum = row::checksum(CLUSTER, slot, by, &value);
-        let rows = vec![Row { slot, ballot: by, chosen: true, value, checksum }];
+        let checksum = slot_record::checksum(CLUSTER, slot, by, &value);
+        let records = vec![SlotRecord { slot, ballot: by, chosen: true, value, checksum }];
         let (trim_through, chosen_through) = (Slot(0), slot);
-        inject(&mut lab, 2, 1, Learned { from: slot, trim_through, chosen_through, rows, lineage: None });
+        inject(&mut lab, 2, 1, Learned { from: slot, trim_through, chosen_through, records, lineage: None });
         assert_eq!(lab.status(1).role == Role::Leader, leads);
         assert_eq!(lab.status(1).chosen_through, slot);
         assert_eq!(payload_texts(&mut lab, 1), [text]);
@@ -98,7 +98,7 @@ fn a_member_behind_the_chosen_prefix_learns_before_it_campaigns() {
         if member != m(1) {
             disk.promised = ballot(1, 3);
             for slot in 1..=3 {
-                disk.rows.insert(Slot(slot), accepted(slot, ballot(1, 3), &batch("x", 1, 3)));
+                disk.records.insert(Slot(slot), accepted(slot, ballot(1, 3), &batch("x", 1, 3)));
             }
             disk.chosen_through = Slot(3);
         }
@@ -155,8 +155,11 @@ fn log_time_follows_the_leaders_clock_across_elections() {
 fn an_unknown_entry_kind_halts() {
     let mut lab = Lab::new(1, |_, disk: &mut DurableState| {
         let value = Bytes::from_static(&[1, 99]);
-        let checksum = row::checksum(CLUSTER, Slot(1), ballot(1, 1), &value);
-        disk.rows.insert(Slot(1), Row { slot: Slot(1), ballot: ballot(1, 1), chosen: true, value, checksum });
+        let checksum = slot_record::checksum(CLUSTER, Slot(1), ballot(1, 1), &value);
+        disk.records.insert(
+            Slot(1),
+            SlotRecord { slot: Slot(1), ballot: ballot(1, 1), chosen: true, value, checksum },
+        );
         disk.chosen_through = Slot(1);
     });
     assert!(matches!(lab.status(1).state, MemberState::Halted(_)));
@@ -215,20 +218,20 @@ fn message_of_an_earlier_incarnation_is_dropped() {
 fn chosen_slot_accepts_no_other_value() {
     let mut lab = Lab::new(3, |_, _| {});
     let (learnt, stale) = (batch("chosen", 6, 3), batch("stale", 5, 2));
-    let rows = vec![Row { chosen: true, ..accepted(1, ballot(6, 3), &learnt) }];
+    let records = vec![SlotRecord { chosen: true, ..accepted(1, ballot(6, 3), &learnt) }];
     let learned =
-        Learned { from: Slot(1), trim_through: Slot(0), chosen_through: Slot(1), rows, lineage: None };
+        Learned { from: Slot(1), trim_through: Slot(0), chosen_through: Slot(1), records, lineage: None };
     inject(&mut lab, 3, 1, learned);
     lab.sync(1);
     lab.messages.clear();
     let accept = |by, value: &Value| {
-        let Row { slot, ballot, value, checksum, .. } = accepted(1, by, value);
+        let SlotRecord { slot, ballot, value, checksum, .. } = accepted(1, by, value);
         Message::Accept(Accept { ballot, slot, value, checksum, chosen_through: Slot(0), has_quorum: true })
     };
     inject(&mut lab, 2, 1, accept(ballot(5, 2), &stale));
     lab.sync(1);
     assert_eq!(lab.count_messages(|m| matches!(m, Message::Accepted(_))), 0);
-    assert_eq!(lab.member(1).disk.rows[&Slot(1)].value, learnt.encode());
+    assert_eq!(lab.member(1).disk.records[&Slot(1)].value, learnt.encode());
     inject(&mut lab, 2, 1, accept(ballot(7, 2), &learnt));
     lab.sync(1);
     assert_eq!(lab.count_messages(|m| matches!(m, Message::Accepted(_))), 1);
@@ -357,8 +360,8 @@ fn read_point_for_an_earlier_incarnation_is_ignored() {
     assert!(!ready(&mut lab), "the point lies before an acknowledged append");
 }
 
-fn chosen_leader_start(slot: u64, by: synod_paxos::Ballot) -> Row {
-    Row { chosen: true, ..accepted(slot, by, &Value::LeaderStart { ballot: by }) }
+fn chosen_leader_start(slot: u64, by: synod_paxos::Ballot) -> SlotRecord {
+    SlotRecord { chosen: true, ..accepted(slot, by, &Value::LeaderStart { ballot: by }) }
 }
 
 /// "Leader", rule 7: a LeaderStart of a higher ballot ends a leadership, whether a promise or catch-up brings it.
@@ -366,9 +369,9 @@ fn chosen_leader_start(slot: u64, by: synod_paxos::Ballot) -> Row {
 fn a_recovering_leader_that_learns_a_higher_leader_start_steps_down() {
     for in_promise in [true, false] {
         let mut lab = lab_with_candidate();
-        let rows = vec![chosen_leader_start(1, ballot(2, 3))];
+        let records = vec![chosen_leader_start(1, ballot(2, 3))];
         if in_promise {
-            inject(&mut lab, 2, 1, promise(ballot(1, 1), 0, 1, rows));
+            inject(&mut lab, 2, 1, promise(ballot(1, 1), 0, 1, records));
         } else {
             // Slot 1 is at member 2's trim point, so the promise counts only once the candidate has learnt it.
             inject(&mut lab, 2, 1, promise(ballot(1, 1), 1, 1, Vec::new()));
@@ -376,7 +379,7 @@ fn a_recovering_leader_that_learns_a_higher_leader_start_steps_down() {
                 from: Slot(1),
                 trim_through: Slot(0),
                 chosen_through: Slot(1),
-                rows,
+                records,
                 lineage: None,
             };
             inject(&mut lab, 3, 1, learned);
@@ -396,7 +399,7 @@ fn a_recovering_leader_that_learns_a_higher_leader_start_steps_down() {
 fn a_new_leader_outranks_every_applied_leader_start() {
     let learnt = ballot(7, 3);
     let mut lab = Lab::new(3, |_, disk| {
-        disk.rows.insert(Slot(1), chosen_leader_start(1, learnt));
+        disk.records.insert(Slot(1), chosen_leader_start(1, learnt));
         disk.chosen_through = Slot(1);
     });
     lab.elect(1);
@@ -409,7 +412,7 @@ fn a_new_leader_outranks_every_applied_leader_start() {
 fn a_leader_outranks_the_highest_leader_start_after_a_disaster_recovery() {
     let mut survivor = Lab::new(3, |_, _| {}).member(1).disk.clone();
     for (slot, by) in [(1, ballot(7, 3)), (2, ballot(2, 2))] {
-        survivor.rows.insert(Slot(slot), chosen_leader_start(slot, by));
+        survivor.records.insert(Slot(slot), chosen_leader_start(slot, by));
     }
     survivor.chosen_through = Slot(2);
     let plan = synod_paxos::recovery::plan(&[survivor]).unwrap();
@@ -432,12 +435,12 @@ fn no_request_is_forwarded_to_a_superseded_leader() {
         let mut lab = Lab::with_leader(3);
         lab.run_leader_heartbeat();
         let slot = Slot(2);
-        let rows = vec![chosen_leader_start(slot.0, started)];
+        let records = vec![chosen_leader_start(slot.0, started)];
         inject(
             &mut lab,
             3,
             2,
-            Learned { from: slot, trim_through: Slot(0), chosen_through: slot, rows, lineage: None },
+            Learned { from: slot, trim_through: Slot(0), chosen_through: slot, records, lineage: None },
         );
         lab.advance(Duration::from_millis(100));
         while lab.deliver(|i| i.to == m(2)) {}

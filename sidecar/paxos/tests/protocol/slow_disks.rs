@@ -7,7 +7,7 @@ use std::time::Duration;
 use synod_log::value::{Append, Operation, Value};
 use synod_paxos::messages::{Accept, Incoming, Message};
 use synod_paxos::status::Role;
-use synod_paxos::{Input, Slot, bounds, row};
+use synod_paxos::{Input, Slot, bounds, slot_record};
 
 const LARGE: usize = 1_000_000;
 
@@ -16,7 +16,7 @@ const LARGE: usize = 1_000_000;
 #[test]
 fn backlog_of_a_stalled_disk_is_bounded() {
     let mut lab = Lab::new(3, |_, _| {});
-    lab.chunk_rows = 1;
+    lab.chunk_records = 1;
     lab.elect(1);
     let mut most = 0;
     for request in 1..=100 {
@@ -72,7 +72,7 @@ fn accepts_beyond_the_backlog_limit_are_dropped() {
     let leader = ballot(1, 1);
     let mut accept = |slot: u64, value: &Value| {
         let value = value.encode();
-        let checksum = row::checksum(CLUSTER, Slot(slot), leader, &value);
+        let checksum = slot_record::checksum(CLUSTER, Slot(slot), leader, &value);
         let (slot, chosen_through) = (Slot(slot), Slot(slot - 1));
         let accept = Accept { ballot: leader, slot, value, checksum, chosen_through, has_quorum: true };
         inject(&mut lab, 1, 3, accept);

@@ -94,8 +94,8 @@ fn appends_saturate_a_slow_link() {
     assert_eq!(lab.status(1).promised, ballot(1, 1), "one leader all along");
 }
 
-/// An election with 64 undecided rows of 1 MB: each voter's promise crosses its link once, no other member
-/// campaigns meanwhile, and then each row is proposed again once to each follower.
+/// An election with 64 undecided records of 1 MB: each voter's promise crosses its link once, no other member
+/// campaigns meanwhile, and then each record is proposed again once to each follower.
 #[test]
 fn candidate_wins_despite_a_long_backlog() {
     let large = || {
@@ -108,11 +108,11 @@ fn candidate_wins_despite_a_long_backlog() {
     let mut lab = Lab::new(3, |member, disk| {
         disk.promised = ballot(1, 3);
         if member != m(1) {
-            let rows = (1..=64).map(|slot| accepted(slot, ballot(1, 3), &large()));
-            disk.rows = rows.map(|row| (row.slot, row)).collect();
+            let records = (1..=64).map(|slot| accepted(slot, ballot(1, 3), &large()));
+            disk.records = records.map(|record| (record.slot, record)).collect();
         }
     });
-    lab.chunk_rows = 1;
+    lab.chunk_records = 1;
     lab.campaign(1);
     // Until the others have promised, so that no other member campaigns at once.
     for n in [2, 1, 2, 3] {
@@ -133,7 +133,7 @@ fn candidate_wins_despite_a_long_backlog() {
 #[test]
 fn catch_up_saturates_a_slow_link() {
     let mut lab = Lab::new(3, |_, _| {});
-    lab.chunk_rows = 1;
+    lab.chunk_records = 1;
     lab.elect(1);
     for other in [1, 2] {
         lab.input(other, Input::PeerDisconnected(m(3)));

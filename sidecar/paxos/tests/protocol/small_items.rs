@@ -25,12 +25,12 @@ fn run(lab: &mut Lab, working: &[u64]) {
 
 /// Lets all disks work, and checks that member 3 catches up.
 fn assert_catches_up(lab: &mut Lab) {
-    lab.chunk_rows = 1_000;
+    lab.chunk_records = 1_000;
     lab.run_for(Duration::from_secs(5));
     assert_eq!(lab.status(3).chain, lab.status(1).chain);
 }
 
-/// A waiting write of one small row takes about 2 KiB.
+/// A waiting write of one small record takes about 2 KiB.
 #[test]
 fn hung_disk_bounds_the_number_of_small_writes() {
     let mut lab = Lab::with_leader(3);
@@ -44,7 +44,7 @@ fn hung_disk_bounds_the_number_of_small_writes() {
     assert_catches_up(&mut lab);
 }
 
-/// An applied entry stays in memory until its row is durable, and an empty one takes 64 bytes there.
+/// An applied entry stays in memory until its record is durable, and an empty one takes 64 bytes there.
 #[test]
 fn hung_disk_bounds_the_number_of_empty_entries() {
     let mut lab = Lab::with_leader(3);

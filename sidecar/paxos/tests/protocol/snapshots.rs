@@ -38,7 +38,7 @@ pub(crate) fn append_entries(lab: &mut Lab, requests: std::ops::Range<u64>, with
     }
 }
 
-/// Retention through the log: all members delete the same rows, and each only those that its own durable
+/// Retention through the log: all members delete the same records, and each only those that its own durable
 /// snapshot covers.
 #[test]
 fn trim_needs_a_snapshot_on_a_quorum_of_disks() {
@@ -51,7 +51,7 @@ fn trim_needs_a_snapshot_on_a_quorum_of_disks() {
         assert!(status.last_index.0 - status.first_index.0 + 1 >= 4, "four entries stay at least");
         let disk = &lab.member(n).disk;
         assert!(disk.snapshots.contains_key(&disk.trim_through));
-        assert!(disk.rows.keys().all(|slot| *slot > disk.trim_through));
+        assert!(disk.records.keys().all(|slot| *slot > disk.trim_through));
     }
     let trims: Vec<Slot> = (1..=3).map(|n| lab.member(n).disk.trim_through).collect();
     assert!(trims.iter().all(|trim| *trim == trims[0]), "{trims:?}");
@@ -284,8 +284,8 @@ fn install_preserves_the_promise_and_later_votes() {
         }
         if member == m(3) {
             disk.promised = ballot(7, 2);
-            disk.rows.insert(above, accepted(above.0, ballot(7, 2), &Value::NoOp));
-            disk.rows.insert(Slot(1), accepted(1, ballot(1, 1), &Value::NoOp));
+            disk.records.insert(above, accepted(above.0, ballot(7, 2), &Value::NoOp));
+            disk.records.insert(Slot(1), accepted(1, ballot(1, 1), &Value::NoOp));
         }
     });
     let (total, digest) = (state.len() as u64, xxhash_rust::xxh3::xxh3_128(&state));
@@ -296,7 +296,7 @@ fn install_preserves_the_promise_and_later_votes() {
     assert_eq!((disk.applied, disk.chosen_through, disk.trim_through), (slot, slot, slot));
     assert_eq!(disk.system, state);
     assert_eq!(disk.promised, ballot(7, 2));
-    assert_eq!(disk.rows.keys().copied().collect::<Vec<_>>(), [above]);
+    assert_eq!(disk.records.keys().copied().collect::<Vec<_>>(), [above]);
     assert_eq!(late.status(3).applied, slot);
     assert_eq!(late.member(3).node.vote(above), Some(ballot(7, 2)), "its own candidacy would report it");
     // A second snapshot, and a damaged one, change nothing.

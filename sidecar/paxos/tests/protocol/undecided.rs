@@ -233,7 +233,7 @@ fn hold(lab: &mut Lab, from: u64, to: u64, which: impl Fn(&Incoming) -> bool) ->
 }
 
 /// The leader counts a vote that member 2 has forgotten, and one that member 3 gives after its response. Then the leader
-/// loses its own unsynced row, so that no response shows the slot.
+/// loses its own unsynced record, so that no response shows the slot.
 #[test]
 fn a_vote_that_follows_its_voters_response_is_not_missed() {
     for does_leader_respond in [false, true] {
@@ -281,7 +281,7 @@ fn a_promise_that_omits_slots_which_the_candidate_lacks_does_not_count() {
             last: true,
             trim_through: Slot(0),
             chosen_through: Slot(0),
-            rows: Vec::new(),
+            records: Vec::new(),
             undecided: false,
         };
         inject(&mut lab, 2, 1, promise);

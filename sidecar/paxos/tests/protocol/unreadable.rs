@@ -10,13 +10,15 @@ use synod_log::names::NameError;
 use synod_log::value::{CommandError, ConsumerOperation, Operation};
 use synod_paxos::messages::Accept;
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::{AdminCommand, Ballot, Index, Message, Notice, Output, Rejection, Row, Slot, row};
+use synod_paxos::{
+    AdminCommand, Ballot, Index, Message, Notice, Output, Rejection, Slot, SlotRecord, slot_record,
+};
 
 /// Returns a value of an unknown version, as an acceptor stores it.
-fn unreadable(slot: u64, ballot: Ballot) -> Row {
+fn unreadable(slot: u64, ballot: Ballot) -> SlotRecord {
     let value = Bytes::from_static(&[1, 99]);
-    let checksum = row::checksum(CLUSTER, Slot(slot), ballot, &value);
-    Row { slot: Slot(slot), ballot, chosen: false, value, checksum }
+    let checksum = slot_record::checksum(CLUSTER, Slot(slot), ballot, &value);
+    SlotRecord { slot: Slot(slot), ballot, chosen: false, value, checksum }
 }
 
 fn notices(lab: &mut Lab, n: u64) -> Vec<Notice> {
@@ -88,7 +90,7 @@ fn invalid_consumer_name_is_rejected() {
 #[test]
 fn undecodable_value_gets_no_vote() {
     let mut lab = Lab::new(3, |_, _| {});
-    let Row { slot, ballot, value, checksum, .. } = unreadable(1, ballot(5, 2));
+    let SlotRecord { slot, ballot, value, checksum, .. } = unreadable(1, ballot(5, 2));
     let accept = || {
         Message::Accept(Accept {
             ballot,
@@ -103,7 +105,7 @@ fn undecodable_value_gets_no_vote() {
     inject(&mut lab, 2, 1, accept());
     lab.sync(1);
     assert_eq!(lab.count_messages(|m| matches!(m, Message::Accepted(_))), 0);
-    assert!(lab.member(1).disk.rows.is_empty());
+    assert!(lab.member(1).disk.records.is_empty());
     let said = notices(&mut lab, 1);
     let unreadable = |again| Notice::Unreadable { slot, from: m(2), again };
     assert_eq!(said, [unreadable(false), unreadable(true)]);
@@ -118,7 +120,7 @@ fn undecodable_value_is_replaced_once_known_not_chosen() {
     let mut lab = Lab::new(3, |member, disk| {
         disk.promised = old;
         if member.0 == 3 {
-            disk.rows.insert(Slot(1), unreadable(1, old));
+            disk.records.insert(Slot(1), unreadable(1, old));
         }
     });
     // Members 1 and 3 are a quorum, but the vote of member 2 is not known yet.
@@ -142,7 +144,7 @@ fn possibly_chosen_value_is_never_replaced() {
     let mut lab = Lab::new(3, |member, disk| {
         disk.promised = old;
         if member.0 != 1 {
-            disk.rows.insert(Slot(1), unreadable(1, old));
+            disk.records.insert(Slot(1), unreadable(1, old));
         }
     });
     lab.elect(1);
@@ -160,7 +162,7 @@ fn possibly_chosen_value_is_never_replaced() {
     }
     assert!(said.iter().any(stepped_down), "{said:?}");
     for n in 2..=3 {
-        assert_eq!(lab.member(n).disk.rows[&Slot(1)].value, unreadable(1, old).value);
+        assert_eq!(lab.member(n).disk.records[&Slot(1)].value, unreadable(1, old).value);
     }
 }
 
@@ -171,10 +173,10 @@ fn an_undecided_member_does_not_prove_a_value_unchosen() {
     let mut lab = Lab::new(3, |member, disk| {
         (disk.promised, disk.undecided) = (old, member.0 == 2);
         if member.0 == 3 {
-            disk.rows.insert(Slot(1), unreadable(1, old));
+            disk.records.insert(Slot(1), unreadable(1, old));
         }
     });
     lab.elect(1);
     assert!(notices(&mut lab, 1).contains(&Notice::Withheld { slot: Slot(1) }));
-    assert_eq!(lab.member(3).disk.rows[&Slot(1)], unreadable(1, old));
+    assert_eq!(lab.member(3).disk.records[&Slot(1)], unreadable(1, old));
 }

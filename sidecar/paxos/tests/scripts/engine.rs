@@ -2,7 +2,7 @@
 //!
 //! | command | what it does |
 //! |---|---|
-//! | `start N [alpha=A] [leases=1] [retain=ENTRIES] [chunk=ROWS]` | N bootstrap members that have met; lines below it prepare disks: `1: promised 1.3; row 3 1.3 text; chosen 2` |
+//! | `start N [alpha=A] [leases=1] [retain=ENTRIES] [chunk=RECORDS]` | N bootstrap members that have met; lines below it prepare disks: `1: promised 1.3; slot record 3 1.3 text; chosen 2` |
 //! | `new N` | an empty disk, a process on it, connected to everyone |
 //! | `campaign N` | lets N's election timeout expire, and no other |
 //! | `pass MS [N..]` | lets time pass, with a tick where one is due (only at N..) |
@@ -15,7 +15,7 @@
 //! | `crash N`, `restart N` | ends the process; starts it again on its disk |
 //! | `refuse N PEER..` | N finds that the connections of dead peers are refused now |
 //! | `keep N`, `restore N` | remembers N's disk; puts that copy back, of a member that is down |
-//! | `damage N SLOT` | flips a bit in a stored row of a member that is down |
+//! | `damage N SLOT` | flips a bit in a stored slot record of a member that is down |
 //! | `append N TEXT.. [expect=I]`, `read N`, `cancel N REQUEST` | a client's commands |
 //! | `add-learner AT N`, `promote AT N`, `remove AT N` | membership; `again` repeats the last operation |
 //! | `transfer AT [TO]`, `stop AT`, `join N` | an administrator's commands |
@@ -119,7 +119,7 @@ impl Engine {
                     genesis.settings.retention.entries = option("retain");
                 };
                 self.start(number(rest[0]), settings, &lines[1..]);
-                self.lab.chunk_rows = option("chunk").map_or(usize::MAX, |rows| rows as usize);
+                self.lab.chunk_records = option("chunk").map_or(usize::MAX, |records| records as usize);
             }
             "beats" => self.run_heartbeat_intervals(number(rest[0]), option("without")),
             "append" => self.append(number(rest[0]), &rest[1..], option("expect")),
@@ -218,8 +218,8 @@ impl Engine {
             }
             _ => {
                 let slot = Slot(number(rest[1]));
-                let row = self.lab.member(n).disk.rows.get_mut(&slot).expect("a row to damage");
-                row.checksum ^= 1;
+                let record = self.lab.member(n).disk.records.get_mut(&slot).expect("a record to damage");
+                record.checksum ^= 1;
             }
         }
     }
@@ -294,14 +294,14 @@ fn prepare(disk: &mut DurableState, fact: &str) {
     match words[0] {
         "promised" => disk.promised = parse_ballot(words[1]),
         "chosen" => disk.chosen_through = Slot(number(words[1])),
-        "row" => {
+        "record" => {
             let (slot, under) = (number(words[1]), parse_ballot(words[2]));
             let value = match words[3] {
                 "no-op" => Value::NoOp,
                 "start" => Value::LeaderStart { ballot: under },
                 text => batch(text, under),
             };
-            disk.rows.insert(Slot(slot), accepted(slot, under, &value));
+            disk.records.insert(Slot(slot), accepted(slot, under, &value));
         }
         other => panic!("no such fact: {other}"),
     }

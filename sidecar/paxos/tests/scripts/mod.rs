@@ -63,7 +63,7 @@ macro_rules! scripts {
 scripts! {
     chosen_inference
     competing_candidates
-    damaged_row
+    damaged_record
     dead_leader
     forwarded_across_leaders
     leader_knows_more

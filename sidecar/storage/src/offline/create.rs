@@ -2,7 +2,7 @@
 
 use crate::encoding::{self, META, name};
 use crate::files::{Directory, Files, explain_io_error};
-use crate::load::Rows;
+use crate::load::SlotRecords;
 use crate::open::open_store;
 use crate::segment::{begin, parse_name};
 use crate::transaction::put;
@@ -13,9 +13,9 @@ use std::path::Path;
 use std::sync::Arc;
 use synod_paxos::{DurableState, MemberId, Storage, Write};
 
-/// Maximum number of rows in one transaction of [`create`].
-const MAX_TRANSACTION_ROWS: usize = 256;
-/// Size of the values, in bytes, after which a transaction of [`create`] takes no further row: the database keeps
+/// Maximum number of records in one transaction of [`create`].
+const MAX_TRANSACTION_RECORDS: usize = 256;
+/// Size of the values, in bytes, after which a transaction of [`create`] takes no further record: the database keeps
 /// what is not committed in memory.
 pub(super) const MAX_TRANSACTION_BYTES: usize = 8 << 20;
 
@@ -36,7 +36,7 @@ fn reject_existing_member(files: &dyn Files) -> Result<(), StorageError> {
 }
 
 /// Writes a complete state into an empty data directory, as the disk of a member that was never started. The
-/// rows take many transactions; the last one makes the directory a valid member.
+/// records take many transactions; the last one makes the directory a valid member.
 ///
 /// # Errors
 /// Returns an error if the directory already has a member or cannot be written.
@@ -50,7 +50,7 @@ pub fn create(dir: &Path, state: &DurableState) -> Result<(), StorageError> {
 /// Returns the errors of [`create`].
 pub fn create_on(files: Arc<dyn Files>, state: &DurableState, options: Options) -> Result<(), StorageError> {
     reject_existing_member(&*files)?;
-    let (_, mut storage) = open_store(files, None, options, Rows::AboveApplied)?;
+    let (_, mut storage) = open_store(files, None, options, SlotRecords::AboveApplied)?;
     let mut writes: Vec<Write> = Vec::new();
     if let Some(snapshot) = state.snapshots.get(&state.trim_through) {
         writes.push(Write::Install { slot: state.trim_through, state: snapshot.clone() });
@@ -58,16 +58,16 @@ pub fn create_on(files: Arc<dyn Files>, state: &DurableState, options: Options) 
     writes.extend(state.genesis.clone().map(Write::Genesis));
     writes.push(Write::Promised(state.promised));
     storage.commit(state.written, &mut writes.iter())?;
-    let (mut rows, mut bytes) = (Vec::new(), 0);
-    for row in state.rows.values() {
-        if rows.len() >= MAX_TRANSACTION_ROWS || bytes >= MAX_TRANSACTION_BYTES {
-            storage.commit(state.written, &mut rows.iter())?;
-            (rows, bytes) = (Vec::new(), 0);
+    let (mut records, mut bytes) = (Vec::new(), 0);
+    for record in state.records.values() {
+        if records.len() >= MAX_TRANSACTION_RECORDS || bytes >= MAX_TRANSACTION_BYTES {
+            storage.commit(state.written, &mut records.iter())?;
+            (records, bytes) = (Vec::new(), 0);
         }
-        bytes += row.value.len();
-        rows.push(Write::Row(row.clone()));
+        bytes += record.value.len();
+        records.push(Write::Record(record.clone()));
     }
-    storage.commit(state.written, &mut rows.iter())?;
+    storage.commit(state.written, &mut records.iter())?;
     let mut last = vec![Write::ChosenThrough(state.chosen_through)];
     last.extend(state.genesis_confirmed.then_some(Write::GenesisConfirmed));
     storage.commit(state.written, &mut last.iter())?;

@@ -5,7 +5,7 @@
 //! stays in the newest segment, and trims wait for the next one, so that [`Draft::resume`] can undo it.
 
 use crate::files::{DIRECTORY, Directory, explain_io_error};
-use crate::load::Rows;
+use crate::load::SlotRecords;
 use crate::offline::create::MAX_TRANSACTION_BYTES;
 use crate::offline::replace::{DRAFT_DIRECTORY, discard_draft, is_draft_resumable, set_draft_resumable};
 use crate::open::open_store;
@@ -22,8 +22,10 @@ use std::sync::Arc;
 use synod_log::state_machine::Effect;
 use synod_log::value::{HistoryOperation, Value};
 use synod_log::{Genesis, SystemState, Time};
-use synod_paxos::recovery::{self, Plan, RecoveryError, RecoveryOptions, RowStream};
-use synod_paxos::{Ballot, ClusterId, DurableState, MemberId, Row, Slot, Storage, Write, WriteCounter, row};
+use synod_paxos::recovery::{self, Plan, RecordStream, RecoveryError, RecoveryOptions};
+use synod_paxos::{
+    Ballot, ClusterId, DurableState, MemberId, Slot, SlotRecord, Storage, Write, WriteCounter, slot_record,
+};
 
 #[cfg(test)]
 mod tests;
@@ -32,7 +34,7 @@ mod tests;
 const MAX_TRANSACTION_WRITES: usize = 8_192;
 /// Size of the newest segment, in bytes, above which a draft gives up being resumable, so that it can be trimmed.
 const MAX_UNDO_BYTES: u64 = if cfg!(test) { 8 << 20 } else { 256 << 20 };
-/// Bytes of rows that are read from a survivor's disk at once.
+/// Bytes of records that are read from a survivor's disk at once.
 const READ_BYTES: usize = 1 << 20;
 
 /// The log of a new cluster while it is written.
@@ -55,7 +57,7 @@ fn open_draft(dir: &Path, cluster: ClusterId) -> Result<(DurableState, RedbStora
         Arc::new(Directory::open(&Draft::directory(dir))?),
         Some(cluster),
         Options::default(),
-        Rows::None,
+        SlotRecords::None,
     )
 }
 
@@ -165,7 +167,7 @@ impl Draft {
     /// Adds the next slot, given its effect and the state after it. Takes snapshots and trims as a member does.
     pub fn push(&mut self, value: &Bytes, effect: &Effect, state: &SystemState) -> Result<(), StorageError> {
         let slot = state.applied();
-        self.push_row(slot, state.highest_ballot(), value.clone());
+        self.push_record(slot, state.highest_ballot(), value.clone());
         match effect {
             Effect::Batch { first, entries, skipped, .. } => {
                 if let Ok(count @ 1..) = u32::try_from(entries.len()) {
@@ -204,10 +206,10 @@ impl Draft {
         Ok(state)
     }
 
-    fn push_row(&mut self, slot: Slot, ballot: Ballot, value: Bytes) {
+    fn push_record(&mut self, slot: Slot, ballot: Ballot, value: Bytes) {
         self.bytes += value.len();
-        let checksum = row::checksum(self.cluster, slot, ballot, &value);
-        self.writes.push(Write::Row(Row { slot, ballot, chosen: true, value, checksum }));
+        let checksum = slot_record::checksum(self.cluster, slot, ballot, &value);
+        self.writes.push(Write::Record(SlotRecord { slot, ballot, chosen: true, value, checksum }));
     }
 
     fn commit(&mut self, state: &SystemState) -> Result<(), StorageError> {
@@ -240,7 +242,7 @@ impl Draft {
         self.persisted = None;
         let (slot, promised) = (state.applied().next(), promised.max(state.highest_ballot()));
         let members = BTreeMap::from([(member, name.to_owned())]);
-        self.push_row(slot, promised, Value::Recovered { members }.encode());
+        self.push_record(slot, promised, Value::Recovered { members }.encode());
         self.writes.extend([
             Write::System { applied: state.applied(), state: state.encode() },
             Write::Promised(promised),
@@ -255,9 +257,9 @@ impl Draft {
 /// The disks that are left of a cluster.
 #[derive(Debug)]
 pub struct Survivors {
-    /// Their states. Those with a view need only the rows above their chosen prefix.
+    /// Their states. Those with a view need only the records above their chosen prefix.
     pub disks: Vec<DurableState>,
-    /// The rows of the first disks, in the same order.
+    /// The records of the first disks, in the same order.
     pub views: Vec<View>,
 }
 
@@ -276,27 +278,27 @@ pub struct Destination<'a> {
     pub time: Time,
 }
 
-/// Reads the survivors' rows, and writes the kept ones if it has a destination.
+/// Reads the survivors' records, and writes the kept ones if it has a destination.
 struct Stream<'a> {
-    /// Each view with the rows that were read ahead.
-    cursors: Vec<(&'a View, VecDeque<Row>)>,
+    /// Each view with the records that were read ahead.
+    cursors: Vec<(&'a View, VecDeque<SlotRecord>)>,
     destination: Option<Destination<'a>>,
     draft: Option<Draft>,
     /// The first error. The plan is void then.
     result: Result<(), StorageError>,
 }
 
-impl RowStream for Stream<'_> {
-    fn row(&mut self, survivor: usize, slot: Slot) -> Option<Row> {
+impl RecordStream for Stream<'_> {
+    fn record(&mut self, survivor: usize, slot: Slot) -> Option<SlotRecord> {
         let (view, ahead) = self.cursors.get_mut(survivor).filter(|_| self.result.is_ok())?;
-        while ahead.pop_front_if(|row| row.slot < slot).is_some() {}
+        while ahead.pop_front_if(|record| record.slot < slot).is_some() {}
         if ahead.is_empty() {
             match view.read(slot, READ_BYTES) {
-                Ok((rows, _)) => *ahead = rows.into(),
+                Ok((records, _)) => *ahead = records.into(),
                 Err(error) => self.result = Err(error),
             }
         }
-        ahead.front().filter(|row| row.slot == slot).cloned()
+        ahead.front().filter(|record| record.slot == slot).cloned()
     }
 
     fn begin(&mut self, genesis: &Genesis, state: &SystemState) {

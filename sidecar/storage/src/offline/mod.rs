@@ -5,15 +5,15 @@ pub(crate) mod draft;
 pub(crate) mod replace;
 
 use crate::StorageError;
-use crate::encoding::{self, EXTENTS, ExtentRow, ROW_HEADER_BYTES, ROWS, SKIPPED, Summary, name};
+use crate::encoding::{self, EXTENTS, ExtentRecord, RECORD_HEADER_BYTES, RECORDS, SKIPPED, Summary, name};
 use crate::files::{DIRECTORY, Directory, Files, explain_io_error};
-use crate::load::{Loaded, Rows, load};
+use crate::load::{Loaded, SlotRecords, load};
 use crate::open::{find, replay_wal};
 use crate::read::LogReader;
 use crate::segment::checksums::checksummed_segment_name;
 use crate::segment::contents::{read_lists, trimmed_files};
 use crate::segment::layout::{CurrentSegment, Layout};
-use crate::segment::rows::RowTable;
+use crate::segment::records::RecordTable;
 use crate::segment::{
     Db, MissingChecksumPolicy, SegmentState, file_name, open_read_only, parse_name, repair, segment_state,
     summarize, with_file_name,
@@ -29,7 +29,7 @@ use std::path::Path;
 use std::sync::Arc;
 use synod_log::state_machine::SystemState;
 use synod_log::value::{Value, entries_added};
-use synod_paxos::{ClusterId, DurableState, Index, Row, Slot};
+use synod_paxos::{ClusterId, DurableState, Index, Slot, SlotRecord};
 
 /// A data directory opened for reading.
 #[derive(Clone)]
@@ -40,9 +40,9 @@ pub struct Offline {
 /// The result of a full check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CheckReport {
-    /// Number of rows read.
-    pub rows: u64,
-    /// Number of entries that the rows added to the log.
+    /// Number of records read.
+    pub records: u64,
+    /// Number of entries that the records added to the log.
     pub entries: u64,
     /// Total size of the values, in bytes.
     pub bytes: u64,
@@ -57,7 +57,7 @@ pub struct CheckReport {
 pub struct SegmentFile {
     /// Its name in the log's directory.
     pub file: String,
-    /// Slots of its first and last row; `None` if it has no rows.
+    /// Slots of its first and last record; `None` if it has no records.
     pub slots: Option<(Slot, Slot)>,
     /// Its length in bytes.
     pub bytes: u64,
@@ -97,8 +97,8 @@ impl Offline {
     ///
     /// # Errors
     /// Returns an error if the disk cannot be read.
-    pub fn state(&self, rows: Rows) -> Result<DurableState, StorageError> {
-        Ok(load(&self.layout, rows)?.state)
+    pub fn state(&self, records: SlotRecords) -> Result<DurableState, StorageError> {
+        Ok(load(&self.layout, records)?.state)
     }
 
     /// Describes what this disk has lost with its WAL; `None` if nothing is known to be missing.
@@ -106,7 +106,7 @@ impl Offline {
     /// # Errors
     /// Returns an error if the disk cannot be read.
     pub fn wal_gap(&self) -> Result<Option<String>, StorageError> {
-        Ok(self.find_wal_gap(&self.state(Rows::None)?))
+        Ok(self.find_wal_gap(&self.state(SlotRecords::None)?))
     }
 
     fn find_wal_gap(&self, state: &DurableState) -> Option<String> {
@@ -141,15 +141,15 @@ impl Offline {
             .collect()
     }
 
-    /// Number of rows in all segments, including trimmed rows that are not deleted yet and rows that were
+    /// Number of records in all segments, including trimmed records that are not deleted yet and records that were
     /// written again later.
     ///
     /// # Errors
     /// Returns an error if the disk cannot be read.
-    pub fn row_count(&self) -> Result<u64, StorageError> {
+    pub fn record_count(&self) -> Result<u64, StorageError> {
         let mut count = 0;
         self.for_each_segment(|_, transaction| {
-            count += transaction.open_table(ROWS)?.len()?;
+            count += transaction.open_table(RECORDS)?.len()?;
             Ok(())
         })?;
         Ok(count)
@@ -189,35 +189,35 @@ impl Offline {
     /// # Errors
     /// Returns an error if the disk cannot be read.
     pub fn span(&self) -> Result<Option<(Index, Index)>, StorageError> {
-        let trim_through = self.state(Rows::None)?.trim_through;
+        let trim_through = self.state(SlotRecords::None)?.trim_through;
         let mut span: Option<(u64, u64)> = None;
         self.for_each_segment(|_, transaction| {
             let extents = transaction.open_table(EXTENTS)?;
             for extent in extents.iter()? {
                 let (first, stored) = extent?;
-                if ExtentRow::from(stored.value()).slot > trim_through.0 {
+                if ExtentRecord::from(stored.value()).slot > trim_through.0 {
                     let first = first.value();
                     span = Some(span.map_or((first, 0), |(before, last)| (before.min(first), last)));
                     break;
                 }
             }
-            // Do not use redb's last row: a lost page is read as an empty one.
+            // Do not use redb's last record: a lost page is read as an empty one.
             if let (Some(last), Some(span)) = (extents.iter()?.next_back(), &mut span) {
                 let (first, stored) = last?;
-                span.1 = span.1.max(first.value() + u64::from(ExtentRow::from(stored.value()).count) - 1);
+                span.1 = span.1.max(first.value() + u64::from(ExtentRecord::from(stored.value()).count) - 1);
             }
             Ok(())
         })?;
         Ok(span.map(|(first, last)| (Index(first), Index(last))))
     }
 
-    /// Reads every row, extent and snapshot. Calls `step` for each row.
+    /// Reads every record, extent and snapshot. Calls `step` for each record.
     ///
     /// # Errors
     /// Returns an error if the newest segment cannot be read. Other damage is part of the result.
     pub fn check(&self, mut step: impl FnMut()) -> Result<CheckReport, StorageError> {
         let mut report = CheckReport::default();
-        let state = match load(&self.layout, Rows::None) {
+        let state = match load(&self.layout, SlotRecords::None) {
             Ok(Loaded { state, damaged }) => {
                 damaged.into_iter().try_for_each(|error| note_damage(Err(error), &mut report))?;
                 state
@@ -241,9 +241,10 @@ impl Offline {
         }
         for number in self.segment_numbers() {
             let read = self.with_segment(number, |transaction| {
-                let damaged = check_rows(cluster, transaction, state.trim_through, &mut step, &mut report)?;
+                let damaged =
+                    check_records(cluster, transaction, state.trim_through, &mut step, &mut report)?;
                 for (slot, why) in damaged {
-                    // A healed row is in a newer segment, and this one is no longer used.
+                    // A healed record is in a newer segment, and this one is no longer used.
                     if !self.is_replaced(slot, number)? {
                         report.damaged.push(format!("slot {slot} in {}: {why}", file_name(number)));
                     }
@@ -252,35 +253,35 @@ impl Offline {
             });
             note_damage(read, &mut report)?;
         }
-        let rows = self.check_visible_rows(cluster, &mut report);
-        note_damage(rows, &mut report)?;
+        let records = self.check_visible_records(cluster, &mut report);
+        note_damage(records, &mut report)?;
         let entries = self.check_entries(&mut report);
         note_damage(entries, &mut report)?;
         Ok(report)
     }
 
-    /// Checks the rows as readers get them. This reports a row that is lost with a damaged block, unless a
+    /// Checks the records as readers get them. This reports a record that is lost with a damaged block, unless a
     /// newer segment has it.
-    fn check_visible_rows(
+    fn check_visible_records(
         &self,
         cluster: Option<ClusterId>,
         report: &mut CheckReport,
     ) -> Result<(), StorageError> {
         let is_reported = !report.damaged.is_empty();
-        self.view()?.for_each_row(Slot(0), |row| {
-            let intact = cluster.is_some_and(|cluster| row.is_intact(cluster));
+        self.view()?.for_each_record(Slot(0), |record| {
+            let intact = cluster.is_some_and(|cluster| record.is_intact(cluster));
             if !intact && !is_reported {
-                report.damaged.push(format!("slot {}: its row is lost", row.slot));
+                report.damaged.push(format!("slot {}: its record is lost", record.slot));
             }
             Ok(true)
         })?;
         Ok(())
     }
 
-    /// Whether a segment after `number` has a row of `slot`.
+    /// Whether a segment after `number` has a record of `slot`.
     fn is_replaced(&self, slot: u64, number: u64) -> Result<bool, StorageError> {
         for newer in self.segment_numbers().filter(|newer| *newer > number) {
-            if self.layout.find(newer)?.begin_read()?.open_table(ROWS)?.get(slot)?.is_some() {
+            if self.layout.find(newer)?.begin_read()?.open_table(RECORDS)?.get(slot)?.is_some() {
                 return Ok(true);
             }
         }
@@ -299,7 +300,7 @@ impl Offline {
                     next = next.plus(found.len() as u64);
                 }
                 Err(error) if error.is_damage() => {
-                    // If the entry's row is damaged, it was already reported.
+                    // If the entry's record is damaged, it was already reported.
                     if report.damaged.is_empty() {
                         report.damaged.push(error.to_string());
                     }
@@ -311,7 +312,7 @@ impl Offline {
         Ok(())
     }
 
-    /// Returns a view of all rows that are not trimmed.
+    /// Returns a view of all records that are not trimmed.
     ///
     /// # Errors
     /// Returns an error if the disk cannot be read.
@@ -355,7 +356,7 @@ fn note_damage(read: Result<(), StorageError>, report: &mut CheckReport) -> Resu
     Ok(())
 }
 
-fn check_rows(
+fn check_records(
     cluster: Option<ClusterId>,
     transaction: &ReadTransaction,
     trim_through: Slot,
@@ -363,13 +364,13 @@ fn check_rows(
     report: &mut CheckReport,
 ) -> Result<Vec<(u64, String)>, StorageError> {
     let mut damaged = Vec::new();
-    for row in RowTable::open(transaction)?.from(trim_through.0 + 1)? {
-        let row = row?;
+    for record in RecordTable::open(transaction)?.from(trim_through.0 + 1)? {
+        let record = record?;
         step();
-        report.rows += 1;
-        report.bytes += (ROW_HEADER_BYTES + row.value.len()) as u64;
-        let slot = row.slot.0;
-        if let Err(why) = check_row(cluster, row) {
+        report.records += 1;
+        report.bytes += (RECORD_HEADER_BYTES + record.value.len()) as u64;
+        let slot = record.slot.0;
+        if let Err(why) = check_record(cluster, record) {
             damaged.push((slot, why));
         }
     }
@@ -391,14 +392,14 @@ fn decode_valid_state(bytes: &Bytes) -> Result<SystemState, Box<dyn std::error::
     Ok(state)
 }
 
-/// Checks the checksum of each extent, and compares it with its row if that is in the same segment.
+/// Checks the checksum of each extent, and compares it with its record if that is in the same segment.
 fn check_extents(
     transaction: &ReadTransaction,
     trim_through: Slot,
     file: &str,
     report: &mut CheckReport,
 ) -> Result<(), StorageError> {
-    let (extents, rows) = (transaction.open_table(EXTENTS)?, RowTable::open(transaction)?);
+    let (extents, records) = (transaction.open_table(EXTENTS)?, RecordTable::open(transaction)?);
     let skipped = transaction.open_table(SKIPPED)?;
     for extent in extents.iter()? {
         let (first, stored) = extent?;
@@ -418,8 +419,8 @@ fn check_extents(
                 continue;
             }
         };
-        let Some(row) = rows.get(slot)? else { continue };
-        let added = entries_added(row.value, &positions).ok();
+        let Some(record) = records.get(slot)? else { continue };
+        let added = entries_added(record.value, &positions).ok();
         if added.is_some_and(|added| added.len() as u64 != u64::from(count)) {
             report
                 .damaged
@@ -429,11 +430,11 @@ fn check_extents(
     Ok(())
 }
 
-fn check_row(cluster: Option<ClusterId>, row: Row) -> Result<(), String> {
-    if !cluster.is_some_and(|cluster| row.is_intact(cluster)) {
+fn check_record(cluster: Option<ClusterId>, record: SlotRecord) -> Result<(), String> {
+    if !cluster.is_some_and(|cluster| record.is_intact(cluster)) {
         return Err("fails its checksum".to_owned());
     }
-    Value::decode(row.value).map(|_| ()).map_err(|error| error.to_string())
+    Value::decode(record.value).map(|_| ()).map_err(|error| error.to_string())
 }
 
 fn open_dir(dir: &Path) -> Result<Offline, StorageError> {

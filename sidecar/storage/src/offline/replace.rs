@@ -210,7 +210,7 @@ fn sync(dir: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Offline, Rows, open_member};
+    use crate::{Offline, SlotRecords, open_member};
     use synod_log::Genesis;
     use synod_paxos::{ClusterId, Slot};
 
@@ -279,7 +279,7 @@ mod tests {
         assert_eq!(stored_member_id(dir.path()), NEW);
         let other = tempfile::tempdir().unwrap();
         fs::rename(former_log_path(dir.path(), OLD), other.path().join(DIRECTORY)).unwrap();
-        let old = Offline::open(other.path(), None).unwrap().state(Rows::All).unwrap();
+        let old = Offline::open(other.path(), None).unwrap().state(SlotRecords::All).unwrap();
         assert_eq!((old.member, old.trim_through), (OLD, Slot(0)));
     }
 

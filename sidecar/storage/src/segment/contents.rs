@@ -1,7 +1,7 @@
 //! What segments contain, as the newest one lists it or as their own tables show it.
 
 use crate::StorageError;
-use crate::encoding::{self, META, ROWS, Summary, name};
+use crate::encoding::{self, META, RECORDS, Summary, name};
 use crate::files::{Files, explain_io_error};
 use crate::segment::{file_name, parse_name, summarize};
 use redb::{ReadTransaction, ReadableTable, ReadableTableMetadata};
@@ -67,14 +67,14 @@ pub(crate) fn accept_window(transaction: &ReadTransaction) -> Result<u64, Storag
 }
 
 /// Returns the contents of a segment with damaged blocks, as far as they can be determined. Every slot in its
-/// span whose row is not found may have had one (docs: decisions/0016).
+/// span whose record is not found may have had one (docs: decisions/0016).
 pub(crate) fn summarize_damaged(
     number: u64,
     transaction: &ReadTransaction,
     older: &[Summary],
 ) -> Result<Summary, StorageError> {
     let mut summary = summarize(number, transaction)?;
-    let rows = transaction.open_table(ROWS)?;
+    let records = transaction.open_table(RECORDS)?;
     let meta = transaction.open_table(META)?;
     let get = |name: &'static str| -> Result<u64, StorageError> {
         let sealed = meta.get(name)?;
@@ -83,24 +83,24 @@ pub(crate) fn summarize_damaged(
         encoding::read_number(name, encoding::unseal(name, sealed.value())?)
     };
     let chosen = get(name::CHOSEN_THROUGH)?;
-    // Older segments never had rows of these slots, so those that are not found are lost.
+    // Older segments never had records of these slots, so those that are not found are lost.
     let before = older.iter().map(|older| older.slots.last).max().unwrap_or(0).max(get(name::TRIM_THROUGH)?);
     let (mut found, mut own) = (0, 0);
-    for row in rows.iter()? {
-        let slot = row?.0.value();
+    for record in records.iter()? {
+        let slot = record?.0.value();
         found += 1;
         own += u64::from(slot > before && slot <= chosen);
     }
-    let lost = rows.len()?.saturating_sub(found);
+    let lost = records.len()?.saturating_sub(found);
     if lost > 0 {
         let window = accept_window(transaction)?;
-        // The lost rows may include some that replaced rows of an older segment.
+        // The lost records may include some that replaced records of an older segment.
         let trimmed = get(name::TRIM_THROUGH)?;
-        summary.add_row((before + 1).saturating_sub(window).max(trimmed + 1));
-        summary.add_row(chosen.max(before + 1));
+        summary.add_record((before + 1).saturating_sub(window).max(trimmed + 1));
+        summary.add_record(chosen.max(before + 1));
         if lost > chosen.saturating_sub(before).saturating_sub(own) {
             // Votes above the watermark may be lost too; this is how far they can reach.
-            summary.add_row(chosen + window);
+            summary.add_record(chosen + window);
         }
     }
     Ok(summary)

@@ -4,25 +4,25 @@
 pub(crate) mod checksums;
 pub(crate) mod contents;
 pub(crate) mod layout;
-pub(crate) mod rows;
+pub(crate) mod records;
 mod sparse;
 pub(crate) mod worker;
 
 use crate::StorageError;
-use crate::encoding::{self, ExtentRow, FORMAT, META, PEERS, ROWS, Summary, name};
+use crate::encoding::{self, ExtentRecord, FORMAT, META, PEERS, RECORDS, Summary, name};
 use crate::files::{Files, explain_io_error, is_shortage};
 use checksums::{ChecksummedFile, FileState};
+use records::stored_format;
 use redb::{
     Builder, Database, DatabaseError, ReadOnlyDatabase, ReadTransaction, ReadableDatabase, ReadableTable,
     StorageBackend, TransactionError, WriteTransaction,
 };
-use rows::stored_format;
 use sparse::SparseFile;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use synod_paxos::Slot;
 
-/// Page cache of the segment that is written, in bytes. Rows are written once and are mostly read back for
+/// Page cache of the segment that is written, in bytes. Records are written once and are mostly read back for
 /// members that catch up.
 const CACHE_BYTES: usize = 8 << 20;
 /// Page cache of an older segment while it is open, in bytes: enough for the branch pages that a read passes.
@@ -265,7 +265,7 @@ fn create_segment(files: &Arc<dyn Files>, number: u64) -> Result<Segment, Storag
     let transaction = begin(&database)?;
     {
         // Create all tables, so that later code may rely on them.
-        transaction.open_table(ROWS)?;
+        transaction.open_table(RECORDS)?;
         transaction.open_table(PEERS)?;
         transaction.open_table(encoding::EXTENTS)?;
         transaction.open_table(encoding::SKIPPED)?;
@@ -305,16 +305,16 @@ impl std::fmt::Debug for Segment {
 
 /// Returns the spans of slots and extents in an open database.
 pub(crate) fn summarize(number: u64, transaction: &ReadTransaction) -> Result<Summary, StorageError> {
-    let rows = transaction.open_table(ROWS)?;
+    let records = transaction.open_table(RECORDS)?;
     let extents = transaction.open_table(encoding::EXTENTS)?;
     let mut summary = Summary { number, ..Summary::default() };
     // Iterate from both ends instead of using redb's first and last: a lost page is read as an empty one.
-    for row in [rows.iter()?.next(), rows.iter()?.next_back()].into_iter().flatten() {
-        summary.add_row(row?.0.value());
+    for record in [records.iter()?.next(), records.iter()?.next_back()].into_iter().flatten() {
+        summary.add_record(record?.0.value());
     }
     for extent in [extents.iter()?.next(), extents.iter()?.next_back()].into_iter().flatten() {
         let (first, location) = extent?;
-        summary.add_extent(first.value(), ExtentRow::from(location.value()).slot);
+        summary.add_extent(first.value(), ExtentRecord::from(location.value()).slot);
     }
     Ok(summary)
 }
@@ -332,8 +332,8 @@ pub(crate) fn read_meta_values(
     meta: &impl ReadableTable<&'static str, &'static [u8]>,
 ) -> Result<BTreeMap<String, Vec<u8>>, StorageError> {
     let mut found = BTreeMap::new();
-    for row in meta.iter()? {
-        let (name, value) = row?;
+    for record in meta.iter()? {
+        let (name, value) = record?;
         found.insert(name.value().to_owned(), value.value().to_vec());
     }
     Ok(found)

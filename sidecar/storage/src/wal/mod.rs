@@ -35,7 +35,7 @@ use synod_paxos::{Index, Slot, Storage, Write, WriteCounter};
 use witness::{Witness, WitnessFile};
 
 pub(crate) use file::{is_wal_file_name, remove_orphans};
-pub(crate) use recent::{Recent, Rows};
+pub(crate) use recent::{Recent, SlotRecords};
 pub(crate) use record::Entry;
 pub(crate) use replay::{GAP, OnCorruption, replay};
 pub(crate) use witness::check_segment;
@@ -142,7 +142,7 @@ impl Shared {
             (std::mem::take(&mut queue.entries), queue.sequence)
         };
         if let Some(last) = last {
-            // Readers prefer recent rows to those of the database, so the database must not get newer ones
+            // Readers prefer recent slot records to those of the database, so the database must not get newer ones
             // first.
             if !entries.is_empty() && self.recent.overlaps(&last) {
                 // The sequence number `through` is that of `last`.
@@ -385,8 +385,8 @@ impl LogStorage {
     fn record(&mut self, new: &Entry) -> Result<bool, StorageError> {
         self.take_wal();
         let Some(wal) = &mut self.wal else { return Ok(false) };
-        // A healed row is next read from the database.
-        let heals = |write: &Write| matches!(write, Write::Row(row) if row.slot <= new.known_through);
+        // A healed slot record is next read from the database.
+        let heals = |write: &Write| matches!(write, Write::Record(slot_record) if slot_record.slot <= new.known_through);
         if !new.is_recordable() || new.size() > wal.max_entry_bytes() || new.writes.iter().any(heals) {
             return Ok(false);
         }

@@ -17,7 +17,7 @@ use crate::segment::contents::IndexExtent;
 use bytes::Bytes;
 use synod_log::codec::{DecodeError, Reader, Writer};
 use synod_paxos::messages::Counters;
-use synod_paxos::{Ballot, Incarnation, Index, MemberId, Row, Slot, Write, WriteCounter};
+use synod_paxos::{Ballot, Incarnation, Index, MemberId, Slot, SlotRecord, Write, WriteCounter};
 use xxhash_rust::xxh3::xxh3_128;
 
 const MAGIC: &[u8; 8] = b"synodjnl";
@@ -42,7 +42,7 @@ impl Entry {
     pub(crate) fn is_recordable(&self) -> bool {
         self.writes.iter().all(|write| match write {
             Write::Promised(_)
-            | Write::Row(_)
+            | Write::Record(_)
             | Write::ChosenThrough(_)
             | Write::System { .. }
             | Write::Peer { .. } => true,
@@ -63,7 +63,7 @@ impl Entry {
     /// Approximate size of the entry in a record, in bytes.
     pub(crate) fn size(&self) -> usize {
         let writes = self.writes.iter().map(|write| match write {
-            Write::Row(row) => 64 + row.value.len(),
+            Write::Record(slot_record) => 64 + slot_record.value.len(),
             Write::System { state, .. } => 32 + state.len(),
             _ => 32,
         });
@@ -114,13 +114,13 @@ fn encode_write(write: &Write, w: &mut Writer) {
             w.u8(1);
             encode_ballot(*ballot, w);
         }
-        Write::Row(row) => {
+        Write::Record(slot_record) => {
             w.u8(2);
-            w.u64(row.slot.0);
-            encode_ballot(row.ballot, w);
-            w.bool(row.chosen);
-            w.u64(row.checksum);
-            w.bytes(&row.value);
+            w.u64(slot_record.slot.0);
+            encode_ballot(slot_record.ballot, w);
+            w.bool(slot_record.chosen);
+            w.u64(slot_record.checksum);
+            w.bytes(&slot_record.value);
         }
         Write::ChosenThrough(slot) => {
             w.u8(3);
@@ -144,7 +144,7 @@ fn encode_write(write: &Write, w: &mut Writer) {
 fn decode_write(r: &mut Reader, bound: usize) -> Result<Write, DecodeError> {
     Ok(match r.u8()? {
         1 => Write::Promised(decode_ballot(r)?),
-        2 => Write::Row(Row {
+        2 => Write::Record(SlotRecord {
             slot: Slot(r.u64()?),
             ballot: decode_ballot(r)?,
             chosen: r.bool()?,

@@ -62,7 +62,7 @@ pub enum Action {
         member: u64,
         /// How many batches of the unfinished transaction are on disk afterwards.
         kept: usize,
-        /// Whether the last row of these is torn.
+        /// Whether the last record of these is torn.
         torn: bool,
     },
     /// One end of a connection sees it open.
@@ -127,8 +127,8 @@ pub enum Action {
     Read {
         /// The member.
         member: u64,
-        /// Maximum number of rows.
-        rows: usize,
+        /// Maximum number of records.
+        records: usize,
     },
     /// A client calls a member.
     Call {
@@ -162,25 +162,25 @@ pub enum Action {
         /// The member.
         member: u64,
     },
-    /// A bit of a stored row flips.
+    /// A bit of a stored record flips.
     Flip {
         /// The member with the disk.
         member: u64,
-        /// The row's slot.
+        /// The record's slot.
         slot: u64,
     },
-    /// The bit of a stored row that says whether it is chosen flips.
+    /// The bit of a stored record that says whether it is chosen flips.
     FlipFlag {
         /// The member with the disk.
         member: u64,
-        /// The row's slot.
+        /// The record's slot.
         slot: u64,
     },
-    /// A stored row that the disk knows to be chosen disappears.
+    /// A stored record that the disk knows to be chosen disappears.
     Lose {
         /// The member with the disk.
         member: u64,
-        /// The row's slot.
+        /// The record's slot.
         slot: u64,
     },
     /// One bit of a member's files flips.
@@ -190,20 +190,20 @@ pub enum Action {
         /// Random number that determines the file and the position in it.
         chance: u64,
     },
-    /// A scrubber finds a damaged or missing row.
+    /// A scrubber finds a damaged or missing record.
     Scrub {
         /// The member with the disk.
         member: u64,
-        /// The row's slot.
+        /// The record's slot.
         slot: u64,
     },
-    /// A row is also written in the place of another.
+    /// A record is also written in the place of another.
     Misdirect {
         /// The member with the disk.
         member: u64,
-        /// The slot of the row.
+        /// The slot of the record.
         slot: u64,
-        /// The slot of the row that it replaces.
+        /// The slot of the record that it replaces.
         over: u64,
     },
     /// From now on, syncs are acknowledged but not durable.
@@ -354,7 +354,7 @@ pub struct RequestedSettings {
     pub retention: Option<u64>,
     /// Number of slots between two comparisons of chains.
     pub chain_interval: u32,
-    /// Maximum number of rows in the session table.
+    /// Maximum number of records in the session table.
     pub session_rows: u32,
     /// Log time after which an idle session expires, in nanoseconds.
     pub session_idle: u64,

@@ -119,7 +119,7 @@ kinds! {
         /// Acceptor: a promise of several chunks.
         PromiseInChunks = "promise_in_chunks",
         /// Acceptor: a promise that reports accepted values.
-        PromiseWithRows = "promise_with_rows",
+        PromiseWithRecords = "promise_with_records",
         /// Catch-up: chosen values were sent.
         ChosenSent = "chosen_values_sent",
         /// A genesis was sent in a handshake.
@@ -140,10 +140,10 @@ kinds! {
         RollbackUndetectable = "rollback_undetectable",
         /// An undecided member cleared its flag.
         Decided = "wal_decided",
-        /// Integrity: a damaged row was read.
-        DamageMet = "damaged_row_met",
-        /// Integrity: a start found a damaged row above its applied prefix.
-        DamageBars = "damaged_row_bars_promises",
+        /// Integrity: a damaged record was read.
+        DamageMet = "damaged_record_met",
+        /// Integrity: a start found a damaged record above its applied prefix.
+        DamageBars = "damaged_record_bars_promises",
         /// An append was acknowledged.
         AppendAcknowledged = "append_acknowledged",
         /// A conditional append was rejected.

@@ -6,7 +6,7 @@
 //!                                    while syncs are lost, a crash falls back to the image before
 //! ```
 
-use crate::image::{Image, Rows};
+use crate::image::{Image, SlotRecords};
 use crate::real::{DiskError, RealDisk, ScrubFindings, reconcile};
 use crate::violation::{Violation, violation};
 use crate::wal::{MAX_LOST_RECORDS, Undo, WalDamage};
@@ -16,8 +16,8 @@ use synod_log::state_machine::SystemState;
 use synod_paxos::messages::ViewId;
 use synod_paxos::storage::counter_after_lost_tail;
 use synod_paxos::{
-    Applied, Ballot, ClusterId, DurableState, Incarnation, MemberId, Row, Slot, Storage, Write, WriteBatch,
-    WriteCounter, row,
+    Applied, Ballot, ClusterId, DurableState, Incarnation, MemberId, Slot, SlotRecord, Storage, Write,
+    WriteBatch, WriteCounter, slot_record,
 };
 
 /// The slot and the ballot of a vote.
@@ -31,9 +31,9 @@ pub struct SimDisk {
     pub pending: VecDeque<WriteBatch>,
     /// Writes in the current transaction.
     pub syncing: Vec<WriteBatch>,
-    views: BTreeMap<ViewId, Rows>,
-    /// Rows that the last commit made durable, for the invariants.
-    pub fresh: Vec<Row>,
+    views: BTreeMap<ViewId, SlotRecords>,
+    /// Records that the last commit made durable, for the invariants.
+    pub fresh: Vec<SlotRecord>,
     /// What a crash leaves while syncs are acknowledged but not durable.
     rollback: Option<Image>,
     /// The saved copy.
@@ -64,7 +64,7 @@ impl SimDisk {
         SimDisk {
             image: Image {
                 state: DurableState::empty(member),
-                rows: Rc::default(),
+                records: Rc::default(),
                 damaged: BTreeSet::new(),
                 unread: BTreeMap::new(),
             },
@@ -80,14 +80,14 @@ impl SimDisk {
         }
     }
 
-    /// The contents of the disk, without its rows.
+    /// The contents of the disk, without its records.
     pub fn state(&self) -> &DurableState {
         &self.image.state
     }
 
-    /// The rows on the disk.
-    pub fn rows(&self) -> &BTreeMap<Slot, Row> {
-        &self.image.rows
+    /// The records on the disk.
+    pub fn records(&self) -> &BTreeMap<Slot, SlotRecord> {
+        &self.image.records
     }
 
     /// Returns what a start reads, after it raised the incarnation.
@@ -102,19 +102,21 @@ impl SimDisk {
             let actual = real.boot()?;
             if std::mem::take(&mut self.wal_damaged) && actual.state.undecided {
                 // The engine may lose its last commits only if it says so.
-                self.image.state = DurableState { rows: BTreeMap::new(), ..actual.state.clone() };
-                self.image.rows = Rc::new(actual.rows.iter().map(|row| (row.slot, row.clone())).collect());
+                self.image.state = DurableState { records: BTreeMap::new(), ..actual.state.clone() };
+                self.image.records =
+                    Rc::new(actual.records.iter().map(|record| (record.slot, record.clone())).collect());
             }
             reconcile(&mut self.image, &actual, cluster)?;
             return Ok(actual.state);
         }
         let mut state = self.image.state.clone();
-        state.rows = self.image.rows.range(state.applied.next()..).map(|(s, r)| (*s, r.clone())).collect();
+        state.records =
+            self.image.records.range(state.applied.next()..).map(|(s, r)| (*s, r.clone())).collect();
         Ok(state)
     }
 
     /// Ends the process. The first `kept` batches of the current transaction are on the disk; if `torn` is
-    /// set, the last row of these is damaged. With real files, the engine decides whether the transaction is
+    /// set, the last record of these is damaged. With real files, the engine decides whether the transaction is
     /// there. Returns the number of lost batches.
     ///
     /// # Errors
@@ -132,7 +134,7 @@ impl SimDisk {
         self.pending.clear();
         syncing.truncate(kept);
         let last = syncing.iter().flat_map(WriteBatch::writes).filter_map(|write| match write {
-            Write::Row(row) => Some(row.slot),
+            Write::Record(record) => Some(record.slot),
             _ => None,
         });
         let last = last.last().filter(|_| torn);
@@ -141,8 +143,8 @@ impl SimDisk {
         drop(self.commit_all(syncing));
         self.real = real;
         if let Some(slot) = last {
-            self.damage_row(slot);
-            self.fresh.retain(|row| row.slot != slot);
+            self.damage_record(slot);
+            self.fresh.retain(|record| record.slot != slot);
         }
         if let Some(image) = self.rollback.take() {
             self.image = image;
@@ -203,24 +205,26 @@ impl SimDisk {
     /// The votes that a start would lack after [`SimDisk::damage_wal`]; none if no start would succeed.
     pub fn votes_lost_by(&self, damage: WalDamage, chance: u64) -> Vec<Vote> {
         let kept = match &self.real {
-            Some(real) => real.rows_after(damage, chance).map(Rc::new),
-            None => Some(self.image_without_tail(damage.lost_records(chance)).rows),
+            Some(real) => real.records_after(damage, chance).map(Rc::new),
+            None => Some(self.image_without_tail(damage.lost_records(chance)).records),
         };
         let Some(kept) = kept else { return Vec::new() };
-        let is_lost = |row: &&Row| kept.get(&row.slot).is_none_or(|kept| kept.ballot != row.ballot);
-        self.image.rows.values().filter(is_lost).map(|row| (row.slot, row.ballot)).collect()
+        let is_lost =
+            |record: &&SlotRecord| kept.get(&record.slot).is_none_or(|kept| kept.ballot != record.ballot);
+        self.image.records.values().filter(is_lost).map(|record| (record.slot, record.ballot)).collect()
     }
 
     /// Returns what a process reads that starts on the saved copy, or else on a copy made now.
     pub fn boot_copy(&self) -> DurableState {
         let image = self.copy.as_ref().unwrap_or(&self.image);
-        let rows = image.rows.range(image.state.applied.next()..).map(|(slot, row)| (*slot, row.clone()));
-        let mut state = DurableState { rows: rows.collect(), ..image.state.clone() };
+        let records =
+            image.records.range(image.state.applied.next()..).map(|(slot, record)| (*slot, record.clone()));
+        let mut state = DurableState { records: records.collect(), ..image.state.clone() };
         state.boot();
         state
     }
 
-    /// Whether bits of its files were flipped, so that any row may be damaged, or none.
+    /// Whether bits of its files were flipped, so that any record may be damaged, or none.
     pub fn has_bit_rot(&self) -> bool {
         self.real.as_ref().is_some_and(|real| real.flipped > 0)
     }
@@ -248,70 +252,73 @@ impl SimDisk {
         }
     }
 
-    /// Scrubs the files and returns the damaged or missing rows and snapshots; `None` if there are no files.
+    /// Scrubs the files and returns the damaged or missing records and snapshots; `None` if there are no files.
     ///
     /// # Errors
     /// Returns an error if the newest file cannot be read.
     pub fn scrub(&mut self) -> Option<Result<ScrubFindings, DiskError>> {
         let found = self.real.as_ref()?.scrub();
-        if let Ok((rows, _)) = &found {
-            for slot in rows {
-                // A row that was already marked must not become valid again.
+        if let Ok((records, _)) = &found {
+            for slot in records {
+                // A record that was already marked must not become valid again.
                 if self.image.damaged.insert(*slot)
-                    && let Some(row) = Rc::make_mut(&mut self.image.rows).get_mut(slot)
+                    && let Some(record) = Rc::make_mut(&mut self.image.records).get_mut(slot)
                 {
                     // Make the checksum wrong, whatever it was.
-                    row.checksum = !row.checksum;
+                    record.checksum = !record.checksum;
                 }
             }
         }
         Some(found)
     }
 
-    /// Damages the last bytes of a row. Returns whether there is such a row.
-    pub fn damage_row(&mut self, slot: Slot) -> bool {
-        let Some(row) = Rc::make_mut(&mut self.image.rows).get_mut(&slot) else { return false };
-        row.checksum = !row.checksum;
+    /// Damages the last bytes of a record. Returns whether there is such a record.
+    pub fn damage_record(&mut self, slot: Slot) -> bool {
+        let Some(record) = Rc::make_mut(&mut self.image.records).get_mut(&slot) else { return false };
+        record.checksum = !record.checksum;
         self.image.damaged.insert(slot);
         true
     }
 
-    /// Flips the bit that says whether a row is chosen. The stored checksum covers it, as in the storage
-    /// engine's format. Returns whether there is such a row.
+    /// Flips the bit that says whether a record is chosen. The stored checksum covers it, as in the storage
+    /// engine's format. Returns whether there is such a record.
     pub fn flip_chosen_flag(&mut self, slot: Slot) -> bool {
-        let Some(row) = Rc::make_mut(&mut self.image.rows).get_mut(&slot) else { return false };
-        let before = row.checksum;
-        let stored = row::mask_checksum(row.checksum, u8::from(row.chosen));
-        (row.chosen, row.checksum) = row::unmask_checksum(stored, u8::from(!row.chosen));
-        if row.checksum != before {
+        let Some(record) = Rc::make_mut(&mut self.image.records).get_mut(&slot) else { return false };
+        let before = record.checksum;
+        let stored = slot_record::mask_checksum(record.checksum, u8::from(record.chosen));
+        (record.chosen, record.checksum) = slot_record::unmask_checksum(stored, u8::from(!record.chosen));
+        if record.checksum != before {
             self.image.damaged.insert(slot);
         }
         true
     }
 
-    /// Removes the row of a slot that the disk knows to be chosen. Returns whether there was one.
-    pub fn lose_row(&mut self, slot: Slot) -> bool {
+    /// Removes the record of a slot that the disk knows to be chosen. Returns whether there was one.
+    pub fn lose_record(&mut self, slot: Slot) -> bool {
         let known = slot <= self.image.state.chosen_through;
-        let lost = known && Rc::make_mut(&mut self.image.rows).remove(&slot).is_some();
+        let lost = known && Rc::make_mut(&mut self.image.records).remove(&slot).is_some();
         if lost {
             self.image.damaged.insert(slot);
         }
         lost
     }
 
-    /// Copies the row of `slot` over that of `over`. Returns whether both exist.
+    /// Copies the record of `slot` over that of `over`. Returns whether both exist.
     pub fn misdirect_write(&mut self, slot: Slot, over: Slot) -> bool {
-        let Some(row) = self.image.rows.get(&slot).filter(|_| slot != over).cloned() else { return false };
-        let rows = Rc::make_mut(&mut self.image.rows);
-        // The engine derives the slot from the row's place, and the rest from its bytes.
-        let done = rows.get_mut(&over).map(|expected| *expected = Row { slot: over, ..row }).is_some();
+        let Some(record) = self.image.records.get(&slot).filter(|_| slot != over).cloned() else {
+            return false;
+        };
+        let records = Rc::make_mut(&mut self.image.records);
+        // The engine derives the slot from the record's place, and the rest from its bytes.
+        let done =
+            records.get_mut(&over).map(|expected| *expected = SlotRecord { slot: over, ..record }).is_some();
         if done {
             self.image.damaged.insert(over);
         }
         done
     }
 
-    /// Slots whose row has a wrong checksum or is missing.
+    /// Slots whose record has a wrong checksum or is missing.
     pub fn damaged_slots(&self) -> &BTreeSet<Slot> {
         &self.image.damaged
     }
@@ -375,9 +382,9 @@ impl SimDisk {
         }
     }
 
-    /// Opens a view of the rows that are durable now.
+    /// Opens a view of the records that are durable now.
     pub fn open(&mut self, view: ViewId) {
-        self.views.insert(view, Rc::clone(&self.image.rows));
+        self.views.insert(view, Rc::clone(&self.image.records));
         if let Some(real) = &mut self.real {
             real.open(view);
         }
@@ -391,11 +398,11 @@ impl SimDisk {
         }
     }
 
-    /// Returns rows of a view from `from` on: at most `bytes` and `count`, but at least one; and whether the
+    /// Returns records of a view from `from` on: at most `bytes` and `count`, but at least one; and whether the
     /// view ends with them.
     ///
     /// # Errors
-    /// Returns a violation if the storage engine returns other rows than those that were durable when the
+    /// Returns a violation if the storage engine returns other records than those that were durable when the
     /// view was opened.
     pub fn read(
         &mut self,
@@ -404,20 +411,20 @@ impl SimDisk {
         bytes: usize,
         count: usize,
         cluster: ClusterId,
-    ) -> Result<Option<(Vec<Row>, bool)>, Violation> {
+    ) -> Result<Option<(Vec<SlotRecord>, bool)>, Violation> {
         let Some(image) = self.views.get(&view).cloned() else { return Ok(None) };
         if self.real.is_some() {
             return self.read_files(view, from, bytes, count, &image, cluster).map(Some);
         }
-        let (mut rows, mut size) = (Vec::new(), 0);
-        for row in image.range(from..).map(|(_, row)| row) {
-            size += row.value.len();
-            if !rows.is_empty() && (size > bytes || rows.len() >= count) {
-                return Ok(Some((rows, false)));
+        let (mut records, mut size) = (Vec::new(), 0);
+        for record in image.range(from..).map(|(_, record)| record) {
+            size += record.value.len();
+            if !records.is_empty() && (size > bytes || records.len() >= count) {
+                return Ok(Some((records, false)));
             }
-            rows.push(row.clone());
+            records.push(record.clone());
         }
-        Ok(Some((rows, true)))
+        Ok(Some((records, true)))
     }
 
     fn read_files(
@@ -426,46 +433,46 @@ impl SimDisk {
         from: Slot,
         bytes: usize,
         count: usize,
-        image: &BTreeMap<Slot, Row>,
+        image: &BTreeMap<Slot, SlotRecord>,
         cluster: ClusterId,
-    ) -> Result<(Vec<Row>, bool), Violation> {
+    ) -> Result<(Vec<SlotRecord>, bool), Violation> {
         let actual = self.real.as_ref().and_then(|real| real.read(view, from, bytes));
         // The driver repeats a read that fails now.
-        let Some((mut rows, mut end)) = actual else { return Ok((Vec::new(), false)) };
+        let Some((mut records, mut end)) = actual else { return Ok((Vec::new(), false)) };
         let mut next = from;
-        for row in &rows {
-            self.check_skipped(image, next..row.slot)?;
-            next = row.slot.next();
-            let expected = image.get(&row.slot);
-            let intact = row.is_intact(cluster);
-            if intact && expected.is_some_and(|expected| expected.is_intact(cluster) && expected != row) {
-                let evidence = format!("{row:?}, written was {expected:?}");
-                return violation("a row is read as it was written", evidence);
+        for record in &records {
+            self.check_skipped(image, next..record.slot)?;
+            next = record.slot.next();
+            let expected = image.get(&record.slot);
+            let intact = record.is_intact(cluster);
+            if intact && expected.is_some_and(|expected| expected.is_intact(cluster) && expected != record) {
+                let evidence = format!("{record:?}, written was {expected:?}");
+                return violation("a record is read as it was written", evidence);
             }
-            if !intact && self.image.rows.get(&row.slot) == expected {
-                self.image.check_row(row, cluster)?;
+            if !intact && self.image.records.get(&record.slot) == expected {
+                self.image.check_record(record, cluster)?;
             }
         }
         if end {
             self.check_skipped(image, next..Slot(u64::MAX))?;
         }
-        if rows.len() > count.max(1) {
-            rows.truncate(count.max(1));
+        if records.len() > count.max(1) {
+            records.truncate(count.max(1));
             end = false;
         }
-        Ok((rows, end))
+        Ok((records, end))
     }
 
-    /// Checks that the engine skipped no row of the view, except lost ones.
+    /// Checks that the engine skipped no record of the view, except lost ones.
     fn check_skipped(
         &self,
-        image: &BTreeMap<Slot, Row>,
+        image: &BTreeMap<Slot, SlotRecord>,
         between: std::ops::Range<Slot>,
     ) -> Result<(), Violation> {
         let chosen = self.image.state.chosen_through;
         let missing = image.range(between).map(|(slot, _)| *slot).find(|slot| *slot > chosen);
         match missing {
-            Some(slot) => violation("no vote is lost silently", format!("the row of {slot:?}")),
+            Some(slot) => violation("no vote is lost silently", format!("the record of {slot:?}")),
             None => Ok(()),
         }
     }
@@ -494,14 +501,14 @@ impl Storage for SimDisk {
         }
         for write in writes {
             match write {
-                Write::Row(row) => {
-                    Rc::make_mut(&mut self.image.rows).insert(row.slot, row.clone());
-                    self.image.damaged.remove(&row.slot);
-                    self.fresh.push(row.clone());
+                Write::Record(record) => {
+                    Rc::make_mut(&mut self.image.records).insert(record.slot, record.clone());
+                    self.image.damaged.remove(&record.slot);
+                    self.fresh.push(record.clone());
                 }
                 other => {
                     if let Write::Trim { through } | Write::Install { slot: through, .. } = other {
-                        Rc::make_mut(&mut self.image.rows).retain(|slot, _| slot > through);
+                        Rc::make_mut(&mut self.image.records).retain(|slot, _| slot > through);
                         self.image.damaged.retain(|slot| slot > through);
                     }
                     self.image.state.apply(other);

@@ -18,22 +18,22 @@ kinds! {
         /// 1: the current transaction became durable, but the process died before it knew: messages that
         /// waited for it were never sent.
         UnreportedSync = "untold_sync",
-        /// 3: a crash tears a write: the current transaction is on disk, but one of its rows is damaged,
+        /// 3: a crash tears a write: the current transaction is on disk, but one of its records is damaged,
         /// which its checksum shows. No message that waited for that write was sent.
         TornWrite = "torn_write",
-        /// 4: bytes of a stored row change; its checksum shows it. Bound: a slot's row on one member only,
+        /// 4: bytes of a stored record change; its checksum shows it. Bound: a slot's record on one member only,
         /// and such members fewer than half of the voters (7 is the case beyond).
-        FlippedRow = "flipped_row",
-        /// 4: the bit of a stored row that says whether it is chosen flips; its checksum shows it. Bound: as
-        /// FlippedRow.
+        FlippedRecord = "flipped_record",
+        /// 4: the bit of a stored record that says whether it is chosen flips; its checksum shows it. Bound: as
+        /// FlippedRecord.
         FlippedFlag = "flipped_flag",
-        /// 4: a row that the disk knows to be chosen disappears, because the page that refers to it is
-        /// damaged. Bound: as FlippedRow. (No member can survive the loss of a vote without a trace.)
-        LostRow = "lost_row",
-        /// 4 to 6: one bit of a file flips, wherever it is: in a row, the data about the member, a page's
+        /// 4: a record that the disk knows to be chosen disappears, because the page that refers to it is
+        /// damaged. Bound: as FlippedRecord. (No member can survive the loss of a vote without a trace.)
+        LostRecord = "lost_record",
+        /// 4 to 6: one bit of a file flips, wherever it is: in a record, the data about the member, a page's
         /// header, or the checksums. Bound: files of one member only, which counts as impaired from then on.
         FlippedByte = "flipped_byte",
-        /// 6: a row was also written over that of another slot; the checksum covers the slot. Bound: as 4. (A
+        /// 6: a record was also written over that of another slot; the checksum covers the slot. Bound: as 4. (A
         /// write that reached no place is LostSync.)
         MisdirectedWrite = "misdirected_write",
         /// 8: a write or sync fails: the process ends, and how much of it is durable is unknown.

@@ -46,7 +46,7 @@ impl Clock {
     }
 }
 
-/// Rows that the core has requested and not received.
+/// Records that the core has requested and not received.
 #[derive(Clone, Copy, Debug)]
 pub struct PendingRead {
     /// The view.
@@ -86,7 +86,7 @@ pub struct Member {
     pub streamed: Index,
     /// Whether the process has been active since it started.
     pub was_active: bool,
-    /// Rows above the applied slot that were damaged when the process started.
+    /// Records above the applied slot that were damaged when the process started.
     pub damaged_at_start: BTreeSet<Slot>,
     /// Whether the disk said at the start that a chosen entry had removed the member.
     pub removed_at_start: bool,

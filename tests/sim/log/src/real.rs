@@ -1,7 +1,7 @@
 //! The real storage engine on in-memory files, in step with a simulated disk ([`crate::disk`]).
 //!
 //! Every write goes to both. The engine must return what the model has, or report it as damaged. The model
-//! then takes over the rows that the engine returned, and the invariants use them. Power cuts tear the files
+//! then takes over the slot records that the engine returned, and the invariants use them. Power cuts tear the files
 //! themselves, and bits of them are flipped.
 
 use crate::image::Image as Model;
@@ -13,7 +13,9 @@ use std::fmt::{self, Debug};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use synod_paxos::messages::ViewId;
-use synod_paxos::{Applied, ClusterId, DurableState, MemberId, Row, Slot, Storage, Write, WriteCounter};
+use synod_paxos::{
+    Applied, ClusterId, DurableState, MemberId, Slot, SlotRecord, Storage, Write, WriteCounter,
+};
 use synod_storage::{
     Files, IndexExtent, Opened, Options, ScrubPosition, StorageError, View, create_on, open_on,
 };
@@ -27,13 +29,13 @@ const SCRUB_CHUNK_BYTES: u64 = 4 << 10;
 /// What the engine returns at a start.
 #[derive(Debug)]
 pub struct BootState {
-    /// The state for the core, with the rows above the applied position.
+    /// The state for the core, with the records above the applied position.
     pub state: DurableState,
-    /// All rows that are not trimmed.
-    pub rows: Vec<Row>,
+    /// All records that are not trimmed.
+    pub records: Vec<SlotRecord>,
 }
 
-/// Slots of rows, and of snapshots, that a scrub finds damaged or missing.
+/// Slots of records, and of snapshots, that a scrub finds damaged or missing.
 pub type ScrubFindings = (Vec<Slot>, Vec<Slot>);
 
 /// Why a member cannot continue with its files.
@@ -86,12 +88,12 @@ fn catch_panic<T>(work: impl FnOnce() -> Result<T, StorageError>) -> Result<T, D
     }
 }
 
-/// Opens files and reads all their rows.
-fn open_and_read(files: Arc<dyn Files>) -> Result<(Opened, Vec<Row>), DiskError> {
+/// Opens files and reads all their records.
+fn open_and_read(files: Arc<dyn Files>) -> Result<(Opened, Vec<SlotRecord>), DiskError> {
     catch_panic(|| {
         let opened = open_on(files, None, OPTIONS)?;
-        let (rows, _) = opened.reader.view()?.read(Slot(0), usize::MAX)?;
-        Ok((opened, rows))
+        let (records, _) = opened.reader.view()?.read(Slot(0), usize::MAX)?;
+        Ok((opened, records))
     })
 }
 
@@ -130,11 +132,11 @@ impl RealDisk {
     pub fn boot(&mut self) -> Result<BootState, DiskError> {
         self.disk.medium().recorded = Some(Vec::new());
         let files = self.disk.files();
-        let (opened, rows) = open_and_read(files)?;
+        let (opened, records) = open_and_read(files)?;
         let state = opened.state.clone();
         self.opened = Some(opened);
         self.apply_recorded();
-        Ok(BootState { state, rows })
+        Ok(BootState { state, records })
     }
 
     /// Makes writes durable.
@@ -249,8 +251,8 @@ impl RealDisk {
         writes: &[&Write],
     ) -> Result<bool, Violation> {
         let scratch = Disk::with(self.power.synced.clone());
-        let (actual, rows) = match open_and_read(scratch.files()) {
-            Ok((opened, rows)) => (opened.state, rows),
+        let (actual, records) = match open_and_read(scratch.files()) {
+            Ok((opened, records)) => (opened.state, records),
             Err(_) if self.flipped > 0 => return Ok(false),
             Err(why) => return violation("a disk that only lost power opens", format!("{why:?}")),
         };
@@ -262,12 +264,14 @@ impl RealDisk {
             with_model_lists(&expected, &actual) == expected
         };
         match (is(&after), is(before)) {
-            // Writes of a handshake do not raise the counter. If they are only rows, compare the rows.
+            // Writes of a handshake do not raise the counter. If they are only records, compare the records.
             (true, true) => {
-                let is_present = |row: &Row| {
-                    rows.binary_search_by_key(&row.slot, |row| row.slot).is_ok_and(|at| rows[at] == *row)
+                let is_present = |record: &SlotRecord| {
+                    records
+                        .binary_search_by_key(&record.slot, |record| record.slot)
+                        .is_ok_and(|at| records[at] == *record)
                 };
-                Ok(writes.iter().all(|write| !matches!(write, Write::Row(row) if !is_present(row))))
+                Ok(writes.iter().all(|write| !matches!(write, Write::Record(record) if !is_present(record))))
             }
             (true, false) => Ok(true),
             (false, true) => Ok(false),
@@ -303,12 +307,12 @@ impl RealDisk {
         }
     }
 
-    /// The rows that a start would find after [`RealDisk::damage_wal`]; `None` if it would fail.
-    pub fn rows_after(&self, damage: WalDamage, chance: u64) -> Option<BTreeMap<Slot, Row>> {
+    /// The records that a start would find after [`RealDisk::damage_wal`]; `None` if it would fail.
+    pub fn records_after(&self, damage: WalDamage, chance: u64) -> Option<BTreeMap<Slot, SlotRecord>> {
         let mut image = self.power.synced.clone();
         damage.apply(&mut image, chance);
-        let (_, rows) = open_and_read(Disk::with(image).files()).ok()?;
-        Some(rows.into_iter().map(|row| (row.slot, row)).collect())
+        let (_, records) = open_and_read(Disk::with(image).files()).ok()?;
+        Some(records.into_iter().map(|record| (record.slot, record)).collect())
     }
 
     /// Damages the WAL of a stopped member. Returns whether that was possible.
@@ -342,7 +346,7 @@ impl RealDisk {
         true
     }
 
-    /// Opens a view of the rows that are durable now.
+    /// Opens a view of the records that are durable now.
     pub fn open(&mut self, view: ViewId) {
         if let Some(opened) = &self.opened
             && let Ok(opened) = catch_panic(|| opened.reader.view())
@@ -356,9 +360,9 @@ impl RealDisk {
         self.views.remove(&view);
     }
 
-    /// Returns rows of a view from `from` on: about `bytes` of them, but at least one; and whether the view
+    /// Returns records of a view from `from` on: about `bytes` of them, but at least one; and whether the view
     /// ends with them. `None` if the engine cannot read them now.
-    pub fn read(&self, view: ViewId, from: Slot, bytes: usize) -> Option<(Vec<Row>, bool)> {
+    pub fn read(&self, view: ViewId, from: Slot, bytes: usize) -> Option<(Vec<SlotRecord>, bool)> {
         let view = self.views.get(&view)?;
         catch_panic(|| view.read(from, bytes)).ok()
     }
@@ -369,20 +373,20 @@ impl RealDisk {
         catch_panic(|| opened.reader.snapshot(slot)).ok()
     }
 
-    /// Scrubs everything and returns the slots of damaged or missing rows and snapshots.
+    /// Scrubs everything and returns the slots of damaged or missing records and snapshots.
     ///
     /// # Errors
     /// Returns an error if the newest segment cannot be read.
     pub fn scrub(&self) -> Result<ScrubFindings, DiskError> {
-        let (mut rows, mut snapshots, mut position) =
+        let (mut records, mut snapshots, mut position) =
             (Vec::new(), Vec::new(), Some(ScrubPosition::default()));
         while let (Some(from), Some(opened)) = (position, &self.opened) {
             let found = catch_panic(|| opened.reader.scrub(from, SCRUB_CHUNK_BYTES))?;
-            rows.extend(found.damaged);
+            records.extend(found.damaged);
             snapshots.extend(found.snapshots);
             position = found.next;
         }
-        Ok((rows, snapshots))
+        Ok((records, snapshots))
     }
 }
 
@@ -407,27 +411,28 @@ pub fn reconcile(model: &mut Model, actual: &BootState, cluster: ClusterId) -> R
     model.state.snapshots = state.snapshots.clone();
     model.state.fetched = state.fetched.clone();
     let trim = model.state.trim_through;
-    let found: BTreeMap<Slot, &Row> = actual.rows.iter().map(|row| (row.slot, row)).collect();
+    let found: BTreeMap<Slot, &SlotRecord> =
+        actual.records.iter().map(|record| (record.slot, record)).collect();
     let missing: Vec<Slot> =
-        model.rows.keys().copied().filter(|slot| *slot > trim && !found.contains_key(slot)).collect();
+        model.records.keys().copied().filter(|slot| *slot > trim && !found.contains_key(slot)).collect();
     for slot in missing {
-        // The core detects missing rows in the prefix that is known to be chosen.
+        // The core detects missing records in the prefix that is known to be chosen.
         if slot > model.state.chosen_through {
-            return violation("no vote is lost silently", format!("the row of {slot:?}"));
+            return violation("no vote is lost silently", format!("the record of {slot:?}"));
         }
-        model.lose_row(slot);
+        model.lose_record(slot);
     }
-    for row in found.values() {
-        model.check_row(row, cluster)?;
+    for record in found.values() {
+        model.check_record(record, cluster)?;
     }
     Ok(())
 }
 
-/// Returns the actual state with the model's rows and snapshots, which are compared separately. Unreadable
+/// Returns the actual state with the model's records and snapshots, which are compared separately. Unreadable
 /// snapshots are not listed, and parts of a fetched one are fetched again.
 fn with_model_lists(expected: &DurableState, actual: &DurableState) -> DurableState {
     DurableState {
-        rows: expected.rows.clone(),
+        records: expected.records.clone(),
         snapshots: expected.snapshots.clone(),
         fetched: expected.fetched.clone(),
         ..actual.clone()

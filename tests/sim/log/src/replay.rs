@@ -86,7 +86,7 @@ fn perform_step(world: &mut World, pool: &mut Pool, action: &Action) -> Result<b
         Action::Search { member } => world.finish_searches(id(member)),
         Action::Turn { member, actor, chance } => world.take_turn(id(member), *actor, *chance),
         Action::Synced { member } => world.complete_sync(id(member)),
-        Action::Read { member, rows } => world.read_rows(id(member), *rows),
+        Action::Read { member, records } => world.read_records(id(member), *records),
         Action::Call { client, member, request, operation } => {
             world.call(*client, id(member), RequestId(*request), operation)
         }
@@ -94,7 +94,9 @@ fn perform_step(world: &mut World, pool: &mut Pool, action: &Action) -> Result<b
         Action::Admin { member, request, command } => world.admin(id(member), RequestId(*request), command),
         Action::Destroy { member } => world.destroy(id(member)),
         Action::Flip { member, slot } => {
-            Ok(world.apply_disk_fault(id(member), DiskFault::FlippedRow, |m| m.disk.damage_row(Slot(*slot))))
+            Ok(world.apply_disk_fault(id(member), DiskFault::FlippedRecord, |m| {
+                m.disk.damage_record(Slot(*slot))
+            }))
         }
         Action::FlipFlag { member, slot } => {
             Ok(world.apply_disk_fault(id(member), DiskFault::FlippedFlag, |m| {
@@ -102,7 +104,7 @@ fn perform_step(world: &mut World, pool: &mut Pool, action: &Action) -> Result<b
             }))
         }
         Action::Lose { member, slot } => {
-            Ok(world.apply_disk_fault(id(member), DiskFault::LostRow, |m| m.disk.lose_row(Slot(*slot))))
+            Ok(world.apply_disk_fault(id(member), DiskFault::LostRecord, |m| m.disk.lose_record(Slot(*slot))))
         }
         Action::FlipByte { member, chance } => {
             Ok(world.apply_disk_fault(id(member), DiskFault::FlippedByte, |m| m.disk.flip_byte(*chance)))

@@ -5,7 +5,7 @@ use crate::medium::Image;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use synod_paxos::{Row, Slot, Write, WriteCounter};
+use synod_paxos::{Slot, SlotRecord, Write, WriteCounter};
 
 const BLOCK: usize = 4 << 10;
 const SECTOR: usize = 512;
@@ -98,7 +98,7 @@ fn nth_last_record(image: &Image, n: usize) -> Option<(&'static str, usize)> {
 pub(crate) struct Undo {
     written: WriteCounter,
     writes: Vec<Write>,
-    rows: BTreeMap<Slot, Option<Row>>,
+    records: BTreeMap<Slot, Option<SlotRecord>>,
 }
 
 impl Undo {
@@ -107,11 +107,16 @@ impl Undo {
         let (state, mut undo) = (&model.state, Undo { written: model.state.written, ..Undo::default() });
         for write in writes {
             match write {
-                // Healed rows go directly to the database.
-                Write::Row(row) if model.damaged.contains(&row.slot) || row.slot <= state.chosen_through => {
+                // Healed slot records go directly to the database.
+                Write::Record(slot_record)
+                    if model.damaged.contains(&slot_record.slot)
+                        || slot_record.slot <= state.chosen_through =>
+                {
                     return None;
                 }
-                Write::Row(row) => drop(undo.rows.insert(row.slot, model.rows.get(&row.slot).cloned())),
+                Write::Record(slot_record) => {
+                    drop(undo.records.insert(slot_record.slot, model.records.get(&slot_record.slot).cloned()))
+                }
                 Write::Promised(_) => undo.writes.push(Write::Promised(state.promised)),
                 Write::ChosenThrough(_) => undo.writes.push(Write::ChosenThrough(state.chosen_through)),
                 Write::System { .. } => {
@@ -131,12 +136,12 @@ impl Undo {
     pub(crate) fn apply(&self, model: &mut Model) {
         model.state.written = self.written;
         self.writes.iter().for_each(|write| model.state.apply(write));
-        let rows = Rc::make_mut(&mut model.rows);
-        for (slot, row) in self.rows.clone() {
+        let records = Rc::make_mut(&mut model.records);
+        for (slot, slot_record) in self.records.clone() {
             model.damaged.remove(&slot);
-            drop(match row {
-                Some(row) => rows.insert(slot, row),
-                None => rows.remove(&slot),
+            drop(match slot_record {
+                Some(slot_record) => records.insert(slot, slot_record),
+                None => records.remove(&slot),
             });
         }
     }

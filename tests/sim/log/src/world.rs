@@ -59,7 +59,7 @@ pub enum Effect {
     Sent(Box<Incoming>),
     /// A member's transaction is being written to its disk.
     Syncing(MemberId),
-    /// A member waits for rows of a view.
+    /// A member waits for records of a view.
     Reading(MemberId),
     /// A member waits for searches of its tag index.
     Searching(MemberId),
@@ -230,7 +230,7 @@ impl World {
         }
         // A bit that was flipped twice may be right again.
         let lost = |slot: &&Slot| {
-            member.disk.rows().get(slot).is_none_or(|row| !row.is_intact(self.genesis.cluster))
+            member.disk.records().get(slot).is_none_or(|record| !record.is_intact(self.genesis.cluster))
         };
         let damaged = member.disk.damaged_slots().range(state.applied.next()..);
         member.damaged_at_start = damaged.filter(lost).copied().collect();
@@ -287,8 +287,8 @@ impl World {
             self.coverage.count_fault(DiskFault::LostSync);
             self.note_rollback(id);
         } else {
-            for row in &fresh {
-                self.chosen.record_vote(id, row)?;
+            for record in &fresh {
+                self.chosen.record_vote(id, record)?;
             }
         }
         if torn && syncing > 0 && kept > 0 {

@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 use synod_log::Genesis;
 use synod_paxos::messages::Counters;
 use synod_paxos::{
-    Ballot, ClusterId, DurableState, Incarnation, MemberId, Row, Slot, Storage, Write, WriteCounter, row,
+    Ballot, ClusterId, DurableState, Incarnation, MemberId, Slot, SlotRecord, Storage, Write, WriteCounter,
+    slot_record,
 };
 use synod_sim::medium::{Disk, Image};
-use synod_storage::{Files, Offline, Opened, Options, Rows, StorageError, open_on, open_with};
+use synod_storage::{Files, Offline, Opened, Options, SlotRecords, StorageError, open_on, open_with};
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 /// Options with files of four blocks, so that a new one begins every few commits.
@@ -21,11 +22,11 @@ const SMALL: Options =
 const BLOCK: usize = 4 << 10;
 const SECTOR: usize = 512;
 
-fn row(slot: u64, round: u64, size: usize) -> Write {
+fn slot_record(slot: u64, round: u64, size: usize) -> Write {
     let (slot, ballot) = (Slot(slot), Ballot { round, member: MemberId(1) });
     let value = Bytes::from(vec![(slot.0 + round) as u8; size]);
-    let checksum = row::checksum(CLUSTER, slot, ballot, &value);
-    Write::Row(Row { slot, ballot, chosen: round.is_multiple_of(2), value, checksum })
+    let checksum = slot_record::checksum(CLUSTER, slot, ballot, &value);
+    Write::Record(SlotRecord { slot, ballot, chosen: round.is_multiple_of(2), value, checksum })
 }
 
 fn genesis() -> Write {
@@ -52,8 +53,11 @@ fn commit(opened: &mut Opened, state: &mut DurableState, writes: &[Write]) {
 /// The state that a start finds in the files of a killed process.
 fn state_after_kill(image: Image) -> Result<DurableState, StorageError> {
     let opened = open_on(Disk::with(image).files(), None, SMALL)?;
-    let (rows, _) = opened.reader.view()?.read(Slot(0), usize::MAX)?;
-    Ok(DurableState { rows: rows.into_iter().map(|row| (row.slot, row)).collect(), ..opened.state.clone() })
+    let (records, _) = opened.reader.view()?.read(Slot(0), usize::MAX)?;
+    Ok(DurableState {
+        records: records.into_iter().map(|slot_record| (slot_record.slot, slot_record)).collect(),
+        ..opened.state.clone()
+    })
 }
 
 fn image(disk: &Disk) -> Image {
@@ -66,7 +70,7 @@ fn writes() -> impl Strategy<Value = Write> {
         written: WriteCounter(written),
     });
     prop_oneof![
-        8 => (1..30_u64, 1..9_u64, 0..5_000_usize).prop_map(|(slot, round, size)| row(slot, round, size)),
+        8 => (1..30_u64, 1..9_u64, 0..5_000_usize).prop_map(|(slot, round, size)| slot_record(slot, round, size)),
         1 => (1..9_u64).prop_map(|round| Write::Promised(Ballot { round, member: MemberId(2) })),
         1 => (0..30_u64).prop_map(|slot| Write::ChosenThrough(Slot(slot))),
         1 => (0..30_u64, vec(any::<u8>(), 1..300))
@@ -74,7 +78,7 @@ fn writes() -> impl Strategy<Value = Write> {
         1 => (2..5_u64, counters).prop_map(|(member, counters)| Write::Peer { member: MemberId(member), counters }),
         // These go directly to the database.
         1 => (0..9_u64).prop_map(|seconds| Write::Lease(std::time::Duration::from_secs(seconds))),
-        1 => (1..30_u64, 0..300_usize).prop_map(|(slot, size)| row(slot, 9, 20_000 + size)),
+        1 => (1..30_u64, 0..300_usize).prop_map(|(slot, size)| slot_record(slot, 9, 20_000 + size)),
     ]
 }
 
@@ -105,7 +109,7 @@ fn member_with_three_records(disk: &Disk) -> (Opened, Vec<DurableState>) {
     let (mut opened, mut state) = member(disk);
     let mut states = vec![state.clone()];
     for slot in 1..=3 {
-        commit(&mut opened, &mut state, &[row(slot, 1, 700)]);
+        commit(&mut opened, &mut state, &[slot_record(slot, 1, 700)]);
         states.push(state.clone());
     }
     states.iter_mut().for_each(DurableState::boot);
@@ -154,7 +158,7 @@ fn a_torn_write_is_dropped() {
     let (mut opened, mut state) = member(&disk);
     let (mut before, mut expected) = (image(&disk), state.clone());
     expected.boot();
-    commit(&mut opened, &mut state, &[row(1, 1, 1_200)]);
+    commit(&mut opened, &mut state, &[slot_record(1, 1, 1_200)]);
     let after = image(&disk).named_file_mut("wal-0").clone();
     assert_ne!(&after, before.named_file_mut("wal-0"));
     // The record takes three sectors.
@@ -180,7 +184,7 @@ fn damage_to_unused_sectors_is_harmless() {
     opened.storage.run_background_work();
     let mut state = states[3].clone();
     // The last of these is in front of the block that was damaged.
-    (4..=7).for_each(|slot| commit(&mut opened, &mut state, &[row(slot, 1, 700)]));
+    (4..=7).for_each(|slot| commit(&mut opened, &mut state, &[slot_record(slot, 1, 700)]));
     state.boot();
     assert_eq!(state_after_kill(image(&disk)).unwrap(), state);
 }
@@ -191,7 +195,7 @@ fn only_sectors_where_a_record_can_begin_are_suspect() {
     let disk = Disk::default();
     let (mut opened, mut state) = member(&disk);
     for (slot, next_place) in [(1, ("wal-0", 2 * BLOCK)), (2, ("wal-0", 3 * BLOCK)), (3, ("wal-1", BLOCK))] {
-        commit(&mut opened, &mut state, &[row(slot, 1, 700)]);
+        commit(&mut opened, &mut state, &[slot_record(slot, 1, 700)]);
         let mut suspect = Vec::new();
         for (name, first_unused) in [("wal-0", (slot as usize + 1) * BLOCK), ("wal-1", BLOCK)] {
             for at in (first_unused..4 * BLOCK).step_by(SECTOR) {
@@ -215,10 +219,10 @@ fn a_damaged_record_that_the_database_has_hides_no_later_one() {
         blocks.iter().for_each(|block| damaged.named_file_mut("wal-0")[block * BLOCK + SECTOR] ^= 1);
         state_after_kill(damaged).unwrap().undecided
     };
-    commit(&mut opened, &mut state, &[row(1, 1, 700)]);
+    commit(&mut opened, &mut state, &[slot_record(1, 1, 700)]);
     opened.storage.run_background_work();
     assert!(!is_undecided_without(&[1]));
-    commit(&mut opened, &mut state, &[row(2, 1, 700)]);
+    commit(&mut opened, &mut state, &[slot_record(2, 1, 700)]);
     assert!(is_undecided_without(&[1, 2]));
 }
 
@@ -226,12 +230,12 @@ fn a_damaged_record_that_the_database_has_hides_no_later_one() {
 fn the_first_commit_of_a_generation_survives_the_loss_of_all_records() {
     let disk = Disk::default();
     let (mut opened, mut state) = member(&disk);
-    commit(&mut opened, &mut state, &[row(1, 1, 700)]);
+    commit(&mut opened, &mut state, &[slot_record(1, 1, 700)]);
     state.written = state.written.ceiling();
     commit(&mut opened, &mut state, &[Write::Promised(Ballot { round: 3, member: MemberId(1) })]);
     let mut expected = DurableState { undecided: true, written: state.written.ceiling(), ..state.clone() };
     expected.boot();
-    commit(&mut opened, &mut state, &[row(2, 3, 700)]);
+    commit(&mut opened, &mut state, &[slot_record(2, 3, 700)]);
     let mut damaged = image_without_witness(&disk);
     damaged.named_file_mut("wal-0")[BLOCK..].fill(0);
     assert_eq!(state_after_kill(damaged).unwrap(), expected);
@@ -274,9 +278,9 @@ fn an_older_copy_of_a_file_is_detected() {
         image.named_file_mut("wal-0").clone_from(&older);
         image
     };
-    commit(&mut opened, &mut state, &[row(1, 1, 700)]);
+    commit(&mut opened, &mut state, &[slot_record(1, 1, 700)]);
     assert!(state_after_kill(replaced()).unwrap().undecided);
-    commit(&mut opened, &mut state, &[row(2, 1, 700)]);
+    commit(&mut opened, &mut state, &[slot_record(2, 1, 700)]);
     let error = corruption_message(replaced());
     assert!(error.contains("records 1 to 2 were synced"), "{error}");
 }
@@ -290,7 +294,7 @@ fn a_segment_that_is_older_than_the_wal_is_detected() {
     let mut older = image(&disk);
     let mut opened = open_on(disk.files(), None, SMALL).unwrap();
     opened.storage.run_background_work();
-    commit(&mut opened, &mut states[3].clone(), &[row(4, 1, 700)]);
+    commit(&mut opened, &mut states[3].clone(), &[slot_record(4, 1, 700)]);
     for name in ["wal-0", "wal-1", "wal-witness"] {
         older.named_file_mut(name).clone_from(image(&disk).named_file_mut(name));
     }
@@ -308,7 +312,7 @@ fn a_segment_that_is_older_than_the_wal_is_detected() {
 fn a_lost_commit_of_the_database_is_detected() {
     let disk = Disk::default();
     let (mut opened, mut state) = member(&disk);
-    commit(&mut opened, &mut state, &[row(1, 1, 700)]);
+    commit(&mut opened, &mut state, &[slot_record(1, 1, 700)]);
     let before = image(&disk);
     let with_older_database = || {
         let mut damaged = before.clone();
@@ -317,11 +321,11 @@ fn a_lost_commit_of_the_database_is_detected() {
         }
         damaged
     };
-    commit(&mut opened, &mut state, &[row(2, 1, 5_000)]);
+    commit(&mut opened, &mut state, &[slot_record(2, 1, 5_000)]);
     let error = corruption_message(with_older_database());
     assert!(error.contains("records 2 to 2 were synced"), "{error}");
     // A later record has a higher write counter, and must not hide the hole.
-    commit(&mut opened, &mut state, &[row(3, 1, 700)]);
+    commit(&mut opened, &mut state, &[slot_record(3, 1, 700)]);
     let error = corruption_message(with_older_database());
     assert!(error.contains("record 2 is missing before 3"), "{error}");
 }
@@ -352,7 +356,7 @@ fn a_kill_while_records_are_moved_loses_none() {
     let count = || disk.medium().recorded.as_ref().map_or(0, Vec::len);
     let mut acknowledged = vec![(0, 0)];
     for slot in 1..=30 {
-        commit(&mut opened, &mut state, &[row(slot, 1, 700)]);
+        commit(&mut opened, &mut state, &[slot_record(slot, 1, 700)]);
         acknowledged.push((count(), slot));
         if slot % 12 == 0 {
             opened.storage.run_background_work();
@@ -362,7 +366,11 @@ fn a_kill_while_records_are_moved_loses_none() {
     for (at, operation) in operations.iter().enumerate() {
         let (_, slots) = *acknowledged.iter().rfind(|(count, _)| *count <= at).unwrap();
         let found = state_after_kill(left.clone()).unwrap();
-        assert!(found.rows.len() as u64 >= slots, "before operation {at}: {} of {slots}", found.rows.len());
+        assert!(
+            found.records.len() as u64 >= slots,
+            "before operation {at}: {} of {slots}",
+            found.records.len()
+        );
         left.apply(operation);
     }
 }
@@ -377,12 +385,12 @@ fn records_of_an_earlier_run_are_not_replayed() {
     opened.storage.run_background_work();
     let mut state = states[3].clone();
     // One record, followed by the two that are left from the earlier run.
-    commit(&mut opened, &mut state, &[row(1, 5, 700)]);
+    commit(&mut opened, &mut state, &[slot_record(1, 5, 700)]);
     state.boot();
     assert_eq!(state_after_kill(image(&disk)).unwrap(), state);
 }
 
-/// Returns the directory of a killed member whose last two of 50 rows are only in its WAL, and its state.
+/// Returns the directory of a killed member whose last two of 50 slot records are only in its WAL, and its state.
 fn killed_directory() -> (tempfile::TempDir, DurableState) {
     let (dir, killed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut opened = open_with(dir.path(), None, SMALL).unwrap();
@@ -392,7 +400,7 @@ fn killed_directory() -> (tempfile::TempDir, DurableState) {
         if slot < 50 {
             opened.storage.run_background_work();
         }
-        commit(&mut opened, &mut state, &[row(slot, 1, 100)]);
+        commit(&mut opened, &mut state, &[slot_record(slot, 1, 100)]);
     }
     // A copy of the current files is what a kill would leave.
     std::fs::create_dir_all(killed.path().join("log")).unwrap();
@@ -409,7 +417,10 @@ fn offline_copy_replays_the_wal() {
     let ((killed, state), copy) = (killed_directory(), tempfile::tempdir().unwrap());
     assert!(matches!(Offline::open(killed.path(), None), Err(StorageError::Unclean { .. })));
     let offline = Offline::open(killed.path(), Some(copy.path())).unwrap();
-    assert_eq!((offline.state(Rows::All).unwrap().rows, offline.wal_gap().unwrap()), (state.rows, None));
+    assert_eq!(
+        (offline.state(SlotRecords::All).unwrap().records, offline.wal_gap().unwrap()),
+        (state.records, None)
+    );
 }
 
 /// A corrupt WAL stops the member, but not the offline tools. Their copy can never vote.
@@ -420,9 +431,9 @@ fn offline_copy_salvages_a_corrupt_wal_and_reports_the_gap() {
         std::fs::write(killed.path().join("log").join(name), []).unwrap();
     }
     let offline = Offline::open(killed.path(), Some(copy.path())).unwrap();
-    let found = offline.state(Rows::All).unwrap();
-    state.rows.split_off(&Slot(49));
-    assert_eq!(found.rows, state.rows);
+    let found = offline.state(SlotRecords::All).unwrap();
+    state.records.split_off(&Slot(49));
+    assert_eq!(found.records, state.records);
     let gap = offline.wal_gap().unwrap().unwrap();
     assert!(gap.contains("wal-0") && found.quarantined.as_ref() == Some(&gap), "{gap}");
     assert!(offline.check(|| ()).unwrap().damaged.contains(&gap));
@@ -440,7 +451,7 @@ fn offline_tools_report_a_segment_that_is_older_than_the_wal() {
     run(&[genesis()]);
     let files = [segment.clone(), segment.with_extension("redb.sums")];
     let older = files.clone().map(|file| std::fs::read(file).unwrap());
-    run(&[row(1, 1, 100)]);
+    run(&[slot_record(1, 1, 100)]);
     files.iter().zip(older).for_each(|(file, bytes)| std::fs::write(file, bytes).unwrap());
     let gap = Offline::open(dir.path(), None).unwrap().wal_gap().unwrap().unwrap();
     assert!(gap.contains("older copy"), "{gap}");

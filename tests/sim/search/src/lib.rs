@@ -30,7 +30,7 @@
 //!
 //! The case `recovery` leaves less out. Member 2 crashes at any moment and loses the end of its WAL. Its handshake and the
 //! heartbeats of a serving leader to it are delayed and reordered like other messages, and every message has its true counters. Of the
-//! reductions it uses `writes` and the first row of `mail`, so the counters in a message of a superseded ballot never arrive.
+//! reductions it uses `writes` and the first slot record of `mail`, so the counters in a message of a superseded ballot never arrive.
 //!
 //! # Reductions
 //!
@@ -62,7 +62,7 @@
 //! | one round each, one crash | | 57,083 |
 //! | two rounds and one, one crash | | 845,023 |
 //! | two rounds each, no crash | | 658,077 |
-//! | two rounds each, one crash: `make search` | stopped at 266 million, with the first row of `mail` alone | 18.9 million |
+//! | two rounds each, one crash: `make search` | stopped at 266 million, with the first slot record of `mail` alone | 18.9 million |
 //! | `growth`, two leaders compete, one crash | | 473,158 |
 //! | `growth`, three leaders compete, one crash: `make search` | | 16,976,460 |
 

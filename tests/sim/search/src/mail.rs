@@ -28,7 +28,7 @@ impl fmt::Debug for Mail {
         write!(f, "{}>{} ", from.0, to.0)?;
         match message {
             Message::Prepare(Prepare { ballot, .. }) => write!(f, "Prepare {ballot:?}"),
-            Message::Promise(Promise { ballot, rows, .. }) => write!(f, "Promise {ballot:?} {rows:?}"),
+            Message::Promise(Promise { ballot, records, .. }) => write!(f, "Promise {ballot:?} {records:?}"),
             Message::Accept(Accept { ballot, slot, value, chosen_through, .. }) => {
                 write!(f, "Accept {slot:?}@{ballot:?}({}B), chosen {chosen_through:?}", value.len())
             }
@@ -53,11 +53,11 @@ impl Mail {
         if has_counters {
             print.add_masked(&incoming.counters);
         }
-        // Two views with the same rows make the same promise.
+        // Two views with the same records make the same promise.
         match &mut incoming.message {
-            Message::Promise(Promise { view, rows, .. }) => {
+            Message::Promise(Promise { view, records, .. }) => {
                 *view = ViewId(0);
-                rows.iter().for_each(|row| print.bytes(&row.value));
+                records.iter().for_each(|record| print.bytes(&record.value));
             }
             Message::Accept(Accept { value, has_quorum, .. }) => {
                 *has_quorum = true;

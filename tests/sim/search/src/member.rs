@@ -15,7 +15,7 @@ use synod_paxos::status::Role;
 use synod_paxos::storage::counter_after_lost_tail;
 use synod_paxos::{
     AdminCommand, Ballot, ClusterId, DurableState, Incarnation, Incoming, Input, Instant, MemberId, Message,
-    Node, Output, RequestId, Row, Slot, Storage, Write, WriteBatch, WriteCounter,
+    Node, Output, RequestId, Slot, SlotRecord, Storage, Write, WriteBatch, WriteCounter,
 };
 
 /// The cluster of every search.
@@ -170,14 +170,15 @@ impl Storage for Disk {
                 Write::Promised(ballot) if *ballot < promised => {
                     self.facts.broken = Some(format!("promised {promised:?}, then {ballot:?}"));
                 }
-                Write::Row(row) if !row.chosen && row.ballot < promised => {
-                    self.facts.broken = Some(format!("promised {promised:?}, then accepted {row:?}"));
+                Write::Record(record) if !record.chosen && record.ballot < promised => {
+                    self.facts.broken = Some(format!("promised {promised:?}, then accepted {record:?}"));
                 }
-                Write::Row(row) => {
-                    let vote = self.facts.votes.entry((row.slot, row.ballot)).or_insert(row.value.clone());
-                    if *vote != row.value {
+                Write::Record(record) => {
+                    let vote =
+                        self.facts.votes.entry((record.slot, record.ballot)).or_insert(record.value.clone());
+                    if *vote != record.value {
                         self.facts.broken =
-                            Some(format!("two values in {:?} under {:?}", row.slot, row.ballot));
+                            Some(format!("two values in {:?} under {:?}", record.slot, record.ballot));
                     }
                 }
                 Write::Quarantined(why) => self.facts.broken = Some(why.clone()),
@@ -200,7 +201,7 @@ pub struct Member {
     node: Node,
     disk: Disk,
     writes: Vec<WriteBatch>,
-    views: BTreeMap<ViewId, BTreeMap<Slot, Row>>,
+    views: BTreeMap<ViewId, BTreeMap<Slot, SlotRecord>>,
     now: Instant,
     boots: u64,
     requests: u64,
@@ -386,11 +387,12 @@ impl Member {
             match output {
                 Output::Send(outgoing) => self.sent.push(outgoing.to_incoming()),
                 Output::Persist(batch) => self.writes.push(batch),
-                Output::OpenView { view } => drop(self.views.insert(view, self.disk.state.rows.clone())),
+                Output::OpenView { view } => drop(self.views.insert(view, self.disk.state.records.clone())),
                 Output::ReadView { view, from, bytes: _ } => {
-                    let rows = self.views.get(&view).map(|rows| rows.range(from..).map(|(_, r)| r.clone()));
-                    let rows = rows.map(Iterator::collect).unwrap_or_default();
-                    answers.push(Input::ViewRows { view, rows, end: true });
+                    let records =
+                        self.views.get(&view).map(|records| records.range(from..).map(|(_, r)| r.clone()));
+                    let records = records.map(Iterator::collect).unwrap_or_default();
+                    answers.push(Input::ViewRecords { view, records, end: true });
                 }
                 Output::CloseView(view) => drop(self.views.remove(&view)),
                 Output::ReadSnapshot { slot } => {
@@ -429,15 +431,15 @@ impl Member {
         if self.disk.state.member == RECOVERING {
             print.add_masked(&self.disk.without_tail);
         }
-        for row in self.disk.state.rows.values() {
-            print.add_masked(row);
-            print.bytes(&row.value);
+        for record in self.disk.state.records.values() {
+            print.add_masked(record);
+            print.bytes(&record.value);
         }
         for batch in &self.writes {
             print.add_masked(&batch);
             for write in batch.writes() {
-                if let Write::Row(row) = write {
-                    print.bytes(&row.value);
+                if let Write::Record(record) = write {
+                    print.bytes(&record.value);
                 }
             }
         }

@@ -282,7 +282,7 @@ fn live_metrics(metrics: &Metrics) -> Registry {
     registry.register("loop_iterations", "Iterations of the driver's loop", metrics.loop_iterations.clone());
     registry.register("commit_batches", "Write batches of the core", metrics.commit_batches.clone());
     registry.register("commit_seconds", "Time of a disk transaction", metrics.commit_seconds.clone());
-    register_rows(&mut registry, metrics);
+    register_slot_records(&mut registry, metrics);
     register_checkpoints(&mut registry, metrics);
     let subscriptions = metrics.grant_subscriptions.clone();
     registry.register("grant_subscriptions", "Open subscriptions and role watches of a grant", subscriptions);
@@ -361,7 +361,7 @@ fn sampled_metrics(running: &Running, report: &StatusReport) -> Registry {
     gauge("peers_connected", "Peers with a connection", connected as u64);
     gauge("first_index", "The first index that can be read here", running.shared.handle().first_index().0);
     let waiting = status.damaged.len() as u64;
-    gauge("rows_awaiting_repair", "Damaged rows on this disk that await repair from a peer", waiting);
+    gauge("rows_awaiting_repair", "Damaged slot records on this disk that await repair from a peer", waiting);
     let undecided = u64::from(status.undecided.is_some());
     gauge("wal_undecided", "1 while this member may lack votes from an unreadable WAL record", undecided);
     register_peer_counters(&mut registry, running, report);
@@ -576,18 +576,18 @@ fn register_member_state(registry: &mut Registry, state: &MemberState) {
     registry.register("member_state", "1 for the state that this member is in", states);
 }
 
-fn register_rows(registry: &mut Registry, metrics: &Metrics) {
+fn register_slot_records(registry: &mut Registry, metrics: &Metrics) {
     let mut counter = |name: &str, help: &str, counter: &Counter| {
         registry.register(name, help, counter.clone());
     };
-    counter("rows_damaged", "Rows of this disk found damaged or missing", &metrics.rows_damaged);
-    counter("rows_repaired", "Damaged rows that were repaired", &metrics.rows_repaired);
+    counter("rows_damaged", "Slot records of this disk found damaged or missing", &metrics.records_damaged);
+    counter("rows_repaired", "Damaged slot records that were repaired", &metrics.records_repaired);
     let unreadable = "Proposals not accepted because this version cannot decode them";
     counter("proposals_unreadable", unreadable, &metrics.proposals_unreadable);
     let healed = "Damaged snapshots that were repaired";
     counter("snapshots_repaired", healed, &metrics.snapshots_repaired);
     counter("scrub_passes", "Passes of the scrubber through the whole log", &metrics.scrub_passes);
-    counter("scrub_rows", "Rows that the scrubber read", &metrics.scrub_rows);
+    counter("scrub_rows", "Slot records that the scrubber read", &metrics.scrub_records);
     counter("scrub_bytes", "Bytes that the scrubber read", &metrics.scrub_bytes);
     counter(
         "scrub_unrepairable",

@@ -114,18 +114,18 @@ impl Source for MemberSource {
         let status = self.handle.status().await.map_err(Error::local)?.status;
         let cluster = status.cluster.filter(|_| status.state == MemberState::Active);
         let cluster = cluster.ok_or_else(|| Error::local("this member is not active"))?;
-        // Above the durable prefix, a row may be a vote for a value that was not chosen.
+        // Above the durable prefix, a record may be a vote for a value that was not chosen.
         let (first, last) = (*slots.start(), status.durable_through.min(*slots.end()));
         if first <= status.trim_through || first > last {
             return Err(Error::Local(format!("slot {first} is trimmed, or not chosen yet")));
         }
         let reader = self.handle.reader();
         let read = run_blocking(move || reader.view()?.read(first, bounds::CHUNK_BYTES)).await;
-        let rows = (first.0..=last.0).zip(read.map_err(Error::local)?.0);
-        let intact = rows.take_while(|(slot, row)| row.slot.0 == *slot && row.is_intact(cluster));
-        let values: Vec<Bytes> = intact.map(|(_, row)| row.value).collect();
+        let records = (first.0..=last.0).zip(read.map_err(Error::local)?.0);
+        let intact = records.take_while(|(slot, record)| record.slot.0 == *slot && record.is_intact(cluster));
+        let values: Vec<Bytes> = intact.map(|(_, record)| record.value).collect();
         if values.is_empty() {
-            self.handle.report_damaged_row(first);
+            self.handle.report_damaged_record(first);
             return Err(Error::Local(format!("slot {first} was just trimmed, or is damaged on this disk")));
         }
         Ok(values)

@@ -5,7 +5,7 @@ use crate::transport::{Context, MAX_MESSAGE_BYTES, wire};
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::Genesis;
-use synod_paxos::{DurableState, MemberId, Row, Slot};
+use synod_paxos::{DurableState, MemberId, Slot, SlotRecord};
 use synod_proto::peer::v1::peer_disk_client::PeerDiskClient;
 use synod_proto::peer::v1::peer_disk_server::{PeerDisk, PeerDiskServer};
 use synod_proto::peer::v1::{DiskHead, DiskPart, ReadDiskRequest};
@@ -13,53 +13,56 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-/// Bytes of rows, or of the snapshot, in one message.
+/// Bytes of records, or of the snapshot, in one message.
 const PART_BYTES: usize = 1 << 20;
 /// Number of messages that wait for the network.
 const MAX_QUEUED_PARTS: usize = 2;
 /// Timeout for a survivor's next message. It is constant, because a survivor waits for no quorum and no sync.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Returns this member's disk with its rows above the chosen prefix, a view of the others, and the slot through which
+/// Returns this member's disk with its records above the chosen prefix, a view of the others, and the slot through which
 /// they are all intact: nothing up to it is needed from other survivors. Blocks.
 pub(super) fn read_own_disk(reader: &LogReader) -> Result<(DurableState, View, Slot), StorageError> {
     let (mut state, view) = (reader.head()?, reader.view()?);
     let (mut intact_through, mut open) = (state.trim_through, Vec::new());
-    for_each_part(&view, state.trim_through.next(), |rows| {
-        intact_through = extend_intact_prefix(&state, intact_through, &rows);
-        open.extend(rows.into_iter().filter(|row| row.slot > state.chosen_through));
+    for_each_part(&view, state.trim_through.next(), |records| {
+        intact_through = extend_intact_prefix(&state, intact_through, &records);
+        open.extend(records.into_iter().filter(|record| record.slot > state.chosen_through));
         true
     })?;
-    state.rows.extend(open.into_iter().map(|row| (row.slot, row)));
+    state.records.extend(open.into_iter().map(|record| (record.slot, record)));
     Ok((state, view, intact_through))
 }
 
-/// Extends the prefix of intact chosen rows of a disk, which ends at `through`, by its next rows.
-pub(super) fn extend_intact_prefix(disk: &DurableState, through: Slot, rows: &[Row]) -> Slot {
-    let is_intact = |row: &Row| disk.genesis.as_ref().is_some_and(|genesis| row.is_intact(genesis.cluster));
-    let extends = |through: Slot, row: &Row| {
-        row.slot == through.next() && row.slot <= disk.chosen_through && is_intact(row)
+/// Extends the prefix of intact chosen records of a disk, which ends at `through`, by its next records.
+pub(super) fn extend_intact_prefix(disk: &DurableState, through: Slot, records: &[SlotRecord]) -> Slot {
+    let is_intact =
+        |record: &SlotRecord| disk.genesis.as_ref().is_some_and(|genesis| record.is_intact(genesis.cluster));
+    let extends = |through: Slot, record: &SlotRecord| {
+        record.slot == through.next() && record.slot <= disk.chosen_through && is_intact(record)
     };
-    rows.iter().fold(through, |through, row| if extends(through, row) { row.slot } else { through })
+    records
+        .iter()
+        .fold(through, |through, record| if extends(through, record) { record.slot } else { through })
 }
 
-/// Passes the rows from a slot on to `each`, in parts, until it returns false. Blocks.
+/// Passes the records from a slot on to `each`, in parts, until it returns false. Blocks.
 pub(super) fn for_each_part(
     view: &View,
     mut from: Slot,
-    mut each: impl FnMut(Vec<Row>) -> bool,
+    mut each: impl FnMut(Vec<SlotRecord>) -> bool,
 ) -> Result<(), StorageError> {
     loop {
-        let (rows, is_end) = view.read(from, PART_BYTES)?;
-        let Some(last) = rows.last().map(|row| row.slot) else { return Ok(()) };
+        let (records, is_end) = view.read(from, PART_BYTES)?;
+        let Some(last) = records.last().map(|record| record.slot) else { return Ok(()) };
         from = last.next();
-        if !each(rows) || is_end {
+        if !each(records) || is_end {
             return Ok(());
         }
     }
 }
 
-/// Fetches what another survivor has: its positions, and its rows from a slot on.
+/// Fetches what another survivor has: its positions, and its records from a slot on.
 pub(super) async fn fetch(
     context: &Context,
     member: MemberId,
@@ -87,8 +90,11 @@ pub(super) async fn fetch(
             disk.quarantined = Some(head.quarantined).filter(|why| !why.is_empty());
         }
         snapshot.extend_from_slice(&part.snapshot);
-        disk.rows.extend(
-            wire::rows_from_wire(part.rows).map_err(malformed)?.into_iter().map(|row| (row.slot, row)),
+        disk.records.extend(
+            wire::records_from_wire(part.records)
+                .map_err(malformed)?
+                .into_iter()
+                .map(|record| (record.slot, record)),
         );
     }
     if disk.genesis.is_none() {
@@ -176,7 +182,7 @@ fn send_disk(reader: &LogReader, from: Slot, send: impl Fn(DiskPart) -> bool) ->
         }
     }
     let from = from.max(state.trim_through.next());
-    for_each_part(&reader.view()?, from, |rows| {
-        send(DiskPart { rows: rows.iter().map(wire::row_to_wire).collect(), ..DiskPart::default() })
+    for_each_part(&reader.view()?, from, |records| {
+        send(DiskPart { records: records.iter().map(wire::record_to_wire).collect(), ..DiskPart::default() })
     })
 }

@@ -95,7 +95,7 @@ pub enum Rejected {
         /// Free bytes, without the log's reserve.
         free: u64,
     },
-    /// The rows that replace damaged ones may not fit in memory.
+    /// The records that replace damaged ones may not fit in memory.
     #[error(
         "this disk is damaged, so the log of another survivor is read into memory: that takes {needed} bytes, and the limit is {limit}: raise it (on Kubernetes by \
          spec.resources), and restart this member: its volume stays"
@@ -149,12 +149,12 @@ pub struct Survivor {
 
 impl Survivor {
     fn of(disk: &DurableState) -> Survivor {
-        let last_row = disk.rows.keys().next_back().copied().unwrap_or(Slot(0));
+        let last_record = disk.records.keys().next_back().copied().unwrap_or(Slot(0));
         Survivor {
             member: disk.member,
             trim_through: disk.trim_through,
             chosen_through: disk.chosen_through,
-            last_slot: last_row.max(disk.chosen_through),
+            last_slot: last_record.max(disk.chosen_through),
         }
     }
 }
@@ -199,23 +199,26 @@ pub struct ApprovedRecovery {
 impl Votes {
     fn of(disk: &DurableState) -> Votes {
         let after = disk.chosen_through;
-        let open = disk.rows.range(after.next()..);
-        let rows = open.map(|(slot, row)| (*slot, (row.ballot, row.checksum))).collect();
-        Votes { promised: disk.promised, after, rows, kept: BTreeMap::new() }
+        let open = disk.records.range(after.next()..);
+        let records = open.map(|(slot, record)| (*slot, (record.ballot, record.checksum))).collect();
+        Votes { promised: disk.promised, after, records, kept: BTreeMap::new() }
     }
 
     /// These votes, and what the plan keeps.
     fn with_plan(self, plan: &Plan) -> Votes {
-        let kept = plan.retained_rows_after(self.after).map(|row| (row.slot, (row.ballot, row.checksum)));
+        let kept = plan
+            .retained_records_after(self.after)
+            .map(|record| (record.slot, (record.ballot, record.checksum)));
         Votes { kept: kept.collect(), ..self }
     }
 
-    /// Whether a disk with this promise and these rows has voted for nothing that the new log lacks.
-    fn covers_disk(&self, promised: Ballot, rows: &BTreeMap<Slot, (Ballot, u64)>) -> bool {
-        let is_known = |(slot, row)| self.rows.get(slot) == Some(row) || self.kept.get(slot) == Some(row);
+    /// Whether a disk with this promise and these records has voted for nothing that the new log lacks.
+    fn covers_disk(&self, promised: Ballot, records: &BTreeMap<Slot, (Ballot, u64)>) -> bool {
+        let is_known =
+            |(slot, record)| self.records.get(slot) == Some(record) || self.kept.get(slot) == Some(record);
         promised == self.promised
-            && rows.iter().all(is_known)
-            && self.rows.keys().all(|slot| rows.contains_key(slot))
+            && records.iter().all(is_known)
+            && self.records.keys().all(|slot| records.contains_key(slot))
     }
 
     /// Whether the disk has no votes but these, and what it has learnt is kept. Blocks.
@@ -223,12 +226,12 @@ impl Votes {
     /// # Errors
     /// If the disk cannot be read.
     pub fn are_unchanged(&self, reader: &LogReader) -> Result<bool, StorageError> {
-        let mut rows = BTreeMap::new();
+        let mut records = BTreeMap::new();
         disks::for_each_part(&reader.view()?, self.after.next(), |part| {
-            rows.extend(part.into_iter().map(|row| (row.slot, (row.ballot, row.checksum))));
+            records.extend(part.into_iter().map(|record| (record.slot, (record.ballot, record.checksum))));
             true
         })?;
-        Ok(self.covers_disk(reader.head()?.promised, &rows))
+        Ok(self.covers_disk(reader.head()?.promised, &records))
     }
 }
 
@@ -375,7 +378,7 @@ impl Recovery {
         let disks = Survivors { disks, views: vec![view] };
         let (plan, disks) = run_blocking(move || (disks.plan(&RecoveryOptions::default()), disks)).await;
         let plan = plan??;
-        // Learners count, too: one of them may have rows that no surviving voter has.
+        // Learners count, too: one of them may have records that no surviving voter has.
         let configured = configuration.map(|(latest, _)| latest.members).unwrap_or_default();
         let is_left_out = |member: &MemberId| {
             plan.missing.contains(member) || configured.contains_key(member) && !survivors.contains(member)
@@ -437,7 +440,7 @@ impl Recovery {
     }
 }
 
-/// Another survivor's disk as if it were trimmed where ours is: earlier rows were not fetched.
+/// Another survivor's disk as if it were trimmed where ours is: earlier records were not fetched.
 fn align_trim_point(mut disk: DurableState, own: &DurableState) -> DurableState {
     disk.trim_through = disk.trim_through.max(own.trim_through);
     disk

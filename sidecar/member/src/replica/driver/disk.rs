@@ -13,7 +13,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 use synod_paxos::messages::ViewId;
-use synod_paxos::{Completed, Row, Slot, WriteBatch, storage};
+use synod_paxos::{Completed, Slot, SlotRecord, WriteBatch, storage};
 use tokio::sync::oneshot;
 
 /// Bytes of values in one transaction, above which the rest waits for the next one.
@@ -50,9 +50,9 @@ pub(super) enum WriterJob {
 pub(crate) enum DiskEvent {
     /// The completed writes, and the slot up to which all index extents are durable.
     Persisted(Completed, Slot),
-    ViewRows {
+    ViewRecords {
         view: ViewId,
-        rows: Vec<Row>,
+        records: Vec<SlotRecord>,
         end: bool,
     },
     /// A snapshot that the core requested; `state` is `None` if it cannot be read, and `damaged` says whether
@@ -145,18 +145,18 @@ pub(super) fn start_view_reader(
                     notify(DiskEvent::Snapshot { slot, state: read.ok(), damaged });
                 }
                 ViewJob::Read { view: id, from, bytes } => {
-                    // Damaged rows are returned as such. A failed read is retried, here or at another member: a member
+                    // Damaged records are returned as such. A failed read is retried, here or at another member: a member
                     // must not exit because of a read on behalf of a peer.
-                    let (rows, end) = match views.get(&id).map(|view| view.read(from, bytes)) {
+                    let (records, end) = match views.get(&id).map(|view| view.read(from, bytes)) {
                         Some(Ok(read)) => read,
                         Some(Err(error)) => {
-                            tracing::error!(%error, from = from.0, "cannot read rows that a peer requested");
+                            tracing::error!(%error, from = from.0, "cannot read records that a peer requested");
                             thread::sleep(READ_RETRY_DELAY);
                             (Vec::new(), false)
                         }
                         None => (Vec::new(), false),
                     };
-                    notify(DiskEvent::ViewRows { view: id, rows, end });
+                    notify(DiskEvent::ViewRecords { view: id, records, end });
                 }
             }
         }

@@ -145,7 +145,7 @@ pub(super) struct HandleInner {
     pub(super) checkpoints: watch::Receiver<Checkpoints>,
     pub(super) summary: watch::Receiver<StatusSummary>,
     pub(super) reader: LogReader,
-    /// Changes when repaired rows have reached the disk.
+    /// Changes when repaired records have reached the disk.
     pub(super) healed: watch::Receiver<u64>,
     /// Has a receiver for each [`TailReader`].
     pub(super) tail_readers: watch::Sender<()>,

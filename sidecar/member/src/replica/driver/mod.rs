@@ -65,7 +65,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 const MAX_INPUTS: usize = 1_024;
 /// Timeout for the remaining disk writes at shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Writes after the notice of a repaired row that may contain it: it is in the write in progress,
+/// Writes after the notice of a repaired record that may contain it: it is in the write in progress,
 /// or in the next one.
 const HEALING_WRITES: u32 = 3;
 
@@ -173,9 +173,9 @@ pub struct Driver {
     extents: PendingExtents,
     identity: watch::Sender<Identity>,
     metrics: Arc<Metrics>,
-    /// Raised when repaired rows have reached the disk.
+    /// Raised when repaired records have reached the disk.
     healed: watch::Sender<u64>,
-    /// Number of coming writes that may contain a repaired row.
+    /// Number of coming writes that may contain a repaired record.
     healing: u32,
     /// The threads that use the disk.
     threads: Vec<JoinHandle<()>>,
@@ -492,8 +492,8 @@ impl Driver {
                 self.node.set_tail_readers(self.tail_readers.receiver_count() > 0);
                 self.handle(Input::Persisted(completed));
             }
-            DiskEvent::ViewRows { view, rows, end } => {
-                self.handle(Input::ViewRows { view, rows, end });
+            DiskEvent::ViewRecords { view, records, end } => {
+                self.handle(Input::ViewRecords { view, records, end });
             }
             DiskEvent::Snapshot { slot, state, damaged } => {
                 self.handle(Input::SnapshotRead { slot, state });
@@ -598,7 +598,7 @@ impl Driver {
         }
         self.dispatch_searches();
         if self.cache.is_over_limit() {
-            // Both the rows and the index extents must be on disk before an entry can be read from there.
+            // Both the records and the index extents must be on disk before an entry can be read from there.
             self.cache.evict(self.node.durable_through().min(self.extents.durable));
         }
     }

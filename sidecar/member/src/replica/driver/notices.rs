@@ -40,9 +40,9 @@ pub(super) fn log_notice(notice: Notice) -> Result<(), Fatal> {
              entries are lost"
         ),
         Notice::Damaged { slot, from } => {
-            tracing::error!(slot = slot.0, from = from.map(display), "a row is damaged or missing")
+            tracing::error!(slot = slot.0, from = from.map(display), "a record is damaged or missing")
         }
-        Notice::Healed { slot } => tracing::info!(slot = slot.0, "a damaged row was repaired"),
+        Notice::Healed { slot } => tracing::info!(slot = slot.0, "a damaged record was repaired"),
         Notice::Diverged { slot } => {
             tracing::error!(slot = slot.0, "hash chains differ: the same log led to different states")
         }

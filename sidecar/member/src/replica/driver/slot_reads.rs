@@ -1,4 +1,4 @@
-//! Reads entries from the slots, as they were appended, and has damaged rows repaired.
+//! Reads entries from the slots, as they were appended, and has damaged slot records repaired.
 
 use super::handle::{Command, Handle};
 use crate::storage::{LogReader, ScrubPosition, ScrubReport, StorageError};
@@ -8,9 +8,9 @@ use synod_log::value::LogEntry;
 use synod_log::{Index, Slot};
 use tokio::time::Instant;
 
-/// Bytes of rows after a damaged one that are checked for further damage.
+/// Bytes of records after a damaged one that are checked for further damage.
 const SCRUB_AHEAD_BYTES: u64 = 16 << 20;
-/// How long a reader waits for a damaged row to be repaired from peers.
+/// How long a reader waits for a damaged record to be repaired from peers.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The limits of one read from the log.
@@ -30,10 +30,10 @@ impl PageSize {
 impl Handle {
     /// Returns entries `from ..= through`, where `through` is applied: from memory, or else from the disk on
     /// a thread that may block. It returns at most `entries` and about `bytes`, but at least one entry. If
-    /// the first one's row is damaged, it asks the peers for the row and waits.
+    /// the first one's record is damaged, it asks the peers for the record and waits.
     ///
     /// # Errors
-    /// If the disk cannot be read, or no peer supplies the row within [`HEAL_TIMEOUT`].
+    /// If the disk cannot be read, or no peer supplies the record within [`HEAL_TIMEOUT`].
     pub async fn entries(
         &self,
         from: Index,
@@ -65,14 +65,14 @@ impl Handle {
     ) -> Result<Vec<LogEntry>, StorageError> {
         let cached = self.0.cache.entries(from..=through, entries, bytes);
         let found = cached.or_else(|stored| self.0.reader.entries(from, stored, entries, bytes));
-        if let Err(StorageError::DamagedRow { slot }) = found {
-            self.report_damaged_row(slot);
+        if let Err(StorageError::DamagedRecord { slot }) = found {
+            self.report_damaged_record(slot);
         }
         found
     }
 
     /// Returns the entries at these applied indexes, and ends after about `bytes`, with one entry at least. If they are sorted,
-    /// each slot's row is read once. It does not wait for the repair of a damaged row.
+    /// each slot's record is read once. It does not wait for the repair of a damaged record.
     pub(crate) async fn try_entries_at(
         &self,
         indexes: &[Index],
@@ -102,7 +102,7 @@ impl Handle {
         Ok(found)
     }
 
-    /// Reads entries from the disk, and asks the peers for a damaged row.
+    /// Reads entries from the disk, and asks the peers for a damaged record.
     async fn read_stored(
         &self,
         read: impl FnOnce(&LogReader) -> Result<Vec<LogEntry>, StorageError> + Send + 'static,
@@ -111,19 +111,19 @@ impl Handle {
         let reading = tokio::task::spawn_blocking(move || read(&reader));
         let found =
             reading.await.map_err(|e| StorageError::Damaged { what: "the log", why: e.to_string() })?;
-        if let Err(StorageError::DamagedRow { slot }) = found
+        if let Err(StorageError::DamagedRecord { slot }) = found
             && !self.status().await.is_ok_and(|report| report.status.damaged.contains(&slot))
         {
-            // The rows after a damaged one are often damaged as well: request all of them at once.
+            // The records after a damaged one are often damaged as well: request all of them at once.
             let more =
-                self.scrub(ScrubPosition::Row(slot), SCRUB_AHEAD_BYTES).await.map(|found| found.damaged);
-            self.report_damaged_row(slot);
-            more.unwrap_or_default().into_iter().for_each(|slot| self.report_damaged_row(slot));
+                self.scrub(ScrubPosition::Record(slot), SCRUB_AHEAD_BYTES).await.map(|found| found.damaged);
+            self.report_damaged_record(slot);
+            more.unwrap_or_default().into_iter().for_each(|slot| self.report_damaged_record(slot));
         }
         found
     }
 
-    /// Runs `attempt`, and again after each repair while it meets a damaged row, for up to [`HEAL_TIMEOUT`]. Whatever an
+    /// Runs `attempt`, and again after each repair while it meets a damaged record, for up to [`HEAL_TIMEOUT`]. Whatever an
     /// attempt has acquired is released during the wait.
     pub(crate) async fn with_repair<T, F: Future<Output = Result<T, StorageError>>>(
         &self,
@@ -131,14 +131,14 @@ impl Handle {
     ) -> Result<T, StorageError> {
         let (mut healed, mut until) = (self.0.healed.clone(), None);
         loop {
-            // Before the disk is read, so that a row that is repaired in the meantime is noticed.
+            // Before the disk is read, so that a record that is repaired in the meantime is noticed.
             healed.mark_unchanged();
             let found = attempt().await;
-            let Err(StorageError::DamagedRow { .. }) = found else { return found };
+            let Err(StorageError::DamagedRecord { .. }) = found else { return found };
             let until = *until.get_or_insert_with(|| Instant::now() + self.extend(HEAL_TIMEOUT));
             match tokio::time::timeout_at(until, healed.changed()).await {
                 Ok(Ok(())) => {}
-                // No peer has the row, or the driver has ended.
+                // No peer has the record, or the driver has ended.
                 Ok(Err(_)) | Err(_) => return found,
             }
         }
@@ -154,8 +154,8 @@ impl Handle {
         reading.await.map_err(|e| StorageError::Damaged { what: "the log", why: e.to_string() })?
     }
 
-    /// Reports the row of `slot` as damaged on this disk, so that it is repaired.
-    pub(crate) fn report_damaged_row(&self, slot: Slot) {
+    /// Reports the record of `slot` as damaged on this disk, so that it is repaired.
+    pub(crate) fn report_damaged_record(&self, slot: Slot) {
         self.send_command(Command::Damaged(slot));
     }
 

@@ -148,7 +148,7 @@ async fn feed(handle: &Handle) {
     }
 }
 
-/// Reads the next page. While its row awaits a repair the index is stalled, so readers scan the log instead of waiting.
+/// Reads the next page. While its record awaits a repair the index is stalled, so readers scan the log instead of waiting.
 async fn read_page(handle: &Handle, span: Span) -> Result<Page, StorageError> {
     let state = handle.tag_index().state();
     let mut page = Page::read(handle, span).await;

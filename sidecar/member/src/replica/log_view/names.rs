@@ -70,20 +70,25 @@ impl Listing {
         let from = self.from.clone();
         match self.kind {
             NameKind::Stream => {
-                for row in reader.streams(&from) {
-                    let row = row?;
-                    let last =
-                        LastEntry { index: row.last, time: None, is_tombstone: row.tombstone == row.last };
-                    if !self.record(&row.tag, last) {
+                for listed in reader.streams(&from) {
+                    let listed = listed?;
+                    let last = LastEntry {
+                        index: listed.last,
+                        time: None,
+                        is_tombstone: listed.tombstone == listed.last,
+                    };
+                    if !self.record(&listed.tag, last) {
                         break;
                     }
                 }
             }
             NameKind::Type => {
-                for row in reader.types(&from) {
-                    let row = row?;
-                    if !self.record(&row.name, LastEntry { index: row.last, time: None, is_tombstone: false })
-                    {
+                for listed in reader.types(&from) {
+                    let listed = listed?;
+                    if !self.record(
+                        &listed.name,
+                        LastEntry { index: listed.last, time: None, is_tombstone: false },
+                    ) {
                         break;
                     }
                 }

@@ -194,13 +194,13 @@ impl Source for LogSource<'_> {
         let file = view.evicted_file(range.after.next()).ok_or(ReadError::Pending)?;
         view.read_file(file, |reader| {
             let mut streams = Vec::new();
-            for row in reader.streams(&prefix) {
-                let row = row?;
-                if !row.tag.starts_with(&prefix) {
+            for listed in reader.streams(&prefix) {
+                let listed = listed?;
+                if !listed.tag.starts_with(&prefix) {
                     break;
                 }
-                if range.contains(row.last) && row.last != row.tombstone {
-                    streams.push((row.last, row.tag));
+                if range.contains(listed.last) && listed.last != listed.tombstone {
+                    streams.push((listed.last, listed.tag));
                 }
             }
             Ok((streams, file.through))

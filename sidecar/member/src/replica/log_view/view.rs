@@ -95,7 +95,7 @@ pub(crate) struct ReadView {
 }
 
 /// Runs `attempt` with new views until it succeeds or fails for a lasting reason. It waits for files and indexes until the
-/// deadline, and for a damaged row as [`Handle::with_repair`] does. An attempt must read at most one page of sealed entries.
+/// deadline, and for a damaged record as [`Handle::with_repair`] does. An attempt must read at most one page of sealed entries.
 pub(crate) async fn with_view<T, F: Future<Output = Result<T, ReadError>>>(
     handle: &Handle,
     deadline: Instant,
@@ -103,7 +103,7 @@ pub(crate) async fn with_view<T, F: Future<Output = Result<T, ReadError>>>(
 ) -> Result<T, ReadError> {
     // Set when the read first needs object storage.
     let cold_deadline = OnceLock::new();
-    // Runs the attempt, and once more if it asks for evicted blocks. Damaged rows are the outer error, which `with_repair` handles.
+    // Runs the attempt, and once more if it asks for evicted blocks. Damaged records are the outer error, which `with_repair` handles.
     let attempt_with_fetch = || async {
         let mut fetched = None;
         loop {

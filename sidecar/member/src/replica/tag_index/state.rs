@@ -35,7 +35,7 @@ impl State {
         State { log, metrics, index, watches, progress, feeder, compactor, cannot_write, unreadable }
     }
 
-    /// Whether the index takes no postings until the disk has space, or a row of the log is repaired.
+    /// Whether the index takes no postings until the disk has space, or a record of the log is repaired.
     pub(crate) fn is_stalled(&self) -> bool {
         self.cannot_write.load(Ordering::Acquire) && self.index.missing().is_none()
             || self.unreadable_entry().is_some()

@@ -1,7 +1,7 @@
 //! Fetching chosen values and snapshots.
 
 use super::common::{
-    hash_from_wire, hash_to_wire, lineage_from_wire, lineage_to_wire, row_to_wire, rows_from_wire,
+    hash_from_wire, hash_to_wire, lineage_from_wire, lineage_to_wire, record_to_wire, records_from_wire,
     slot_from_wire,
 };
 use super::{Malformed, OnWire};
@@ -47,7 +47,7 @@ impl OnWire for Learned {
             from: self.from.0,
             trim_through: self.trim_through.0,
             chosen_through: self.chosen_through.0,
-            rows: self.rows.iter().map(row_to_wire).collect(),
+            records: self.records.iter().map(record_to_wire).collect(),
             lineage: self.lineage.as_deref().map(lineage_to_wire),
         }
     }
@@ -57,7 +57,7 @@ impl OnWire for Learned {
             from: slot_from_wire(m.from)?,
             trim_through: slot_from_wire(m.trim_through)?,
             chosen_through: slot_from_wire(m.chosen_through)?,
-            rows: rows_from_wire(m.rows)?,
+            records: records_from_wire(m.records)?,
             lineage: m.lineage.map(lineage_from_wire).transpose()?,
         })
     }

@@ -4,7 +4,7 @@ use super::Malformed;
 use bytes::Bytes;
 use std::time::Duration;
 use synod_paxos::messages::{ChainPoint, Counters, Lineage};
-use synod_paxos::{Ballot, ClusterId, Digest, Incarnation, MemberId, Row, Slot, WriteCounter};
+use synod_paxos::{Ballot, ClusterId, Digest, Incarnation, MemberId, Slot, SlotRecord, WriteCounter};
 use synod_proto::peer::v1 as peer;
 use synod_proto::v1;
 
@@ -45,18 +45,18 @@ pub(crate) fn digest_from_wire(bytes: &[u8]) -> Result<Digest, Malformed> {
     bytes.try_into().map(Digest).map_err(|_| Malformed("genesis digest"))
 }
 
-pub(crate) fn row_to_wire(row: &Row) -> peer::Row {
-    peer::Row {
-        slot: row.slot.0,
-        ballot: Some(ballot_to_wire(row.ballot)),
-        chosen: row.chosen,
-        value: row.value.clone(),
-        checksum: row.checksum,
+pub(crate) fn record_to_wire(record: &SlotRecord) -> peer::SlotRecord {
+    peer::SlotRecord {
+        slot: record.slot.0,
+        ballot: Some(ballot_to_wire(record.ballot)),
+        chosen: record.chosen,
+        value: record.value.clone(),
+        checksum: record.checksum,
     }
 }
 
-fn row_from_wire(wire: peer::Row) -> Result<Row, Malformed> {
-    Ok(Row {
+fn record_from_wire(wire: peer::SlotRecord) -> Result<SlotRecord, Malformed> {
+    Ok(SlotRecord {
         slot: slot_from_wire(wire.slot)?,
         ballot: ballot_from_wire(wire.ballot)?,
         chosen: wire.chosen,
@@ -65,8 +65,8 @@ fn row_from_wire(wire: peer::Row) -> Result<Row, Malformed> {
     })
 }
 
-pub(crate) fn rows_from_wire(wire: Vec<peer::Row>) -> Result<Vec<Row>, Malformed> {
-    wire.into_iter().map(row_from_wire).collect()
+pub(crate) fn records_from_wire(wire: Vec<peer::SlotRecord>) -> Result<Vec<SlotRecord>, Malformed> {
+    wire.into_iter().map(record_from_wire).collect()
 }
 
 pub(super) fn counters_to_wire(member: MemberId, counters: Counters) -> peer::PeerCounter {

@@ -1,7 +1,7 @@
 //! Pre-vote and phase 1.
 
 use super::common::{
-    ballot_from_wire, ballot_to_wire, nanos, optional_ballot_from_wire, row_to_wire, rows_from_wire,
+    ballot_from_wire, ballot_to_wire, nanos, optional_ballot_from_wire, record_to_wire, records_from_wire,
     slot_from_wire,
 };
 use super::{Malformed, OnWire};
@@ -85,7 +85,7 @@ impl OnWire for Promise {
             last: self.last,
             trim_through: self.trim_through.0,
             chosen_through: self.chosen_through.0,
-            rows: self.rows.iter().map(row_to_wire).collect(),
+            records: self.records.iter().map(record_to_wire).collect(),
             undecided: self.undecided,
         }
     }
@@ -100,7 +100,7 @@ impl OnWire for Promise {
             undecided: m.undecided,
             trim_through: slot_from_wire(m.trim_through)?,
             chosen_through: slot_from_wire(m.chosen_through)?,
-            rows: rows_from_wire(m.rows)?,
+            records: records_from_wire(m.records)?,
         })
     }
 }

@@ -10,7 +10,7 @@ mod pings;
 mod replication;
 
 pub(crate) use common::{
-    ballot_from_wire, ballot_to_wire, cluster_from_wire, digest_from_wire, row_to_wire, rows_from_wire,
+    ballot_from_wire, ballot_to_wire, cluster_from_wire, digest_from_wire, record_to_wire, records_from_wire,
     slot_from_wire,
 };
 

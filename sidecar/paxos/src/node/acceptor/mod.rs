@@ -2,14 +2,14 @@
 
 pub(crate) mod decode_cache;
 pub(crate) mod lease;
-pub(crate) mod rows;
+pub(crate) mod records;
 pub(crate) mod unreadable_values;
 pub(crate) mod views;
 
 use super::Node;
 use crate::io::Notice;
 use crate::messages::{Accept, AlreadyChosen, Busy, Nack, Prepare};
-use crate::row::Row;
+use crate::slot_record::SlotRecord;
 use crate::storage::{Gated, Write};
 use crate::types::{Ballot, Instant, MemberId, Slot};
 use alloc::vec::Vec;
@@ -30,8 +30,8 @@ impl Node {
         if ballot < self.promised {
             return self.shared.send(from, Nack { ballot, promised: self.promised });
         }
-        if !self.rows.damaged_slots().is_empty() || self.has_lost_row_from(slot) {
-            // A damaged or missing row must not be read as empty: do not promise until it is healed.
+        if !self.records.damaged_slots().is_empty() || self.has_lost_record_from(slot) {
+            // A damaged or missing record must not be read as empty: do not promise until it is healed.
             return;
         }
         if let Some(wait) = self.remaining_lease_wait(now, from, leader_transfer) {
@@ -46,10 +46,10 @@ impl Node {
         self.shared.disk.defer_until_durable(Gated::Promise { to: from, ballot, from: slot, chosen });
     }
 
-    /// Whether this disk has lost a row that a promise from slot `from` on would have to show. The candidate
+    /// Whether this disk has lost a record that a promise from slot `from` on would have to show. The candidate
     /// has all chosen values below `from`.
-    pub(crate) fn has_lost_row_from(&self, from: Slot) -> bool {
-        self.row_repair.slots().range(from..).next().is_some() && !mutant!(MissingPromised)
+    pub(crate) fn has_lost_record_from(&self, from: Slot) -> bool {
+        self.record_repair.slots().range(from..).next().is_some() && !mutant!(MissingPromised)
     }
 
     /// Raises the promised ballot. A leadership of this member under a lower one ends in the same step.
@@ -67,30 +67,31 @@ impl Node {
         self.election.evidence.defer_to_timer();
     }
 
-    /// The driver found the row of a slot damaged on the disk, or missing although the slot is durably known
+    /// The driver found the record of a slot damaged on the disk, or missing although the slot is durably known
     /// to be chosen.
     pub(crate) fn handle_damaged(&mut self, slot: Slot) {
-        let known = self.row_repair.slots().contains(&slot) || self.rows.damaged_slots().contains(&slot);
+        let known =
+            self.record_repair.slots().contains(&slot) || self.records.damaged_slots().contains(&slot);
         if self.shared.system.is_some() && slot > self.shared.trim_through && !known {
-            self.repair_or_flag_row(slot);
+            self.repair_or_flag_record(slot);
         }
     }
 
-    /// Heals a damaged row from memory, or blocks promises until it is healed: it must never be read as
+    /// Heals a damaged record from memory, or blocks promises until it is healed: it must never be read as
     /// empty.
-    pub(crate) fn repair_or_flag_row(&mut self, slot: Slot) {
+    pub(crate) fn repair_or_flag_record(&mut self, slot: Slot) {
         self.shared.emit_notice(Notice::Damaged { slot, from: None });
-        match self.rows.get(slot).cloned() {
-            Some(row) => {
-                self.shared.disk.write(Write::Row(row));
+        match self.records.get(slot).cloned() {
+            Some(record) => {
+                self.shared.disk.write(Write::Record(record));
                 self.shared.emit_notice(Notice::Healed { slot });
             }
             None if slot > self.shared.chosen_through => {
-                self.rows.add_damaged(slot);
+                self.records.add_damaged(slot);
             }
             // The slot was applied long ago, so every other member has the same chosen value.
             None => {
-                self.row_repair.add(slot);
+                self.record_repair.add(slot);
             }
         }
     }
@@ -115,11 +116,11 @@ impl Node {
     pub(crate) fn handle_accept(&mut self, now: Instant, from: MemberId, accept: Accept) {
         let Some(cluster) = self.shared.cluster else { return };
         let Accept { ballot, slot, value, checksum, chosen_through, has_quorum } = accept;
-        let row = Row { slot, ballot, chosen: false, value, checksum };
+        let record = SlotRecord { slot, ballot, chosen: false, value, checksum };
         if ballot.member != from {
             return;
         }
-        if !row.is_intact(cluster) {
+        if !record.is_intact(cluster) {
             return self.shared.emit_notice(Notice::Damaged { slot, from: Some(from) });
         }
         if !self.is_active() {
@@ -130,20 +131,20 @@ impl Node {
         }
         self.note_leader_contact(now, ballot, has_quorum);
         self.catch_up.note_accept(slot);
-        if self.is_backlog_full(&row) {
+        if self.is_backlog_full(&record) {
             return self.note_chosen_by_leader(ballot, chosen_through);
         }
         if slot <= self.shared.chosen_through {
-            return self.accept_applied_slot(now, from, &row);
+            return self.accept_applied_slot(now, from, &record);
         }
-        if self.rows.get(slot).is_some_and(|held| held.chosen && held.value != row.value) {
+        if self.records.get(slot).is_some_and(|held| held.chosen && held.value != record.value) {
             return self.send_chosen_position(from);
         }
-        if self.has_space_for_vote(now, &row, chosen_through) && self.check_value_readable(from, &row) {
+        if self.has_space_for_vote(now, &record, chosen_through) && self.check_value_readable(from, &record) {
             if ballot > self.promised {
                 self.raise_promise(now, ballot);
             }
-            self.rows.accept(&mut self.shared, row);
+            self.records.accept(&mut self.shared, record);
             self.shared.disk.defer_accepted(from, ballot, slot);
         }
         self.note_chosen_by_leader(ballot, chosen_through);
@@ -153,23 +154,23 @@ impl Node {
     /// Whether so many bytes wait for the disk that another vote must be dropped, as if it had been lost. The
     /// leader reaches a quorum without this member, or sends it again. This bounds memory however slow the
     /// disk is. A retry stores no value, but its response waits for the disk, too.
-    fn is_backlog_full(&self, row: &Row) -> bool {
-        let held = row.slot <= self.shared.chosen_through
-            || self.rows.get(row.slot).is_some_and(|held| held.ballot == row.ballot);
-        let more = if held { 0 } else { row.value.len() };
+    fn is_backlog_full(&self, record: &SlotRecord) -> bool {
+        let held = record.slot <= self.shared.chosen_through
+            || self.records.get(record.slot).is_some_and(|held| held.ballot == record.ballot);
+        let more = if held { 0 } else { record.value.len() };
         let backlog = self.shared.disk.memory_bytes(&self.shared.bounds);
         backlog > 0 && backlog + more > self.shared.bounds.accept_backlog && !mutant!(BacklogUnbounded)
     }
 
     /// Whether this member could apply the value. If not, it does not vote for it: once chosen, the value
     /// would halt every member.
-    fn check_value_readable(&mut self, from: MemberId, row: &Row) -> bool {
-        let read = self.read_value(&row.value);
+    fn check_value_readable(&mut self, from: MemberId, record: &SlotRecord) -> bool {
+        let read = self.read_value(&record.value);
         if read.is_ok() || mutant!(UndecodableProposed) {
-            self.decode_cache.insert(row.slot, &row.value, read);
+            self.decode_cache.insert(record.slot, &record.value, read);
             return true;
         }
-        let (slot, proposal) = (row.slot, Some((row.ballot, row.slot)));
+        let (slot, proposal) = (record.slot, Some((record.ballot, record.slot)));
         let again = self.unreadable == proposal;
         self.unreadable = proposal;
         self.shared.emit_notice(Notice::Unreadable { slot, from, again });
@@ -180,24 +181,24 @@ impl Node {
     /// again gets a vote: the value is on disk, and no ballot changes that it is chosen. But this member may
     /// have learnt the value under a ballot that it never promised. An older leader that does not know of it
     /// may then propose another value, which gets no vote.
-    fn accept_applied_slot(&mut self, now: Instant, from: MemberId, row: &Row) {
-        let ballot = row.ballot;
+    fn accept_applied_slot(&mut self, now: Instant, from: MemberId, record: &SlotRecord) {
+        let ballot = record.ballot;
         if mutant!(ChosenOverwritten) {
-            self.shared.disk.write(Write::Row(Row { chosen: true, ..row.clone() }));
-            return self.shared.disk.defer_accepted(from, ballot, row.slot);
+            self.shared.disk.write(Write::Record(SlotRecord { chosen: true, ..record.clone() }));
+            return self.shared.disk.defer_accepted(from, ballot, record.slot);
         }
-        if self.rows.applied_value_hash(row.slot) != Some(xxh3_128(&row.value)) {
+        if self.records.applied_value_hash(record.slot) != Some(xxh3_128(&record.value)) {
             let trim_through = self.shared.chosen_through;
             return self.shared.send(from, AlreadyChosen { ballot, trim_through });
         }
         if ballot > self.promised {
             self.raise_promise(now, ballot);
         }
-        if self.row_repair.remove(row.slot) {
+        if self.record_repair.remove(record.slot) {
             // This is the value that the disk had lost.
-            self.shared.disk.write(Write::Row(Row { chosen: true, ..row.clone() }));
-            self.shared.emit_notice(Notice::Healed { slot: row.slot });
+            self.shared.disk.write(Write::Record(SlotRecord { chosen: true, ..record.clone() }));
+            self.shared.emit_notice(Notice::Healed { slot: record.slot });
         }
-        self.shared.disk.defer_accepted(from, ballot, row.slot);
+        self.shared.disk.defer_accepted(from, ballot, record.slot);
     }
 }

@@ -4,7 +4,7 @@ use crate::io::Output;
 use crate::messages::{LearnRequest, Promise, PromiseMore, ViewId};
 use crate::node::Node;
 use crate::node::shared::Shared;
-use crate::row::Row;
+use crate::slot_record::SlotRecord;
 use crate::types::{Ballot, Instant, MemberId, Slot};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -18,7 +18,7 @@ pub(crate) enum ViewPurpose {
         to: MemberId,
         ballot: Ballot,
         from: Slot,
-        /// The view has a row for every slot up to this one that is not trimmed.
+        /// The view has a record for every slot up to this one that is not trimmed.
         chosen: Slot,
         /// The number of the next chunk.
         chunk: u32,
@@ -39,7 +39,7 @@ struct View {
     last_activity: Instant,
     /// Bytes of values in the last message sent from it, which may still be in transit on a slow link.
     sent: usize,
-    /// The durable watermark when the view was opened. A row at or below it has the chosen value. Above it,
+    /// The durable watermark when the view was opened. A record at or below it has the chosen value. Above it,
     /// the disk may still have what an earlier ballot proposed, even if this member knows the chosen value.
     chosen: Slot,
 }
@@ -77,7 +77,7 @@ impl Views {
             })
     }
 
-    /// Opens a view and reads its first `bytes` of rows from slot `from` on.
+    /// Opens a view and reads its first `bytes` of records from slot `from` on.
     fn open(&mut self, shared: &mut Shared, now: Instant, from: Slot, bytes: usize, purpose: ViewPurpose) {
         self.last_id += 1;
         let view = ViewId(self.last_id);
@@ -152,7 +152,7 @@ impl Views {
 }
 
 impl Node {
-    /// Opens the view for a promise. The promise must already be on disk, so that the view has every row that
+    /// Opens the view for a promise. The promise must already be on disk, so that the view has every record that
     /// it covers. A repeated request does not restart a promise that is still being sent.
     pub(crate) fn open_promise_view(
         &mut self,
@@ -182,56 +182,70 @@ impl Node {
         }
     }
 
-    pub(crate) fn handle_view_rows(&mut self, now: Instant, view: ViewId, mut rows: Vec<Row>, end: bool) {
+    pub(crate) fn handle_view_records(
+        &mut self,
+        now: Instant,
+        view: ViewId,
+        mut records: Vec<SlotRecord>,
+        end: bool,
+    ) {
         let Some(open) = self.views.open.get(&view) else { return };
-        for row in &mut rows {
-            row.chosen |= row.slot
+        for record in &mut records {
+            record.chosen |= record.slot
                 <= if mutant!(WatermarkNotDurable) { self.shared.chosen_through } else { open.chosen };
-            let applied = self.rows.applied_value_hash(row.slot).filter(|_| row.chosen);
-            if applied.is_some_and(|applied| applied != xxh3_128(&row.value)) {
-                // This member applied another value: the disk has lost the row that replaced this one.
-                row.checksum = !row.checksum;
+            let applied = self.records.applied_value_hash(record.slot).filter(|_| record.chosen);
+            if applied.is_some_and(|applied| applied != xxh3_128(&record.value)) {
+                // This member applied another value: the disk has lost the record that replaced this one.
+                record.checksum = !record.checksum;
             }
         }
         let durable = open.chosen;
         match open.purpose {
-            ViewPurpose::Promise { .. } => self.send_promise_chunk(now, view, rows, end),
+            ViewPurpose::Promise { .. } => self.send_promise_chunk(now, view, records, end),
             ViewPurpose::Learn { to, request } => {
                 self.views.close(&mut self.shared, view);
-                let bytes = rows.iter().map(|row| row.value.len()).sum();
+                let bytes = records.iter().map(|record| record.value.len()).sum();
                 self.rate_limiter.charge(&self.shared, now, bytes, request.retries);
-                self.handle_missing_row(request.from, &rows, end, durable);
-                self.send_learned(now, to, request, rows);
+                self.handle_missing_record(request.from, &records, end, durable);
+                self.send_learned(now, to, request, records);
                 self.serve_due_requests(now);
             }
         }
     }
 
-    /// Returns the first slot between `from` and `chosen` that has no row, although it must have one. `rows`
-    /// are the next rows of a view, or all remaining ones if `end` is set.
-    fn first_missing_slot(&self, from: Slot, rows: &[Row], end: bool, chosen: Slot) -> Option<Slot> {
+    /// Returns the first slot between `from` and `chosen` that has no record, although it must have one. `records`
+    /// are the next records of a view, or all remaining ones if `end` is set.
+    fn first_missing_slot(
+        &self,
+        from: Slot,
+        records: &[SlotRecord],
+        end: bool,
+        chosen: Slot,
+    ) -> Option<Slot> {
         let first = from.max(self.shared.trim_through.next());
         let mut next = first;
-        for row in rows.iter().filter(|row| row.slot >= first) {
-            if row.slot > next {
+        for record in records.iter().filter(|record| record.slot >= first) {
+            if record.slot > next {
                 break;
             }
             next = next.next();
         }
-        let shown = if end { chosen } else { rows.last()?.slot.min(chosen) };
+        let shown = if end { chosen } else { records.last()?.slot.min(chosen) };
         (next <= shown && !mutant!(MissingPromised)).then_some(next)
     }
 
     /// Returns the first vote that was on disk before `ballot` was promised and that the same part of a view
     /// does not show.
-    fn first_lost_vote(&self, from: Slot, rows: &[Row], end: bool, ballot: Ballot) -> Option<Slot> {
-        let last = if end { Slot(u64::MAX) } else { rows.last()?.slot };
-        let votes = self.rows.range(from..=last.max(from));
-        let mut votes = votes.filter(|(slot, row)| **slot <= last && row.ballot < ballot && !row.chosen);
+    fn first_lost_vote(&self, from: Slot, records: &[SlotRecord], end: bool, ballot: Ballot) -> Option<Slot> {
+        let last = if end { Slot(u64::MAX) } else { records.last()?.slot };
+        let votes = self.records.range(from..=last.max(from));
+        let mut votes =
+            votes.filter(|(slot, record)| **slot <= last && record.ballot < ballot && !record.chosen);
         // If the disk lost the latest vote, the view may show an older one.
-        let shown = |slot: &Slot, vote: &Row| {
-            let row = rows.binary_search_by_key(slot, |row| row.slot).ok().and_then(|at| rows.get(at));
-            row.is_some_and(|row| row.ballot == vote.ballot)
+        let shown = |slot: &Slot, vote: &SlotRecord| {
+            let record =
+                records.binary_search_by_key(slot, |record| record.slot).ok().and_then(|at| records.get(at));
+            record.is_some_and(|record| record.ballot == vote.ballot)
         };
         votes
             .find(|(slot, vote)| !shown(slot, vote))
@@ -239,18 +253,24 @@ impl Node {
             .filter(|_| !mutant!(MissingPromised))
     }
 
-    /// Handles a row that a view should show and does not.
-    fn handle_missing_row(&mut self, from: Slot, rows: &[Row], end: bool, chosen: Slot) {
-        if let Some(slot) = self.first_missing_slot(from, rows, end, chosen) {
+    /// Handles a record that a view should show and does not.
+    fn handle_missing_record(&mut self, from: Slot, records: &[SlotRecord], end: bool, chosen: Slot) {
+        if let Some(slot) = self.first_missing_slot(from, records, end, chosen) {
             self.handle_damaged(slot);
         }
     }
 
-    /// Sends the rows that were read, then waits for a request for more. Before a large first chunk it sends
+    /// Sends the records that were read, then waits for a request for more. Before a large first chunk it sends
     /// an empty one, so that the candidate knows that the promise is coming and waits for it.
-    fn send_promise_chunk(&mut self, now: Instant, view: ViewId, mut rows: Vec<Row>, mut last: bool) {
+    fn send_promise_chunk(
+        &mut self,
+        now: Instant,
+        view: ViewId,
+        mut records: Vec<SlotRecord>,
+        mut last: bool,
+    ) {
         let Some(cluster) = self.shared.cluster else { return };
-        if rows.is_empty() && !last {
+        if records.is_empty() && !last {
             // The disk could not be read. A candidate that kept waiting would prevent others from leading.
             return self.views.close(&mut self.shared, view);
         }
@@ -258,29 +278,30 @@ impl Node {
         let still_promised = self.promised;
         let open = self.views.open.get(&view).map(|view| &view.purpose);
         let Some(&ViewPurpose::Promise { next, chosen, ballot, undecided, .. }) = open else { return };
-        let missing = self.first_missing_slot(next, &rows, last, chosen);
-        let missing = missing.or_else(|| self.first_lost_vote(next, &rows, last, ballot));
+        let missing = self.first_missing_slot(next, &records, last, chosen);
+        let missing = missing.or_else(|| self.first_lost_vote(next, &records, last, ballot));
         let Some(open) = self.views.open.get_mut(&view) else { return };
         let ViewPurpose::Promise { to, ballot, from, chosen, chunk, next, reading, .. } = &mut open.purpose
         else {
             return;
         };
         let (to, ballot, from, chosen_through, number) = (*to, *ballot, *from, *chosen, *chunk);
-        let damaged = rows.iter().find(|row| !row.is_intact(cluster)).map(|row| row.slot).or(missing);
-        let bytes = |rows: &[Row]| rows.iter().map(|row| row.value.len()).sum::<usize>();
-        if number == 0 && bytes(&rows) > self.shared.bounds.small_chunk {
-            (rows, last) = (Vec::new(), false);
+        let damaged =
+            records.iter().find(|record| !record.is_intact(cluster)).map(|record| record.slot).or(missing);
+        let bytes = |records: &[SlotRecord]| records.iter().map(|record| record.value.len()).sum::<usize>();
+        if number == 0 && bytes(&records) > self.shared.bounds.small_chunk {
+            (records, last) = (Vec::new(), false);
         }
-        let sent = bytes(&rows);
+        let sent = bytes(&records);
         (open.last_activity, open.sent) = (now, sent);
         *chunk += 1;
         *reading = false;
-        *next = rows.last().map_or(*next, |row| row.slot.next());
+        *next = records.last().map_or(*next, |record| record.slot.next());
         if last || damaged.is_some() || ballot != still_promised {
             self.views.close(&mut self.shared, view);
         }
         if let Some(slot) = damaged {
-            return self.repair_or_flag_row(slot);
+            return self.repair_or_flag_record(slot);
         }
         if ballot != still_promised {
             return;
@@ -292,7 +313,7 @@ impl Node {
         let chunk = number;
         self.shared.emit(
             to,
-            Promise { ballot, from, view, chunk, last, trim_through, chosen_through, rows, undecided },
+            Promise { ballot, from, view, chunk, last, trim_through, chosen_through, records, undecided },
         );
     }
 }

@@ -238,7 +238,7 @@ impl Node {
     pub(crate) fn may_campaign(&self, now: Instant, leader_transfer: Option<Ballot>) -> bool {
         self.is_active()
             && !self.is_campaign_banned(now)
-            && self.rows.damaged_slots().is_empty()
+            && self.records.damaged_slots().is_empty()
             && self.remaining_lease_wait(now, self.shared.me, leader_transfer).is_none()
             && self.shared.system.as_ref().is_some_and(|s| {
                 s.applied() == self.shared.chosen_through
@@ -321,12 +321,12 @@ impl Node {
         let leased = self.remaining_lease_wait(now, from, leader_transfer).is_some();
         let promise_in_transit = self.is_promise_in_transit(now);
         inject!(LongPromiseInterrupted, promise_in_transit = false);
-        let is_intact = self.rows.damaged_slots().is_empty() && !self.has_lost_row_from(first);
+        let is_intact = self.records.damaged_slots().is_empty() && !self.has_lost_record_from(first);
         let willing = !heard && !leased && !promise_in_transit && ballot > self.promised && is_intact;
-        // Do not report slots whose rows this member has lost: a candidate would wait for them before it
+        // Do not report slots whose records this member has lost: a candidate would wait for them before it
         // campaigns.
         let reported =
-            self.row_repair.slots().first().map_or(self.shared.chosen_through, |lost| lost.previous());
+            self.record_repair.slots().first().map_or(self.shared.chosen_through, |lost| lost.previous());
         let (promised, chosen_through) = (self.promised, reported);
         if willing && first > self.shared.chosen_through {
             self.election.evidence.postpone_pre_vote(&mut self.shared, now);

@@ -9,7 +9,7 @@ use super::Node;
 use super::shared::Shared;
 use crate::io::{AdminOutcome, Notice, Output, Rejection};
 use crate::messages::{Counters, Hello, Learned, Message, Retire, Welcome};
-use crate::row::Row;
+use crate::slot_record::SlotRecord;
 use crate::status::MemberState;
 use crate::storage::{Gated, Write};
 use crate::types::{ClusterId, Digest, Instant, MemberId, RequestId, Slot, WriteCounter};
@@ -94,30 +94,30 @@ impl Handshake {
 }
 
 impl Node {
-    /// Loads the stored rows above the applied slot, and applies those that are durably known to be chosen.
-    pub(crate) fn load_rows(&mut self, rows: BTreeMap<Slot, Row>, chosen_through: Slot) {
+    /// Loads the stored records above the applied slot, and applies those that are durably known to be chosen.
+    pub(crate) fn load_records(&mut self, records: BTreeMap<Slot, SlotRecord>, chosen_through: Slot) {
         let Some(cluster) = self.shared.cluster else { return };
         if !mutant!(MissingPromised) {
-            // When the watermark was written, every slot up to it had a row.
+            // When the watermark was written, every slot up to it had a record.
             let missing = self.shared.chosen_through.0 + 1..=chosen_through.0;
-            for slot in missing.map(Slot).filter(|slot| !rows.contains_key(slot)) {
-                self.rows.add_damaged(slot);
+            for slot in missing.map(Slot).filter(|slot| !records.contains_key(slot)) {
+                self.records.add_damaged(slot);
                 self.shared.emit_notice(Notice::Damaged { slot, from: None });
             }
         }
-        for (slot, mut row) in rows {
+        for (slot, mut record) in records {
             if slot <= self.shared.chosen_through {
                 continue;
             }
-            if !row.is_intact(cluster) {
+            if !record.is_intact(cluster) {
                 if !mutant!(DamagedReadAsEmpty) {
-                    self.rows.add_damaged(slot);
+                    self.records.add_damaged(slot);
                 }
                 self.shared.emit_notice(Notice::Damaged { slot, from: None });
                 continue;
             }
-            row.chosen |= slot <= chosen_through;
-            self.rows.load(row);
+            record.chosen |= slot <= chosen_through;
+            self.records.load(record);
         }
         self.advance();
     }
@@ -125,7 +125,7 @@ impl Node {
     pub(crate) fn init_lifecycle(&mut self, removed: bool, quarantined: Option<String>) {
         self.handshake.nonce = self.shared.random.next();
         if self.halted {
-            // The member halted while its rows were loaded, at a value that it cannot read.
+            // The member halted while its records were loaded, at a value that it cannot read.
             return;
         }
         self.lifecycle = match (&self.genesis, quarantined) {
@@ -536,7 +536,7 @@ impl Node {
                 from: chosen_through.next(),
                 trim_through,
                 chosen_through,
-                rows: Vec::new(),
+                records: Vec::new(),
                 lineage: None,
             },
         );

@@ -89,7 +89,7 @@ impl Node {
         }
     }
 
-    /// Ends the state: the learnt rows are durable, so a promise shows them.
+    /// Ends the state: the learnt slot records are durable, so a promise shows them.
     pub(crate) fn finish_wal_recovery(&mut self) {
         self.undecided = None;
         let alone = self.phase_one_voters().is_empty();

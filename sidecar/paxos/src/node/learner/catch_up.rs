@@ -5,7 +5,7 @@ use crate::io::Notice;
 use crate::messages::{LearnRequest, Learned, Lineage, Window};
 use crate::node::Node;
 use crate::node::shared::Shared;
-use crate::row::Row;
+use crate::slot_record::SlotRecord;
 use crate::storage::Write;
 use crate::types::{Ballot, Instant, MemberId, Slot};
 use alloc::boxed::Box;
@@ -230,7 +230,7 @@ impl CatchUp {
             holders.retain(|member| shared.connected.contains(member));
         }
         if self.outstanding.is_some() {
-            // The last member that was asked did not help, perhaps because its own row is damaged. All others
+            // The last member that was asked did not help, perhaps because its own record is damaged. All others
             // may have more than they reported.
             let others =
                 shared.connected.iter().filter(|m| !holders.contains(m)).copied().collect::<Vec<_>>();
@@ -267,7 +267,7 @@ impl Node {
         if self.shared.system.is_none() {
             return;
         }
-        self.row_repair.tick(&mut self.shared, now, &mut self.catch_up);
+        self.record_repair.tick(&mut self.shared, now, &mut self.catch_up);
         let leader = self.election.leader;
         let has_leader = leader.is_some() && self.is_active();
         self.catch_up.tick(&mut self.shared, now, leader, has_leader);
@@ -275,7 +275,7 @@ impl Node {
 
     /// Requests more of what is missing, as far as the disk keeps up.
     pub(crate) fn continue_catch_up(&mut self, now: Instant) {
-        self.row_repair.fetch_more(&mut self.shared, now, &mut self.catch_up);
+        self.record_repair.fetch_more(&mut self.shared, now, &mut self.catch_up);
         self.catch_up.request_more(&mut self.shared, now, self.election.leader);
     }
 
@@ -286,7 +286,7 @@ impl Node {
         if next > through || next >= slot || self.catch_up.outstanding.is_some() {
             return;
         }
-        let is_first = || self.rows.range(next..slot).all(|(_, row)| row.ballot < ballot);
+        let is_first = || self.records.range(next..slot).all(|(_, record)| record.ballot < ballot);
         if !self.catch_up.is_far_behind(&self.shared) && is_first() {
             self.catch_up.request(&mut self.shared, now, self.election.leader, Some(ballot.member));
         }
@@ -303,7 +303,7 @@ impl Node {
         {
             return self.send_learned(now, from, request, Vec::new());
         }
-        self.serve_or_enqueue(now, from, CatchUpRequest::Rows(request));
+        self.serve_or_enqueue(now, from, CatchUpRequest::SlotRecords(request));
     }
 
     /// The last slot that `member` may learn. A removed member gets the entry that removed it and the slots in which it
@@ -317,36 +317,48 @@ impl Node {
         }
     }
 
-    /// Sends the rows of a view that are known to be chosen, from slot `from` up to the first gap.
-    pub(crate) fn send_learned(&mut self, now: Instant, to: MemberId, request: LearnRequest, rows: Vec<Row>) {
+    /// Sends the records of a view that are known to be chosen, from slot `from` up to the first gap.
+    pub(crate) fn send_learned(
+        &mut self,
+        now: Instant,
+        to: MemberId,
+        request: LearnRequest,
+        records: Vec<SlotRecord>,
+    ) {
         let (from, through) = (request.from, request.through.min(self.last_slot_readable_by(to)));
         let Some(cluster) = self.shared.cluster else { return };
         let (trim_through, chosen_through) = (self.shared.trim_through, self.shared.chosen_through);
         let mut next = from;
         let mut chosen = Vec::new();
-        for row in rows {
-            if row.slot != next || !row.chosen || row.slot > through {
+        for record in records {
+            if record.slot != next || !record.chosen || record.slot > through {
                 break;
             }
-            if !row.is_intact(cluster) {
-                self.repair_or_flag_row(row.slot);
+            if !record.is_intact(cluster) {
+                self.repair_or_flag_record(record.slot);
                 break;
             }
             next = next.next();
-            chosen.push(row);
+            chosen.push(record);
         }
-        let bytes = chosen.iter().map(|row| row.value.len()).sum();
-        self.rate_limiter.note_served(&self.shared, now, to, CatchUpRequest::Rows(request), (next.0, bytes));
+        let bytes = chosen.iter().map(|record| record.value.len()).sum();
+        self.rate_limiter.note_served(
+            &self.shared,
+            now,
+            to,
+            CatchUpRequest::SlotRecords(request),
+            (next.0, bytes),
+        );
         let lineage = self.shared.lineage(from.previous()).filter(|_| !chosen.is_empty()).map(Box::new);
-        self.shared.emit(to, Learned { from, trim_through, chosen_through, rows: chosen, lineage });
+        self.shared.emit(to, Learned { from, trim_through, chosen_through, records: chosen, lineage });
     }
 
     pub(crate) fn handle_learned(&mut self, now: Instant, from: MemberId, part: Learned) {
-        let Learned { from: slot, trim_through, chosen_through, rows, lineage } = part;
-        let bytes = rows.iter().map(|row| row.value.len()).sum();
+        let Learned { from: slot, trim_through, chosen_through, records, lineage } = part;
+        let bytes = records.iter().map(|record| record.value.len()).sum();
         let is_response = self.catch_up.note_response(&mut self.shared, now, from, bytes);
         let next = self.shared.chosen_through.next();
-        if slot > next && !rows.is_empty() {
+        if slot > next && !records.is_empty() {
             // An earlier part is lost. Without it, nothing shows that this one extends the log.
             if is_response && self.catch_up.window.note_gap(next.0) {
                 self.catch_up.continue_with(from, false);
@@ -354,11 +366,11 @@ impl Node {
             }
             return;
         }
-        if !self.is_extended_by(from, lineage.as_deref(), &rows) {
+        if !self.is_extended_by(from, lineage.as_deref(), &records) {
             return;
         }
         self.catch_up.note_chosen(from, chosen_through);
-        let outcome = self.store_learnt_rows(now, from, rows);
+        let outcome = self.store_learnt_records(now, from, records);
         self.note_peer_trimmed(trim_through);
         if is_response && trim_through > self.shared.chosen_through {
             (self.catch_up.outstanding, self.catch_up.next) = (None, None);
@@ -371,29 +383,40 @@ impl Node {
         }
     }
 
-    /// Whether the rows of `source` continue this member's log: they follow the same prefix, and agree where they overlap it.
-    fn is_extended_by(&mut self, source: MemberId, lineage: Option<&Lineage>, rows: &[Row]) -> bool {
+    /// Whether the records of `source` continue this member's log: they follow the same prefix, and agree where they overlap it.
+    fn is_extended_by(
+        &mut self,
+        source: MemberId,
+        lineage: Option<&Lineage>,
+        records: &[SlotRecord],
+    ) -> bool {
         let Some(cluster) = self.shared.cluster else { return false };
-        let differs = |row: &Row| {
-            let applied = self.rows.applied_value_hash(row.slot);
-            applied.is_some_and(|applied| applied != xxh3_128(&row.value)) && row.is_intact(cluster)
+        let differs = |record: &SlotRecord| {
+            let applied = self.records.applied_value_hash(record.slot);
+            applied.is_some_and(|applied| applied != xxh3_128(&record.value)) && record.is_intact(cluster)
         };
-        !rows.iter().any(differs) && lineage.is_none_or(|lineage| self.check_source_lineage(source, *lineage))
+        !records.iter().any(differs)
+            && lineage.is_none_or(|lineage| self.check_source_lineage(source, *lineage))
     }
 
-    /// Learns the rows of a part, or heals the disk with them.
-    fn store_learnt_rows(&mut self, now: Instant, from: MemberId, rows: Vec<Row>) -> PartOutcome {
+    /// Learns the records of a part, or heals the disk with them.
+    fn store_learnt_records(
+        &mut self,
+        now: Instant,
+        from: MemberId,
+        records: Vec<SlotRecord>,
+    ) -> PartOutcome {
         let Some(cluster) = self.shared.cluster else { return PartOutcome::Useless };
-        let mut outcome = if rows.is_empty() { PartOutcome::Useless } else { PartOutcome::Stored };
+        let mut outcome = if records.is_empty() { PartOutcome::Useless } else { PartOutcome::Stored };
         let mut healed = false;
-        for row in rows {
-            if !row.chosen || !row.is_intact(cluster) {
-                self.shared.emit_notice(Notice::Damaged { slot: row.slot, from: Some(from) });
+        for record in records {
+            if !record.chosen || !record.is_intact(cluster) {
+                self.shared.emit_notice(Notice::Damaged { slot: record.slot, from: Some(from) });
                 // Let the next member be asked for it.
                 outcome = PartOutcome::Useless;
                 break;
             }
-            if !self.has_space_to_learn(&row) {
+            if !self.has_space_to_learn(&record) {
                 outcome = PartOutcome::Useless;
                 break;
             }
@@ -402,26 +425,26 @@ impl Node {
                 outcome = PartOutcome::Interrupted;
                 break;
             }
-            if self.row_repair.remove(row.slot) {
+            if self.record_repair.remove(record.slot) {
                 // The slot is chosen and applied here, so the value is the same. Only the disk needs it
                 // again.
-                let slot = row.slot;
-                self.shared.disk.write(Write::Row(row));
+                let slot = record.slot;
+                self.shared.disk.write(Write::Record(record));
                 self.shared.emit_notice(Notice::Healed { slot });
                 healed = true;
                 continue;
             }
-            self.learn(row);
+            self.learn(record);
         }
         if healed {
-            self.row_repair.note_received(from);
+            self.record_repair.note_received(from);
             self.continue_catch_up(now);
         }
         outcome
     }
 }
 
-/// What became of the rows in a part.
+/// What became of the records in a part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PartOutcome {
     Stored,

@@ -157,8 +157,8 @@ impl Node {
         while let Some((to, request)) = self.rate_limiter.pop_due_request(&self.shared.bounds, now) {
             match request {
                 // The part that is being read continues the transfer.
-                CatchUpRequest::Rows(_) if self.views.is_serving_learn(to) => continue,
-                CatchUpRequest::Rows(request) => {
+                CatchUpRequest::SlotRecords(_) if self.views.is_serving_learn(to) => continue,
+                CatchUpRequest::SlotRecords(request) => {
                     let bytes = self.rate_limiter.max_part_bytes(&self.shared.bounds);
                     self.views.open_learn_view(&mut self.shared, now, bytes, to, request);
                 }
@@ -166,8 +166,8 @@ impl Node {
                     self.snapshots.send_part(&mut self.shared, &mut self.rate_limiter, now, to, request);
                 }
             }
-            if self.rate_limiter.is_busy() && matches!(request, CatchUpRequest::Rows(_)) {
-                // Its cost is known only after its rows are read.
+            if self.rate_limiter.is_busy() && matches!(request, CatchUpRequest::SlotRecords(_)) {
+                // Its cost is known only after its records are read.
                 break;
             }
         }

@@ -2,7 +2,7 @@
 
 pub(crate) mod catch_up;
 pub(crate) mod catch_up_rate;
-pub(crate) mod row_repair;
+pub(crate) mod record_repair;
 pub(crate) mod snapshots;
 pub(crate) mod window;
 
@@ -30,7 +30,7 @@ impl Node {
     }
 
     /// The leader under `ballot` reports that every slot up to `through` is chosen. This member knows the
-    /// value of a slot only if its row has *exactly* that ballot; otherwise it asks for the value.
+    /// value of a slot only if its record has *exactly* that ballot; otherwise it asks for the value.
     pub(crate) fn note_chosen_by_leader(&mut self, ballot: Ballot, through: Slot) {
         self.catch_up.note_chosen(ballot.member, through);
         if through <= self.shared.chosen_through {
@@ -41,19 +41,19 @@ impl Node {
         }
         loop {
             let (before, window) = (self.shared.chosen_through, self.shared.accept_window());
-            self.rows.note_chosen_through(ballot, through, window);
+            self.records.note_chosen_through(ballot, through, window);
             self.advance();
-            // After a gap is closed, more than one window of rows may be held.
+            // After a gap is closed, more than one window of records may be held.
             if self.shared.chosen_through < before.plus(window) {
                 return;
             }
         }
     }
 
-    /// Applies chosen rows up to the first gap.
+    /// Applies chosen records up to the first gap.
     pub(crate) fn advance(&mut self) {
         while !self.halted
-            && let Some((slot, value)) = self.rows.take_chosen(&self.shared)
+            && let Some((slot, value)) = self.records.take_chosen(&self.shared)
         {
             self.apply(slot, value);
         }

@@ -429,7 +429,7 @@ impl Node {
         }
     }
 
-    /// Makes the snapshot the system state. The promised ballot, rows above its slot, identity and
+    /// Makes the snapshot the system state. The promised ballot, records above its slot, identity and
     /// incarnation do not change.
     fn install(&mut self, from: MemberId, mut system: SystemState, state: Bytes) {
         let slot = system.applied();
@@ -448,7 +448,7 @@ impl Node {
         (self.shared.chosen_through, self.shared.trim_through) = (slot, slot);
         self.shared.system = Some(system);
         self.shared.record_chain();
-        self.rows.note_installed(slot);
+        self.records.note_installed(slot);
         if mutant!(InstallLowersPromised) {
             self.promised = crate::types::Ballot::ZERO;
             self.shared.disk.write(Write::Promised(self.promised));

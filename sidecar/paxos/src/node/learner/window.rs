@@ -1,4 +1,4 @@
-//! The window of a transfer of rows or of a snapshot (docs: protocol.md, "Slow disks and networks").
+//! The window of a transfer of slot records or of a snapshot (docs: protocol.md, "Slow disks and networks").
 //!
 //! The sender streams parts, and the receiver acknowledges each by a request for what follows it. The receiver allows as many
 //! bytes in flight as it has received in the last two round trips and three heartbeat intervals. So the window grows until it
@@ -51,7 +51,7 @@ impl ReceiveWindow {
 /// A request of a member that catches up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CatchUpRequest {
-    Rows(LearnRequest),
+    SlotRecords(LearnRequest),
     Snapshot(SnapshotRequest),
 }
 
@@ -59,14 +59,16 @@ impl CatchUpRequest {
     /// The first slot or byte that is requested.
     fn position(self) -> u64 {
         match self {
-            CatchUpRequest::Rows(rows) => rows.from.0,
+            CatchUpRequest::SlotRecords(records) => records.from.0,
             CatchUpRequest::Snapshot(part) => part.offset,
         }
     }
 
     fn at(self, position: u64) -> CatchUpRequest {
         match self {
-            CatchUpRequest::Rows(rows) => CatchUpRequest::Rows(LearnRequest { from: Slot(position), ..rows }),
+            CatchUpRequest::SlotRecords(records) => {
+                CatchUpRequest::SlotRecords(LearnRequest { from: Slot(position), ..records })
+            }
             CatchUpRequest::Snapshot(part) => {
                 CatchUpRequest::Snapshot(SnapshotRequest { offset: position, ..part })
             }
@@ -75,17 +77,17 @@ impl CatchUpRequest {
 
     pub(crate) fn window(self) -> Window {
         match self {
-            CatchUpRequest::Rows(rows) => rows.window,
+            CatchUpRequest::SlotRecords(records) => records.window,
             CatchUpRequest::Snapshot(part) => part.window,
         }
     }
 
-    /// Whether both ask for rows, or for the same snapshot.
+    /// Whether both ask for records, or for the same snapshot.
     fn has_same_object(self, other: CatchUpRequest) -> bool {
         match (self, other) {
-            (CatchUpRequest::Rows(_), CatchUpRequest::Rows(_)) => true,
+            (CatchUpRequest::SlotRecords(_), CatchUpRequest::SlotRecords(_)) => true,
             (CatchUpRequest::Snapshot(part), CatchUpRequest::Snapshot(other)) => part.slot == other.slot,
-            (CatchUpRequest::Rows(_) | CatchUpRequest::Snapshot(_), _) => false,
+            (CatchUpRequest::SlotRecords(_) | CatchUpRequest::Snapshot(_), _) => false,
         }
     }
 }
@@ -151,7 +153,8 @@ impl Transfer {
         }
         let bytes: usize = self.in_flight.iter().map(|(_, bytes)| bytes).sum();
         let has_room = bytes < self.next.window().bytes.min(limit) && self.in_flight.len() < MAX_PARTS;
-        let is_complete = matches!(self.next, CatchUpRequest::Rows(rows) if rows.from > rows.through);
+        let is_complete =
+            matches!(self.next, CatchUpRequest::SlotRecords(records) if records.from > records.through);
         (has_room && !is_complete).then_some(self.next)
     }
 }

@@ -115,14 +115,14 @@ impl Node {
             } else if is_stuck {
                 Some("it cannot read what others accepted")
             } else {
-                self.row_repair
+                self.record_repair
                     .check_step_down(&self.shared, now)
-                    .then_some("one of its rows is damaged, and no peer could supply it")
+                    .then_some("one of its records is damaged, and no peer could supply it")
             };
             if let Some(why) = why {
                 self.step_down(why);
                 self.reset_election_timer(now);
-                if is_stuck || !self.row_repair.slots().is_empty() {
+                if is_stuck || !self.record_repair.slots().is_empty() {
                     // Let another member lead.
                     self.election.deadline = self.election.deadline.after(timeout * 2);
                 }
@@ -246,7 +246,7 @@ impl Node {
     fn is_window_full(&self, chosen: Slot) -> bool {
         let (shared, bounds) = (&self.shared, &self.shared.bounds);
         let is_far_behind = chosen >= shared.chosen_through.plus(shared.accept_window());
-        is_far_behind && 2 * self.rows.memory_bytes(bounds) >= bounds.pipeline && !self.is_out_of_space()
+        is_far_behind && 2 * self.records.memory_bytes(bounds) >= bounds.pipeline && !self.is_out_of_space()
     }
 
     /// How long a catch-up round of a peer may take. Beside the election timeout, it needs the time to receive a batch, to

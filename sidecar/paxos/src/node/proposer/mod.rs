@@ -17,7 +17,7 @@ mod window_budget;
 
 use super::Node;
 use crate::messages::{Accept, ChainPoint};
-use crate::row::{self, Row};
+use crate::slot_record::{self, SlotRecord};
 use crate::storage::Gated;
 use crate::types::{Ballot, Instant, MemberId, Slot, Time};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -71,8 +71,8 @@ pub(crate) struct Proposer {
     pub(crate) promised: BTreeMap<MemberId, Slot>,
     /// Those of them that may have forgotten votes; empty once LeaderStart is proposed.
     pub(crate) undecided: BTreeSet<MemberId>,
-    /// From complete promises: the row with the highest ballot for each slot.
-    pub(crate) reports: BTreeMap<Slot, Row>,
+    /// From complete promises: the record with the highest ballot for each slot.
+    pub(crate) reports: BTreeMap<Slot, SlotRecord>,
     /// For each slot, the members that reported a value that this member cannot read.
     pub(crate) unreadable: BTreeMap<Slot, BTreeSet<MemberId>>,
     /// The highest chosen prefix in a complete promise. No slot at or below it gets a no-op.
@@ -196,13 +196,13 @@ impl Proposer {
         self.promised.contains_key(&member)
     }
 
-    pub(crate) fn report(&mut self, rows: impl IntoIterator<Item = Row>) {
-        for row in rows {
-            let better = self.reports.get(&row.slot).is_none_or(|held| {
-                !held.chosen && (row.chosen || row.ballot > held.ballot || mutant!(LowestBallotAdopted))
+    pub(crate) fn report(&mut self, records: impl IntoIterator<Item = SlotRecord>) {
+        for record in records {
+            let better = self.reports.get(&record.slot).is_none_or(|held| {
+                !held.chosen && (record.chosen || record.ballot > held.ballot || mutant!(LowestBallotAdopted))
             });
             if better {
-                self.reports.insert(row.slot, row);
+                self.reports.insert(record.slot, record);
             }
         }
     }
@@ -289,7 +289,7 @@ impl Node {
         if !proposer.has_promise_quorum(system.configurations().at(slot), chosen_through) {
             return false;
         }
-        if self.rows.get(slot).is_some_and(|row| row.chosen) {
+        if self.records.get(slot).is_some_and(|record| record.chosen) {
             proposer.next_slot = slot.next();
             return true;
         }
@@ -394,9 +394,9 @@ impl Node {
         let (ballot, slot) = (proposer.ballot, proposer.next_slot);
         proposer.next_slot = slot.next();
         assert!(ballot == self.promised, "proposing under {ballot:?} but promised {:?}", self.promised);
-        let checksum = row::checksum(cluster, slot, ballot, &value);
+        let checksum = slot_record::checksum(cluster, slot, ballot, &value);
         proposer.add_in_flight(slot, value.len());
-        self.rows.accept(&mut self.shared, Row { slot, ballot, chosen: false, value, checksum });
+        self.records.accept(&mut self.shared, SlotRecord { slot, ballot, chosen: false, value, checksum });
         for to in self.followers_for_slot(slot) {
             self.fill_pipeline(now, to);
         }
@@ -404,9 +404,9 @@ impl Node {
         self.shared.disk.defer_until_durable(Gated::OwnVote(ballot, slot));
     }
 
-    pub(crate) fn send_accept(&mut self, now: Instant, to: MemberId, row: &Row) {
+    pub(crate) fn send_accept(&mut self, now: Instant, to: MemberId, record: &SlotRecord) {
         let (chosen_through, has_quorum) = (self.shared.chosen_through, self.has_responsive_quorum(now));
-        let Row { slot, ballot, value, checksum, .. } = row.clone();
+        let SlotRecord { slot, ballot, value, checksum, .. } = record.clone();
         if let Some(pipeline) = self.proposer.as_mut().and_then(|proposer| proposer.pipelines.get_mut(&to)) {
             pipeline.watermarks.note_sent(chosen_through);
         }
@@ -448,7 +448,7 @@ impl Node {
                 if proposer.in_flight.is_empty() && !votes.contains(&me) {
                     proposer.disk_monitor.note_chosen_before_sync(now, votes);
                 }
-                self.rows.note_quorum(*slot, ballot);
+                self.records.note_quorum(*slot, ballot);
             }
         }
         self.advance();
@@ -457,28 +457,28 @@ impl Node {
         }
     }
 
-    /// Compares a learnt row with this leader's own proposal for the slot. The leader may pass the slot only
+    /// Compares a learnt record with this leader's own proposal for the slot. The leader may pass the slot only
     /// if exactly its value was chosen; otherwise it steps down first.
-    pub(crate) fn check_learnt_against_proposal(&mut self, row: &Row) {
+    pub(crate) fn check_learnt_against_proposal(&mut self, record: &SlotRecord) {
         let Some(proposer) = self.proposer.as_mut() else { return };
-        if !proposer.in_flight.contains_key(&row.slot) {
+        if !proposer.in_flight.contains_key(&record.slot) {
             return;
         }
-        let own = self.rows.get(row.slot);
-        if own.is_some_and(|own| own.value == row.value) || mutant!(LeaderAdopts) {
-            proposer.remove_in_flight(row.slot);
+        let own = self.records.get(record.slot);
+        if own.is_some_and(|own| own.value == record.value) || mutant!(LeaderAdopts) {
+            proposer.remove_in_flight(record.slot);
         } else {
             self.step_down("another batch was chosen in a slot of ours");
         }
     }
 
-    /// Stores a learnt row. Its value is chosen, so it replaces any other.
-    pub(crate) fn learn(&mut self, row: Row) {
-        if row.slot <= self.shared.chosen_through {
+    /// Stores a learnt record. Its value is chosen, so it replaces any other.
+    pub(crate) fn learn(&mut self, record: SlotRecord) {
+        if record.slot <= self.shared.chosen_through {
             return;
         }
-        self.check_learnt_against_proposal(&row);
-        if self.rows.learn(&mut self.shared, row) {
+        self.check_learnt_against_proposal(&record);
+        if self.records.learn(&mut self.shared, record) {
             self.advance();
         }
     }

@@ -4,7 +4,7 @@
 use super::{Phase, Proposer};
 use crate::messages::{Prepare, Promise, PromiseMore, ViewId};
 use crate::node::Node;
-use crate::row::Row;
+use crate::slot_record::SlotRecord;
 use crate::types::{Ballot, Instant, MemberId, Slot};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 pub(crate) struct PartialPromise {
     view: ViewId,
     next_chunk: u32,
-    rows: Vec<Row>,
+    records: Vec<SlotRecord>,
     last_activity: Instant,
     /// The largest expected size of the next chunk's values, in bytes.
     expected: usize,
@@ -23,54 +23,63 @@ pub(crate) struct PartialPromise {
 impl Node {
     /// Counts the candidate's own promise, which is now on disk.
     pub(crate) fn handle_own_promise(&mut self, now: Instant, ballot: Ballot) {
-        let rows: Vec<Row> = self.rows.all().cloned().collect();
+        let records: Vec<SlotRecord> = self.records.all().cloned().collect();
         let (trim, chosen_through, me) =
             (self.shared.trim_through, self.shared.chosen_through, self.shared.me);
         self.note_undecided_promise(me, ballot, self.undecided.is_some());
-        self.complete_promise(now, me, ballot, trim, chosen_through, rows);
+        self.complete_promise(now, me, ballot, trim, chosen_through, records);
     }
 
     pub(crate) fn handle_promise(&mut self, now: Instant, from: MemberId, promise: Promise) {
         let Some(cluster) = self.shared.cluster else { return };
         let bounds = self.shared.bounds;
-        let Promise { ballot, from: first, view, chunk, last, trim_through, chosen_through, rows, undecided } =
-            promise;
+        let Promise {
+            ballot,
+            from: first,
+            view,
+            chunk,
+            last,
+            trim_through,
+            chosen_through,
+            records,
+            undecided,
+        } = promise;
         if first > self.shared.chosen_through.next() {
             // It omits slots that this member lacks. Only a ballot that is used again after an undetected rollback leads here.
             return;
         }
         let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == ballot) else { return };
-        if proposer.promised.contains_key(&from) || rows.iter().any(|row| !row.is_intact(cluster)) {
+        if proposer.promised.contains_key(&from) || records.iter().any(|record| !record.is_intact(cluster)) {
             return;
         }
         if chunk == 0 && proposer.partial.get(&from).is_none_or(|partial| partial.view != view) {
             let partial =
-                PartialPromise { view, next_chunk: 0, rows: Vec::new(), last_activity: now, expected: 0 };
+                PartialPromise { view, next_chunk: 0, records: Vec::new(), last_activity: now, expected: 0 };
             proposer.partial.insert(from, partial);
         }
         let Some(partial) = proposer.partial.get_mut(&from) else { return };
         // Only the first and the last chunk of a promise may be empty.
-        let is_empty_middle = rows.is_empty() && chunk > 0 && !last;
+        let is_empty_middle = records.is_empty() && chunk > 0 && !last;
         if partial.view != view || partial.next_chunk != chunk || is_empty_middle {
             return;
         }
         partial.next_chunk += 1;
         partial.last_activity = now;
-        let bytes = rows.iter().map(|row| row.value.len()).sum::<usize>();
+        let bytes = records.iter().map(|record| record.value.len()).sum::<usize>();
         // An empty chunk announces large ones.
-        let expected = if rows.is_empty() || bytes > bounds.small_chunk { bounds.chunk } else { bytes };
+        let expected = if records.is_empty() || bytes > bounds.small_chunk { bounds.chunk } else { bytes };
         partial.expected = expected;
-        partial.rows.extend(rows);
+        partial.records.extend(records);
         if last || mutant!(LastChunkOptional) {
-            let rows = proposer.partial.remove(&from).map(|p| p.rows).unwrap_or_default();
-            if lacks_chosen_row(&rows, first.max(trim_through.next()), chosen_through) {
+            let records = proposer.partial.remove(&from).map(|p| p.records).unwrap_or_default();
+            if lacks_chosen_record(&records, first.max(trim_through.next()), chosen_through) {
                 // The member has lost a value that it knows to be chosen, and a quorum may not hear of what
                 // others voted for in that slot. The promise is asked for again, but its `chosen_through` is
                 // valid.
                 return self.catch_up.note_chosen(from, chosen_through);
             }
             self.note_undecided_promise(from, ballot, undecided);
-            self.complete_promise(now, from, ballot, trim_through, chosen_through, rows);
+            self.complete_promise(now, from, ballot, trim_through, chosen_through, records);
         } else {
             self.shared.send(from, PromiseMore { ballot, view, chunk: chunk + 1 });
         }
@@ -106,10 +115,10 @@ impl Node {
         ballot: Ballot,
         trim_through: Slot,
         chosen_through: Slot,
-        rows: Vec<Row>,
+        records: Vec<SlotRecord>,
     ) {
-        let unreadable = rows.iter().filter(|row| self.read_value(&row.value).is_err());
-        let unreadable: Vec<Slot> = unreadable.map(|row| row.slot).collect();
+        let unreadable = records.iter().filter(|record| self.read_value(&record.value).is_err());
+        let unreadable: Vec<Slot> = unreadable.map(|record| record.slot).collect();
         let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == ballot) else { return };
         proposer.promised.insert(from, trim_through);
         proposer.reported_chosen = proposer.reported_chosen.max(chosen_through);
@@ -125,7 +134,7 @@ impl Node {
             for slot in unreadable {
                 proposer.unreadable.entry(slot).or_default().insert(from);
             }
-            proposer.report(rows);
+            proposer.report(records);
         }
         proposer.progress.entry(from).or_default().note_response(now);
         self.catch_up.note_chosen(from, chosen_through);
@@ -185,12 +194,12 @@ impl Node {
     }
 }
 
-/// Whether a promise from `first` on lacks the row of a slot that its sender knows to be chosen. The sender
+/// Whether a promise from `first` on lacks the record of a slot that its sender knows to be chosen. The sender
 /// cannot report what it has lost, so the promise is not complete (docs: decisions/0017).
-fn lacks_chosen_row(rows: &[Row], first: Slot, chosen_through: Slot) -> bool {
+fn lacks_chosen_record(records: &[SlotRecord], first: Slot, chosen_through: Slot) -> bool {
     let mut next = first;
-    for row in rows {
-        if row.slot == next {
+    for record in records {
+        if record.slot == next {
             next = next.next();
         }
     }

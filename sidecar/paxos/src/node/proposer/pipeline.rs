@@ -70,20 +70,20 @@ impl Node {
         while let Some(proposer) = self.proposer.as_mut() {
             let pipeline = proposer.pipelines.entry(member).or_default();
             let Some((&slot, flight)) = proposer.in_flight.range(pipeline.next..).next() else { return };
-            let row = self.rows.get(slot).filter(|row| row.ballot == proposer.ballot).cloned();
-            let wanted = row.filter(|_| !flight.votes.contains(&member));
+            let record = self.records.get(slot).filter(|record| record.ballot == proposer.ballot).cloned();
+            let wanted = record.filter(|_| !flight.votes.contains(&member));
             let wanted = wanted.filter(|_| self.is_follower(slot, member));
             let Some(proposer) = self.proposer.as_mut() else { return };
             let pipeline = proposer.pipelines.entry(member).or_default();
-            if let Some(row) = &wanted {
-                if !pipeline.has_capacity(row.value.len(), limit) && !mutant!(PipelineUnbounded) {
+            if let Some(record) = &wanted {
+                if !pipeline.has_capacity(record.value.len(), limit) && !mutant!(PipelineUnbounded) {
                     return;
                 }
-                pipeline.note_sent(now, slot, row.value.len());
+                pipeline.note_sent(now, slot, record.value.len());
             }
             pipeline.next = slot.next();
-            if let Some(row) = wanted {
-                self.send_accept(now, member, &row);
+            if let Some(record) = wanted {
+                self.send_accept(now, member, &record);
             }
         }
     }
@@ -150,14 +150,14 @@ impl Node {
             pipeline.timeouts = (pipeline.timeouts + 1).min(MAX_DOUBLINGS);
         }
         for slot in late {
-            let row = self.rows.get(slot).cloned();
+            let record = self.records.get(slot).cloned();
             let Some(proposer) = self.proposer.as_mut() else { return };
             let open = proposer.in_flight.get(&slot).is_some_and(|flight| !flight.votes.contains(&member));
             let pipeline = proposer.pipelines.entry(member).or_default();
-            match row.filter(|row| open && row.ballot == proposer.ballot) {
-                Some(row) => {
-                    pipeline.note_sent(now, slot, row.value.len());
-                    self.send_accept(now, member, &row);
+            match record.filter(|record| open && record.ballot == proposer.ballot) {
+                Some(record) => {
+                    pipeline.note_sent(now, slot, record.value.len());
+                    self.send_accept(now, member, &record);
                 }
                 // The slot was chosen without this member, which learns the value later.
                 None => pipeline.note_answered(slot),

@@ -11,7 +11,7 @@ use core::time::Duration;
 use synod_log::state_machine::SystemState;
 
 /// The system state is added to a write at most once per this number of applied slots. A start applies the
-/// slots since then again, from their rows.
+/// slots since then again, from their records.
 const SYSTEM_WRITE_INTERVAL_SLOTS: u64 = 256;
 /// The system state is written at least once per this number of slots, however large it is.
 const SYSTEM_AT_LEAST_EVERY: u64 = 8_192;
@@ -19,9 +19,9 @@ const SYSTEM_AT_LEAST_EVERY: u64 = 8_192;
 /// A write that took longer was an outage of the disk, and says nothing about the next one.
 const MAX_WRITE_TIME: Duration = Duration::from_secs(10);
 
-/// Memory of a waiting row beside its value, and of a waiting batch of writes, in units of
+/// Memory of a waiting record beside its value, and of a waiting batch of writes, in units of
 /// [`crate::bounds::ITEM_BYTES`]. Together they are the 2 KiB that were measured for a slot with one small entry.
-pub(crate) const ROW_ITEMS: usize = 8;
+pub(crate) const RECORD_ITEMS: usize = 8;
 const BATCH_ITEMS: usize = 24;
 
 /// The data that is held in memory until its writes are durable.
@@ -31,7 +31,7 @@ struct Backlog {
     values: usize,
     /// Bytes of encoded system states and snapshots.
     states: usize,
-    /// Overhead of batches, rows and applied entries, in units of [`crate::bounds::ITEM_BYTES`].
+    /// Overhead of batches, records and applied entries, in units of [`crate::bounds::ITEM_BYTES`].
     items: usize,
 }
 
@@ -174,7 +174,7 @@ impl Disk {
         self.waiting_since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
-    /// Limits the watermark to the rows that could be loaded. A damaged row ends that prefix early until it
+    /// Limits the watermark to the records that could be loaded. A damaged record ends that prefix early until it
     /// is healed.
     pub(crate) fn note_loaded(&mut self, chosen: Slot) {
         self.chosen_durable = self.chosen_durable.min(chosen);
@@ -214,9 +214,9 @@ impl Disk {
             self.begin_generation();
         }
         match &write {
-            Write::Row(row) => {
-                self.value_bytes += row.value.len();
-                self.count(Backlog { values: row.value.len(), states: 0, items: ROW_ITEMS });
+            Write::Record(record) => {
+                self.value_bytes += record.value.len();
+                self.count(Backlog { values: record.value.len(), states: 0, items: RECORD_ITEMS });
             }
             Write::System { state, .. } | Write::Snapshot { state, .. } | Write::Install { state, .. } => {
                 self.state_bytes = state.len();

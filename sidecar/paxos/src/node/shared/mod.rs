@@ -100,7 +100,7 @@ impl Shared {
         2 * self.state().configurations().alpha() + 64
     }
 
-    /// Whether so much waits for the disk that no more rows may be fetched.
+    /// Whether so much waits for the disk that no more records may be fetched.
     pub(crate) fn has_learn_backlog(&self) -> bool {
         self.disk.memory_bytes(&self.bounds) > self.bounds.learn_backlog
     }

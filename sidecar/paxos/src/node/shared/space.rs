@@ -6,7 +6,7 @@
 use crate::bounds::Bounds;
 use crate::io::Notice;
 use crate::node::Node;
-use crate::row::Row;
+use crate::slot_record::SlotRecord;
 use crate::space::{DiskFull, SpaceEvent, SpaceLevel, Volume};
 use crate::types::{Instant, MemberId, Slot};
 use alloc::collections::BTreeSet;
@@ -17,8 +17,8 @@ use synod_log::value::{Operation, Value};
 const TRANSFER_INTERVAL: u32 = 3;
 /// A member that is out of space may use one part in this many of its free space to catch up.
 const CATCH_UP_SPACE_DIVISOR: u64 = 4;
-/// Disk space of a row beside its value, in units of [`crate::bounds::ITEM_BYTES`].
-const ROW_ITEMS: usize = 4;
+/// Disk space of a record beside its value, in units of [`crate::bounds::ITEM_BYTES`].
+const RECORD_ITEMS: usize = 4;
 
 /// What a member knows about free space.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ pub(crate) struct Space {
     pub(crate) full_peers: BTreeSet<MemberId>,
     /// Whether the voters that are up and have space are no quorum. The leader decides it, and its heartbeats carry it.
     pub(crate) quorum_full: bool,
-    /// While spent: bytes of rows that may still be stored to catch up.
+    /// While spent: bytes of records that may still be stored to catch up.
     budget: u64,
     /// While spent: a slot whose Accept was dropped and that the leader had not seen chosen, and when that was.
     dropped: Option<(Slot, Instant)>,
@@ -57,17 +57,17 @@ impl Space {
             && operation.as_append().is_some_and(|append| !append.frees_space() || self.is_spent())
     }
 
-    /// Takes the space for a learnt row from the budget. Returns false if too little is left.
-    fn try_consume_budget(&mut self, row: &Row, bounds: &Bounds) -> bool {
-        let left = self.budget.checked_sub((row.value.len() + ROW_ITEMS * bounds.item) as u64);
+    /// Takes the space for a learnt record from the budget. Returns false if too little is left.
+    fn try_consume_budget(&mut self, record: &SlotRecord, bounds: &Bounds) -> bool {
+        let left = self.budget.checked_sub((record.value.len() + RECORD_ITEMS * bounds.item) as u64);
         self.budget = left.unwrap_or(self.budget);
         left.is_some()
     }
 }
 
-/// Whether a row carries entries of clients. Trims, snapshot points and configurations are needed on a full disk, too.
-fn has_entries(row: &Row) -> bool {
-    match Value::decode(row.value.clone()) {
+/// Whether a record carries entries of clients. Trims, snapshot points and configurations are needed on a full disk, too.
+fn has_entries(record: &SlotRecord) -> bool {
+    match Value::decode(record.value.clone()) {
         Ok(Value::Batch { commands, .. }) => {
             commands.iter().any(|command| command.operation.as_append().is_some())
         }
@@ -110,32 +110,32 @@ impl Node {
     ///
     /// A member that is out of space votes for entries only if the quorum needs it. Then it also votes beyond
     /// its window, since it has no space to catch up; its free space bounds the number of such votes.
-    pub(crate) fn has_space_for_vote(&mut self, now: Instant, row: &Row, chosen: Slot) -> bool {
-        let in_window = row.slot <= self.shared.chosen_through.plus(self.shared.accept_window());
+    pub(crate) fn has_space_for_vote(&mut self, now: Instant, record: &SlotRecord, chosen: Slot) -> bool {
+        let in_window = record.slot <= self.shared.chosen_through.plus(self.shared.accept_window());
         if !self.is_out_of_space() {
-            return in_window || self.rows.has_room_for(row, &self.shared.bounds);
+            return in_window || self.records.has_room_for(record, &self.shared.bounds);
         }
-        let held = self.rows.get(row.slot).is_some_and(|held| held.ballot == row.ballot);
-        if held || in_window && !has_entries(row) {
+        let held = self.records.get(record.slot).is_some_and(|held| held.ballot == record.ballot);
+        if held || in_window && !has_entries(record) {
             return true;
         }
         let timeout = self.shared.settings().timeout;
         let space = &mut self.shared.space;
         // The leader cannot see every reason why a voter does not vote. So a
         // proposal that is not chosen within an election timeout also shows that this member is needed.
-        let (slot, since) = space.dropped.filter(|(slot, _)| *slot > chosen).unwrap_or((row.slot, now));
-        space.dropped = Some((slot.min(row.slot), since));
+        let (slot, since) = space.dropped.filter(|(slot, _)| *slot > chosen).unwrap_or((record.slot, now));
+        space.dropped = Some((slot.min(record.slot), since));
         space.quorum_full || now.since(since) >= timeout && !mutant!(AbsentVoterHasSpace)
     }
 
-    /// Whether this member stores a learnt row, as far as its free space decides. A member that is out of
+    /// Whether this member stores a learnt record, as far as its free space decides. A member that is out of
     /// space closes a small gap if the others need it: so it applies trims and takes snapshots, and can lead.
-    pub(crate) fn has_space_to_learn(&mut self, row: &Row) -> bool {
-        if !self.is_out_of_space() || !has_entries(row) {
+    pub(crate) fn has_space_to_learn(&mut self, record: &SlotRecord) -> bool {
+        if !self.is_out_of_space() || !has_entries(record) {
             return true;
         }
         let needed = self.shared.space.quorum_full || self.election.leader.is_none();
-        needed && self.shared.space.try_consume_budget(row, &self.shared.bounds)
+        needed && self.shared.space.try_consume_budget(record, &self.shared.bounds)
     }
 
     /// A peer's log begins after `through`, so a trim to that snapshot point is chosen. A member that is out

@@ -90,7 +90,7 @@ fn a_resumed_draft_has_nothing_from_after_its_last_persist() {
         resumed.append(&["b", "c", "d"]);
         let (disk, entries) = resumed.finish(1);
         assert_eq!(entries, ["a", "b", "c", "d"]);
-        assert_eq!(Vec::from_iter(disk.rows.into_keys()), [Slot(3)]);
+        assert_eq!(Vec::from_iter(disk.records.into_keys()), [Slot(3)]);
         assert!(disk.snapshots.is_empty());
     }
 }
@@ -104,7 +104,7 @@ fn persist_trims_and_starts_segments() {
     let (state, dir) = (restore.state.clone(), restore.close());
     let options = Options { min_segment_bytes: 1, max_segment_bytes: 1, background: false };
     let files = Arc::new(Directory::open(&Draft::directory(dir.path())).unwrap());
-    let storage = open_store(files, None, options, Rows::None).unwrap().1;
+    let storage = open_store(files, None, options, SlotRecords::None).unwrap().1;
     let mut restore = Restore { draft: Draft::new(dir.path(), storage, CLUSTER, Slot(0)), state, dir };
     restore.persist();
     let through = restore.push(&Value::SnapshotPoint);

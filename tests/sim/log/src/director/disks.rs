@@ -77,8 +77,12 @@ impl FaultScheduler {
         Ok(())
     }
 
-    /// Damages or overwrites a row of one member, if no other member's row of that slot is damaged.
-    pub(super) fn damage_row(&mut self, trouble: InjectedFault, victim: MemberId) -> Result<(), Violation> {
+    /// Damages or overwrites a record of one member, if no other member's record of that slot is damaged.
+    pub(super) fn damage_record(
+        &mut self,
+        trouble: InjectedFault,
+        victim: MemberId,
+    ) -> Result<(), Violation> {
         if !self.has_quorum_without(victim) {
             return Ok(());
         }
@@ -87,9 +91,11 @@ impl FaultScheduler {
         }
         let Some(member) = self.world.members.get(&victim) else { return Ok(()) };
         let slots: Vec<Slot> = match self.random.chance(700) {
-            // Prefer the rows that matter: those that a start reads.
-            true => member.disk.rows().range(member.disk.state().applied.next()..).map(|(s, _)| *s).collect(),
-            false => member.disk.rows().keys().copied().collect(),
+            // Prefer the records that matter: those that a start reads.
+            true => {
+                member.disk.records().range(member.disk.state().applied.next()..).map(|(s, _)| *s).collect()
+            }
+            false => member.disk.records().keys().copied().collect(),
         };
         let (Some(&slot), Some(&other)) = (self.random.pick(&slots), self.random.pick(&slots)) else {
             return Ok(());
@@ -99,7 +105,7 @@ impl FaultScheduler {
             return Ok(());
         }
         if trouble == InjectedFault::Flip {
-            self.flip_row_bit(victim, slot);
+            self.flip_record_bit(victim, slot);
         } else if slot != other {
             self.record(|| Action::Misdirect { member: victim.0, slot: other.0, over: slot.0 });
             self.world.apply_disk_fault(victim, DiskFault::MisdirectedWrite, |m| {
@@ -142,8 +148,8 @@ impl FaultScheduler {
         Ok(())
     }
 
-    /// Flips a bit of a stored row, or removes the row.
-    fn flip_row_bit(&mut self, victim: MemberId, slot: Slot) {
+    /// Flips a bit of a stored record, or removes the record.
+    fn flip_record_bit(&mut self, victim: MemberId, slot: Slot) {
         let member = victim.0;
         let known = self.world.members.get(&victim).is_some_and(|m| slot <= m.disk.state().chosen_through);
         match self.random.below(4) {
@@ -154,11 +160,11 @@ impl FaultScheduler {
             }
             1 if known => {
                 self.record(|| Action::Lose { member, slot: slot.0 });
-                self.world.apply_disk_fault(victim, DiskFault::LostRow, |m| m.disk.lose_row(slot));
+                self.world.apply_disk_fault(victim, DiskFault::LostRecord, |m| m.disk.lose_record(slot));
             }
             _ => {
                 self.record(|| Action::Flip { member, slot: slot.0 });
-                self.world.apply_disk_fault(victim, DiskFault::FlippedRow, |m| m.disk.damage_row(slot));
+                self.world.apply_disk_fault(victim, DiskFault::FlippedRecord, |m| m.disk.damage_record(slot));
             }
         }
     }

@@ -134,9 +134,9 @@ impl FaultScheduler {
             return false;
         }
         // Later, only the first leader's change may be found in its slot.
-        let holds = self.world.members.get(first).and_then(|member| member.disk.rows().get(slot));
+        let holds = self.world.members.get(first).and_then(|member| member.disk.records().get(slot));
         let is_change = |value| matches!(Value::decode(value), Ok(Value::Configuration(_)));
-        if holds.is_some_and(|row| is_change(row.value.clone())) {
+        if holds.is_some_and(|record| is_change(record.value.clone())) {
             // Without its LeaderStart there is no second leader.
             return !matches!(Value::decode(value.clone()), Ok(Value::LeaderStart { .. }));
         }

@@ -97,7 +97,7 @@ impl FaultScheduler {
                 Ok(())
             }
             InjectedFault::FullDisk => self.fill_disk(victim),
-            InjectedFault::Flip | InjectedFault::Misdirect => self.damage_row(trouble, victim),
+            InjectedFault::Flip | InjectedFault::Misdirect => self.damage_record(trouble, victim),
             InjectedFault::LoseSyncs => self.lose_syncs(victim),
             InjectedFault::OldCopy => self.save_or_restore_copy(victim),
             InjectedFault::DamageWal => self.damage_wal(victim),

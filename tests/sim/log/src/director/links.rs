@@ -23,9 +23,9 @@ impl FaultScheduler {
         };
         self.world.count_fault(fault);
         let side: BTreeSet<MemberId> = running.iter().copied().filter(|_| self.random.chance(500)).collect();
-        let mut row: Vec<(u64, MemberId)> = running.iter().map(|m| (self.random.bits(), *m)).collect();
-        row.sort_unstable();
-        let place = |id: MemberId| row.iter().position(|(_, member)| *member == id).unwrap_or(0);
+        let mut record: Vec<(u64, MemberId)> = running.iter().map(|m| (self.random.bits(), *m)).collect();
+        record.sort_unstable();
+        let place = |id: MemberId| record.iter().position(|(_, member)| *member == id).unwrap_or(0);
         let mut links: Vec<Link> = Vec::new();
         for &a in running {
             for &b in running.iter().filter(|b| **b != a) {

@@ -374,9 +374,9 @@ impl FaultScheduler {
     }
 
     fn finish_read(&mut self, member: MemberId) -> Result<(), Violation> {
-        let rows = self.swarm.rows;
-        self.record(|| Action::Read { member: member.0, rows });
-        self.world.read_rows(member, rows).map(drop)
+        let records = self.swarm.records;
+        self.record(|| Action::Read { member: member.0, records });
+        self.world.read_records(member, records).map(drop)
     }
 
     fn repair_disk(&mut self, member: MemberId) {

@@ -82,8 +82,8 @@ pub struct Swarm {
     pub late: Duration,
     /// Maximum duration of a sync on a disk without faults.
     pub sync: Duration,
-    /// Maximum number of rows that a disk returns at once.
-    pub rows: usize,
+    /// Maximum number of records that a disk returns at once.
+    pub records: usize,
     /// Minimum and maximum time between two faults.
     pub fault_interval: (Duration, Duration),
     /// Maximum duration of a network fault.
@@ -107,7 +107,7 @@ pub struct Swarm {
     pub retention: Option<u64>,
     /// Number of slots between two comparisons of chains.
     pub chain_interval: u32,
-    /// Maximum number of rows in the session table.
+    /// Maximum number of records in the session table.
     pub session_rows: u32,
     /// Log time after which an idle session expires.
     pub session_idle: Duration,
@@ -209,7 +209,7 @@ impl Swarm {
             near: random.one_of(&[ms(1), Duration::from_micros(1_500), ms(6)]),
             late: random.one_of(&[timeout / 4, timeout * 2, timeout * 2, timeout * 8]),
             sync: random.one_of(&[Duration::from_micros(300), Duration::from_micros(2_500), ms(12)]),
-            rows: random.one_of(&[1, 4, 1_000]),
+            records: random.one_of(&[1, 4, 1_000]),
             fault_interval: (timeout * fault_interval.0 / 10, timeout * fault_interval.1 / 10),
             lasting: random.one_of(&[timeout, timeout * 3, timeout * 6]),
             think: random.one_of(&[ms(8), ms(150), ms(300), ms(500)]),
@@ -274,7 +274,7 @@ impl Swarm {
             near: Duration::from_micros(1_500),
             late: ms(1_000),
             sync: Duration::from_micros(2_500),
-            rows: 1_000,
+            records: 1_000,
             fault_interval: (ms(1_000), ms(1_000)),
             lasting: ms(1_000),
             think: ms(25),

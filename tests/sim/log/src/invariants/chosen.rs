@@ -7,7 +7,7 @@ use crate::violation::{Violation, violation};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use synod_paxos::messages::{Learned, Promise};
-use synod_paxos::{Ballot, MemberId, Message, Node, Row, Slot};
+use synod_paxos::{Ballot, MemberId, Message, Node, Slot, SlotRecord};
 use xxhash_rust::xxh3::xxh3_64;
 
 type Members = BTreeSet<MemberId>;
@@ -25,36 +25,37 @@ pub struct Chosen {
 }
 
 impl Chosen {
-    /// Records a row that became durable at `member`. Learnt rows are not votes.
+    /// Records a record that became durable at `member`. Learnt records are not votes.
     ///
     /// # Errors
-    /// Returns a violation if another value was chosen in the slot under a lower ballot, or if the row marks
+    /// Returns a violation if another value was chosen in the slot under a lower ballot, or if the record marks
     /// a wrong value as chosen.
-    pub fn record_vote(&mut self, member: MemberId, row: &Row) -> Result<(), Violation> {
-        if row.chosen {
-            return self.check_row(member, row);
+    pub fn record_vote(&mut self, member: MemberId, record: &SlotRecord) -> Result<(), Violation> {
+        if record.chosen {
+            return self.check_record(member, record);
         }
-        let value = xxh3_64(&row.value);
-        self.values.insert(value, row.value.clone());
-        match self.chosen.get(&row.slot) {
+        let value = xxh3_64(&record.value);
+        self.values.insert(value, record.value.clone());
+        match self.chosen.get(&record.slot) {
             None => {
-                let votes = self.votes.entry(row.slot).or_default();
-                votes.entry((row.ballot, value)).or_default().insert(member);
+                let votes = self.votes.entry(record.slot).or_default();
+                votes.entry((record.ballot, value)).or_default().insert(member);
                 Ok(())
             }
-            Some((chosen, under)) if *under < row.ballot && *chosen != value => violation(
+            Some((chosen, under)) if *under < record.ballot && *chosen != value => violation(
                 "a chosen value never changes",
-                format!("{member:?} votes {row:?}, another value was chosen under {under:?}"),
+                format!("{member:?} votes {record:?}, another value was chosen under {under:?}"),
             ),
             Some(_) => Ok(()),
         }
     }
 
-    /// Whether a quorum of the slot's configuration has voted for `row`, in a slot that no member had applied
+    /// Whether a quorum of the slot's configuration has voted for `record`, in a slot that no member had applied
     /// before this step.
-    pub fn has_quorum_of_votes(&self, node: &Node, row: &Row) -> bool {
-        let tally = self.votes.get(&row.slot).and_then(|v| v.get(&(row.ballot, xxh3_64(&row.value))));
-        let configuration = node.system().map(|system| system.configurations().at(row.slot));
+    pub fn has_quorum_of_votes(&self, node: &Node, record: &SlotRecord) -> bool {
+        let tally =
+            self.votes.get(&record.slot).and_then(|v| v.get(&(record.ballot, xxh3_64(&record.value))));
+        let configuration = node.system().map(|system| system.configurations().at(record.slot));
         tally.zip(configuration).is_some_and(|(tally, configuration)| configuration.has_quorum(tally))
     }
 
@@ -98,29 +99,30 @@ impl Chosen {
 }
 
 impl Chosen {
-    /// Checks a row that is marked as chosen, if the chosen value is known.
+    /// Checks a record that is marked as chosen, if the chosen value is known.
     ///
     /// # Errors
-    /// Returns a violation if the row has another value.
-    fn check_row(&self, member: MemberId, row: &Row) -> Result<(), Violation> {
-        match self.value(row.slot) {
-            Some(value) if row.chosen && value != xxh3_64(&row.value) => violation(
+    /// Returns a violation if the record has another value.
+    fn check_record(&self, member: MemberId, record: &SlotRecord) -> Result<(), Violation> {
+        match self.value(record.slot) {
+            Some(value) if record.chosen && value != xxh3_64(&record.value) => violation(
                 "a value reported as chosen is chosen",
-                format!("{member:?} has {row:?} as chosen, but another value is"),
+                format!("{member:?} has {record:?} as chosen, but another value is"),
             ),
             _ => Ok(()),
         }
     }
 
-    /// Checks the rows of a message when it is sent.
+    /// Checks the records of a message when it is sent.
     ///
     /// # Errors
     /// Returns a violation if one is marked as chosen and has another value.
     pub fn check_reported(&self, member: MemberId, message: &Message) -> Result<(), Violation> {
         match message {
-            Message::Learned(Learned { rows, .. }) | Message::Promise(Promise { rows, .. }) => {
-                rows.iter().filter(|row| row.chosen).try_for_each(|row| self.check_row(member, row))
-            }
+            Message::Learned(Learned { records, .. }) | Message::Promise(Promise { records, .. }) => records
+                .iter()
+                .filter(|record| record.chosen)
+                .try_for_each(|record| self.check_record(member, record)),
             _ => Ok(()),
         }
     }

@@ -20,7 +20,7 @@ impl CompletePromises {
     /// # Errors
     /// Returns a violation if a complete promise omits a vote.
     pub fn check(&mut self, member: MemberId, disk: &SimDisk, message: &Message) -> Result<(), Violation> {
-        let Message::Promise(Promise { ballot, from, view, chunk, last, rows, .. }) = message else {
+        let Message::Promise(Promise { ballot, from, view, chunk, last, records, .. }) = message else {
             return Ok(());
         };
         let key = (member, *view);
@@ -28,18 +28,18 @@ impl CompletePromises {
             self.0.insert(key, BTreeSet::new());
         }
         let Some(reported) = self.0.get_mut(&key) else { return Ok(()) };
-        reported.extend(rows.iter().map(|row| row.slot));
+        reported.extend(records.iter().map(|record| record.slot));
         if !last {
             return Ok(());
         }
         let reported = self.0.remove(&key).unwrap_or_default();
-        let votes = disk.rows().range(*from..).map(|(_, row)| row);
-        let mut left_out =
-            votes.filter(|row| !row.chosen && row.ballot < *ballot && !reported.contains(&row.slot));
+        let votes = disk.records().range(*from..).map(|(_, record)| record);
+        let mut left_out = votes
+            .filter(|record| !record.chosen && record.ballot < *ballot && !reported.contains(&record.slot));
         match left_out.next() {
-            Some(row) => violation(
+            Some(record) => violation(
                 "promises are complete",
-                format!("{member:?} promised {ballot:?} and left out {row:?}"),
+                format!("{member:?} promised {ballot:?} and left out {record:?}"),
             ),
             None => Ok(()),
         }

@@ -83,7 +83,8 @@ impl LostTails {
         }
         for (slot, ballot) in self.unsettled.remove(&state.member).unwrap_or_default() {
             let is_learnt = slot <= state.chosen_through;
-            let is_restored = disk.rows().get(&slot).is_some_and(|row| row.chosen || row.ballot >= ballot);
+            let is_restored =
+                disk.records().get(&slot).is_some_and(|record| record.chosen || record.ballot >= ballot);
             let is_void = system.highest_ballot() > ballot;
             if !is_learnt && !is_restored && !is_void {
                 let evidence = format!("{:?} lacks its vote in {slot:?} under {ballot:?}", state.member);

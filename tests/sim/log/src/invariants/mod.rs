@@ -23,7 +23,7 @@
 //! | an installed snapshot is the whole state, the same bytes everywhere | `snapshots` | docs: protocol.md, "Snapshots", install |
 //! | an install keeps votes above its slot | `votes` | docs: protocol.md, "Snapshots", install |
 //! | a batch after a higher LeaderStart adds nothing | `epochs` | docs: decisions/0002 |
-//! | a row that was lost prevents promises until it heals | `outgoing` | docs: protocol.md, "Integrity" |
+//! | a slot record that was lost prevents promises until it heals | `outgoing` | docs: protocol.md, "Integrity" |
 //! | a subscriber's stream has no gap and no duplicate | `stream` | docs: reliability.md, fault 43 |
 
 pub mod agreement;

@@ -5,7 +5,7 @@ use crate::invariants::chosen::Chosen;
 use crate::member::Member;
 use crate::violation::{Violation, violation};
 use synod_paxos::messages::{Accepted, Prepare, Promise, Welcome};
-use synod_paxos::{ClusterId, MemberId, Message, Row, Slot};
+use synod_paxos::{ClusterId, MemberId, Message, Slot, SlotRecord};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Checks a message when it leaves the member with this disk.
@@ -30,21 +30,24 @@ pub fn check(
         }
         Message::Accepted(Accepted { ballot, slots, .. }) => {
             let trimmed = disk.state().trim_through;
-            // Rows that were damaged or lost later had been on the disk, and a chosen value is chosen under
+            // Records that were damaged or lost later had been on the disk, and a chosen value is chosen under
             // every ballot.
-            let lower = |row: &Row| {
-                let settled = row.chosen || chosen.value(row.slot) == Some(xxh3_64(&row.value));
-                row.ballot < *ballot && !settled && row.is_intact(cluster)
+            let lower = |record: &SlotRecord| {
+                let settled = record.chosen || chosen.value(record.slot) == Some(xxh3_64(&record.value));
+                record.ballot < *ballot && !settled && record.is_intact(cluster)
             };
-            let less = |slot: &Slot| match disk.rows().get(slot) {
-                Some(row) => lower(row),
+            let less = |slot: &Slot| match disk.records().get(slot) {
+                Some(record) => lower(record),
                 None => !disk.damaged_slots().contains(slot),
             };
             let missing = slots.iter().find(|slot| **slot > trimmed && less(slot));
             match missing {
                 Some(slot) => violation(
                     "state is durable before it is sent",
-                    format!("accepted {slot:?} under {ballot:?}, the disk has {:?}", disk.rows().get(slot)),
+                    format!(
+                        "accepted {slot:?} under {ballot:?}, the disk has {:?}",
+                        disk.records().get(slot)
+                    ),
                 ),
                 None => Ok(()),
             }
@@ -53,8 +56,8 @@ pub fn check(
     }
 }
 
-/// Checks a message from a member that was removed permanently, or that lost a row which is not applied. The
-/// first is no longer active, and the second must not promise until the row is healed (docs: protocol.md,
+/// Checks a message from a member that was removed permanently, or that lost a record which is not applied. The
+/// first is no longer active, and the second must not promise until the record is healed (docs: protocol.md,
 /// "Configurations", "Integrity").
 ///
 /// # Errors
@@ -70,9 +73,10 @@ pub fn check_blocked(member: &Member, message: &Message) -> Result<(), Violation
         return Ok(());
     }
     match member.damaged_at_start.intersection(disk.damaged_slots()).next() {
-        Some(slot) => {
-            violation("a lost row prevents promises", format!("{id:?} lost {slot:?} and sends {message:?}"))
-        }
+        Some(slot) => violation(
+            "a lost record prevents promises",
+            format!("{id:?} lost {slot:?} and sends {message:?}"),
+        ),
         None => Ok(()),
     }
 }

@@ -6,7 +6,7 @@ use crate::invariants::chosen::Chosen;
 use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_paxos::messages::{Accept, Accepted, Heartbeat, Learned};
-use synod_paxos::{Ballot, MemberId, Message, Node, Row, Slot};
+use synod_paxos::{Ballot, MemberId, Message, Node, Slot, SlotRecord};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The proposed values, and the slots covered by watermarks.
@@ -57,17 +57,17 @@ impl Proposals {
                     self.votes.entry((*slot, *ballot)).or_default().insert(from);
                 }
             }
-            Message::Learned(Learned { rows, .. }) => {
-                self.learned.extend(rows.iter().map(|row| ((to, row.slot), xxh3_64(&row.value))));
+            Message::Learned(Learned { records, .. }) => {
+                self.learned.extend(records.iter().map(|record| ((to, record.slot), xxh3_64(&record.value))));
             }
             _ => {}
         }
     }
 
-    /// Records a row that became durable at `member`.
-    pub fn record_vote(&mut self, member: MemberId, row: &Row) {
-        if row.ballot.member == member {
-            self.votes.entry((row.slot, row.ballot)).or_default().insert(member);
+    /// Records a record that became durable at `member`.
+    pub fn record_vote(&mut self, member: MemberId, record: &SlotRecord) {
+        if record.ballot.member == member {
+            self.votes.entry((record.slot, record.ballot)).or_default().insert(member);
         }
     }
 

@@ -10,7 +10,7 @@ use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_log::value::Value;
 use synod_paxos::messages::{Promise, ViewId};
-use synod_paxos::{Ballot, MemberId, Message, Row, Slot};
+use synod_paxos::{Ballot, MemberId, Message, Slot, SlotRecord};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The best report for a slot (chosen before accepted, then by ballot), and the hash of the value.
@@ -21,7 +21,7 @@ type Report = (bool, Ballot, u64);
 struct Partial {
     view: ViewId,
     next: u32,
-    rows: Vec<(Slot, Report)>,
+    records: Vec<(Slot, Report)>,
 }
 
 /// The promises that a candidate has received.
@@ -40,33 +40,33 @@ pub struct Recovery {
     proposed: BTreeMap<Ballot, Slot>,
 }
 
-fn report(row: &Row) -> Report {
-    (row.chosen, row.ballot, xxh3_64(&row.value))
+fn report(record: &SlotRecord) -> Report {
+    (record.chosen, record.ballot, xxh3_64(&record.value))
 }
 
 impl Recovery {
     /// Records a chunk of a promise that is delivered to its candidate. The caller omits chunks that the
     /// candidate may drop.
     pub fn on_delivered(&mut self, from: MemberId, message: &Message) {
-        let Message::Promise(Promise { ballot, view, chunk, last, rows, .. }) = message else { return };
+        let Message::Promise(Promise { ballot, view, chunk, last, records, .. }) = message else { return };
         let candidacy = self.candidacies.entry(*ballot).or_default();
         if candidacy.whole.contains(&from) {
             return;
         }
         if *chunk == 0 {
-            candidacy.partial.insert(from, Partial { view: *view, next: 0, rows: Vec::new() });
+            candidacy.partial.insert(from, Partial { view: *view, next: 0, records: Vec::new() });
         }
         let Some(partial) = candidacy.partial.get_mut(&from) else { return };
         if partial.view != *view || partial.next != *chunk {
             return;
         }
         partial.next += 1;
-        partial.rows.extend(rows.iter().map(|row| (row.slot, report(row))));
+        partial.records.extend(records.iter().map(|record| (record.slot, report(record))));
         if !last {
             return;
         }
         candidacy.whole.insert(from);
-        for (slot, report) in candidacy.partial.remove(&from).map(|p| p.rows).unwrap_or_default() {
+        for (slot, report) in candidacy.partial.remove(&from).map(|p| p.records).unwrap_or_default() {
             let best = candidacy.best.entry(slot).or_insert(report);
             *best = report.max(*best);
         }
@@ -77,9 +77,14 @@ impl Recovery {
     ///
     /// # Errors
     /// Returns a violation if recovery omits the value that it must propose again.
-    pub fn check_proposal(&mut self, member: MemberId, disk: &SimDisk, row: &Row) -> Result<(), Violation> {
-        let Row { slot, ballot, value, .. } = row;
-        if row.chosen || ballot.member != member {
+    pub fn check_proposal(
+        &mut self,
+        member: MemberId,
+        disk: &SimDisk,
+        record: &SlotRecord,
+    ) -> Result<(), Violation> {
+        let SlotRecord { slot, ballot, value, .. } = record;
+        if record.chosen || ballot.member != member {
             return Ok(());
         }
         let newest = self.proposed.entry(*ballot).or_default();
@@ -92,8 +97,10 @@ impl Recovery {
             return Ok(());
         }
         // A candidate still has in memory what is damaged on its disk; otherwise it could not campaign.
-        let own =
-            disk.rows().get(slot).filter(|row| row.ballot < *ballot && !disk.damaged_slots().contains(slot));
+        let own = disk
+            .records()
+            .get(slot)
+            .filter(|record| record.ballot < *ballot && !disk.damaged_slots().contains(slot));
         let best = own.map(report).max(candidacy.best.get(slot).copied());
         candidacy.started = value.len() < 48
             && matches!(Value::decode(value.clone()), Ok(Value::LeaderStart { ballot: b } | Value::KeyedLeaderStart { ballot: b, .. }) if b == *ballot);

@@ -9,7 +9,7 @@ use synod_log::SystemState;
 use synod_log::state_machine::SnapshotPoint;
 use synod_log::value::Value;
 use synod_paxos::messages::HeartbeatReply;
-use synod_paxos::{Ballot, MemberId, Message, Row, Slot};
+use synod_paxos::{Ballot, MemberId, Message, Slot, SlotRecord};
 
 /// A trim waits for a lagging member until the log holds this many times its retention.
 const MAX_RETENTION_FACTOR: u64 = 2;
@@ -63,7 +63,7 @@ impl Trims {
         }
     }
 
-    /// Checks a trim when its leader proposes it, which is when it writes the row. Disks of members in `forgetful` have
+    /// Checks a trim when its leader proposes it, which is when it writes the record. Disks of members in `forgetful` have
     /// lost acknowledged data; what these members reported earlier was true as far as anyone could know.
     ///
     /// # Errors
@@ -73,9 +73,9 @@ impl Trims {
         leader: MemberId,
         members: &BTreeMap<MemberId, Member>,
         forgetful: &BTreeSet<MemberId>,
-        row: &Row,
+        record: &SlotRecord,
     ) -> Result<(), Violation> {
-        let Row { slot, ballot, value, .. } = row;
+        let SlotRecord { slot, ballot, value, .. } = record;
         if ballot.member != leader || value.len() > 16 {
             return Ok(());
         }

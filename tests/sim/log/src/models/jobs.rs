@@ -213,8 +213,8 @@ impl JobModel {
                     "a cancellation or retry reaches only its own queue",
                     "{indexes:?} of {name}"
                 );
-                // A request that was not resolved finds only rows.
-                let is_found = |index: &Index| intent.queue.is_some() || has_row(real, *index);
+                // A request that was not resolved finds only tracked jobs.
+                let is_found = |index: &Index| intent.queue.is_some() || is_tracked(real, *index);
                 let indexes = Vec::from_iter(indexes.iter().copied().filter(is_found));
                 self.queue(name)?.withdraw(step, name, *action, &indexes)?;
             }
@@ -315,7 +315,7 @@ impl JobModel {
     }
 }
 
-fn has_row(queue: &Queue, index: Index) -> bool {
+fn is_tracked(queue: &Queue, index: Index) -> bool {
     queue.row(index).is_some() || queue.expedited.contains_key(&index)
 }
 
@@ -565,7 +565,7 @@ impl QueueModel {
             );
         }
         let due_end = state.due_end().timer;
-        for (index, job) in self.jobs.iter().filter(|(index, _)| !has_row(real, **index)) {
+        for (index, job) in self.jobs.iter().filter(|(index, _)| !is_tracked(real, **index)) {
             ensure!(real.is_pending(&job.place), "no job is lost", "{job:?} in {real:?}");
             let is_overdue = job.due.0 + MAX_LATENESS <= state.due_clock().0;
             ensure!(

@@ -18,8 +18,8 @@ struct ModelJob {
     leased_until: Option<Duration>,
     not_before: Duration,
     is_dead: bool,
-    /// Whether it had a row after the last slot.
-    has_row: bool,
+    /// Whether it was tracked after the last slot.
+    is_tracked: bool,
     /// The number of the last attempt, if its lease has expired and its worker has not reported since.
     lost_attempt: Option<u32>,
 }
@@ -87,7 +87,7 @@ impl QueueModel {
         let has_leased_suspect = self.jobs.values().any(|job| is_suspect(job) && job.leased_until.is_some());
         let is_available = |(index, job): &(&Index, &ModelJob)| {
             !job.is_dead
-                && (job.group.is_none() || job.has_row || offered == Some(**index))
+                && (job.group.is_none() || job.is_tracked || offered == Some(**index))
                 && job.leased_until.is_none()
                 && job.not_before <= now
                 && !(has_leased_suspect && is_suspect(job))
@@ -184,7 +184,7 @@ impl QueueModel {
     pub(super) fn compare(&mut self, real: Option<&Queue>) -> Result<(), Violation> {
         let Some(real) = real else { return violation("queues exist", "a queue has vanished") };
         self.scanned = real.scanned.index;
-        self.jobs.iter_mut().for_each(|(index, job)| job.has_row = real.row(*index).is_some());
+        self.jobs.iter_mut().for_each(|(index, job)| job.is_tracked = real.row(*index).is_some());
         let is_blocked = |(index, job): &(&Index, &ModelJob)| {
             real.is_pending(&Match {
                 index: **index,
@@ -193,8 +193,8 @@ impl QueueModel {
                 bytes: 0,
             })
         };
-        let (blocked, rows): (Vec<_>, Vec<_>) = self.jobs.range(..=self.scanned).partition(is_blocked);
-        let wanted = |is_dead| rows.iter().copied().filter(move |(_, job)| job.is_dead == is_dead);
+        let (blocked, tracked): (Vec<_>, Vec<_>) = self.jobs.range(..=self.scanned).partition(is_blocked);
+        let wanted = |is_dead| tracked.iter().copied().filter(move |(_, job)| job.is_dead == is_dead);
         if blocked.len() as u64 == real.jobs.blocked()
             && wanted(false).map(|(index, _)| index).eq(real.jobs.rows().keys())
             && wanted(true).map(|(index, _)| index).eq(real.dead_letters.keys())

@@ -242,8 +242,8 @@ fn withdrawal(client: &mut Client<'_>, action: JobAction) -> Option<Withdrawal> 
     }
     let (request, progress) =
         (Withdrawal::new(name.clone(), action, indexes), QueueProgress::new(queue, client.state));
-    let without_row = request.indexes.iter().filter(|index| queue.row(**index).is_none());
-    let jobs = without_row.filter_map(|index| find_job(log, &progress, *index));
+    let untracked = request.indexes.iter().filter(|index| queue.row(**index).is_none());
+    let jobs = untracked.filter_map(|index| find_job(log, &progress, *index));
     let pending = jobs.filter(|job| queue.needs_marker(action, job, progress.end)).collect();
     Some(Withdrawal {
         id: queue.id,

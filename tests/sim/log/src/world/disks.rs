@@ -35,12 +35,12 @@ impl World {
         {
             self.lost_tails.check_flag(disk, system)?;
         }
-        // A row that is written again is intact, even if it is damaged later.
+        // A record that is written again is intact, even if it is damaged later.
         member.damaged_at_start.retain(|slot| disk.damaged_slots().contains(slot));
         self.retirement.record_prefix(id, member.disk.state().chosen_through);
-        for row in std::mem::take(&mut member.disk.fresh) {
-            self.chosen.record_vote(id, &row)?;
-            self.proposals.record_vote(id, &row);
+        for record in std::mem::take(&mut member.disk.fresh) {
+            self.chosen.record_vote(id, &record)?;
+            self.proposals.record_vote(id, &record);
         }
         if member.disk.pending.is_empty() {
             self.counters.on_synced(id);
@@ -51,17 +51,17 @@ impl World {
         Ok(true)
     }
 
-    /// Answers the oldest read of a view with at most `count` rows.
+    /// Answers the oldest read of a view with at most `count` records.
     ///
     /// # Errors
     /// Returns the first violation.
-    pub fn read_rows(&mut self, id: MemberId, count: usize) -> Result<bool, Violation> {
+    pub fn read_records(&mut self, id: MemberId, count: usize) -> Result<bool, Violation> {
         let Some(member) = self.members.get_mut(&id) else { return Ok(false) };
         let Some(request) = member.reads.pop_front() else { return Ok(false) };
         let read =
             member.disk.read(request.view, request.from, request.bytes, count, self.genesis.cluster)?;
-        if let Some((rows, end)) = read {
-            self.input(id, Input::ViewRows { view: request.view, rows, end })?;
+        if let Some((records, end)) = read {
+            self.input(id, Input::ViewRecords { view: request.view, records, end })?;
         }
         Ok(true)
     }
@@ -83,7 +83,7 @@ impl World {
         done
     }
 
-    /// Makes a scrubber read a row. Returns whether the row is damaged or missing.
+    /// Makes a scrubber read a record. Returns whether the record is damaged or missing.
     ///
     /// # Errors
     /// Returns the first violation.
@@ -93,9 +93,9 @@ impl World {
         if let Some(found) = member.disk.scrub() {
             return self.handle_scrub_result(id, found);
         }
-        let (disk, row) = (&member.disk, member.disk.rows().get(&slot));
-        let found = match row {
-            Some(row) => !row.is_intact(cluster),
+        let (disk, record) = (&member.disk, member.disk.records().get(&slot));
+        let found = match record {
+            Some(record) => !record.is_intact(cluster),
             None => slot > disk.state().trim_through && slot <= disk.state().chosen_through,
         };
         if found {
@@ -111,16 +111,16 @@ impl World {
         id: MemberId,
         found: Result<ScrubFindings, DiskError>,
     ) -> Result<bool, Violation> {
-        let (rows, snapshots) = match found {
+        let (records, snapshots) = match found {
             Ok(found) => found,
             Err(DiskError::Wrong(violation)) => return Err(violation),
             // The newest segment cannot be read completely. The scrubber reports it, and the member
             // continues.
             Err(DiskError::Damaged(_)) => return Ok(false),
         };
-        let any = !rows.is_empty() || !snapshots.is_empty();
-        self.trace.step(self.now, 12, id.0, (rows.len() + snapshots.len()) as u64);
-        for slot in rows {
+        let any = !records.is_empty() || !snapshots.is_empty();
+        self.trace.step(self.now, 12, id.0, (records.len() + snapshots.len()) as u64);
+        for slot in records {
             self.trace.line(self.now, || format!("{id:?} scrubber finds {slot:?}"));
             self.input(id, Input::Damaged(slot))?;
         }

@@ -135,8 +135,8 @@ impl World {
         let diverged = self.diverged.contains(&id);
         for write in batch.writes().iter().filter(|_| !diverged) {
             self.snapshots.check_write(id, write)?;
-            if let Write::Row(row) = write {
-                self.trims.check_proposal(id, &self.members, &self.rolled_back, row)?;
+            if let Write::Record(record) = write {
+                self.trims.check_proposal(id, &self.members, &self.rolled_back, record)?;
             }
         }
         if !batch.writes().is_empty() {
@@ -144,9 +144,9 @@ impl World {
         }
         if let Some(member) = self.members.get_mut(&id) {
             for write in batch.writes() {
-                if let Write::Row(row) = write {
-                    self.largest_value = self.largest_value.max(row.value.len());
-                    self.recovery.check_proposal(id, &member.disk, row)?;
+                if let Write::Record(record) = write {
+                    self.largest_value = self.largest_value.max(record.value.len());
+                    self.recovery.check_proposal(id, &member.disk, record)?;
                 }
             }
             member.disk.pending.push_back(batch);
@@ -212,19 +212,19 @@ impl World {
             self.stickiness.on_sent(id, member.clock.local_time(self.now), timeout, message)?;
         }
         match message {
-            Message::Promise(Promise { chunk, rows, .. }) => {
+            Message::Promise(Promise { chunk, records, .. }) => {
                 if *chunk > 0 {
                     self.coverage.count_rule(Rule::PromiseInChunks);
                 }
-                if rows.iter().any(|row| !row.chosen) {
-                    self.coverage.count_rule(Rule::PromiseWithRows);
+                if records.iter().any(|record| !record.chosen) {
+                    self.coverage.count_rule(Rule::PromiseWithRecords);
                 }
             }
             Message::SnapshotRequest(SnapshotRequest { offset, .. }) if *offset > 0 => {
                 let resumes = member.fetched_at_start == Some(*offset);
                 self.coverage.count_rule(if resumes { Rule::FetchResumed } else { Rule::FetchedInParts });
             }
-            Message::Learned(Learned { rows, .. }) if !rows.is_empty() => {
+            Message::Learned(Learned { records, .. }) if !records.is_empty() => {
                 self.coverage.count_rule(Rule::ChosenSent)
             }
             Message::Welcome(Welcome { full_genesis: Some(_), .. }) => {
@@ -266,11 +266,14 @@ impl World {
     /// Counts the kind of value in a slot, when the first member applies it.
     fn count_value(&mut self, id: MemberId, applied: &Applied) -> Result<(), Violation> {
         let Some(node) = self.node(id) else { return Ok(()) };
-        // The member's own disk may not have the row yet, or may have lost it.
-        let mut rows = self.members.values().filter_map(|m| m.disk.rows().get(&applied.slot));
-        let row = rows.find(|row| row.slot == applied.slot && self.chosen.has_quorum_of_votes(node, row));
-        let Some(value) = row.and_then(|row| Value::decode(row.value.clone()).ok()) else { return Ok(()) };
-        let ballot = row.map(|row| row.ballot);
+        // The member's own disk may not have the record yet, or may have lost it.
+        let mut records = self.members.values().filter_map(|m| m.disk.records().get(&applied.slot));
+        let record = records
+            .find(|record| record.slot == applied.slot && self.chosen.has_quorum_of_votes(node, record));
+        let Some(value) = record.and_then(|record| Value::decode(record.value.clone()).ok()) else {
+            return Ok(());
+        };
+        let ballot = record.map(|record| record.ballot);
         match value {
             Value::NoOp => self.coverage.count_rule(Rule::NoOpChosen),
             Value::LeaderStart { .. }

@@ -1,6 +1,6 @@
 //! Volumes of a limited size: the log and other programs fill them, and the cores are told as the sidecar tells them.
 //!
-//! Only rows take space, and a write never fails for lack of it: that is [`crate::disk_faults::DiskFault::FullBeyondReserve`].
+//! Only slot records take space, and a write never fails for lack of it: that is [`crate::disk_faults::DiskFault::FullBeyondReserve`].
 
 use super::World;
 use crate::action::SpaceAction;
@@ -11,8 +11,8 @@ use synod_log::value::{ConsumerOperation, Operation};
 use synod_paxos::space::{SpaceLevel, Volume};
 use synod_paxos::{Index, Input, MemberId, RequestId, Slot};
 
-/// Space of a row beside its value, in bytes.
-const ROW_OVERHEAD_BYTES: u64 = 64;
+/// Space of a record beside its value, in bytes.
+const RECORD_OVERHEAD_BYTES: u64 = 64;
 /// The reserve is one part in this many of a volume.
 const RESERVE_DIVISOR: u64 = 8;
 
@@ -73,20 +73,20 @@ impl Volumes {
 }
 
 impl World {
-    /// Bytes of a member's rows up to `through`.
-    fn row_bytes(&self, id: MemberId, through: Slot) -> u64 {
-        let rows = self.members.get(&id).into_iter().flat_map(|m| m.disk.rows().range(..=through));
-        rows.map(|(_, row)| row.value.len() as u64 + ROW_OVERHEAD_BYTES).sum()
+    /// Bytes of a member's records up to `through`.
+    fn record_bytes(&self, id: MemberId, through: Slot) -> u64 {
+        let records = self.members.get(&id).into_iter().flat_map(|m| m.disk.records().range(..=through));
+        records.map(|(_, record)| record.value.len() as u64 + RECORD_OVERHEAD_BYTES).sum()
     }
 
     /// Bytes of a member's log.
     pub(crate) fn log_bytes(&self, id: MemberId) -> u64 {
-        self.row_bytes(id, Slot(u64::MAX))
+        self.record_bytes(id, Slot(u64::MAX))
     }
 
     /// Bytes of a member's log before the last entry: all that a retention of one entry allows to delete.
     pub(crate) fn trimmable_bytes(&self, id: MemberId) -> u64 {
-        self.row_bytes(id, self.volumes.last_entry.previous())
+        self.record_bytes(id, self.volumes.last_entry.previous())
     }
 
     /// Performs an event. Returns whether it was possible.

@@ -70,7 +70,7 @@ impl Workers {
         self.update(|update| update.is_paused = false).unwrap();
     }
 
-    /// The operation on jobs that have no rows.
+    /// The operation on untracked jobs.
     fn withdrawal(&self, action: JobAction, indexes: impl IntoIterator<Item = u64>) -> Operation {
         let (view, queue, state) = (self.log.view(), queue(&self.log), &self.log.state);
         let request = Withdrawal::new("jobs".into(), action, indexes.into_iter().map(Index).collect());
@@ -413,7 +413,7 @@ fn a_schedule_skips_its_ticks_while_the_previous_job_is_unfinished() {
         }
         log.state.last_index().0
     };
-    assert_eq!(wait_and_count_ticks(&mut workers.log), 1, "the job has no row yet");
+    assert_eq!(wait_and_count_ticks(&mut workers.log), 1, "the job is not tracked yet");
     let running = workers.claim(1);
     assert_eq!(wait_and_count_ticks(&mut workers.log), 1, "the job is leased");
     workers.settle(&running, dead());

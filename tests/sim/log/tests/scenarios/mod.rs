@@ -422,7 +422,7 @@ fn claim_last(log: &Log) -> QueueAction {
     QueueAction::Claim { max: 1, scan, worker: String::new() }
 }
 
-/// The withdrawal of the last entry of the log, which has no row.
+/// The withdrawal of the last entry of the log, which is not tracked.
 fn withdraw_last(log: &Log, action: JobAction) -> Operation {
     let last = log.state.last_index();
     let request = Withdrawal::new("jobs".into(), action, vec![last]);

@@ -229,15 +229,15 @@ impl Service {
         }
         (withdrawal.id, withdrawal.checked) = (state.progress.id, state.progress.end.index);
         withdrawal.last_seek = state.progress.last_seek;
-        // The entry of a job with a row is not read, so that it can be cancelled even if it is unreadable.
+        // The entry of a tracked job is not read, so that it can be cancelled even if it is unreadable.
         let (name, mut indexes) = (withdrawal.queue.clone(), withdrawal.indexes.clone());
-        let without_row = handle.inspect(move |system| {
+        let untracked = handle.inspect(move |system| {
             let queue = system.queues().all().get(&name)?;
             let oldest = system.oldest_pending(queue);
             indexes.retain(|index| *index > oldest && queue.row(*index).is_none());
             Some(indexes)
         });
-        let indexes = without_row.await?.flatten().unwrap_or_default();
+        let indexes = untracked.await?.flatten().unwrap_or_default();
         let mut jobs = state.reader(&handle, deadline).find(indexes).await?;
         let (name, action) = (withdrawal.queue.clone(), withdrawal.action);
         let pending = handle.inspect(move |system| {

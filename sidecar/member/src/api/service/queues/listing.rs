@@ -1,4 +1,4 @@
-//! Lists the unfinished jobs of a queue: its rows, and the entries that its scans have yet to reach.
+//! Lists the unfinished jobs of a queue: its tracked jobs, and the entries that its scans have yet to reach.
 
 use super::jobs::{JobReader, look_up};
 use super::status::QueueState;
@@ -39,7 +39,7 @@ impl JobSelection {
         self.state == JobState::Unspecified || self.state == state
     }
 
-    /// The first selected jobs among the rows and the `found` entries, each with its size and without its entry. If `only` is
+    /// The first selected jobs among the tracked ones and the `found` entries, each with its size and without its entry. If `only` is
     /// given, they are among these ascending indexes.
     fn describe(
         self,
@@ -50,16 +50,19 @@ impl JobSelection {
     ) -> BTreeMap<Index, (u32, JobInfo)> {
         let mut jobs = BTreeMap::new();
         let is_wanted = |index: &Index| only.is_none_or(|only| only.binary_search(index).is_ok());
-        for rows in [queue.jobs.rows(), &queue.dead_letters] {
-            let rows =
-                rows.range(self.range.after.next()..).take_while(|(index, _)| **index <= self.range.through);
-            let rows = rows
+        for tracked in [queue.jobs.rows(), &queue.dead_letters] {
+            let tracked = tracked
+                .range(self.range.after.next()..)
+                .take_while(|(index, _)| **index <= self.range.through);
+            let tracked = tracked
                 .filter(|(index, _)| is_wanted(index))
-                .map(|(index, job)| (*index, job, row_state(queue, *index, job)));
-            let selected =
-                rows.filter(|(_, job, state)| !job.is_cancelled && self.accepts(*state)).take(self.limit + 1);
+                .map(|(index, job)| (*index, job, job_state(queue, *index, job)));
+            let selected = tracked
+                .filter(|(_, job, state)| !job.is_cancelled && self.accepts(*state))
+                .take(self.limit + 1);
             jobs.extend(
-                selected.map(|(index, job, state)| (index, (job.bytes, row_info(job, state, system)))),
+                selected
+                    .map(|(index, job, state)| (index, (job.bytes, tracked_job_info(job, state, system)))),
             );
         }
         let pending = found.iter().filter(|job| queue.is_pending(job) && queue.row(job.index).is_none());
@@ -80,7 +83,7 @@ impl JobSelection {
     }
 }
 
-fn row_state(queue: &Queue, index: Index, job: &queues::Job) -> JobState {
+fn job_state(queue: &Queue, index: Index, job: &queues::Job) -> JobState {
     match job.state {
         queues::JobState::Leased(_) => JobState::Leased,
         queues::JobState::Delayed(_) => JobState::Retrying,
@@ -90,7 +93,7 @@ fn row_state(queue: &Queue, index: Index, job: &queues::Job) -> JobState {
     }
 }
 
-fn row_info(job: &queues::Job, state: JobState, system: &SystemState) -> JobInfo {
+fn tracked_job_info(job: &queues::Job, state: JobState, system: &SystemState) -> JobInfo {
     let wall = |at: Duration| {
         synod_proto::timestamp(
             (clock::wall_time().0 + due::micros(at)).saturating_sub(due::micros(system.log_time())),
@@ -107,7 +110,7 @@ fn row_info(job: &queues::Job, state: JobState, system: &SystemState) -> JobInfo
     }
 }
 
-/// The first candidates for jobs without a row, and the index up to which they are all.
+/// The first candidates for untracked jobs, and the index up to which they are all.
 async fn find_pending(reader: JobReader<'_>, name: String, range: Range) -> Result<(Vec<Match>, Index)> {
     let bounds = reader.handle.inspect(move |system| {
         system.queues().all().get(&name).map(|queue| (system.oldest_pending(queue), queue.min_cursor().index))
@@ -181,7 +184,7 @@ pub(super) async fn job_page(
         }
         indexes.push(*index);
     }
-    // A client that may read everything also sees the rows of categories that the queue's grant has lost.
+    // A client that may read everything also sees the tracked jobs of categories that the queue's grant has lost.
     let declared = state.declared_progress();
     let reader = if context.may_read_queue(&declared.filter) {
         JobReader { queue: &declared, ..reader }

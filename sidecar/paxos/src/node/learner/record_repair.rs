@@ -1,4 +1,4 @@
-//! Rows of applied slots that this disk has lost, fetched from other members (docs: protocol.md, "Integrity";
+//! Slot records of applied slots that this disk has lost, fetched from other members (docs: protocol.md, "Integrity";
 //! decisions/0017).
 
 use super::catch_up::CatchUp;
@@ -7,32 +7,32 @@ use crate::node::shared::Shared;
 use crate::types::{Instant, MemberId, Slot};
 use alloc::collections::BTreeSet;
 
-/// Lost rows are requested together if at most this number of other rows is between them.
-const MAX_GAP_ROWS: u64 = 8;
-/// Maximum number of lost rows in one request. A response holds no more, and each request visits them all.
-const MAX_ROWS_PER_REQUEST: usize = 16_384;
-/// Maximum number of times that a leader doubles its wait before it steps down because of a lost row.
+/// Lost records are requested together if at most this number of other records is between them.
+const MAX_GAP_RECORDS: u64 = 8;
+/// Maximum number of lost records in one request. A response holds no more, and each request visits them all.
+const MAX_RECORDS_PER_REQUEST: usize = 16_384;
+/// Maximum number of times that a leader doubles its wait before it steps down because of a lost record.
 const MAX_DOUBLINGS: u32 = 8;
 
-/// The repair of rows at or below the applied slot that this disk has lost.
+/// The repair of records at or below the applied slot that this disk has lost.
 #[derive(Debug, Default)]
-pub(crate) struct RowRepair {
+pub(crate) struct RecordRepair {
     slots: BTreeSet<Slot>,
     /// The next slot to request. Lower ones are skipped for now, since no peer could supply them.
     resume_at: Slot,
-    /// Number of requests since rows last arrived.
+    /// Number of requests since records last arrived.
     failed_attempts: usize,
     /// The member to ask next, once this disk has written enough of what arrived.
     next: Option<MemberId>,
     /// When the response to the last request should have arrived.
     response_due: Instant,
-    /// Since when rows are missing.
+    /// Since when records are missing.
     since: Option<Instant>,
     /// Number of times that this member gave up leadership because of them.
     step_downs: u32,
 }
 
-impl RowRepair {
+impl RecordRepair {
     pub(crate) fn slots(&self) -> &BTreeSet<Slot> {
         &self.slots
     }
@@ -41,18 +41,18 @@ impl RowRepair {
         self.slots.insert(slot);
     }
 
-    /// Returns whether the row of the slot was missing. The caller writes it again.
+    /// Returns whether the record of the slot was missing. The caller writes it again.
     pub(crate) fn remove(&mut self, slot: Slot) -> bool {
         self.slots.remove(&slot)
     }
 
-    /// The first and last of the next rows to request together. At least one row must be missing.
+    /// The first and last of the next records to request together. At least one record must be missing.
     fn next_missing_range(&self) -> (Slot, Slot) {
         let first = self.slots.range(self.resume_at..).next().or(self.slots.first());
         let first = first.copied().unwrap_or_default();
         let mut last = first;
-        for slot in self.slots.range(first..).take(MAX_ROWS_PER_REQUEST) {
-            if slot.0 > last.0 + MAX_GAP_ROWS {
+        for slot in self.slots.range(first..).take(MAX_RECORDS_PER_REQUEST) {
+            if slot.0 > last.0 + MAX_GAP_RECORDS {
                 break;
             }
             last = *slot;
@@ -60,7 +60,7 @@ impl RowRepair {
         (first, last)
     }
 
-    /// Requests rows once per heartbeat interval, unless a response may be on its way, or a fetch is paused until this disk
+    /// Requests records once per heartbeat interval, unless a response may be on its way, or a fetch is paused until this disk
     /// catches up.
     pub(crate) fn tick(&mut self, shared: &mut Shared, now: Instant, catch_up: &mut CatchUp) {
         if self.next.is_none() && now >= self.response_due {
@@ -68,13 +68,13 @@ impl RowRepair {
         }
     }
 
-    /// Records that `source` sent rows. It is asked for more, as fast as this disk can write them.
+    /// Records that `source` sent records. It is asked for more, as fast as this disk can write them.
     pub(crate) fn note_received(&mut self, source: MemberId) {
         (self.since, self.failed_attempts) = (None, 0);
         self.next = Some(source);
     }
 
-    /// Requests more rows, unless too much is still waiting for the disk.
+    /// Requests more records, unless too much is still waiting for the disk.
     pub(crate) fn fetch_more(&mut self, shared: &mut Shared, now: Instant, catch_up: &mut CatchUp) {
         if !shared.has_learn_backlog()
             && let Some(from) = self.next.take()
@@ -83,7 +83,7 @@ impl RowRepair {
         }
     }
 
-    /// Requests rows from `source`, or else from each peer in turn.
+    /// Requests records from `source`, or else from each peer in turn.
     fn fetch(&mut self, shared: &mut Shared, now: Instant, catch_up: &mut CatchUp, source: Option<MemberId>) {
         self.slots = self.slots.split_off(&shared.trim_through.next());
         if self.slots.is_empty() || shared.connected.is_empty() {
@@ -105,7 +105,7 @@ impl RowRepair {
         }
     }
 
-    /// Whether this leader should step down, because for two election timeouts no member could supply a row
+    /// Whether this leader should step down, because for two election timeouts no member could supply a record
     /// that it has lost. It may be the only member that knows the slot to be chosen, while others have the
     /// value only as accepted: then a new leader's phase 1 brings it back. This member may be elected again
     /// before the others are ready, so it steps down again, but later each time: if no member has the value,

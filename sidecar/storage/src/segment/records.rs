@@ -1,41 +1,41 @@
-//! The rows and the format of one segment.
+//! The slot records and the format of one segment.
 
 use crate::StorageError;
-use crate::encoding::{self, FORMAT, META, ROWS, name};
+use crate::encoding::{self, FORMAT, META, RECORDS, name};
 use redb::{OwnedRange, ReadOnlyTable, ReadTransaction, ReadableTable};
-use synod_paxos::Row;
+use synod_paxos::SlotRecord;
 
-/// The table of rows.
-pub(crate) struct RowTable {
+/// The table of records.
+pub(crate) struct RecordTable {
     table: ReadOnlyTable<u64, &'static [u8]>,
 }
 
-impl RowTable {
-    pub(crate) fn open(transaction: &ReadTransaction) -> Result<RowTable, StorageError> {
+impl RecordTable {
+    pub(crate) fn open(transaction: &ReadTransaction) -> Result<RecordTable, StorageError> {
         check_format(&transaction.open_table(META)?)?;
-        Ok(RowTable { table: transaction.open_table(ROWS)? })
+        Ok(RecordTable { table: transaction.open_table(RECORDS)? })
     }
 
-    pub(crate) fn get(&self, slot: u64) -> Result<Option<Row>, StorageError> {
-        Ok(self.table.get(slot)?.map(|stored| encoding::read_row(slot, stored.value())))
+    pub(crate) fn get(&self, slot: u64) -> Result<Option<SlotRecord>, StorageError> {
+        Ok(self.table.get(slot)?.map(|stored| encoding::read_record(slot, stored.value())))
     }
 
-    pub(crate) fn from(&self, slot: u64) -> Result<RowsFrom, StorageError> {
-        Ok(RowsFrom { range: self.table.range_owned(slot..)? })
+    pub(crate) fn from(&self, slot: u64) -> Result<RecordsFrom, StorageError> {
+        Ok(RecordsFrom { range: self.table.range_owned(slot..)? })
     }
 }
 
-/// Iterates over rows in ascending order of slots.
-pub(crate) struct RowsFrom {
+/// Iterates over records in ascending order of slots.
+pub(crate) struct RecordsFrom {
     range: OwnedRange<u64, &'static [u8]>,
 }
 
-impl Iterator for RowsFrom {
-    type Item = Result<Row, StorageError>;
+impl Iterator for RecordsFrom {
+    type Item = Result<SlotRecord, StorageError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         Some(match self.range.next()? {
-            Ok((slot, stored)) => Ok(encoding::read_row(slot.value(), stored.value())),
+            Ok((slot, stored)) => Ok(encoding::read_record(slot.value(), stored.value())),
             Err(error) => Err(error.into()),
         })
     }

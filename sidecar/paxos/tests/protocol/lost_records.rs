@@ -1,4 +1,4 @@
-//! Rows that one disk has lost and others still have (docs: protocol.md, "Integrity").
+//! Slot records that one disk has lost and others still have (docs: protocol.md, "Integrity").
 
 use super::{batch, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
@@ -6,21 +6,21 @@ use std::time::Duration;
 use synod_log::value::Value;
 use synod_paxos::messages::{LearnRequest, Learned, Prepare, Promise};
 use synod_paxos::status::Role;
-use synod_paxos::{Slot, row};
+use synod_paxos::{Slot, slot_record};
 
 /// All members have accepted a value. Only the first, which leads, has applied it and knows it to be chosen,
-/// and its row has a wrong checksum.
-fn row_chosen_only_at_the_leader() -> (Lab, Value) {
+/// and its record has a wrong checksum.
+fn record_chosen_only_at_the_leader() -> (Lab, Value) {
     let value = batch("x", 1, 1);
     let mut lab = Lab::new(3, |member, disk| {
         disk.promised = ballot(1, 1);
-        disk.rows.insert(Slot(1), accepted(1, ballot(1, 1), &value));
+        disk.records.insert(Slot(1), accepted(1, ballot(1, 1), &value));
         if member == m(1) {
             let mut state =
                 synod_log::SystemState::new(disk.genesis.as_ref().expect("the lab forms a cluster"));
             state.apply(Slot(1), &value.encode()).expect("a batch can be applied");
             (disk.applied, disk.chosen_through, disk.system) = (Slot(1), Slot(1), state.encode());
-            disk.rows.get_mut(&Slot(1)).expect("it was put there").checksum ^= 1;
+            disk.records.get_mut(&Slot(1)).expect("it was put there").checksum ^= 1;
         }
     });
     lab.elect(1);
@@ -32,24 +32,24 @@ fn assert_healed(lab: &mut Lab, value: &Value) {
     lab.run_heartbeat_intervals(100);
     for n in 1..=3 {
         assert_eq!(payload_texts(lab, n), if n == 1 { Vec::new() } else { vec!["x"] }, "member {n}");
-        let row = &lab.member(n).disk.rows[&Slot(1)];
-        assert!(row.is_intact(CLUSTER) && row.value == value.encode(), "member {n}: {row:?}");
+        let record = &lab.member(n).disk.records[&Slot(1)];
+        assert!(record.is_intact(CLUSTER) && record.value == value.encode(), "member {n}: {record:?}");
     }
 }
 
-/// "Integrity": a damaged row heals even if only the member that lost it knows that it is chosen (seed 1774
+/// "Integrity": a damaged record heals even if only the member that lost it knows that it is chosen (seed 1774
 /// of the simulator). The leader steps down, and the next one gets the value back from the members that
 /// accepted it.
 #[test]
-fn leader_steps_down_after_losing_a_row_that_only_it_knows_chosen() {
-    let (mut lab, value) = row_chosen_only_at_the_leader();
+fn leader_steps_down_after_losing_a_record_that_only_it_knows_chosen() {
+    let (mut lab, value) = record_chosen_only_at_the_leader();
     assert_healed(&mut lab, &value);
 }
 
 /// The same if it is elected again before the others were ready to lead (seed 13925): it steps down again.
 #[test]
-fn reelected_leader_without_its_row_steps_down_again() {
-    let (mut lab, value) = row_chosen_only_at_the_leader();
+fn reelected_leader_without_its_record_steps_down_again() {
+    let (mut lab, value) = record_chosen_only_at_the_leader();
     while lab.status(1).role == Role::Leader {
         lab.advance(Duration::from_millis(100));
         lab.settle();
@@ -62,9 +62,9 @@ fn reelected_leader_without_its_row_steps_down_again() {
     assert_healed(&mut lab, &value);
 }
 
-/// The first member has applied V and lost its row. The second has V too, and the third has what an older
+/// The first member has applied V and lost its record. The second has V too, and the third has what an older
 /// ballot proposed in that slot.
-fn lab_with_missing_chosen_row(found: bool) -> (Lab, Value) {
+fn lab_with_missing_chosen_record(found: bool) -> (Lab, Value) {
     let (chosen, old) = (batch("V", 2, 1), batch("old", 1, 3));
     let mut lab = Lab::new(3, |member, disk| {
         let (by, value) = match member.0 {
@@ -78,7 +78,7 @@ fn lab_with_missing_chosen_row(found: bool) -> (Lab, Value) {
             state.apply(Slot(1), &chosen.encode()).expect("a batch can be applied");
             (disk.applied, disk.chosen_through, disk.system) = (Slot(1), Slot(1), state.encode());
         } else {
-            disk.rows.insert(Slot(1), accepted(1, by, value));
+            disk.records.insert(Slot(1), accepted(1, by, value));
         }
     });
     if found {
@@ -94,41 +94,45 @@ fn assert_only_chosen_values(lab: &mut Lab, chosen: &Value) {
         lab.input(3, synod_paxos::Input::Tick);
         lab.settle_without(2);
     }
-    let stored_row = |lab: &mut Lab, n: u64| lab.member(n).disk.rows.get(&Slot(1)).cloned();
-    assert!(stored_row(lab, 1).is_none_or(|row| row.value == chosen.encode()), "{:?}", stored_row(lab, 1));
+    let stored_record = |lab: &mut Lab, n: u64| lab.member(n).disk.records.get(&Slot(1)).cloned();
+    assert!(
+        stored_record(lab, 1).is_none_or(|record| record.value == chosen.encode()),
+        "{:?}",
+        stored_record(lab, 1)
+    );
     assert!(payload_texts(lab, 3).is_empty(), "{:?}", payload_texts(lab, 3));
     lab.run_heartbeat_intervals(200);
     for n in 1..=3 {
         assert_eq!(payload_texts(lab, n), if n == 1 { Vec::new() } else { vec!["V"] }, "member {n}");
-        let row = stored_row(lab, n).unwrap_or_else(|| panic!("member {n} has no row"));
-        assert!(row.is_intact(CLUSTER) && row.value == chosen.encode(), "member {n}: {row:?}");
+        let record = stored_record(lab, n).unwrap_or_else(|| panic!("member {n} has no record"));
+        assert!(record.is_intact(CLUSTER) && record.value == chosen.encode(), "member {n}: {record:?}");
     }
 }
 
-/// "Integrity": a row that is missing at or below what is known to be chosen is never read as empty. Here the
+/// "Integrity": a record that is missing at or below what is known to be chosen is never read as empty. Here the
 /// scrubber has found it.
 #[test]
-fn missing_row_prevents_a_promise() {
-    let (mut lab, chosen) = lab_with_missing_chosen_row(true);
+fn missing_record_prevents_a_promise() {
+    let (mut lab, chosen) = lab_with_missing_chosen_record(true);
     assert_only_chosen_values(&mut lab, &chosen);
 }
 
-/// The same without the scrubber: the member notices it when it reads the rows for its promise.
+/// The same without the scrubber: the member notices it when it reads the records for its promise.
 #[test]
-fn missing_row_is_detected_while_reading_a_promise() {
-    let (mut lab, chosen) = lab_with_missing_chosen_row(false);
+fn missing_record_is_detected_while_reading_a_promise() {
+    let (mut lab, chosen) = lab_with_missing_chosen_record(false);
     assert_only_chosen_values(&mut lab, &chosen);
 }
 
-/// A start notices that a row below its watermark is missing. Like a damaged row, this blocks every promise.
+/// A start notices that a record below its watermark is missing. Like a damaged record, this blocks every promise.
 #[test]
-fn missing_row_below_the_watermark_is_detected_at_start() {
+fn missing_record_below_the_watermark_is_detected_at_start() {
     let value = batch("x", 1, 1);
     let mut lab = Lab::new(3, |member, disk| {
         disk.promised = ballot(1, 1);
         disk.chosen_through = Slot(1);
         if member != m(1) {
-            disk.rows.insert(Slot(1), accepted(1, ballot(1, 1), &value));
+            disk.records.insert(Slot(1), accepted(1, ballot(1, 1), &value));
         }
     });
     assert_eq!(lab.status(1).damaged, [Slot(1)]);
@@ -141,15 +145,15 @@ fn missing_row_below_the_watermark_is_detected_at_start() {
     assert_eq!(payload_texts(&mut lab, 1), ["x"]);
 }
 
-/// A promise without a row for a slot that its sender knows to be chosen does not count. The sender may run a
-/// version that does not notice lost rows.
+/// A promise without a record for a slot that its sender knows to be chosen does not count. The sender may run a
+/// version that does not notice lost records.
 #[test]
-fn a_promise_that_lacks_a_chosen_row_does_not_count() {
+fn a_promise_that_lacks_a_chosen_record_does_not_count() {
     let old = batch("old", 1, 3);
     let mut lab = Lab::new(3, |member, disk| {
         disk.promised = ballot(1, 3);
         if member == m(3) {
-            disk.rows.insert(Slot(1), accepted(1, ballot(1, 3), &old));
+            disk.records.insert(Slot(1), accepted(1, ballot(1, 3), &old));
         }
     });
     lab.campaign(3);
@@ -170,16 +174,16 @@ fn a_promise_that_lacks_a_chosen_row_does_not_count() {
         undecided: false,
         trim_through: Slot(0),
         chosen_through: Slot(1),
-        rows: Vec::new(),
+        records: Vec::new(),
     };
     crate::common::lab::inject(&mut lab, 1, 3, promise);
     assert_eq!(lab.count_messages(|m| matches!(m, synod_paxos::Message::Accept(_))), 0);
     assert_ne!(lab.status(3).role, Role::Leader);
 }
 
-/// "Integrity": lost rows heal as fast as a member catches up, not one per heartbeat.
+/// "Integrity": lost records heal as fast as a member catches up, not one per heartbeat.
 #[test]
-fn many_lost_rows_heal_without_waiting_for_heartbeats() {
+fn many_lost_records_heal_without_waiting_for_heartbeats() {
     const LOST: u64 = 300;
     let mut lab = Lab::new(3, |_, _| {});
     lab.elect(2);
@@ -192,7 +196,7 @@ fn many_lost_rows_heal_without_waiting_for_heartbeats() {
     let last = lab.status(1).chosen_through;
     assert!(last.0 >= LOST);
     for slot in (1..=last.0).map(Slot) {
-        lab.member(1).disk.rows.remove(&slot);
+        lab.member(1).disk.records.remove(&slot);
         lab.input(1, synod_paxos::Input::Damaged(slot));
     }
     let beats = 10;
@@ -201,13 +205,13 @@ fn many_lost_rows_heal_without_waiting_for_heartbeats() {
         lab.settle();
     }
     assert_eq!(lab.status(1).damaged, [], "after {beats} heartbeats");
-    assert!((1..=last.0).all(|slot| lab.member(1).disk.rows.contains_key(&Slot(slot))));
+    assert!((1..=last.0).all(|slot| lab.member(1).disk.records.contains_key(&Slot(slot))));
 }
 
-/// A disk that has lost a row may show the one that it replaced. The applied value is known, so the old one
-/// is never sent: the row heals from members that have it.
+/// A disk that has lost a record may show the one that it replaced. The applied value is known, so the old one
+/// is never sent: the record heals from members that have it.
 #[test]
-fn stale_row_in_an_applied_slot_is_not_reported() {
+fn stale_record_in_an_applied_slot_is_not_reported() {
     let mut lab = Lab::with_leader(3);
     lab.input(1, super::append(1, None, "V"));
     lab.settle();
@@ -218,18 +222,18 @@ fn stale_row_in_an_applied_slot_is_not_reported() {
         lab.settle();
     }
     let older = accepted(slot.0, ballot(1, 3), &batch("old", 1, 3));
-    lab.member(1).disk.rows.insert(slot, older);
+    lab.member(1).disk.records.insert(slot, older);
     let asks = LearnRequest { from: slot, through: slot, retries: 0, window: Default::default() };
     crate::common::lab::inject(&mut lab, 3, 1, asks);
     for incoming in &lab.messages {
-        if let synod_paxos::Message::Learned(Learned { rows, .. }) = &incoming.message {
-            assert!(rows.is_empty(), "{rows:?}");
+        if let synod_paxos::Message::Learned(Learned { records, .. }) = &incoming.message {
+            assert!(records.is_empty(), "{records:?}");
         }
     }
     assert_eq!(lab.status(1).damaged, [slot]);
     lab.run_heartbeat_intervals(10);
     assert_eq!(lab.status(1).damaged, []);
-    let healed = lab.member(1).disk.rows[&slot].clone();
+    let healed = lab.member(1).disk.records[&slot].clone();
     let has_v = healed.value.windows(1).any(|byte| byte == b"V");
     assert!(healed.is_intact(CLUSTER) && has_v, "{healed:?}");
 }
@@ -241,10 +245,10 @@ fn stale_vote_is_not_reported_in_a_promise() {
     let mut lab = Lab::new(3, |member, disk| {
         disk.promised = ballot(2, 1);
         if member == m(2) {
-            disk.rows.insert(Slot(1), accepted(1, ballot(2, 1), &last));
+            disk.records.insert(Slot(1), accepted(1, ballot(2, 1), &last));
         }
     });
-    lab.member(2).disk.rows.insert(Slot(1), accepted(1, ballot(1, 3), &old));
+    lab.member(2).disk.records.insert(Slot(1), accepted(1, ballot(1, 3), &old));
     lab.campaign(3);
     for _ in 0..6 {
         (1..=3).for_each(|n| lab.sync(n));
@@ -252,12 +256,12 @@ fn stale_vote_is_not_reported_in_a_promise() {
     }
     let promised =
         lab.messages.iter().filter(|incoming| incoming.from == m(2)).find_map(|i| match &i.message {
-            synod_paxos::Message::Promise(Promise { rows, .. }) => Some(rows.clone()),
+            synod_paxos::Message::Promise(Promise { records, .. }) => Some(records.clone()),
             _ => None,
         });
     assert_eq!(promised, None);
     // The member still has the vote in memory, and has written it to the disk again.
-    assert_eq!(lab.member(2).disk.rows[&Slot(1)].ballot, ballot(2, 1));
+    assert_eq!(lab.member(2).disk.records[&Slot(1)].ballot, ballot(2, 1));
 }
 
 /// A promise that the disk cannot provide is not started: a candidate that waited for it would prevent others
@@ -266,29 +270,29 @@ fn stale_vote_is_not_reported_in_a_promise() {
 fn unreadable_promise_is_not_started() {
     let mut lab = Lab::new(3, |_, disk| {
         disk.promised = ballot(1, 3);
-        disk.rows.insert(Slot(1), accepted(1, ballot(1, 3), &batch("x", 1, 3)));
+        disk.records.insert(Slot(1), accepted(1, ballot(1, 3), &batch("x", 1, 3)));
     });
-    // Every read of a view returns no rows and no end.
-    lab.chunk_rows = 0;
+    // Every read of a view returns no records and no end.
+    lab.chunk_records = 0;
     lab.elect(1);
     assert_eq!(lab.status(1).role, Role::Candidate);
-    lab.chunk_rows = usize::MAX;
+    lab.chunk_records = usize::MAX;
     lab.run_heartbeat_intervals(100);
     let leads = (1..=3).any(|n| lab.status(n).role == Role::Leader);
     assert!(leads, "a leader, once the disks can be read");
 }
 
-/// "Integrity": the chosen byte of a stored row is covered by its checksum, so any other value than the
+/// "Integrity": the chosen byte of a stored record is covered by its checksum, so any other value than the
 /// written one is detected (docs: decisions/0016).
 #[test]
 fn checksum_covers_the_chosen_flag() {
     let _bench = Lab::empty();
     let value = batch("x", 1, 1).encode();
-    let sum = row::checksum(CLUSTER, Slot(1), ballot(1, 1), &value);
+    let sum = slot_record::checksum(CLUSTER, Slot(1), ballot(1, 1), &value);
     for written in [0, 1] {
-        let stored = row::mask_checksum(sum, written);
+        let stored = slot_record::mask_checksum(sum, written);
         for found in 0..=u8::MAX {
-            let (chosen, shown) = row::unmask_checksum(stored, found);
+            let (chosen, shown) = slot_record::unmask_checksum(stored, found);
             assert_eq!(shown == sum, found == written, "{written} written, {found} found");
             assert_eq!(chosen, found != 0);
         }

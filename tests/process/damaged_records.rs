@@ -1,4 +1,4 @@
-//! A damaged row that no peer can repair affects only the requests that need it (docs: storage.md, "The tag index").
+//! A damaged slot record that no peer can repair affects only the requests that need it (docs: storage.md, "The tag index").
 
 use crate::common::{Cluster, TIMEOUT, command, until};
 use crate::scrub::{flip_bits, segments};
@@ -38,7 +38,7 @@ async fn damaged_member() -> (Cluster, u64) {
 
 #[tokio::test]
 #[ignore = "suite: process"]
-async fn only_the_readers_of_a_damaged_row_wait_and_the_status_names_it() {
+async fn only_the_readers_of_a_damaged_record_wait_and_the_status_names_it() {
     let (cluster, last) = damaged_member().await;
     let member = &cluster.members[0];
     let channel = channel(&member.socket).unwrap();
@@ -65,7 +65,7 @@ async fn only_the_readers_of_a_damaged_row_wait_and_the_status_names_it() {
             if damage.contains("the tag index cannot read entry 1,") { Ok(damage) } else { Err(damage) }
         })
         .await;
-        assert!(damage.contains("rows of the log are damaged"), "{damage}");
+        assert!(damage.contains("records of the log are damaged"), "{damage}");
         let subscribe = SubscribeRequest {
             start: Some(Start::From(last + 1)),
             query: of_type("job"),

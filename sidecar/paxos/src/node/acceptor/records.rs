@@ -1,0 +1,171 @@
+//! The slot records above the chosen prefix: this member's votes, and values that it has learnt (docs: protocol.md,
+//! "Acceptor").
+
+use crate::bounds::Bounds;
+use crate::io::Notice;
+use crate::node::shared::Shared;
+use crate::node::shared::disk::RECORD_ITEMS;
+use crate::slot_record::SlotRecord;
+use crate::storage::Write;
+use crate::types::{Ballot, Slot};
+use alloc::collections::{BTreeMap, BTreeSet, btree_map};
+use bytes::Bytes;
+use core::ops::RangeBounds;
+use xxhash_rust::xxh3::xxh3_128;
+
+/// Invariant: every record is above `chosen_through`, and one that is chosen keeps its value.
+#[derive(Debug, Default)]
+pub(crate) struct SlotRecords {
+    /// Accepted or learnt records, which are durable or being written.
+    records: BTreeMap<Slot, SlotRecord>,
+    /// Total size of their values.
+    bytes: usize,
+    /// The chosen values of the newest applied slots, as xxh3-128 hashes.
+    recent: BTreeMap<Slot, u128>,
+    /// Slots whose stored record has a wrong checksum. This member does not promise until they are healed.
+    damaged: BTreeSet<Slot>,
+}
+
+impl SlotRecords {
+    pub(crate) fn get(&self, slot: Slot) -> Option<&SlotRecord> {
+        self.records.get(&slot)
+    }
+
+    pub(crate) fn all(&self) -> btree_map::Values<'_, Slot, SlotRecord> {
+        self.records.values()
+    }
+
+    pub(crate) fn range(&self, slots: impl RangeBounds<Slot>) -> btree_map::Range<'_, Slot, SlotRecord> {
+        self.records.range(slots)
+    }
+
+    /// The hash of the value that was applied in a slot, if that slot is recent.
+    pub(crate) fn applied_value_hash(&self, slot: Slot) -> Option<u128> {
+        self.recent.get(&slot).copied()
+    }
+
+    /// Slots whose stored record is damaged.
+    pub(crate) fn damaged_slots(&self) -> &BTreeSet<Slot> {
+        &self.damaged
+    }
+
+    pub(crate) fn add_damaged(&mut self, slot: Slot) {
+        self.damaged.insert(slot);
+    }
+
+    /// Takes a record from the disk.
+    pub(crate) fn load(&mut self, record: SlotRecord) {
+        self.bytes += record.value.len();
+        if let Some(replaced) = self.records.insert(record.slot, record) {
+            self.bytes -= replaced.value.len();
+        }
+    }
+
+    /// Approximate memory of the records, in bytes.
+    pub(crate) fn memory_bytes(&self, bounds: &Bounds) -> usize {
+        self.bytes + self.records.len() * RECORD_ITEMS * bounds.item
+    }
+
+    /// Whether a vote far beyond the chosen prefix may be held until the slots before it are learnt. Without such votes, a
+    /// distant member would have a new gap whenever it has closed one.
+    pub(crate) fn has_room_for(&self, record: &SlotRecord, bounds: &Bounds) -> bool {
+        let is_held = self.records.get(&record.slot).is_some_and(|held| held.ballot == record.ballot);
+        is_held || self.memory_bytes(bounds) + record.value.len() <= bounds.pipeline
+    }
+
+    /// Records a vote, which replaces a record of a lower ballot. A duplicate needs no write: its response waits for
+    /// the first one's.
+    pub(crate) fn accept(&mut self, shared: &mut Shared, mut record: SlotRecord) {
+        let slot = record.slot;
+        let chosen_through = shared.chosen_through;
+        assert!(slot > chosen_through, "a vote in {slot:?}, chosen through {chosen_through:?}");
+        if let Some(held) = self.records.get(&slot) {
+            if held.ballot == record.ballot && !self.damaged.contains(&slot) {
+                assert!(held.value == record.value, "two values under {:?} in {slot:?}", record.ballot);
+                return;
+            }
+            if held.chosen {
+                assert!(
+                    held.value == record.value,
+                    "{slot:?} is chosen with another value than {:?} has",
+                    record.ballot
+                );
+                record.chosen = true;
+            }
+        }
+        self.write(shared, record);
+    }
+
+    /// Stores a learnt record. Its value is chosen, so it replaces any other. Returns false if it is known
+    /// already.
+    pub(crate) fn learn(&mut self, shared: &mut Shared, mut record: SlotRecord) -> bool {
+        if let Some(held) = self.records.get(&record.slot).filter(|held| held.chosen) {
+            assert!(
+                held.value == record.value,
+                "{:?} was chosen twice: {held:?} and {record:?}",
+                record.slot
+            );
+            return false;
+        }
+        record.chosen = true;
+        self.write(shared, record);
+        true
+    }
+
+    fn write(&mut self, shared: &mut Shared, record: SlotRecord) {
+        if self.damaged.remove(&record.slot) {
+            shared.emit_notice(Notice::Healed { slot: record.slot });
+        }
+        shared.disk.write(Write::Record(record.clone()));
+        self.load(record);
+    }
+
+    /// Records that a quorum accepted the value of a slot under `ballot`.
+    pub(crate) fn note_quorum(&mut self, slot: Slot, ballot: Ballot) {
+        if let Some(record) = self.records.get_mut(&slot) {
+            assert!(
+                record.ballot == ballot || record.chosen,
+                "{slot:?} chosen under {ballot:?}, held {record:?}"
+            );
+            record.chosen = true;
+        }
+    }
+
+    /// Records that the leader under `ballot` knows every slot up to `through` to be chosen. A value is known to
+    /// be the chosen one only if its record has *exactly* that ballot. Only the first `window` records are visited: a member
+    /// that is behind may hold many more, far beyond those that it can apply.
+    pub(crate) fn note_chosen_through(&mut self, ballot: Ballot, through: Slot, window: u64) {
+        for (_, record) in
+            self.records.range_mut(..=through).take(usize::try_from(window).unwrap_or(usize::MAX))
+        {
+            if record.ballot == ballot || mutant!(InferenceAtLeast) && record.ballot <= ballot {
+                record.chosen = true;
+            }
+        }
+    }
+
+    /// Removes the next record to apply, if its value is known to be chosen.
+    pub(crate) fn take_chosen(&mut self, shared: &Shared) -> Option<(Slot, Bytes)> {
+        let next = shared.chosen_through.next();
+        if !self.records.get(&next).is_some_and(|record| record.chosen) {
+            return None;
+        }
+        let record = self.records.remove(&next)?;
+        self.bytes -= record.value.len();
+        self.recent.insert(next, xxh3_128(&record.value));
+        while self.recent.len() as u64 > shared.accept_window() {
+            self.recent.pop_first();
+        }
+        Some((next, record.value))
+    }
+
+    /// Forgets what an installed snapshot at `slot` replaced.
+    pub(crate) fn note_installed(&mut self, slot: Slot) {
+        if !mutant!(InstallKeepsBelow) {
+            self.records.retain(|record, _| *record > slot);
+        }
+        inject!(InstallClearsAbove, self.records.clear());
+        self.bytes = self.records.values().map(|record| record.value.len()).sum();
+        self.damaged.retain(|record| *record > slot);
+    }
+}
