@@ -176,12 +176,12 @@ async fn run(arguments: Arguments) -> Result<(), String> {
     let mut shutdown =
         std::pin::pin!(shutdown_signal().map_err(|e| format!("cannot install a signal handler: {e}"))?);
     let mut controllers = None;
-    let mut tick = tokio::time::interval(PERIOD);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut interval = tokio::time::interval(PERIOD);
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let result = loop {
         tokio::select! {
             () = &mut shutdown => break Ok(()),
-            _ = tick.tick() => {}
+            _ = interval.tick() => {}
         }
         let current = elector.attempt().await;
         if elector.has_connected() {

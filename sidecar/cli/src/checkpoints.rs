@@ -20,7 +20,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 /// How long to wait for the member to become active.
 const ACTIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between frames of the spinner.
-const SPINNER_TICK: Duration = Duration::from_millis(100);
+const SPINNER_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The application's state at an index, kept by every member beside the log. The log is never trimmed past the newest
 /// one of any name: a replica without a state fetches that one and reads on after its
@@ -153,7 +153,7 @@ fn show_spinner(bar: &ProgressBar, message: &'static str) {
     if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}") {
         bar.set_style(style);
     }
-    bar.enable_steady_tick(SPINNER_TICK);
+    bar.enable_steady_tick(SPINNER_INTERVAL);
     bar.set_message(message);
 }
 

@@ -133,7 +133,7 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     }
     let size = if prints { PRINT_BATCH } else { options.batch.map_or(1, usize::from) };
     let (advances, query) = (!prints || options.auto_advance, options.filter.query());
-    let tick = if advances && query.is_some() { refresh.min(SKIP_INTERVAL) } else { refresh };
+    let wake_after = if advances && query.is_some() { refresh.min(SKIP_INTERVAL) } else { refresh };
     // A new consumer starts with the entries that remain, and holds them from then on.
     let start = if registered.created { Start::First } else { Start::Consumer(name.to_owned()) };
     let subscription = client.subscribe_with(start, options.subscribe_options());
@@ -147,7 +147,7 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
             stopped = &mut stop => return stopped,
             batch = batches.next() => batch.context("the subscription ended")?,
             // Without new entries, an empty advance keeps the consumer from expiring.
-            () = tokio::time::sleep(tick) => Vec::new(),
+            () = tokio::time::sleep(wake_after) => Vec::new(),
         };
         let entries = batch.into_iter().collect::<Result<Vec<Entry>, _>>().map_err(explain)?;
         options.deliver(&entries, &log_id).await?;

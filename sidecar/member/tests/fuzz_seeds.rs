@@ -338,7 +338,7 @@ impl Recorder {
         self.admin(4, AdminCommand::Join { cluster: CLUSTER, digest });
         self.run_heartbeats(3);
         self.now += 3_000;
-        self.input(1, Input::Tick);
+        self.input(1, Input::Timeout);
         self.run_heartbeats(3);
         let change = Change::AddLearner { member: MemberId(4), name: "log-4".into() };
         let command =
@@ -378,7 +378,7 @@ impl Recorder {
         for _ in 0..count {
             self.now += 100;
             for id in self.members.keys().copied().collect::<Vec<_>>() {
-                self.input(id.0, Input::Tick);
+                self.input(id.0, Input::Timeout);
             }
             self.settle();
         }

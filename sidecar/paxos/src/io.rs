@@ -24,7 +24,7 @@ use synod_log::value::{CommandError, Entry, Operation};
 #[derive(Debug)]
 pub enum Input {
     /// The deadline of [`crate::Node::next_deadline`] has passed.
-    Tick,
+    Timeout,
     /// A message arrived.
     Message(Incoming),
     /// The members at the addresses that this process was configured with, once every address has been reached. Without

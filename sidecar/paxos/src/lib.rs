@@ -5,7 +5,7 @@
 //! mean is defined by [`synod_log`].
 //!
 //! ```text
-//!   messages, ticks, completions --handle(now, Input)--> Node --poll_output(now)--> sends, writes, replies
+//!   messages, timers, disk I/O   --handle(now, Input)--> Node --poll_output(now)--> sends, writes, replies
 //! ```
 //!
 //! A driver calls [`Node::handle`] for every input that is ready, then [`Node::poll_output`] until it returns

@@ -106,12 +106,12 @@ impl Dialer {
     pub async fn run(mut self) {
         let mut contacts = self.context.contacts.subscribe();
         let mut identified = self.context.identified.subscribe();
-        let mut ticker = tokio::time::interval(PEER_LIST_INTERVAL);
+        let mut interval = tokio::time::interval(PEER_LIST_INTERVAL);
         let shared = self.context.shared.clone();
         loop {
             tokio::select! {
                 () = shared.closed() => return,
-                _ = ticker.tick() => {
+                _ = interval.tick() => {
                     if let Some(addresses) = self.source.changed() {
                         tracing::info!(count = addresses.len(), "the list of peers was read");
                         self.listed.send_replace(addresses);

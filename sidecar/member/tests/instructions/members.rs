@@ -132,7 +132,7 @@ impl Members {
         }
         cluster.run();
         let leader = cluster.leader();
-        leader.handle(Input::Tick);
+        leader.handle(Input::Timeout);
         leader.settle();
         cluster.run();
         cluster

@@ -16,7 +16,7 @@ impl Node {
             return self.reject_while_halted(input);
         }
         match input {
-            Input::Tick => self.tick(now),
+            Input::Timeout => self.handle_timeout(now),
             Input::Message(incoming) => self.handle_incoming(now, incoming),
             Input::ListedPeers(members) => self.note_listed_peers(members),
             Input::PeerConnected(member) => self.handle_connected(now, member),
@@ -209,7 +209,7 @@ impl Node {
             Input::Admin { request, .. } => {
                 self.shared.output(Output::AdminReply { request, outcome: Err(why()) });
             }
-            Input::Tick
+            Input::Timeout
             | Input::Message(_)
             | Input::ListedPeers(_)
             | Input::PeerConnected(_)

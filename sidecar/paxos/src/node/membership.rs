@@ -411,7 +411,7 @@ impl Node {
 
     /// After a leadership transfer that timed out, a voter continues to lead. A removed leader steps down: it can propose
     /// nothing, its heartbeats prevent an election, and its successor may be unable to campaign.
-    pub(crate) fn tick_membership(&mut self, now: Instant) {
+    pub(crate) fn handle_membership_timeout(&mut self, now: Instant) {
         let timed_out = self.membership.expire_requests(&mut self.shared, now);
         let (me, next) = (self.shared.me, self.shared.chosen_through.next());
         let is_removed =

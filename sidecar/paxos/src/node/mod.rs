@@ -227,7 +227,7 @@ impl Node {
         self.shared.next_output()
     }
 
-    /// When the next [`Input::Tick`] is due.
+    /// When the next [`Input::Timeout`] is due.
     pub fn next_deadline(&self) -> Option<Instant> {
         if self.halted {
             return None;
@@ -257,7 +257,7 @@ impl Node {
         self.shared.system.as_ref()
     }
 
-    fn tick(&mut self, now: Instant) {
+    fn handle_timeout(&mut self, now: Instant) {
         if self.next_deadline().is_none() {
             return;
         }
@@ -279,11 +279,11 @@ impl Node {
         self.send_pings(now);
         self.estimate_commit_latency();
         self.views.expire(&mut self.shared, now);
-        self.tick_proposer(now);
-        self.tick_membership(now);
-        self.tick_retention(now);
-        self.tick_catch_up(now);
-        self.snapshots.tick(&mut self.shared, now);
+        self.handle_proposer_timeout(now);
+        self.handle_membership_timeout(now);
+        self.handle_retention_timeout(now);
+        self.handle_catch_up_timeout(now);
+        self.snapshots.handle_timeout(&mut self.shared, now);
         self.appends.resend_overdue(&mut self.shared, now, self.election.leader);
         self.shared.disk.note_heartbeat_interval();
         self.rate_limiter.end_heartbeat_interval(self.shared.take_sent_bytes());

@@ -277,12 +277,12 @@ impl Lab {
         }
     }
 
-    /// Lets time pass, and ticks every member whose deadline is due.
+    /// Lets time pass, and wakes every member whose deadline is due.
     pub(crate) fn advance(&mut self, span: Duration) {
         self.now = self.now.after(span);
         for n in self.running() {
             if self.member(n).node.next_deadline().is_some_and(|due| due <= self.now) {
-                self.input(n, Input::Tick);
+                self.input(n, Input::Timeout);
             }
         }
     }
@@ -299,7 +299,7 @@ impl Lab {
     /// Makes member `n` campaign. Only its clock advances, so no other member does.
     pub(crate) fn campaign(&mut self, n: u64) {
         self.now = self.now.after(Duration::from_secs(3));
-        self.input(n, Input::Tick);
+        self.input(n, Input::Timeout);
     }
 
     /// Makes member `n` campaign, and delivers everything.
@@ -313,10 +313,10 @@ impl Lab {
         self.run_for(HEARTBEAT * count);
     }
 
-    /// Lets one heartbeat interval pass with a tick only at member 1, and delivers everything.
+    /// Lets one heartbeat interval pass with a timeout only at member 1, and delivers everything.
     pub(crate) fn run_leader_heartbeat(&mut self) {
         self.now = self.now.after(HEARTBEAT);
-        self.input(1, Input::Tick);
+        self.input(1, Input::Timeout);
         self.settle();
     }
 

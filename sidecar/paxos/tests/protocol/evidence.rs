@@ -108,7 +108,7 @@ fn message_from_the_leader_withdraws_the_evidence() {
 fn a_leader_with_a_quorum_withdraws_evidence_against_a_later_one() {
     let mut lab = with_leader(false);
     lab.now = lab.now.after(HEARTBEAT_INTERVAL);
-    lab.input(1, Input::Tick);
+    lab.input(1, Input::Timeout);
     let Some(Message::Heartbeat(sent)) = lab.messages.pop_front().map(|incoming| incoming.message) else {
         panic!("the leader sends heartbeats");
     };
@@ -170,7 +170,7 @@ fn flapping_listener_does_not_delay_an_election() {
         lab.input(2, Input::PeerConnected(m(1)));
         lab.now = lab.now.after(HEARTBEAT_INTERVAL / 2);
         if lab.member(2).node.next_deadline().is_some_and(|due| due <= lab.now) {
-            lab.input(2, Input::Tick);
+            lab.input(2, Input::Timeout);
         }
         requests += count_pre_votes(&lab);
         lab.messages.clear();

@@ -63,7 +63,7 @@ fn lease_starts_at_send_time_and_allows_for_drift() {
     let mut lab = lab_with_lease();
     lab.now = lab.now.after(HEARTBEAT_INTERVAL);
     let sent = lab.now;
-    lab.input(1, Input::Tick);
+    lab.input(1, Input::Timeout);
     // The responses take 900 ms.
     for n in [2, 3] {
         while lab.deliver(|i| i.to == m(n)) {}
@@ -110,12 +110,12 @@ fn lease_length_is_durable_before_the_grant() {
     lab.restart(2);
     lab.settle();
     lab.now = lab.now.after(HEARTBEAT_INTERVAL);
-    lab.input(1, Input::Tick);
+    lab.input(1, Input::Timeout);
     while lab.deliver(|i| i.to == m(2)) {}
     assert_eq!(granted(&lab), 0, "the length is on its way to the disk");
     lab.sync(2);
     lab.now = lab.now.after(HEARTBEAT_INTERVAL);
-    lab.input(1, Input::Tick);
+    lab.input(1, Input::Timeout);
     while lab.deliver(|i| i.to == m(2)) {}
     assert_eq!(granted(&lab), 1);
 }
@@ -159,7 +159,7 @@ fn a_member_whose_disk_hangs_grants_nothing() {
     let mut granted = true;
     for _ in 0..8 {
         lab.now = lab.now.after(HEARTBEAT_INTERVAL);
-        lab.input(1, Input::Tick);
+        lab.input(1, Input::Timeout);
         while lab.deliver(|i| i.to == m(2)) {}
         granted = lab
             .count_messages(|m| matches!(m, Message::HeartbeatReply(HeartbeatReply { granted: true, .. })))
@@ -202,7 +202,7 @@ fn an_isolated_leader_stops_reading_before_another_leads() {
         for n in [1, 2, 3] {
             let now = lab.now;
             if lab.member(n).node.next_deadline().is_some_and(|due| due <= now) {
-                lab.input(n, Input::Tick);
+                lab.input(n, Input::Timeout);
             }
         }
         lab.settle_without(1);

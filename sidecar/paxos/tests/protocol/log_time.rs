@@ -13,7 +13,7 @@ use synod_log::{Index, Reply, Settings, SystemState};
 use synod_paxos::status::Role;
 
 const SPAN: Duration = Duration::from_secs(64);
-const TICK: Duration = Duration::from_secs(8);
+const TIME_STEP: Duration = Duration::from_secs(8);
 /// The heartbeat intervals between the moment when a batch is due and when the test sees it applied.
 const SLACK: Duration = Duration::from_millis(500);
 
@@ -74,12 +74,12 @@ fn check<T>(
     for restarts in [&[][..], &[47], &[23, 55]] {
         let mut lab = Lab::with_settings(3, settings);
         // Time before the start must not count.
-        lab.run_for(TICK / 2);
+        lab.run_for(TIME_STEP / 2);
         let (began, mut bound) = (lab.now, SPAN + late + SLACK);
         start(&mut lab);
         for second in restarts {
             lab.run_for(Duration::from_secs(*second).saturating_sub(lab.now.since(began)));
-            bound += TICK + rolling_restart(&mut lab);
+            bound += TIME_STEP + rolling_restart(&mut lab);
         }
         let leader = leader(&mut lab).unwrap();
         while is_pending(lab.member(leader).node.system().unwrap()) {
@@ -90,9 +90,9 @@ fn check<T>(
             lab.run_heartbeat_intervals(1);
         }
         assert!(lab.now.since(began) >= SPAN, "early, with restarts at {restarts:?}");
-        lab.run_for(2 * TICK);
+        lab.run_for(2 * TIME_STEP);
         let idle = lab.status(leader).chosen_through;
-        lab.run_for(2 * TICK);
+        lab.run_for(2 * TIME_STEP);
         assert_eq!(lab.status(leader).chosen_through, idle, "nothing waits for log time any more");
     }
 }
@@ -136,7 +136,7 @@ fn a_consumer_expires_within_its_bound() {
             }),
         )
     };
-    check(|_| {}, register, |state| !state.consumers().positions.is_empty(), TICK);
+    check(|_| {}, register, |state| !state.consumers().positions.is_empty(), TIME_STEP);
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn a_session_expires_within_its_bound() {
         |settings| settings.limits.session_idle = SPAN,
         open,
         |state| state.sessions().open_session_count() > 0,
-        TICK,
+        TIME_STEP,
     );
 }
 
@@ -162,7 +162,7 @@ fn a_deduplication_window_ends_within_its_bound() {
         |settings| settings.deduplication_window = SPAN,
         keyed,
         |state| state.keys().has_recent(state.log_time(), SPAN),
-        TICK,
+        TIME_STEP,
     );
 }
 
@@ -172,7 +172,7 @@ fn retention_by_age_trims_within_its_bound() {
         |settings| settings.retention.age = Some(SPAN),
         append,
         |state| state.trimming().base.index == Index(0),
-        SPAN / 8 + 2 * TICK,
+        SPAN / 8 + 2 * TIME_STEP,
     );
 }
 
@@ -191,7 +191,7 @@ fn a_retention_hold_ends_within_its_bound() {
         |settings| settings.retention.entries = Some(1),
         hold,
         |state| state.trimming().base.index == Index(0),
-        TICK,
+        TIME_STEP,
     );
 }
 

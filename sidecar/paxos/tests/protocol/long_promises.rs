@@ -55,7 +55,7 @@ fn a_long_promise_is_not_interrupted_for_another_candidate() {
         if takes {
             assert!(lab.deliver(between(1, 2)), "the next chunk is asked for");
         }
-        lab.input(3, Input::Tick);
+        lab.input(3, Input::Timeout);
         assert!(lab.deliver(|i| i.to == m(2) && matches!(i.message, Message::PreVote(_))));
         let last = lab.messages.iter().rev().find_map(|i| match i.message {
             Message::PreVoteReply(PreVoteReply { willing, .. }) if i.from == m(2) && i.to == m(3) => {

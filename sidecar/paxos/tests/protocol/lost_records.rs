@@ -91,7 +91,7 @@ fn lab_with_missing_chosen_record(found: bool) -> (Lab, Value) {
 fn assert_only_chosen_values(lab: &mut Lab, chosen: &Value) {
     for _ in 0..40 {
         lab.now = lab.now.after(Duration::from_millis(500));
-        lab.input(3, synod_paxos::Input::Tick);
+        lab.input(3, synod_paxos::Input::Timeout);
         lab.settle_without(2);
     }
     let stored_record = |lab: &mut Lab, n: u64| lab.member(n).disk.records.get(&Slot(1)).cloned();

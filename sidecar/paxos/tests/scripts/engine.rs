@@ -5,7 +5,7 @@
 //! | `start N [alpha=A] [leases=1] [retain=ENTRIES] [chunk=RECORDS]` | N bootstrap members that have met; lines below it prepare disks: `1: promised 1.3; slot record 3 1.3 text; chosen 2` |
 //! | `new N` | an empty disk, a process on it, connected to everyone |
 //! | `campaign N` | lets N's election timeout expire, and no other |
-//! | `pass MS [N..]` | lets time pass, with a tick where one is due (only at N..) |
+//! | `pass MS [N..]` | lets time pass, with a timeout where one is due (only at N..) |
 //! | `beats COUNT [without=N]` | so many heartbeats, with everything delivered and durable |
 //! | `deliver FILTER [once]` | delivers what now waits and matches: `1>2 Prepare`, `*>3`, `1>*` |
 //! | `drop FILTER`, `copy FILTER` | loses it; puts a duplicate after it |
@@ -264,7 +264,7 @@ impl Engine {
         }
         self.lab.now = self.lab.now.after(span);
         for n in &rest[1..] {
-            self.lab.input(number(n), Input::Tick);
+            self.lab.input(number(n), Input::Timeout);
         }
     }
 

@@ -6,8 +6,8 @@ use synod_archive::{delete_merged, expired_objects, expired_predecessors, merge}
 use synod_log::state_machine::DemotionPhase;
 use synod_log::value::{DemotionOperation, Operation, Value};
 
-/// Ticks between two listings and heartbeats.
-const HEARTBEAT_TICKS: u64 = 6;
+/// Rounds between two listings and heartbeats.
+const HEARTBEAT_ROUNDS: u64 = 6;
 const KEEP: Duration = Duration::from_secs(8);
 
 /// One history of a log.
@@ -28,9 +28,9 @@ pub(super) struct Cluster {
     /// The last request of a client, until an upload has vouched for it.
     unpromised: Option<Position>,
     hold: Slot,
-    /// Its wall clock at tick 0, in microseconds.
+    /// Its wall clock at round 0, in microseconds.
     epoch: u64,
-    /// The share of ticks with a request.
+    /// The share of rounds with a request.
     load: u64,
 }
 
@@ -102,7 +102,7 @@ impl World<'_> {
             last_heartbeat: None,
             commits: Vec::new(),
             uploader: None,
-            stopped_until: self.tick + self.random.below(3),
+            stopped_until: self.round + self.random.below(3),
             first_slot: log.end(),
             unpromised: None,
             hold: Slot(0),
@@ -119,15 +119,15 @@ impl World<'_> {
     }
 
     pub(super) fn run_cluster(&mut self, at: usize) {
-        let (archive, tick, cluster) = (self.archive_of(at), self.tick, &mut self.clusters[at]);
+        let (archive, round, cluster) = (self.archive_of(at), self.round, &mut self.clusters[at]);
         self.random.chance(100).then(|| cluster.link.store.write_late());
-        if cluster.is_lost || tick < cluster.stopped_until {
+        if cluster.is_lost || round < cluster.stopped_until {
             return;
         }
-        cluster.log.clock = Time(cluster.epoch + tick * TICK.as_secs() * SECOND);
+        cluster.log.clock = Time(cluster.epoch + round * ROUND.as_secs() * SECOND);
         cluster.serve(&mut self.random);
         let lists = cluster.uploader.is_none()
-            || cluster.last_heartbeat.is_none_or(|last| tick >= last + HEARTBEAT_TICKS);
+            || cluster.last_heartbeat.is_none_or(|last| round >= last + HEARTBEAT_ROUNDS);
         let is_stopped = match block_on(cluster.upload(archive, lists)) {
             Err(Error::Store(_)) => return,
             uploaded => uploaded.unwrap(),
@@ -140,7 +140,7 @@ impl World<'_> {
         if !lists {
             return;
         }
-        cluster.last_heartbeat = Some(tick);
+        cluster.last_heartbeat = Some(round);
         let conflict = cluster.uploader.as_ref().unwrap().conflict(&view);
         let is_replaced =
             self.replaced.iter().any(|(source, by)| *source == id && !view.demotions.dismissed.contains(by));
@@ -165,7 +165,7 @@ impl World<'_> {
                 drop(block_on(uploader.stop(*id, cluster.log.clock, &member.view, &member)));
             }
         }
-        cluster.stopped_until = self.tick + if self.random.chance(200) { 25 } else { 2 };
+        cluster.stopped_until = self.round + if self.random.chance(200) { 25 } else { 2 };
         cluster.log.elect();
     }
 
@@ -214,7 +214,7 @@ impl World<'_> {
         let mut takeover =
             synod_archive::Takeover::new(own.archive.repository().clone(), MemorySink::default());
         let order = Order { source: Some(id), ..Order::new(Mode::Force, stranger) };
-        block_on(takeover.poll(&order, &|| Ok(Some(own.archive.repository().clone())), &|| TICK, &mut drop))
+        block_on(takeover.poll(&order, &|| Ok(Some(own.archive.repository().clone())), &|| ROUND, &mut drop))
             .unwrap();
         let name = Name::Successor(stranger);
         self.store

@@ -22,8 +22,8 @@ use synod_archive::{Mode, Order, Position};
 use synod_log::ClusterId;
 use synod_sim::random::Random;
 
-const TICK: Duration = Duration::from_secs(10);
-const TICKS: u64 = 160;
+const ROUND: Duration = Duration::from_secs(10);
+const ROUNDS: u64 = 160;
 /// The directories of archives; a site is an index into them.
 const SITES: [&str; 2] = ["east/shop", "west/shop"];
 
@@ -39,7 +39,7 @@ struct Promise {
 /// A process's way to the store.
 struct Link {
     store: Arc<FaultyStore>,
-    /// The tick at which its outage ends.
+    /// The round at which its outage ends.
     down_until: u64,
 }
 
@@ -69,7 +69,7 @@ struct World<'a> {
     keys: Keys,
     /// The share of requests that fail outside outages.
     permille: u64,
-    tick: u64,
+    round: u64,
     /// Every history that has existed.
     clusters: Vec<Cluster>,
     restorers: Vec<Restorer>,
@@ -91,7 +91,7 @@ struct World<'a> {
 impl World<'_> {
     fn count(&mut self, what: &'static str) {
         *self.coverage.entry(what).or_default() += 1;
-        println!("{:3} {what}", self.tick);
+        println!("{:3} {what}", self.round);
     }
 
     fn link(&mut self) -> Link {
@@ -108,7 +108,7 @@ impl World<'_> {
     }
 
     fn begin_outage(&mut self) {
-        let (end, is_general) = (self.tick + self.random.below(30), self.random.chance(500));
+        let (end, is_general) = (self.round + self.random.below(30), self.random.chance(500));
         let links = self.clusters.iter_mut().map(|cluster| &mut cluster.link);
         for link in links.chain(self.restorers.iter_mut().map(|restorer| &mut restorer.link)) {
             if is_general || self.random.chance(500) {
@@ -121,11 +121,11 @@ impl World<'_> {
         let alive: Vec<usize> = (0..self.clusters.len()).filter(|at| !self.clusters[*at].is_lost).collect();
         let victim = self.random.pick(&alive).copied();
         let site = self.clusters[victim.unwrap_or(self.clusters.len() - 1)].site;
-        println!("{:3} {event:?} at {victim:?}, site {site}", self.tick);
+        println!("{:3} {event:?} at {victim:?}, site {site}", self.round);
         match (event, victim) {
             (Event::Outage, _) => self.begin_outage(),
             (Event::ApplyManifest, _) => {
-                self.apply_manifest(if self.tick.is_multiple_of(4) { 0 } else { site })
+                self.apply_manifest(if self.round.is_multiple_of(4) { 0 } else { site })
             }
             (Event::ChooseOlder, _) => self.choose_older(),
             (Event::Standby, _) => self.start_standby(site),
@@ -198,7 +198,7 @@ fn simulate(seed: u64, coverage: &mut Coverage) {
         keys: if random.chance(500) { test_keys() } else { Keys::default() },
         permille: random.below(3) * 2,
         random,
-        tick: 0,
+        round: 0,
         clusters: Vec::new(),
         restorers: Vec::new(),
         manifests: [Order::new(Mode::Takeover, ClusterId([0; 16])); 2],
@@ -210,15 +210,15 @@ fn simulate(seed: u64, coverage: &mut Coverage) {
         coverage,
     };
     world.start_cluster(Log::new(1), 0, None);
-    for tick in 0..TICKS {
-        world.tick = tick;
-        if tick > 5 && world.random.chance(300) {
+    for round in 0..ROUNDS {
+        world.round = round;
+        if round > 5 && world.random.chance(300) {
             let event = *world.random.pick(&events).unwrap();
             world.inject(event);
         }
         let links = world.clusters.iter().map(|cluster| &cluster.link);
         for link in links.chain(world.restorers.iter().map(|restorer| &restorer.link)) {
-            link.store.faults.lock().permille = if tick < link.down_until { 1_000 } else { world.permille };
+            link.store.faults.lock().permille = if round < link.down_until { 1_000 } else { world.permille };
         }
         (0..world.clusters.len()).for_each(|at| world.run_cluster(at));
         std::mem::take(&mut world.restorers).into_iter().for_each(|restorer| world.run_restorer(restorer));

@@ -12,7 +12,7 @@ pub(super) struct Restorer {
     /// The site of the source, and that of the new log.
     from: usize,
     to: usize,
-    /// The ticks in which it could reach the store.
+    /// The rounds in which it could reach the store.
     connected: Vec<u64>,
 }
 
@@ -102,8 +102,8 @@ impl World<'_> {
     }
 
     pub(super) fn run_restorer(&mut self, mut restorer: Restorer) {
-        let (backup, now) = (self.repository(&restorer.link.store, restorer.to), TICK * self.tick as u32);
-        restorer.connected.extend((self.tick >= restorer.link.down_until).then_some(self.tick));
+        let (backup, now) = (self.repository(&restorer.link.store, restorer.to), ROUND * self.round as u32);
+        restorer.connected.extend((self.round >= restorer.link.down_until).then_some(self.round));
         match block_on(restorer.takeover.poll(
             &restorer.order,
             &|| Ok(Some(backup.clone())),
@@ -135,7 +135,7 @@ impl World<'_> {
         let source = status.source.unwrap().cluster;
         println!(
             "{:3} {order:?} restores {source} up to slot {}, to site {to}",
-            self.tick,
+            self.round,
             completion.source.applied()
         );
         let histories = || self.clusters.iter().filter(|cluster| cluster.id() == source);
@@ -172,7 +172,7 @@ impl World<'_> {
             "a standby was promoted without a committed demotion"
         );
         let last_heartbeat = histories().filter_map(|cluster| cluster.last_heartbeat).max();
-        let silence = TICK * connected.iter().filter(|tick| Some(**tick) > last_heartbeat).count() as u32;
+        let silence = ROUND * connected.iter().filter(|round| Some(**round) > last_heartbeat).count() as u32;
         let may_run = order.mode == Mode::Takeover && !order.is_confirmed && silence < SOURCE_TIMEOUT;
         assert!(!may_run, "the source was replaced after {silence:?} of observed silence");
 

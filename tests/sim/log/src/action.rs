@@ -114,7 +114,7 @@ pub enum Action {
         nth: usize,
     },
     /// A member's timer fires.
-    Tick {
+    Wake {
         /// The member.
         member: u64,
     },

@@ -76,8 +76,8 @@ pub struct Member {
     pub boot: u64,
     /// The clock of this process.
     pub clock: Clock,
-    /// When the next tick is scheduled.
-    pub tick_at: Option<u64>,
+    /// When the next wake-up is scheduled.
+    pub wake_at: Option<u64>,
     /// Requested reads of views, oldest first.
     pub reads: VecDeque<PendingRead>,
     /// Whether its volume is destroyed, so that it never returns.
@@ -106,7 +106,7 @@ impl Member {
             files: Files::new(),
             boot: 0,
             clock: Clock::default(),
-            tick_at: None,
+            wake_at: None,
             reads: VecDeque::new(),
             destroyed: false,
             streamed: Index(0),

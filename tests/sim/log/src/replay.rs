@@ -82,7 +82,7 @@ fn perform_step(world: &mut World, pool: &mut Pool, action: &Action) -> Result<b
         Action::Drop { from, to, kind, nth } => {
             Ok(pool.entry((*from, *to, *kind)).or_default().remove(*nth).is_some())
         }
-        Action::Tick { member } => world.tick(id(member)),
+        Action::Wake { member } => world.wake(id(member)),
         Action::Search { member } => world.finish_searches(id(member)),
         Action::Turn { member, actor, chance } => world.take_turn(id(member), *actor, *chance),
         Action::Synced { member } => world.complete_sync(id(member)),

@@ -225,7 +225,7 @@ impl StepGroup {
             },
             Action::Add { member }
             | Action::Start { member, .. }
-            | Action::Tick { member }
+            | Action::Wake { member }
             | Action::Synced { member }
             | Action::Read { member, .. }
             | Action::Search { member }

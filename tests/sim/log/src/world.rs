@@ -63,8 +63,8 @@ pub enum Effect {
     Reading(MemberId),
     /// A member waits for searches of its tag index.
     Searching(MemberId),
-    /// A member wants a tick at this simulated time.
-    Tick(MemberId, u64),
+    /// A member wants a wake-up at this simulated time.
+    Wake(MemberId, u64),
     /// A member's process died.
     Died(MemberId),
     /// A member reached a state transition: a campaign, a new leader, a configuration or a snapshot.
@@ -218,7 +218,7 @@ impl World {
         self.coverage.count_fault(Fault::ClockOffset);
         member.boot += 1;
         member.clock = clock;
-        member.tick_at = None;
+        member.wake_at = None;
         member.was_active = false;
         let state = match member.disk.boot(self.genesis.cluster) {
             Ok(state) => state,
@@ -368,10 +368,10 @@ impl World {
     ///
     /// # Errors
     /// Returns the first violation.
-    pub fn tick(&mut self, id: MemberId) -> Result<bool, Violation> {
+    pub fn wake(&mut self, id: MemberId) -> Result<bool, Violation> {
         let Some(member) = self.members.get_mut(&id) else { return Ok(false) };
-        member.tick_at = None;
-        self.input(id, Input::Tick)?;
+        member.wake_at = None;
+        self.input(id, Input::Timeout)?;
         Ok(self.is_running(id))
     }
 
@@ -417,7 +417,7 @@ impl World {
         let Some(member) = self.members.get_mut(&id).filter(|m| m.node.is_some()) else { return Ok(false) };
         member.clock.offset += by;
         self.clocks.jumped += std::time::Duration::from_nanos(by);
-        member.tick_at = None;
+        member.wake_at = None;
         self.coverage.count_fault(Fault::ClockJump);
         self.trace.step(self.now, 9, id.0, by);
         self.trace.line(self.now, || format!("{id:?} clock jumps by {} ms", by / 1_000_000));

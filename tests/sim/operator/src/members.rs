@@ -346,7 +346,7 @@ impl Members {
     }
 
     /// Advances the members by one second. `coin` decides who is elected.
-    pub fn tick(&mut self, now: i64, coin: u64) {
+    pub fn pass_second(&mut self, now: i64, coin: u64) {
         self.bootstrap(coin);
         self.inherit_state();
         self.learn_chosen_entries();

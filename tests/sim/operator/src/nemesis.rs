@@ -80,7 +80,7 @@ impl Nemesis {
     }
 
     /// Descriptions of the events in this second; usually there are none.
-    pub fn tick(&mut self, world: &mut World, invariants: &mut Invariants) -> Vec<String> {
+    pub fn pass_second(&mut self, world: &mut World, invariants: &mut Invariants) -> Vec<String> {
         let mut events = self.advance_active_faults(world, false);
         events.extend(self.drain(world, invariants));
         if !world.random.chance(1_000 / self.profile.event_interval) {

@@ -64,7 +64,7 @@ struct Run {
     chaos: bool,
     requests: u64,
     reconciles: u64,
-    next_tick: i64,
+    next_second: i64,
 }
 
 /// Runs a seed. With `keep`, its trace is kept for reading.
@@ -140,7 +140,7 @@ impl Run {
             chaos: true,
             requests: 0,
             reconciles: 0,
-            next_tick: world.now,
+            next_second: world.now,
             world,
             clock,
             trace,
@@ -153,7 +153,7 @@ impl Run {
             if until_converged && self.is_converged() {
                 return;
             }
-            self.tick_if_due();
+            self.pass_due_seconds();
             let now = self.world.now;
             let ready: Vec<usize> = (0..self.operators.len())
                 .filter(|i| {
@@ -166,7 +166,7 @@ impl Run {
                     true => o.paused_until,
                     false => o.due.map_or(i64::MAX, |due| due.max(o.paused_until)),
                 });
-                let next = soon.min().unwrap_or(i64::MAX).min(self.next_tick).max(now + 1);
+                let next = soon.min().unwrap_or(i64::MAX).min(self.next_second).max(now + 1);
                 self.advance_to(next);
                 continue;
             };
@@ -179,14 +179,14 @@ impl Run {
         self.clock.lock().now = now;
     }
 
-    fn tick_if_due(&mut self) {
-        while self.next_tick <= self.world.now && self.invariants.violation.is_none() {
-            self.next_tick += 1_000;
-            self.world.tick();
+    fn pass_due_seconds(&mut self) {
+        while self.next_second <= self.world.now && self.invariants.violation.is_none() {
+            self.next_second += 1_000;
+            self.world.pass_second();
             self.invariants.observe(&self.world);
             self.invariants.record_causes(&self.world);
             if self.chaos {
-                let events = self.nemesis.tick(&mut self.world, &mut self.invariants);
+                let events = self.nemesis.pass_second(&mut self.world, &mut self.invariants);
                 if !events.is_empty() {
                     self.invariants.record_causes(&self.world);
                 }

@@ -227,7 +227,7 @@ impl World {
     }
 
     /// Everything that happens in one second.
-    pub fn tick(&mut self) {
+    pub fn pass_second(&mut self) {
         self.server.now = self.now / 1000;
         if self.server.get(CLUSTER).is_none()
             && let Some((_, spec)) = self.recreate_at.take_if(|(at, _)| *at <= self.now)
@@ -244,7 +244,7 @@ impl World {
         self.members.backups.file =
             backup_file.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
         let coin = self.random.bits();
-        self.members.tick(self.now, coin);
+        self.members.pass_second(self.now, coin);
         self.update_pod_statuses();
         self.run_budget_controller();
     }

@@ -36,8 +36,8 @@ pub enum Event {
     Timeout,
     /// The WAL is checkpointed; only before the start of the search.
     Checkpoint,
-    /// A short time passes, followed by a tick; only before the start of the search.
-    Tick(Duration),
+    /// A short time passes, followed by a timeout; only before the start of the search.
+    Elapse(Duration),
     /// The process ends, unsynced writes are lost, and a new one starts on the disk.
     Reboot,
     /// The same, but the WAL is unreadable after its last checkpoint.
@@ -66,7 +66,7 @@ impl Event {
             Event::Append(bytes) => Some(16 + small(*bytes)),
             Event::Promote(member) => Some(24 + small(member.0 as usize)),
             Event::Message(mail) => Some(32 + mail.number()),
-            Event::Checkpoint | Event::Tick(_) | Event::AddLearner(_) => None,
+            Event::Checkpoint | Event::Elapse(_) | Event::AddLearner(_) => None,
         }
     }
 }
@@ -273,11 +273,11 @@ impl Member {
             }
             Event::Checkpoint => self.disk.checkpoint(),
             Event::Timeout => self.force_election(),
-            Event::Tick(span) => {
+            Event::Elapse(span) => {
                 self.now = self.now.after(*span);
-                self.input(Input::Tick);
+                self.input(Input::Timeout);
             }
-            Event::Heartbeat => self.apply(&Event::Tick(Duration::from_millis(100))),
+            Event::Heartbeat => self.apply(&Event::Elapse(Duration::from_millis(100))),
             Event::Reboot => self.reboot(),
             Event::LoseTail => {
                 self.disk.lose_tail();
@@ -343,7 +343,7 @@ impl Member {
             self.input(Input::Message(Incoming { cluster: CLUSTER, from, counters, to: me, message }));
         }
         self.now = self.now.after(PAST_ELECTION_TIMEOUT);
-        self.input(Input::Tick);
+        self.input(Input::Timeout);
         let pre_vote = |i: &Incoming| match i.message {
             Message::PreVote(PreVote { id, .. }) => Some((i.to, id)),
             _ => None,

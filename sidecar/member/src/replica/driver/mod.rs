@@ -326,7 +326,7 @@ impl Driver {
             self.take_messages();
             let now = clock::now();
             if deadline.is_some_and(|deadline| deadline <= now) {
-                self.handle(Input::Tick);
+                self.handle(Input::Timeout);
                 self.check_entry_time();
             }
             self.drain_outputs()?;

@@ -115,7 +115,13 @@ impl CatchUp {
 
     /// Requests missing slots. A short gap first gets a heartbeat interval, since its Accepts may still be in
     /// transit; a gap wider than the window does not. `has_leader` says whether this member follows a leader.
-    fn tick(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>, has_leader: bool) {
+    fn handle_timeout(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        leader: Option<Ballot>,
+        has_leader: bool,
+    ) {
         if self.known <= shared.chosen_through {
             self.caught_up_once |= has_leader;
             (self.outstanding, self.next, self.streaming, self.unresponsive) = (None, None, None, None);
@@ -263,14 +269,14 @@ impl CatchUp {
 }
 
 impl Node {
-    pub(crate) fn tick_catch_up(&mut self, now: Instant) {
+    pub(crate) fn handle_catch_up_timeout(&mut self, now: Instant) {
         if self.shared.system.is_none() {
             return;
         }
-        self.record_repair.tick(&mut self.shared, now, &mut self.catch_up);
+        self.record_repair.handle_timeout(&mut self.shared, now, &mut self.catch_up);
         let leader = self.election.leader;
         let has_leader = leader.is_some() && self.is_active();
-        self.catch_up.tick(&mut self.shared, now, leader, has_leader);
+        self.catch_up.handle_timeout(&mut self.shared, now, leader, has_leader);
     }
 
     /// Requests more of what is missing, as far as the disk keeps up.

@@ -62,7 +62,7 @@ impl RecordRepair {
 
     /// Requests records once per heartbeat interval, unless a response may be on its way, or a fetch is paused until this disk
     /// catches up.
-    pub(crate) fn tick(&mut self, shared: &mut Shared, now: Instant, catch_up: &mut CatchUp) {
+    pub(crate) fn handle_timeout(&mut self, shared: &mut Shared, now: Instant, catch_up: &mut CatchUp) {
         if self.next.is_none() && now >= self.response_due {
             self.fetch(shared, now, catch_up, None);
         }

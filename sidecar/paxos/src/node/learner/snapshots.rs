@@ -204,7 +204,7 @@ impl Snapshots {
     }
 
     /// Drops an unused snapshot from memory, and asks the next peer if one does not answer.
-    pub(crate) fn tick(&mut self, shared: &mut Shared, now: Instant) {
+    pub(crate) fn handle_timeout(&mut self, shared: &mut Shared, now: Instant) {
         self.loaded.iter_mut().for_each(|loaded| loaded.idle += 1);
         self.loaded = self.loaded.take().filter(|loaded| loaded.idle < CACHE_IDLE_HEARTBEATS);
         let received = self.repair.as_ref().map_or(0, |repair| repair.bytes.len().min(shared.bounds.chunk));

@@ -99,7 +99,7 @@ impl PeerProgress {
 pub(crate) type SentHeartbeats = BTreeMap<u64, (Instant, Duration)>;
 
 impl Node {
-    pub(crate) fn tick_proposer(&mut self, now: Instant) {
+    pub(crate) fn handle_proposer_timeout(&mut self, now: Instant) {
         if self.proposer.is_none() {
             return;
         }
@@ -131,7 +131,7 @@ impl Node {
             self.check_stall(now);
             self.transfer_if_disk_slow(now);
             self.transfer_if_links_slow(now);
-            self.tick_space(now);
+            self.check_space(now);
             self.send_heartbeats(now);
             self.send_retirements();
         }

@@ -259,7 +259,7 @@ impl Node {
         self.election.note_won();
         self.shared.output(crate::Output::LeaderChanged { leader: Some(ballot) });
         self.membership.note_leader(&mut self.shared, ballot.member);
-        self.tick_space(now);
+        self.check_space(now);
         self.send_heartbeats(now);
     }
 

@@ -150,7 +150,7 @@ impl Node {
 
     /// Decides once per heartbeat interval whether a snapshot point or trim is due, one at a time. It is proposed in
     /// one of the next slots, even if the window is never empty.
-    pub(crate) fn tick_retention(&mut self, now: Instant) {
+    pub(crate) fn handle_retention_timeout(&mut self, now: Instant) {
         let clock = self.due_clock_batch(now);
         let Some(proposer) = self.proposer.as_mut().filter(|p| p.is_serving()) else { return };
         if proposer.housekeeping.due.is_some() || self.shared.chosen_through < proposer.housekeeping.last {

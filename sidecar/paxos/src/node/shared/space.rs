@@ -151,7 +151,7 @@ impl Node {
     }
 
     /// Decides at a leader, once per heartbeat interval, whether a quorum has space and whether another member should lead.
-    pub(crate) fn tick_space(&mut self, now: Instant) {
+    pub(crate) fn check_space(&mut self, now: Instant) {
         let quorum_full = self.quorum_needs_full_disks(now);
         if core::mem::replace(&mut self.shared.space.quorum_full, quorum_full) != quorum_full {
             let event = if quorum_full { SpaceEvent::QuorumFull } else { SpaceEvent::QuorumHasSpace };

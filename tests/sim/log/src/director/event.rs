@@ -10,7 +10,7 @@ use synod_paxos::{Incoming, MemberId, RequestId};
 #[derive(Debug)]
 pub(crate) enum Event {
     Deliver(Box<Incoming>, u64),
-    Tick(MemberId, u64),
+    Wake(MemberId, u64),
     Synced(MemberId, u64),
     Read(MemberId, u64),
     Search(MemberId, u64),

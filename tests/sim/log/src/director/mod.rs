@@ -279,7 +279,7 @@ impl FaultScheduler {
     fn paused_until(&self, event: &Event) -> Option<u64> {
         let member = match event {
             Event::Deliver(incoming, _) => incoming.to,
-            Event::Tick(member, _)
+            Event::Wake(member, _)
             | Event::Synced(member, _)
             | Event::Read(member, _)
             | Event::Search(member, _) => *member,
@@ -296,7 +296,7 @@ impl FaultScheduler {
     fn handle_event(&mut self, event: Event) -> Result<(), Violation> {
         match event {
             Event::Deliver(incoming, number) => self.deliver(*incoming, number),
-            Event::Tick(member, wanted) => self.tick(member, wanted),
+            Event::Wake(member, wanted) => self.wake(member, wanted),
             Event::Synced(member, boot) if self.is_same_process(member, boot) => self.finish_sync(member),
             Event::Read(member, boot) if self.is_same_process(member, boot) => self.finish_read(member),
             Event::Search(member, boot) if self.is_same_process(member, boot) => {
@@ -365,10 +365,10 @@ impl FaultScheduler {
     }
 
     /// Fires a member's timer, unless it has been set to another time since.
-    fn tick(&mut self, member: MemberId, wanted: u64) -> Result<(), Violation> {
-        if self.world.members.get(&member).is_some_and(|m| m.tick_at == Some(wanted)) {
-            self.record(|| Action::Tick { member: member.0 });
-            self.world.tick(member)?;
+    fn wake(&mut self, member: MemberId, wanted: u64) -> Result<(), Violation> {
+        if self.world.members.get(&member).is_some_and(|m| m.wake_at == Some(wanted)) {
+            self.record(|| Action::Wake { member: member.0 });
+            self.world.wake(member)?;
         }
         Ok(())
     }
@@ -429,7 +429,7 @@ impl FaultScheduler {
                 let boot = self.world.members.get(&member).map_or(0, |m| m.boot);
                 self.schedule(delay, Event::Search(member, boot));
             }
-            Effect::Tick(member, at) => self.schedule_at(at, Event::Tick(member, at)),
+            Effect::Wake(member, at) => self.schedule_at(at, Event::Wake(member, at)),
             Effect::Died(member) => {
                 // If the machine or its network failed with the process, nothing refuses connections.
                 let refuses = self.random.chance(700);

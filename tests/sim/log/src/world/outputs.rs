@@ -31,7 +31,7 @@ impl World {
             applied |= matches!(output, Output::Applied(_));
             self.handle_output(id, output)?;
         }
-        self.schedule_tick(id);
+        self.schedule_wake(id);
         self.start_searches(id);
         self.check(id, applied)?;
         if applied { self.advance_reference() } else { Ok(()) }
@@ -65,14 +65,14 @@ impl World {
         self.proposals.check(&self.chosen, node)
     }
 
-    fn schedule_tick(&mut self, id: MemberId) {
+    fn schedule_wake(&mut self, id: MemberId) {
         let now = self.now;
         let Some(member) = self.members.get_mut(&id) else { return };
         let Some(deadline) = member.node.as_ref().and_then(Node::next_deadline) else { return };
         let at = member.clock.simulated_time_at(deadline).max(now);
-        if member.tick_at.is_none_or(|scheduled| at < scheduled) {
-            member.tick_at = Some(at);
-            self.effects.push(Effect::Tick(id, at));
+        if member.wake_at.is_none_or(|scheduled| at < scheduled) {
+            member.wake_at = Some(at);
+            self.effects.push(Effect::Wake(id, at));
         }
     }
 
@@ -379,7 +379,7 @@ impl World {
             Notice::Undecided => Rule::Undecided,
             Notice::Decided { .. } => Rule::Decided,
             Notice::Damaged { from: None, .. } => {
-                if self.members.get(&id).is_some_and(|m| m.tick_at.is_none()) {
+                if self.members.get(&id).is_some_and(|m| m.wake_at.is_none()) {
                     self.coverage.count_rule(Rule::DamageBars);
                 }
                 Rule::DamageMet

@@ -217,11 +217,11 @@ impl Scenario {
         while !is_done(self) {
             assert!(self.now < deadline, "timed out after {:?}: {}", self.steps, self.status());
             let due = self.operator().due.unwrap_or(i64::MAX);
-            if due <= self.now && self.now < self.run.next_tick {
+            if due <= self.now && self.now < self.run.next_second {
                 self.reconcile();
             } else {
-                self.run.advance_to(due.min(self.run.next_tick).max(self.now));
-                self.run.tick_if_due();
+                self.run.advance_to(due.min(self.run.next_second).max(self.now));
+                self.run.pass_due_seconds();
                 let violation = self.run.invariants.violation.take().filter(|_| self.checks_invariants);
                 assert_eq!(violation, None, "after {:?}", self.steps);
             }
@@ -246,7 +246,7 @@ impl Scenario {
     /// Moves the clock forward while the operator is paused.
     pub fn skip(&mut self, seconds: i64) {
         self.run.advance_to(self.now + seconds * 1_000);
-        self.run.next_tick = self.now;
+        self.run.next_second = self.now;
     }
 
     /// Changes the spec by a merge patch.

@@ -15,7 +15,7 @@ fn built_by_previous_version() -> Scenario {
     annotate(&mut s, SET, "synod.dev/template", "other");
     annotate(&mut s, SET, "synod.dev/applied", "other");
     // The pods start before the operator's next reconcile.
-    s.tick();
+    s.pass_second();
     assert!(take_slot(&mut s));
     s.settle();
     assert_eq!(evictions(&s), 0, "another cluster has the rollout slot");

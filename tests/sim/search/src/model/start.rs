@@ -53,7 +53,7 @@ impl Model {
         for _ in 0..6 {
             model.settle(&mut state);
             for id in member_ids() {
-                model.apply(&mut state, id, &Event::Tick(Duration::from_millis(150)));
+                model.apply(&mut state, id, &Event::Elapse(Duration::from_millis(150)));
             }
         }
         model.settle(&mut state);
