@@ -220,7 +220,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Another history or log competes with {{ $labels.namespace }}/{{ $labels.paxoscluster }} for its archive.
+          summary: Another branch or log competes with {{ $labels.namespace }}/{{ $labels.paxoscluster }} for its archive.
           description: Clients may be writing to two logs, and the next restore will need a choice.
       - alert: SynodStandbyStale
         expr: >-

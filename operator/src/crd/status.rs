@@ -530,7 +530,7 @@ pub enum Reason {
     BackupFailing,
     /// The last verification found damage that no member could repair.
     ArchiveDamaged,
-    /// The archive has several histories of this log.
+    /// The archive has several branches of this log.
     ArchiveForked,
     /// Another log claims to have taken over, and this one still accepts appends.
     SuccessorExists,

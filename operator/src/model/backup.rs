@@ -256,7 +256,7 @@ pub struct BackupState {
     pub hold: TrimHold,
     /// The last verification by any member.
     pub verification: Option<Verification>,
-    /// Another history or log that competes with this one.
+    /// Another branch or log that competes with this one.
     pub conflict: Option<BackupProblem>,
 }
 

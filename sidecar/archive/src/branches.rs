@@ -1,6 +1,6 @@
-//! Splits the objects of an archive into branches, one for each history (docs: decisions/0149).
+//! Splits the objects of an archive into branches (docs: decisions/0149).
 //!
-//! A name has the history digests before and after its object, so names link objects as commits link to their parents. Only
+//! A name has the log digests before and after its object, so names link objects as commits link to their parents. Only
 //! an object that ends inside another one takes a download to place.
 
 use crate::catalog::Catalog;
@@ -11,7 +11,7 @@ use crate::records::Prefix;
 use crate::store::Archive;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One history in an archive.
+/// One of the sequences of slots in an archive, which has several after a fork.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Branch {
     /// Its id, which stays the same while it grows.
@@ -45,7 +45,7 @@ pub(crate) async fn split(archive: &Archive, catalog: &Catalog) -> Result<Vec<(B
     Ok(traces.iter().filter_map(branch).collect())
 }
 
-/// The objects of the history that ends with `tip`. `objects` descend by their last slot.
+/// The objects of the branch that ends with `tip`. `objects` descend by their last slot.
 async fn trace(archive: &Archive, objects: &[SlotsName], tip: SlotsName) -> Result<BTreeSet<SlotsName>> {
     // `evidence` also has objects of other branches that are shared with this one up to the slots that are left to place.
     let (mut members, mut evidence, mut lowest) = (BTreeSet::new(), Vec::new(), tip);
@@ -62,7 +62,7 @@ async fn trace(archive: &Archive, objects: &[SlotsName], tip: SlotsName) -> Resu
         }
         let is_member = match digests.get(&name.last) {
             _ if name.last > tip.last => false,
-            Some(history) => *history == name.digest,
+            Some(digest) => *digest == name.digest,
             // Nothing links the two sides of a gap, but no log goes back.
             None if name.last < lowest.first => {
                 name.index <= lowest.index && name.time <= lowest.time && name.log_millis <= lowest.log_millis
@@ -70,7 +70,7 @@ async fn trace(archive: &Archive, objects: &[SlotsName], tip: SlotsName) -> Resu
             // Another branch has it, and this one does not need it.
             None if name.first >= lowest.first && foreign_starts.contains(&name.end()) => false,
             // Damage is no evidence of a fork. A replay checks the chain of each object that it uses.
-            None => archive.history_at(&evidence, name.last).await?.is_none_or(|own| own == name.digest),
+            None => archive.digest_at(&evidence, name.last).await?.is_none_or(|own| own == name.digest),
         };
         if is_member {
             digests.insert(name.last, name.digest);
@@ -94,7 +94,7 @@ async fn find_containing(
 ) -> Result<Option<SlotsName>> {
     for name in objects {
         if (name.first..=name.last).contains(&prefix.slot)
-            && archive.history_at(&[*name], prefix.slot).await? == Some(prefix.digest)
+            && archive.digest_at(&[*name], prefix.slot).await? == Some(prefix.digest)
         {
             return Ok(Some(*name));
         }

@@ -59,7 +59,7 @@ pub enum Error {
     /// Slots that the target needs are in no object.
     #[error("{0}")]
     Gap(String),
-    /// An intact object, with this path, belongs to another history than the objects before it.
+    /// An intact object, with this path, belongs to another branch than the objects before it.
     #[error(
         "object {0} disagrees with the log that precedes it: restore to an earlier point, or remove the object"
     )]
@@ -72,7 +72,7 @@ pub enum Error {
         "no log under this name is known to have all that the others have; choose one by its cluster id: {0}"
     )]
     SeveralArchives(String),
-    /// The archive has several histories, and none was named.
+    /// The archive has several branches, and none was named.
     #[error("{0}")]
     Forked(String),
     /// The log continues as another one.

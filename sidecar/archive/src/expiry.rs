@@ -180,15 +180,14 @@ pub async fn branch_objects(archive: &Archive) -> Result<Vec<Name>> {
     let ledger = unwanted.ledger_parts().map(|part| (Name::Ledger(part), part.end));
     let mut names = Vec::new();
     // What the branch has stated about its end would otherwise count as evidence of missing objects.
-    for (name, Prefix { slot, digest: history }) in
-        listing.liveness.ends().into_iter().chain(snapshots).chain(ledger)
+    for (name, Prefix { slot, digest }) in listing.liveness.ends().into_iter().chain(snapshots).chain(ledger)
     {
         let mut is_needed = slot < shared;
         for other in &others {
             let objects: Vec<SlotsName> = other.slots().collect();
             is_needed = is_needed
                 || other.last().is_some_and(|tip| slot <= tip.last)
-                    && archive.history_at(&objects, slot).await?.is_none_or(|own| own == history);
+                    && archive.digest_at(&objects, slot).await?.is_none_or(|own| own == digest);
         }
         names.extend((!is_needed).then_some(name));
     }

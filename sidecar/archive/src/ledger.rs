@@ -212,13 +212,13 @@ async fn is_in_branch(
             && archive.explain_termination(&listing.catalog).await?.is_some();
         return Ok((are_slots_lost || is_copied).then_some(true));
     }
-    let own = archive.history_at(objects, part.end.slot).await?;
+    let own = archive.digest_at(objects, part.end.slot).await?;
     // Without the branch's own slots to compare with, the name of another branch's object may still claim the part.
     let is_claimed = || listing.catalog.slots().any(|name| name.end() == part.end);
     Ok(Some(own.map_or_else(|| !is_claimed(), |digest| digest == part.end.digest)))
 }
 
-/// Merges the small parts of the ledger, and deletes those whose slots were never uploaded because another history took their
+/// Merges the small parts of the ledger, and deletes those whose slots were never uploaded because another branch took their
 /// place. Call it before slots expire, which are the evidence of that. It leaves a forked archive alone.
 ///
 /// # Errors

@@ -104,7 +104,7 @@ impl Listing {
         self.markers.iter().filter(move |(id, _)| heartbeat.is_none_or(|last| !last.dismissed.contains(id)))
     }
 
-    /// The objects of each history; that is one unless the archive has forked.
+    /// The objects of each branch; that is one unless the archive has forked.
     pub(crate) fn catalogs(&self) -> Vec<&Catalog> {
         match self.branches.is_empty() {
             true => vec![&self.catalog],
@@ -112,12 +112,12 @@ impl Listing {
         }
     }
 
-    /// Where each history ends.
+    /// Where each branch ends.
     pub(crate) fn ends(&self) -> Vec<Prefix> {
         self.catalogs().into_iter().filter_map(|catalog| Some(catalog.last()?.end())).collect()
     }
 
-    /// The objects of the branch that `archive` names, or of the only history.
+    /// The objects of the branch that `archive` names, or of the only branch.
     pub(crate) fn select(&self, archive: &Archive) -> Result<&Catalog> {
         let has = |catalog: &Catalog, id: BranchId| catalog.slots().any(|name| name.digest == id.0);
         let mut candidates = self.catalogs();

@@ -72,9 +72,9 @@ pub struct SlotsName {
     pub log_millis: u64,
     /// The trim point in force.
     pub base: Slot,
-    /// The history digest before the first slot.
+    /// The log digest before the first slot.
     pub parent: u64,
-    /// The history digest after the last slot.
+    /// The log digest after the last slot.
     pub digest: u64,
     /// Whether the object is large or the result of a merge, and so is not merged again.
     pub is_final: bool,
@@ -110,7 +110,7 @@ impl SlotsName {
     }
 }
 
-/// Names a branch of a forked archive: the history digest at the end of an object that no other branch has.
+/// Names a branch of a forked archive: the log digest at the end of an object that no other branch has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BranchId(pub u64);
 
@@ -248,15 +248,15 @@ impl Name {
             ["history", version, ..] => Name::History(number(version)?, part(&fields[2..])?),
             ["copy", "of"] => Name::CopyOf,
             ["erasures", "inherited"] => Name::InheritedLedger,
-            ["erasures", slot, history, content, kind] => Name::Ledger(LedgerName {
-                end: Prefix { slot: Slot(number(slot)?), digest: digest(history)? },
+            ["erasures", slot, log_digest, content, kind] => Name::Ledger(LedgerName {
+                end: Prefix { slot: Slot(number(slot)?), digest: digest(log_digest)? },
                 content: digest(content)?,
                 is_merged: kind == "merged",
             }),
             ["standbys", ..] => Name::Standby(text.split_once('/')?.1.parse().ok()?),
             ["heartbeat"] => Name::Heartbeat,
             ["origin", recoveries] => Name::Origin(recoveries.parse().ok()?),
-            ["slots", last, first, index, time, log_millis, base, parent, history, kind] => {
+            ["slots", last, first, index, time, log_millis, base, parent, log_digest, kind] => {
                 Name::Slots(SlotsName {
                     last: Slot(number(last)?),
                     first: Slot(number(first).filter(|first| *first > 0 && Some(*first) <= number(last))?),
@@ -265,13 +265,13 @@ impl Name {
                     log_millis: number(log_millis)?,
                     base: Slot(number(base)?),
                     parent: digest(parent)?,
-                    digest: digest(history)?,
+                    digest: digest(log_digest)?,
                     is_final: kind == "final",
                 })
             }
-            ["snapshots", slot, history] => Name::Snapshot(Prefix {
+            ["snapshots", slot, log_digest] => Name::Snapshot(Prefix {
                 slot: Slot(number(slot).filter(|slot| *slot > 0)?),
-                digest: digest(history)?,
+                digest: digest(log_digest)?,
             }),
             ["successors", ..] => Name::Successor(text.split_once('/')?.1.parse().ok()?),
             ["stops", member] => Name::Stop(member.parse().ok()?),

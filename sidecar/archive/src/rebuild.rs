@@ -245,7 +245,7 @@ async fn replay_to_commit(
                 recipe = Recipe::of(state);
                 track_unsealed(&mut scratch.unsealed, effect, state);
             } else if !std::mem::replace(&mut is_committed, true) {
-                // Another history gives the same version to another file.
+                // Another branch gives the same version to another file.
                 recipe.take_if(|_| manifest.files.iter().all(|listed| listed.digest != file.digest));
             }
             Ok(())

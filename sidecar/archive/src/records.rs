@@ -16,7 +16,7 @@ const MAX_ERROR_BYTES: usize = 4 << 10;
 pub struct Prefix {
     /// The last slot.
     pub slot: Slot,
-    /// The history digest after it; see [`Chain::digest`].
+    /// The log digest after it; see [`Chain::digest`].
     pub digest: u64,
 }
 
@@ -59,7 +59,7 @@ pub struct Position {
     pub base: Slot,
     /// The hash chain over all slots so far and their outcomes.
     pub chain: u128,
-    /// The history digest.
+    /// The log digest.
     pub digest: u64,
 }
 

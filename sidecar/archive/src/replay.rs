@@ -29,7 +29,7 @@ pub(crate) struct Replay {
     pub(crate) read_through: Prefix,
     /// Whether it has reached its target. It cannot continue then.
     pub(crate) has_ended: bool,
-    /// For each name, the newest archived checkpoint that this history has listed and no longer lists. Any other in the
+    /// For each name, the newest archived checkpoint that this branch has listed and no longer lists. Any other in the
     /// archive may be the state of another branch or another application.
     pub(crate) substitutes: BTreeMap<String, Checkpoint>,
     /// The checkpoints that were listed before the last slot.

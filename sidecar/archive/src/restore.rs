@@ -141,7 +141,7 @@ impl<S: Sink> Restore<S> {
     }
 
     /// Continues with other credentials, another branch or another log, and with a full listing. What was restored is kept
-    /// if it is a part of that history.
+    /// if it is a part of that branch.
     pub(crate) fn switch_to(&mut self, archive: Archive) {
         (self.archive, self.listing, self.has_reached) = (archive, Listing::default(), false);
         self.destination = None;
@@ -359,7 +359,7 @@ impl<S: Sink> Restore<S> {
         may_start_over && has_newer_start && state.history().deletions.trimmed > self.purged_through
     }
 
-    /// Whether the replay so far is a part of the plan's history, and not beyond the target.
+    /// Whether the replay so far is a part of the plan's branch, and not beyond the target.
     async fn continues(&self, plan: &Plan, target: Target) -> Result<bool> {
         let Some(Replay { state, read_through, has_ended, .. }) = &self.replay else { return Ok(false) };
         // A replay that ended with the archive has not seen the first request beyond its time.
@@ -375,7 +375,7 @@ impl<S: Sink> Restore<S> {
             || self.target == Target::End
                 && target.includes_position(&plan.run)(state.last_index(), state.entry_time());
         Ok(is_within
-            && self.archive.history_at(&plan.run.objects, read_through.slot).await?
+            && self.archive.digest_at(&plan.run.objects, read_through.slot).await?
                 == Some(read_through.digest))
     }
 

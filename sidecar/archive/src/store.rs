@@ -27,7 +27,7 @@ use synod_log::{ClusterId, Genesis, Slot, SystemState, Time, limits};
 const MAX_OBJECTS: usize = 4_000_000;
 /// Number of deletions in flight.
 const CONCURRENT_DELETES: usize = 8;
-/// Number of cached history digests.
+/// Number of cached log digests.
 const MAX_CACHED_DIGESTS: usize = 4_096;
 
 /// Counters of the use of a store.
@@ -50,7 +50,7 @@ pub struct Repository {
     pub(crate) label: String,
     /// The server, if the URL does not name it.
     pub(crate) endpoint: Option<String>,
-    /// History digests that took a download, by a later prefix of their log and by their slot.
+    /// Log digests that took a download, by a later prefix of their log and by their slot.
     digests: Arc<Mutex<BTreeMap<(Prefix, Slot), u64>>>,
     /// Credentials, which are removed from the store's errors.
     pub(crate) redactions: Vec<String>,
@@ -396,15 +396,15 @@ impl Archive {
         Ok(self.get_origin(catalog).await?.1)
     }
 
-    /// The history digest at `slot` in the branch that has these objects; `None` if no intact one has that slot.
-    pub(crate) async fn history_at(&self, objects: &[SlotsName], slot: Slot) -> Result<Option<u64>> {
+    /// The log digest at `slot` in the branch that has these objects; `None` if no intact one has that slot.
+    pub(crate) async fn digest_at(&self, objects: &[SlotsName], slot: Slot) -> Result<Option<u64>> {
         let has_slot = |name: &SlotsName| (name.first.previous()..=name.last).contains(&slot);
         let mut candidates: Vec<SlotsName> = objects.iter().copied().filter(has_slot).collect();
         for name in &candidates {
             let named = [name.start(), name.end()].into_iter().find(|prefix| prefix.slot == slot);
             let cached = self.repository.digests.lock().get(&(name.end(), slot)).copied();
-            if let Some(history) = named.map(|prefix| prefix.digest).or(cached) {
-                return Ok(Some(history));
+            if let Some(digest) = named.map(|prefix| prefix.digest).or(cached) {
+                return Ok(Some(digest));
             }
         }
         candidates.sort_by_key(|name| name.last.0 - name.first.0);
@@ -414,24 +414,23 @@ impl Archive {
                 slots => slots?.values,
             };
             values.truncate(usize::try_from(slot.next().0 - name.first.0).unwrap_or(usize::MAX));
-            let (history, mut digests) =
-                (name.start().extend(&values).digest, self.repository.digests.lock());
+            let (digest, mut digests) = (name.start().extend(&values).digest, self.repository.digests.lock());
             if digests.len() == MAX_CACHED_DIGESTS {
                 digests.pop_first();
             }
-            digests.insert((name.end(), slot), history);
-            return Ok(Some(history));
+            digests.insert((name.end(), slot), digest);
+            return Ok(Some(digest));
         }
         Ok(None)
     }
 
     /// The snapshot that the branch `catalog` has at `slot`, if it has one. Another branch may have one there, too.
     pub(crate) async fn find_snapshot(&self, catalog: &Catalog, slot: Slot) -> Result<Option<Prefix>> {
-        let history = self.history_at(&catalog.slots().collect::<Vec<_>>(), slot).await?;
+        let digest = self.digest_at(&catalog.slots().collect::<Vec<_>>(), slot).await?;
         // Without an intact object to compare it with, no replay gets past the snapshot anyway.
         Ok(catalog
             .snapshots()
-            .find(|found| found.slot == slot && history.is_none_or(|own| own == found.digest)))
+            .find(|found| found.slot == slot && digest.is_none_or(|own| own == found.digest)))
     }
 
     /// The state at one of the starts of a run of the branch `catalog`.

@@ -118,7 +118,7 @@ pub struct Summary {
     pub last_index: Index,
     /// The last archived slot.
     pub last_slot: Slot,
-    /// The history digest at that slot.
+    /// The log digest at that slot.
     pub history: u64,
     /// When the log was last known to run; 0 if that is unknown.
     pub heartbeat: Time,

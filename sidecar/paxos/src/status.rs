@@ -103,7 +103,7 @@ pub struct Status {
     pub caught_up_once: bool,
     /// Other members.
     pub peers: Vec<PeerStatus>,
-    /// Removed members whose history is kept.
+    /// Removed members that the state still lists.
     pub removed: Vec<RemovedMember>,
     /// Number of appends that were taken and are not answered yet.
     pub waiting_appends: usize,

@@ -426,7 +426,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, namespace: ns, paxoscluster: shop}
             exp_annotations:
-              summary: "Another history or log competes with ns/shop for its archive."
+              summary: "Another branch or log competes with ns/shop for its archive."
               description: "Clients may be writing to two logs, and the next restore will need a choice."
   - name: "SynodStandbyStale: lag, or silence beyond a heartbeat's interval"
     interval: 1m

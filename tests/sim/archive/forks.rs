@@ -1,4 +1,4 @@
-//! Two histories under one cluster id: a log that was rolled back, or a copy with the same backup settings.
+//! Two branches under one cluster id: a log that was rolled back, or a copy with the same backup settings.
 
 use super::*;
 use std::time::Duration;
@@ -24,7 +24,7 @@ fn assert_restorable(bucket: &Bucket, log: &Log) {
 
 #[test]
 fn both_branches_are_restorable_until_one_is_deleted() {
-    // The second history ends before the first, level with it, and after it; it forks between objects or inside one.
+    // The second branch ends before the first, level with it, and after it; it forks between objects or inside one.
     for (rounds, is_merged) in [(1, false), (2, false), (4, false), (1, true), (2, true), (4, true)] {
         for deletes_first in [false, true] {
             let shared = Log::new(1).with_trims(2);

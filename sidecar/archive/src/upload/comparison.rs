@@ -1,4 +1,4 @@
-//! Compares the objects of an archive with a member's log, by their history digests (docs: decisions/0149).
+//! Compares the objects of an archive with a member's log, by their log digests (docs: decisions/0149).
 
 use super::source::{Source, read_values};
 use crate::catalog::Catalog;
@@ -8,13 +8,13 @@ use crate::records::{LogView, Prefix};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_log::Slot;
 
-/// The history digests of a member's log that are known so far, by slot.
+/// The log digests of a member's log that are known so far, by slot.
 #[derive(Debug, Default)]
-pub(super) struct OwnHistory {
+pub(super) struct OwnDigests {
     digests: BTreeMap<Slot, u64>,
 }
 
-impl OwnHistory {
+impl OwnDigests {
     pub(super) fn insert(&mut self, prefix: Prefix) {
         self.digests.insert(prefix.slot, prefix.digest);
     }
@@ -28,8 +28,8 @@ impl OwnHistory {
         source: &impl Source,
     ) -> Result<Option<bool>> {
         let slot = prefix.slot;
-        if let Some(history) = self.digests.get(&slot) {
-            return Ok(Some(*history == prefix.digest));
+        if let Some(digest) = self.digests.get(&slot) {
+            return Ok(Some(*digest == prefix.digest));
         }
         if !(view.trimmed..=view.end.slot).contains(&slot) {
             return Ok(None);
@@ -37,7 +37,7 @@ impl OwnHistory {
         let neighbours =
             [self.digests.range(view.trimmed..=slot).next_back(), self.digests.range(slot..).next()];
         let known =
-            neighbours.into_iter().flatten().map(|(slot, history)| Prefix { slot: *slot, digest: *history });
+            neighbours.into_iter().flatten().map(|(slot, digest)| Prefix { slot: *slot, digest: *digest });
         let sampled = source.known_position(view.trimmed..=slot).map(|position| position.prefix());
         let nearest = known.chain(sampled).fold(view.end.prefix(), |best, other| {
             std::cmp::min_by_key(best, other, |known| known.slot.0.abs_diff(slot.0))
@@ -47,12 +47,12 @@ impl OwnHistory {
         while between.slot < last {
             between = between.extend(&read_values(between.slot.next()..=last, 1, source).await?);
         }
-        let history = match nearest.slot < slot {
+        let digest = match nearest.slot < slot {
             true => nearest.digest.wrapping_add(between.digest),
             false => nearest.digest.wrapping_sub(between.digest),
         };
-        self.digests.insert(slot, history);
-        Ok(Some(history == prefix.digest))
+        self.digests.insert(slot, digest);
+        Ok(Some(digest == prefix.digest))
     }
 
     /// Returns `listing` without the slots and snapshots after the trim point that are not shown to be this log's.

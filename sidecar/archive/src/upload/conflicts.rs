@@ -1,4 +1,4 @@
-//! What a running log does about other histories and logs in its directory (docs: backup.md, "Takeover").
+//! What a running log does about other branches and logs in its directory (docs: backup.md, "Takeover").
 
 use super::{Source, Uploader};
 use crate::error::{Error, Result};
@@ -10,7 +10,7 @@ use synod_log::state_machine::{ArchiveHold, DemotionPhase};
 use synod_log::value::{ArchiveOperation, DemotionOperation, Operation};
 use synod_log::{ClusterId, Slot};
 
-/// Takes a slot and changes nothing. The slot shows every reader of the archive that this history continues.
+/// Takes a slot and changes nothing. The slot shows every reader of the archive that this branch continues.
 const SIGN_OF_LIFE: Operation =
     Operation::Archive(ArchiveOperation::Advance(ArchiveHold { destination: 0, archived: Slot(0) }));
 
@@ -33,7 +33,7 @@ impl Uploader {
             .filter(move |(id, _)| !is_demoted && !view.demotions.dismissed.contains(id))
     }
 
-    /// Whether the archive seems to have one history, which continues beyond `view`.
+    /// Whether the archive seems to have one branch, which continues beyond `view`.
     pub fn is_behind_archive(&self, view: &LogView) -> bool {
         self.listing.branches.is_empty()
             && self.listing.catalog.last().is_some_and(|last| last.last > view.end.slot)
@@ -59,7 +59,7 @@ impl Uploader {
         seems_dead.then_some(SIGN_OF_LIFE)
     }
 
-    /// The other history or log that competes with this one, as of the last listing and comparison.
+    /// The other branch or log that competes with this one, as of the last listing and comparison.
     pub fn conflict(&self, view: &LogView) -> Option<Error> {
         if let Some(fork) = self.listing.fork(self.archive.cluster()) {
             let own = self
@@ -148,7 +148,7 @@ impl Uploader {
                 && listing.catalog.recoveries() < Some(view.recoveries)
                 && directory.successors(listing).next().is_none();
             if let Some(last) = listing.catalog.last().filter(|_| is_unmarked)
-                && self.history.contains(last.end(), view, source).await? == Some(true)
+                && self.own_digests.contains(last.end(), view, source).await? == Some(true)
             {
                 let marker = TakeoverMarker {
                     kind: MarkerKind::Unconfirmed,

@@ -1,6 +1,6 @@
 //! Uploads what an archive lacks, one object at a time. Several uploaders may work on one archive at once.
 //!
-//! An object counts as uploaded only if this process wrote it, or has compared its history with the log.
+//! An object counts as uploaded only if this process wrote it, or has compared its digest with the log.
 
 mod comparison;
 mod conflicts;
@@ -19,7 +19,7 @@ use crate::names::{CheckpointPart, Name, SlotsName};
 use crate::records::{Heartbeat, LogView, Position, Prefix, Slots};
 use crate::store::Archive;
 use crate::summary::Summary;
-use comparison::OwnHistory;
+use comparison::OwnDigests;
 use source::{read_part, read_values};
 use std::ops::RangeInclusive;
 use synod_log::history::{HistoryFile, RemoteCopy};
@@ -35,11 +35,11 @@ pub struct Uploader {
     archive: Archive,
     /// The last listing, and the objects that were put since.
     listing: Listing,
-    /// Those of the objects that belong to this log's history.
+    /// Those of the objects that belong to this log's branch.
     catalog: Catalog,
     /// The end of the log when they were compared; `None` if there was a listing since.
     compared: Option<Slot>,
-    history: OwnHistory,
+    own_digests: OwnDigests,
     /// Whether no origin could be read, whatever is listed.
     is_origin_lost: bool,
     object_bytes: usize,
@@ -74,14 +74,14 @@ impl Uploader {
             }
         }
         let object_bytes = object_bytes.min(OBJECT_BYTES);
-        let (catalog, compared, history, replay, unavailable) = Default::default();
+        let (catalog, compared, own_digests, replay, unavailable) = Default::default();
         Ok(Uploader {
             archive,
             listing,
             is_origin_lost,
             catalog,
             compared,
-            history,
+            own_digests,
             object_bytes,
             replay,
             unavailable,
@@ -104,7 +104,7 @@ impl Uploader {
         self.listing.refresh(&self.archive).await
     }
 
-    /// Finds the listed objects that belong to the history of `view`. Those that end beyond it do not count yet.
+    /// Finds the listed objects that belong to the branch of `view`. Those that end beyond it do not count yet.
     pub async fn compare(&mut self, view: &LogView, source: &impl Source) -> Result<()> {
         if view.genesis.cluster != self.archive.cluster() {
             return Err(Error::local("the log was replaced during the upload"));
@@ -112,7 +112,7 @@ impl Uploader {
         let is_undecided = |name: &SlotsName| Some(name.last) > self.compared;
         let mut undecided = self.listing.catalog.slots().rev().take_while(is_undecided);
         if self.compared.is_none() || undecided.any(|name| name.last <= view.end.slot) {
-            self.catalog = self.history.select(&self.listing.catalog, view, source).await?;
+            self.catalog = self.own_digests.select(&self.listing.catalog, view, source).await?;
         }
         self.compared = Some(view.end.slot);
         Ok(())
@@ -340,7 +340,7 @@ impl Uploader {
     async fn upload_snapshot(&mut self, slot: Slot, source: &impl Source) -> Result<()> {
         let content = source.snapshot(slot).await?;
         let prefix = Prefix::of(&SystemState::decode(content.clone()).map_err(Error::local)?);
-        self.history.insert(prefix);
+        self.own_digests.insert(prefix);
         let object = self.archive.put(Name::Snapshot(prefix), content).await?;
         self.record(Name::Snapshot(prefix), object);
         Ok(())
@@ -371,7 +371,7 @@ impl Uploader {
     }
 
     async fn put_slots(&mut self, name: SlotsName, slots: Slots) -> Result<()> {
-        self.history.insert(name.end());
+        self.own_digests.insert(name.end());
         if mutant!(ArchivedBeforePut) {
             self.record(Name::Slots(name), ObjectInfo { bytes: 0, modified: Time::LATEST });
         }

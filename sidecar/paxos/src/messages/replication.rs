@@ -144,5 +144,5 @@ pub struct Diverged {
     /// The members that agree on that chain; empty if no quorum agrees on any.
     pub agreed: Vec<MemberId>,
     /// The quorum's chain at recent slots, ascending, from which the receiver finds where the logs part.
-    pub history: Vec<ChainPoint>,
+    pub earlier_points: Vec<ChainPoint>,
 }

@@ -82,7 +82,7 @@ fn only_the_leaders_report_of_a_divergence_stops_a_member() {
         let state = lab.member(2).node.system().unwrap();
         let at = ChainPoint { slot: state.applied(), chain: state.chain().head ^ 1 };
         for (from, stays_active) in [(3, true), (9, true), (1, !is_proof)] {
-            inject(&mut lab, from, 2, Diverged { at, agreed: agreed.clone(), history: Vec::new() });
+            inject(&mut lab, from, 2, Diverged { at, agreed: agreed.clone(), earlier_points: Vec::new() });
             assert_eq!(lab.status(2).state == MemberState::Active, stays_active, "from {from}, {agreed:?}");
         }
     }

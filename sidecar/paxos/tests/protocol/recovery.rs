@@ -251,8 +251,8 @@ fn fencing_epoch_grows_across_a_recovery() {
     let system = lab.member(11).node.system().unwrap();
     let (slot, _) = system.newest_leader().unwrap();
     assert_eq!(epoch, Slot((1 << 44) + slot.0));
-    let history: Vec<Slot> = system.leaderships().into_iter().map(|(epoch, _)| epoch).collect();
-    assert_eq!(history, [Slot(1), epoch]);
+    let epochs: Vec<Slot> = system.leaderships().into_iter().map(|(epoch, _)| epoch).collect();
+    assert_eq!(epochs, [Slot(1), epoch]);
     let mut fenced = |request: u64, fence: Slot| {
         let operation = Operation::FencedAppend { fence, append: Append::plain(vec!["x".into()]) };
         lab.submit(11, request, operation);
@@ -264,7 +264,7 @@ fn fencing_epoch_grows_across_a_recovery() {
             _ => None,
         })
     };
-    assert_eq!(fenced(1, slot), Some(Err(Rejection::Fenced { epoch })), "the same slot in the lost history");
+    assert_eq!(fenced(1, slot), Some(Err(Rejection::Fenced { epoch })), "the same slot in the lost branch");
     assert_eq!(
         fenced(2, Slot(epoch.0 + (1 << 44))),
         Some(Err(Rejection::Fenced { epoch })),

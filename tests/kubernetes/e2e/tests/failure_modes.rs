@@ -1,6 +1,6 @@
 //! Further failure modes on a real Kubernetes, under load: lost nodes and operators, and temporarily invalid
 //! specs (docs: operator-rules.md, "Failure modes"). Each test is named after its failure mode, and checks
-//! the history of its writers.
+//! the operations of its writers.
 
 use std::cell::Cell;
 use std::path::Path;

@@ -13,7 +13,7 @@ use synod_e2e::synod::{PODS, condition, lose_disk, wait_event};
 use synod_e2e::volumes::{FrozenDisk, StaticVolume};
 
 /// The creation time of each pod, and the restart counts of its containers.
-fn pod_start_history(test: &Test, pods: &[&str]) -> Vec<Value> {
+fn pod_starts(test: &Test, pods: &[&str]) -> Vec<Value> {
     let reported = |pod: &&str| {
         let pod = test.get("pod", pod);
         let count = |list: &str| -> Vec<Value> {
@@ -285,7 +285,7 @@ fn volumes_grow_automatically() {
 fn statefulset_drift_is_reverted_without_a_restart() {
     let test = Test::with_log("hand");
     let load = Load::start_on_host(&test, &PODS[..1]);
-    let before = pod_start_history(&test, &PODS);
+    let before = pod_starts(&test, &PODS);
     let template = || test.get("statefulset", "log")["spec"]["template"].clone();
     let own = template();
     let grace = json!({"spec": {"template": {"spec": {"terminationGracePeriodSeconds": 7}}}});
@@ -297,7 +297,7 @@ fn statefulset_drift_is_reverted_without_a_restart() {
     test.patch("statefulset", "log", &json!({"spec": {"updateStrategy": partition}}));
     test.wait("the update strategy to be reverted", 120, || (strategy() == own_strategy).then_some(()));
     test.wait_log("log", 3);
-    assert_eq!(pod_start_history(&test, &PODS), before, "pods were restarted");
+    assert_eq!(pod_starts(&test, &PODS), before, "pods were restarted");
     load.finish(&test, &PODS);
 }
 
@@ -306,7 +306,7 @@ fn statefulset_drift_is_reverted_without_a_restart() {
 fn deleted_objects_are_recreated() {
     let test = Test::with_log("deleted");
     let load = Load::start_on_host(&test, &PODS[..1]);
-    let before = pod_start_history(&test, &PODS);
+    let before = pod_starts(&test, &PODS);
     for (kind, name) in [
         ("service", "log-peers"),
         ("poddisruptionbudget", "log"),
@@ -316,7 +316,7 @@ fn deleted_objects_are_recreated() {
         test.delete_and_wait_recreated(kind, name);
     }
     test.wait_log("log", 3);
-    assert_eq!(pod_start_history(&test, &PODS), before, "pods were restarted");
+    assert_eq!(pod_starts(&test, &PODS), before, "pods were restarted");
     load.finish(&test, &PODS);
 }
 
@@ -326,7 +326,7 @@ fn deleted_objects_are_recreated() {
 fn application_cannot_mount_keys_or_data() {
     let test = Test::with_log("mounts");
     let load = Load::start_on_host(&test, &PODS[..1]);
-    let before = pod_start_history(&test, &PODS);
+    let before = pod_starts(&test, &PODS);
     let image = test.image("journal");
     let log = |name: &str, mounts: &str, volumes: &str| {
         format!(
@@ -361,7 +361,7 @@ fn application_cannot_mount_keys_or_data() {
     ));
     test.wait_condition("Stalled", "InvalidTemplate", "log-synod-tls");
     load.finish(&test, &PODS);
-    assert_eq!(pod_start_history(&test, &PODS), before, "pods were restarted");
+    assert_eq!(pod_starts(&test, &PODS), before, "pods were restarted");
 }
 
 #[test]

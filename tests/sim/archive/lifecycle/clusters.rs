@@ -10,7 +10,7 @@ use synod_log::value::{DemotionOperation, Operation, Value};
 const HEARTBEAT_ROUNDS: u64 = 6;
 const KEEP: Duration = Duration::from_secs(8);
 
-/// One history of a log.
+/// One branch of a log.
 pub(super) struct Cluster {
     pub(super) log: Log,
     pub(super) site: usize,

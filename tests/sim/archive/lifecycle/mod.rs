@@ -70,7 +70,7 @@ struct World<'a> {
     /// The share of requests that fail outside outages.
     permille: u64,
     round: u64,
-    /// Every history that has existed.
+    /// Every branch that has existed.
     clusters: Vec<Cluster>,
     restorers: Vec<Restorer>,
     /// What is in Git for each site.

@@ -138,13 +138,13 @@ impl World<'_> {
             self.round,
             completion.source.applied()
         );
-        let histories = || self.clusters.iter().filter(|cluster| cluster.id() == source);
+        let branches = || self.clusters.iter().filter(|cluster| cluster.id() == source);
         let target = if order.is_confirmed { order.target } else { Target::End };
         let is_origin = |log: &&Log| match target {
             Target::End => log.contains(&Position::of(&completion.source)),
             _ => log.state_at(target).as_ref() == Some(&completion.source),
         };
-        let origin = histories()
+        let origin = branches()
             .map(|cluster| &cluster.log)
             .find(is_origin)
             .expect("no log had this state at the target");
@@ -165,13 +165,13 @@ impl World<'_> {
         };
         let lost = self.promises.iter().filter(is_owed).find(|promise| !log.contains(&promise.position));
         assert!(order.is_confirmed || lost.is_none(), "the restore lacks {lost:?}");
-        let mut commits = histories().flat_map(|cluster| &cluster.commits);
+        let mut commits = branches().flat_map(|cluster| &cluster.commits);
         let is_committed = commits.any(|(successor, at)| *successor == order.new_cluster && log.contains(at));
         assert!(
             order.mode != Mode::Standby || is_committed,
             "a standby was promoted without a committed demotion"
         );
-        let last_heartbeat = histories().filter_map(|cluster| cluster.last_heartbeat).max();
+        let last_heartbeat = branches().filter_map(|cluster| cluster.last_heartbeat).max();
         let silence = ROUND * connected.iter().filter(|round| Some(**round) > last_heartbeat).count() as u32;
         let may_run = order.mode == Mode::Takeover && !order.is_confirmed && silence < SOURCE_TIMEOUT;
         assert!(!may_run, "the source was replaced after {silence:?} of observed silence");

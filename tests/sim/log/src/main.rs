@@ -50,7 +50,7 @@ enum Command {
         /// Write every client operation here, as JSON lines: client, op, input, output, outcome, invoke_ns,
         /// return_ns.
         #[arg(long)]
-        history: Option<PathBuf>,
+        operations: Option<PathBuf>,
     },
     /// Shrink the failure of a seed to a few steps, and show them.
     Explain {
@@ -111,7 +111,7 @@ pub(crate) fn main() -> anyhow::Result<()> {
     enable_mutant(arguments.mutant.as_deref())?;
     match arguments.command {
         Command::Sweep(sweep) => sweep_seeds(&sweep),
-        Command::Seed { seed, trace, events, history } => run_one_seed(seed, trace, events, history),
+        Command::Seed { seed, trace, events, operations } => run_one_seed(seed, trace, events, operations),
         Command::Explain { seed, timeout, events } => explain_seed(seed, timeout, events.as_deref()),
         Command::Replay { file, shrink } => replay_file(&file, shrink),
         Command::Topologies { seeds } => measure_topologies(seeds),
@@ -190,10 +190,10 @@ fn run_one_seed(
     seed: u64,
     trace: bool,
     events: Option<PathBuf>,
-    history: Option<PathBuf>,
+    operations: Option<PathBuf>,
 ) -> anyhow::Result<()> {
     silence_panics();
-    let keep = Keep { trace, steps: events.is_some(), history: history.is_some(), log: false };
+    let keep = Keep { trace, steps: events.is_some(), operations: operations.is_some(), log: false };
     let outcome = run(seed, Effort::default(), keep);
     if trace {
         println!("{:?}", outcome.setup);
@@ -202,8 +202,9 @@ fn run_one_seed(
     if let (Some(path), Some(setup)) = (events, &outcome.setup) {
         write(&path, &write_events(setup, &outcome.steps)?)?;
     }
-    if let Some(path) = history {
-        let lines: Result<Vec<String>, _> = outcome.history.iter().map(serde_json::to_string).collect();
+    if let Some(path) = operations {
+        let lines: Result<Vec<String>, _> =
+            outcome.client_operations.iter().map(serde_json::to_string).collect();
         write(&path, &(lines?.join("\n") + "\n"))?;
     }
     report_outcome(&outcome)

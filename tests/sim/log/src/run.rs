@@ -6,7 +6,7 @@ use crate::coverage::Coverage;
 use crate::director::environment::Conditions;
 use crate::director::swarm::{Mode, Swarm};
 use crate::director::{Event, FaultScheduler};
-use crate::history;
+use crate::operations;
 use crate::random::Random;
 use crate::setup::Setup;
 use crate::violation::{Violation, from_failed_assertion, violation};
@@ -42,7 +42,7 @@ pub struct Keep {
     /// The steps, for a replay.
     pub steps: bool,
     /// The operations from call to return.
-    pub history: bool,
+    pub operations: bool,
     /// The chosen values.
     pub log: bool,
 }
@@ -73,7 +73,7 @@ pub struct Outcome {
     /// The steps, if they were recorded.
     pub steps: Vec<Step>,
     /// The operations, if they were recorded.
-    pub history: Vec<history::Event>,
+    pub client_operations: Vec<operations::Event>,
     /// The chosen values from the first slot on, if they were recorded.
     pub log: Vec<bytes::Bytes>,
     /// Number of events.
@@ -126,8 +126,8 @@ pub fn run_kind(seed: u64, swarm: Swarm, random: Random, effort: Effort, keep: K
         Ok(Err(violation)) => return Outcome::failed_outcome(seed, violation),
         Err(panic) => return Outcome::failed_outcome(seed, from_failed_assertion(&*panic)),
     };
-    if keep.history {
-        director.world.history = Some(Vec::new());
+    if keep.operations {
+        director.world.operations = Some(Vec::new());
     }
 
     let ended = catch_unwind(AssertUnwindSafe(|| drive(&mut director, effort)));
@@ -149,7 +149,7 @@ pub fn run_kind(seed: u64, swarm: Swarm, random: Random, effort: Effort, keep: K
         setup: Some(director.setup.clone()),
         trace: world.trace.lines().to_vec(),
         steps,
-        history: world.history.take().unwrap_or_default(),
+        client_operations: world.operations.take().unwrap_or_default(),
         log: if keep.log { world.chosen.log() } else { Vec::new() },
         events: director.events,
     }
@@ -169,7 +169,7 @@ impl Outcome {
             setup: None,
             trace: Vec::new(),
             steps: Vec::new(),
-            history: Vec::new(),
+            client_operations: Vec::new(),
             log: Vec::new(),
             events: 0,
         }

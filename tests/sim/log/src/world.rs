@@ -20,7 +20,6 @@ use crate::coverage::{Coverage, MessageKind, Rule};
 use crate::disk::SimDisk;
 use crate::disk_faults::DiskFault;
 use crate::faults::Fault;
-use crate::history;
 use crate::invariants::agreement::Agreement;
 use crate::invariants::chosen::Chosen;
 use crate::invariants::complete_promises::CompletePromises;
@@ -36,6 +35,7 @@ use crate::invariants::snapshots::Snapshots;
 use crate::invariants::stickiness::LeaderStickiness;
 use crate::invariants::trims::Trims;
 use crate::member::{Clock, Member};
+use crate::operations;
 use crate::oracle::{Oracle, Outcome};
 use crate::reference::Reference;
 use crate::setup::Setup;
@@ -93,7 +93,7 @@ pub struct World {
     /// The trace of the run.
     pub trace: Trace,
     /// The operations from call to return, if they are recorded.
-    pub history: Option<Vec<history::Event>>,
+    pub operations: Option<Vec<operations::Event>>,
     /// Effects of the steps since the driver last took them.
     pub effects: Vec<Effect>,
     /// When the most recently started acknowledged append began.
@@ -145,7 +145,7 @@ impl World {
             oracle: Oracle::default(),
             coverage: Coverage::default(),
             trace: Trace::new(keep_trace),
-            history: None,
+            operations: None,
             effects: Vec::new(),
             last_acked_append_start: None,
             rolled_back: BTreeSet::new(),

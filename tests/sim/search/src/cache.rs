@@ -5,7 +5,7 @@
 //! state is a few numbers, and a step is a lookup in these tables.
 
 use crate::mail::Mail;
-use crate::member::{Facts, History};
+use crate::member::{EventChain, Facts};
 use crate::verdict::Verdict;
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
@@ -31,7 +31,7 @@ pub struct MemberState {
     /// Whether it proposes and no longer adopts reported values: it is spent, or its LeaderStart is on its
     /// disk.
     pub(crate) settled: bool,
-    pub(crate) history: Option<Arc<History>>,
+    pub(crate) event_chain: Option<Arc<EventChain>>,
     /// The inputs of the properties.
     pub facts: Facts,
 }

@@ -73,15 +73,15 @@ impl Event {
 
 /// The events of a member, newest first; states with a common past share them.
 #[derive(Debug)]
-pub struct History {
+pub struct EventChain {
     event: Event,
-    before: Option<Arc<History>>,
+    before: Option<Arc<EventChain>>,
 }
 
-impl History {
-    /// Returns the history `before`, followed by `event`.
-    pub fn with(before: Option<Arc<History>>, event: Event) -> Option<Arc<History>> {
-        Some(Arc::new(History { event, before }))
+impl EventChain {
+    /// Returns the events `before`, followed by `event`.
+    pub fn with(before: Option<Arc<EventChain>>, event: Event) -> Option<Arc<EventChain>> {
+        Some(Arc::new(EventChain { event, before }))
     }
 }
 
@@ -216,7 +216,7 @@ impl Member {
     ///
     /// # Panics
     /// Panics if an assertion of the core fails.
-    pub fn build(first: &DurableState, history: Option<&Arc<History>>, recovery: bool) -> Member {
+    pub fn build(first: &DurableState, event_chain: Option<&Arc<EventChain>>, recovery: bool) -> Member {
         let node = Node::new(first.clone(), Instant(0), first.member.0).expect("the first disk is readable");
         let disk = Disk {
             state: first.clone(),
@@ -236,7 +236,7 @@ impl Member {
         };
         member.list_peers();
         let mut events = Vec::new();
-        let mut next = history;
+        let mut next = event_chain;
         while let Some(link) = next {
             events.push(&link.event);
             next = link.before.as_ref();

@@ -52,7 +52,7 @@ pub(super) struct Progress {
     /// A remote file that the last listing lacked.
     pub(super) unlisted_history: Option<Range>,
     pub(super) summary: Option<Summary>,
-    /// The other history or log that competes with this one.
+    /// The other branch or log that competes with this one.
     pub(super) conflict: Option<Error>,
     /// The last error of an upload, and since when they fail.
     pub(super) failure: Option<Outage>,

@@ -179,7 +179,7 @@ impl OnWire for Diverged {
         peer::Diverged {
             at: Some(chain_to_wire(self.at)),
             agreed: self.agreed.iter().map(|member| member.0).collect(),
-            history: self.history.iter().copied().map(chain_to_wire).collect(),
+            earlier_points: self.earlier_points.iter().copied().map(chain_to_wire).collect(),
         }
     }
 
@@ -187,7 +187,7 @@ impl OnWire for Diverged {
         Ok(Diverged {
             at: chain_from_wire(&m.at.ok_or(Malformed("chain point"))?)?,
             agreed: m.agreed.into_iter().map(MemberId).collect(),
-            history: m.history.iter().map(chain_from_wire).collect::<Result<_, _>>()?,
+            earlier_points: m.earlier_points.iter().map(chain_from_wire).collect::<Result<_, _>>()?,
         })
     }
 }

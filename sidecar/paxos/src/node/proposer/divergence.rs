@@ -127,13 +127,14 @@ impl Node {
                 }
                 let at = ChainPoint { slot: point.slot, chain };
                 groups.remove(&chain);
-                let history = if chain == own { self.shared.chains.history(at.slot) } else { Vec::new() };
+                let earlier_points =
+                    if chain == own { self.shared.chains.earlier_points(at.slot) } else { Vec::new() };
                 for member in groups.into_values().flatten() {
                     if member == me {
                         self.quarantine_as_diverged(at.slot, None);
                     } else {
-                        let (agreed, history) = (agreed.clone(), history.clone());
-                        self.shared.send(member, Diverged { at, agreed, history });
+                        let (agreed, earlier_points) = (agreed.clone(), earlier_points.clone());
+                        self.shared.send(member, Diverged { at, agreed, earlier_points });
                     }
                 }
             }
@@ -141,7 +142,8 @@ impl Node {
             None if groups.len() < 2 || !have_all_answered || now.since(since) < timeout => {}
             None => {
                 for member in groups.into_values().flatten().filter(|member| *member != me) {
-                    self.shared.send(member, Diverged { at: point, agreed: Vec::new(), history: Vec::new() });
+                    self.shared
+                        .send(member, Diverged { at: point, agreed: Vec::new(), earlier_points: Vec::new() });
                 }
                 self.halt_as_diverged(point);
             }
@@ -150,7 +152,11 @@ impl Node {
 
     /// Handles the leader's report of a difference. Each member checks its own chain and the quorum that
     /// disagrees with it.
-    pub(crate) fn handle_diverged(&mut self, from: MemberId, Diverged { at, agreed, history }: Diverged) {
+    pub(crate) fn handle_diverged(
+        &mut self,
+        from: MemberId,
+        Diverged { at, agreed, earlier_points }: Diverged,
+    ) {
         // A replaced or removed leader may be the only one that differs. The current one compares the chains again.
         if self.election.leader.is_none_or(|leader| leader.member != from) {
             return;
@@ -164,7 +170,7 @@ impl Node {
             return;
         }
         if self.shared.state().configurations().at(at.slot.next()).has_quorum(&agreed) {
-            self.quarantine_as_diverged(at.slot, self.shared.chains.last_common_index(&history));
+            self.quarantine_as_diverged(at.slot, self.shared.chains.last_common_index(&earlier_points));
         } else {
             // The two logs do not even agree on their voters, so the leader's quorum proves nothing here.
             self.ignore_foreign_peer(from, at.slot);

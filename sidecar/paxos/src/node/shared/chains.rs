@@ -66,13 +66,13 @@ impl Chains {
     }
 
     /// The recent chains up to `through`, ascending.
-    pub(crate) fn history(&self, through: Slot) -> Vec<ChainPoint> {
+    pub(crate) fn earlier_points(&self, through: Slot) -> Vec<ChainPoint> {
         self.recent.iter().map(|(point, _)| *point).take_while(|point| point.slot <= through).collect()
     }
 
-    /// The last index up to which this member's log is known to equal the one with this history.
-    pub(crate) fn last_common_index(&self, history: &[ChainPoint]) -> Option<Index> {
+    /// The last index up to which this member's log is known to equal the one with these points.
+    pub(crate) fn last_common_index(&self, earlier_points: &[ChainPoint]) -> Option<Index> {
         let common = |other: &ChainPoint| self.get(other.slot).filter(|(own, _)| own == other);
-        history.iter().rev().find_map(common).map(|(_, index)| *index)
+        earlier_points.iter().rev().find_map(common).map(|(_, index)| *index)
     }
 }

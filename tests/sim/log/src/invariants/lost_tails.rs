@@ -26,7 +26,7 @@ pub struct LostTails {
 impl LostTails {
     /// Records the configurations of a member's state.
     pub fn on_state(&mut self, system: &SystemState) {
-        let known = self.configurations.as_ref().map_or(0, |history| history.latest().version);
+        let known = self.configurations.as_ref().map_or(0, |configurations| configurations.latest().version);
         if system.configurations().latest().version > known {
             self.configurations = Some(system.configurations().clone());
         }

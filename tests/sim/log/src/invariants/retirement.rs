@@ -17,17 +17,17 @@ impl Retirement {
         *held = through.max(*held);
     }
 
-    /// Checks that `member` may stop now; `history` is the newest history of any member.
+    /// Checks that `member` may stop now; `configurations` are the newest of any member.
     ///
     /// # Errors
     /// Returns a violation if its vote may still be needed.
-    pub fn check(&self, member: MemberId, history: &ConfigurationHistory) -> Result<(), Violation> {
+    pub fn check(&self, member: MemberId, configurations: &ConfigurationHistory) -> Result<(), Violation> {
         let gone = |c: &&synod_log::configuration::Configuration| {
             c.removed.as_ref().is_some_and(|(removed, _)| *removed == member)
         };
-        let Some(without) = history.all().iter().find(gone) else {
-            // Either the removal is older than the history, or it never happened.
-            return match history.removal_slot(member) {
+        let Some(without) = configurations.all().iter().find(gone) else {
+            // Either the removal is older than the configurations, or it never happened.
+            return match configurations.removal_slot(member) {
                 Some(_) => Ok(()),
                 None => violation("only removed members retire", format!("{member:?} was never removed")),
             };
@@ -35,7 +35,7 @@ impl Retirement {
         let needed = without.effective_from.previous();
         let holding: BTreeSet<MemberId> =
             self.0.iter().filter(|(_, held)| **held >= needed).map(|(member, _)| *member).collect();
-        let mut later = history.all().iter().filter(|c| c.version >= without.version);
+        let mut later = configurations.all().iter().filter(|c| c.version >= without.version);
         match later.any(|c| c.has_quorum(&holding)) {
             true => Ok(()),
             false => violation(

@@ -5,7 +5,7 @@ use crate::action::{Identity, Operation};
 use crate::client::{Client, PendingRequest, entries};
 use crate::coverage::Rule;
 use crate::faults::Fault;
-use crate::history::Event;
+use crate::operations::Event;
 use crate::oracle::Outcome;
 use crate::streams::requests::HeldJob;
 use crate::violation::Violation;
@@ -144,8 +144,8 @@ impl World {
         if matches!(outcome, Outcome::Appended(..)) {
             self.last_acked_append_start = self.last_acked_append_start.max(Some(open.begun));
         }
-        if let Some(history) = &mut self.history {
-            history.push(Event::of(client, &open, outcome, self.now));
+        if let Some(operations) = &mut self.operations {
+            operations.push(Event::of(client, &open, outcome, self.now));
         }
         Ok(())
     }

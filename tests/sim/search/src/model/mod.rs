@@ -8,7 +8,7 @@ use crate::bounds::{Bounds, RECOVERING, Reductions};
 use crate::cache::{Cache, MemberState, Outcome};
 use crate::fingerprint::{Depth, Fingerprint};
 use crate::mail::Mail;
-use crate::member::{Event, Facts, History, Member};
+use crate::member::{Event, EventChain, Facts, Member};
 use crate::verdict::Verdict;
 use bytes::Bytes;
 use stateright::Property;
@@ -184,11 +184,11 @@ impl Model {
     }
 
     fn execute(&self, seat: &MemberState, id: MemberId, event: Event) -> Outcome {
-        let history = History::with(seat.history.clone(), event);
+        let event_chain = EventChain::with(seat.event_chain.clone(), event);
         let searching = seat.number != 0;
         let built = std::panic::catch_unwind(AssertUnwindSafe(|| {
-            let member = Member::build(&self.disks[position(id)], history.as_ref(), self.bounds.recovery);
-            (self.intern_member(&member, history.clone(), searching), member.sent)
+            let member = Member::build(&self.disks[position(id)], event_chain.as_ref(), self.bounds.recovery);
+            (self.intern_member(&member, event_chain.clone(), searching), member.sent)
         }));
         let (seat, mut sent) = built.unwrap_or_else(|panic| {
             let why = panic.downcast_ref::<String>().cloned();
@@ -198,7 +198,7 @@ impl Model {
                 MemberState {
                     number: u32::MAX,
                     facts_number: u32::MAX,
-                    history,
+                    event_chain,
                     facts,
                     ..MemberState::default()
                 },
@@ -207,7 +207,7 @@ impl Model {
         });
         let recovery = self.bounds.recovery;
         if !recovery {
-            // No member remembers others' write counters, and two histories with the same end may have counted
+            // No member remembers others' write counters, and two event chains with the same end may have counted
             // differently.
             sent.iter_mut().for_each(|incoming| incoming.counters.written = WriteCounter(0));
         }
@@ -220,12 +220,12 @@ impl Model {
     pub(crate) fn intern_member(
         &self,
         member: &Member,
-        history: Option<Arc<History>>,
+        event_chain: Option<Arc<EventChain>>,
         searching: bool,
     ) -> MemberState {
         let facts = member.property_inputs();
         if !searching {
-            return MemberState { history, facts, ..MemberState::default() };
+            return MemberState { event_chain, facts, ..MemberState::default() };
         }
         let number = |depth| self.cache.number(member.fingerprint(depth));
         let Reductions { traces, quiet, .. } = self.bounds.reductions;
@@ -250,7 +250,7 @@ impl Model {
             bounded: facts.fingerprint(Slot(self.bounds.slots)),
             spent,
             settled,
-            history,
+            event_chain,
             facts,
         }
     }

@@ -99,8 +99,8 @@ impl Model {
             state.timeouts[position(*member)] = *left;
         }
         for (seat, first) in state.seats.iter_mut().zip(&self.disks) {
-            let member = Member::build(first, seat.history.as_ref(), self.bounds.recovery);
-            *seat = Arc::new(self.intern_member(&member, seat.history.clone(), true));
+            let member = Member::build(first, seat.event_chain.as_ref(), self.bounds.recovery);
+            *seat = Arc::new(self.intern_member(&member, seat.event_chain.clone(), true));
         }
         self.check(&mut state);
         self.start = state;

@@ -1,4 +1,4 @@
-//! The history of a run for an external checker: one JSON object per line.
+//! The client operations of a run for an external checker: one JSON object per line.
 
 use crate::action::Operation;
 use crate::client::PendingRequest;
