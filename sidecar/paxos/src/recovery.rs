@@ -205,15 +205,19 @@ pub fn plan_streaming(
     let top = survivors.iter().filter_map(|disk| disk.records.keys().next_back()).max();
     let top = top.copied().unwrap_or(trim_through).max(base.chosen_through);
     let (mut slot, mut tasks) = (trim_through.next(), Vec::new());
+    // The log is kept up to its first gap. The effect of a later slot would depend on the value that is lost.
     while slot <= top {
         let Some(mut record) = select_record_to_keep(survivors, stream, cluster, slot) else { break };
         let effect = apply_record(&mut state, &mut record, skipped.get(&slot), &mut tasks)?;
         stream.keep(&record.value, &effect, &state);
-        [slot.0, record.ballot.round, record.checksum]
-            .iter()
-            .for_each(|number| records_hash.update(&number.to_le_bytes()));
+        for number in [slot.0, record.ballot.round, record.checksum] {
+            records_hash.update(&number.to_le_bytes());
+        }
         value_bytes += record.value.len() as u64;
-        kept.extend(survivors.iter().any(|disk| disk.records.contains_key(&slot)).then_some(record));
+        // Streamed records stay out of the plan, so that its size does not depend on the log's.
+        if survivors.iter().any(|disk| disk.records.contains_key(&slot)) {
+            kept.push(record);
+        }
         slot = slot.next();
     }
     let kept_through = slot.previous();
@@ -227,10 +231,7 @@ pub fn plan_streaming(
         lost.push(LostSlot { slot, chosen, held });
         slot = slot.next();
     }
-    let mut later: Vec<Slot> = survivors.iter().flat_map(|disk| disk.snapshots.keys().copied()).collect();
-    later.sort_unstable();
-    later.dedup();
-    later.retain(|slot| *slot > kept_through && starting_state(&genesis, survivors, *slot).is_ok());
+    let later = later_starting_points(&genesis, survivors, kept_through);
     let given = |member: &MemberId| survivors.iter().any(|disk| disk.member == *member);
     Ok(Plan {
         base: base.member,
@@ -259,6 +260,18 @@ pub fn plan_streaming(
     })
 }
 
+/// The slots after `kept_through` at which a survivor has an intact snapshot, ascending.
+fn later_starting_points(genesis: &Genesis, survivors: &[DurableState], kept_through: Slot) -> Vec<Slot> {
+    let mut slots = Vec::new();
+    for disk in survivors {
+        slots.extend(disk.snapshots.keys().copied());
+    }
+    slots.sort_unstable();
+    slots.dedup();
+    slots.retain(|slot| *slot > kept_through && starting_state(genesis, survivors, *slot).is_ok());
+    slots
+}
+
 /// Applies a kept record, which becomes a no-op if it is unreadable and `skipped` is its digest. Records a commit in `tasks`.
 fn apply_record(
     state: &mut SystemState,
@@ -275,7 +288,8 @@ fn apply_record(
     let undecodable = |_| RecoveryError::Undecodable { slot: record.slot, digest: digest(&record.value) };
     let (task, before) = (state.history().task.clone(), state.history().manifest.clone());
     let effect = state.apply(record.slot, &record.value).map_err(undecodable)?;
-    if let Some(task) = task.filter(|_| state.history().manifest.version > before.version) {
+    let has_new_manifest = state.history().manifest.version > before.version;
+    if has_new_manifest && let Some(task) = task {
         tasks.drain(..tasks.len().saturating_sub(MAX_TASKS - 1));
         tasks.push(CommittedTask { task, before, after: state.history().manifest.clone() });
     }
@@ -325,6 +339,7 @@ impl Plan {
         let mut records = BTreeMap::new();
         let kept = self.records.iter().map(|record| (record.slot, record.ballot, record.value.clone()));
         for (slot, ballot, value) in kept.chain([(slot, self.promised, recovered)]) {
+            // A checksum covers the cluster id, so every record needs a new one.
             let checksum = slot_record::checksum(cluster, slot, ballot, &value);
             records.insert(slot, SlotRecord { slot, ballot, chosen: true, value, checksum });
         }
@@ -359,16 +374,24 @@ impl Plan {
         hash.update(&self.genesis.digest().0);
         hash.update(&self.snapshot);
         let mut number = |number: u64| hash.update(&number.to_le_bytes());
-        [self.base.0, self.trim_through.0, self.kept_through.0, self.promised.round, self.promised.member.0]
-            .into_iter()
-            .for_each(&mut number);
+        number(self.base.0);
+        number(self.trim_through.0);
+        number(self.kept_through.0);
+        number(self.promised.round);
+        number(self.promised.member.0);
         number(self.records_hash);
-        self.lost
-            .iter()
-            .for_each(|lost| number(lost.slot.0 << 2 | u64::from(lost.chosen) << 1 | u64::from(lost.held)));
-        self.missing.iter().for_each(|member| number(member.0));
-        self.skipped.iter().for_each(|(slot, _)| number(slot.0));
-        self.lost_history.iter().for_each(|range| number(range.through.0));
+        for lost in &self.lost {
+            number(lost.slot.0 << 2 | u64::from(lost.chosen) << 1 | u64::from(lost.held));
+        }
+        for member in &self.missing {
+            number(member.0);
+        }
+        for slot in self.skipped.keys() {
+            number(slot.0);
+        }
+        for range in &self.lost_history {
+            number(range.through.0);
+        }
         hash.digest()
     }
 
@@ -403,10 +426,16 @@ fn starting_state(
     if trim_through == Slot(0) {
         return Ok((bytes::Bytes::new(), SystemState::new(genesis)));
     }
-    let held = survivors.iter().filter_map(|disk| disk.snapshots.get(&trim_through));
-    held.filter_map(|bytes| Some((bytes.clone(), SystemState::decode(bytes.clone()).ok()?)))
-        .find(|(_, state)| state.applied() == trim_through)
-        .ok_or(RecoveryError::NoSnapshot(trim_through))
+    // All members have the same snapshot at a slot, so any intact copy will do.
+    for disk in survivors {
+        if let Some(snapshot) = disk.snapshots.get(&trim_through)
+            && let Ok(state) = SystemState::decode(snapshot.clone())
+            && state.applied() == trim_through
+        {
+            return Ok((snapshot.clone(), state));
+        }
+    }
+    Err(RecoveryError::NoSnapshot(trim_through))
 }
 
 fn digest(value: &[u8]) -> Digest {
@@ -421,13 +450,17 @@ fn select_record_to_keep(
     cluster: ClusterId,
     slot: Slot,
 ) -> Option<SlotRecord> {
-    let records = survivors.iter().enumerate().filter_map(|(position, disk)| {
-        let streamed = || (slot <= disk.chosen_through).then(|| stream.record(position, slot))?;
-        let record =
-            disk.records.get(&slot).cloned().or_else(streamed).filter(|record| record.is_intact(cluster))?;
-        Some(((record.chosen || disk.chosen_through >= slot, record.ballot), record))
+    let copies = survivors.iter().enumerate().filter_map(|(position, disk)| {
+        let is_in_chosen_prefix = slot <= disk.chosen_through;
+        let record = match disk.records.get(&slot) {
+            Some(record) => record.clone(),
+            None if is_in_chosen_prefix => stream.record(position, slot)?,
+            None => return None,
+        };
+        let is_chosen = record.chosen || is_in_chosen_prefix;
+        record.is_intact(cluster).then_some((is_chosen, record))
     });
-    let ((chosen, _), record) = records.max_by_key(|(rank, _)| *rank)?;
+    let (chosen, record) = copies.max_by_key(|(is_chosen, record)| (*is_chosen, record.ballot))?;
     // A disk that knows the slot to be chosen has lost its record. An older vote on another disk need not be the
     // chosen value.
     let lost = survivors.iter().any(|disk| disk.chosen_through >= slot && disk.trim_through < slot);

@@ -34,6 +34,11 @@ impl core::fmt::Debug for SlotRecord {
     }
 }
 
+/// Total size of the records' values.
+pub(crate) fn value_bytes(records: &[SlotRecord]) -> usize {
+    records.iter().map(|record| record.value.len()).sum()
+}
+
 /// Returns the xxh3-64 of cluster id, slot, ballot and value, so that a record read from the wrong location, or of
 /// another cluster, does not pass for this one (docs: protocol.md, "Integrity"; reliability.md, fault 6).
 pub fn checksum(cluster: ClusterId, slot: Slot, ballot: Ballot, value: &[u8]) -> u64 {

@@ -101,11 +101,13 @@ pub enum Write {
 impl Write {
     /// Whether an undecided member can do without this write, because it gets the data from its peers again.
     pub(crate) fn may_be_lost_with_tail(&self) -> bool {
-        match self {
-            Write::Record(_) | Write::ChosenThrough(_) | Write::System { .. } | Write::Peer { .. } => true,
-            Write::Promised(_) if mutant!(PromiseStoredOnce) => true,
-            _ => false,
-        }
+        inject!(
+            PromiseStoredOnce,
+            if let Write::Promised(_) = self {
+                return true;
+            }
+        );
+        matches!(self, Write::Record(_) | Write::ChosenThrough(_) | Write::System { .. } | Write::Peer { .. })
     }
 }
 

@@ -4,7 +4,6 @@ use super::Node;
 use super::learner::window::CatchUpRequest;
 use crate::io::{AdminCommand, Input, Output, Rejection};
 use crate::messages::{Incoming, Message};
-use crate::status::MemberState;
 use crate::storage::{Completed, Gated};
 use crate::types::{Instant, MemberId, RequestId};
 
@@ -51,16 +50,18 @@ impl Node {
         self.shared.connected.insert(member);
         self.shared.latency.note_connected(now, member);
         self.election.evidence.withdraw(member);
+        // Whatever was in flight on the previous connection is lost, so every transfer to this peer starts over.
         self.views.close_promises_to(&mut self.shared, member);
         self.rate_limiter.forget_served(member);
         self.send_hello(member);
         if let Some(proposer) = &mut self.proposer {
+            // The peer may have restarted, and then knows only recent chains. Let the next heartbeat pick a new point.
             if proposer.diverged_since.is_none() {
                 proposer.probe = None;
             }
             self.resend_to(now, member);
         }
-        if self.election.leader.is_some_and(|b| b.member == member) {
+        if self.election.leader.is_some_and(|ballot| ballot.member == member) {
             self.appends.resend_all(&mut self.shared, now, self.election.leader);
         }
     }
@@ -71,10 +72,7 @@ impl Node {
         if Some(cluster) != self.shared.cluster || to != self.shared.me || from == self.shared.me {
             return;
         }
-        if matches!(
-            self.lifecycle,
-            MemberState::Quarantined(_) | MemberState::Halted(_) | MemberState::Removed
-        ) {
+        if self.has_stopped() {
             if matches!(message, Message::Hello(_)) {
                 self.handle_hello_while_inactive(from);
             }

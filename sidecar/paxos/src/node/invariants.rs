@@ -8,7 +8,8 @@ impl Node {
     /// # Panics
     /// Panics with both sides of the relation that is violated.
     pub fn check_invariants(&self) {
-        let applied = self.shared.system.as_ref().map_or(self.shared.chosen_through, |s| s.applied());
+        let applied =
+            self.shared.system.as_ref().map_or(self.shared.chosen_through, |system| system.applied());
         assert!(
             self.shared.trim_through <= applied && applied == self.shared.chosen_through,
             "trim {:?} <= applied {applied:?} == chosen_through {:?}",

@@ -2,12 +2,12 @@
 //! "Configurations", "Leases and reads", leadership transfer).
 
 use super::Node;
+use super::proposer::Proposer;
 use super::shared::Shared;
 use crate::io::{AdminOutcome, Notice, Output, Rejection};
 use crate::messages::{LeaderTransfer, Retire};
 use crate::status::MemberState;
 use crate::types::{Ballot, ClusterId, Instant, MemberId, RequestId, Slot};
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 use synod_log::configuration::{Change, ChangeRejected, Configuration, ConfigurationEntry, OperationId};
@@ -61,11 +61,15 @@ fn transfer_timeout(shared: &Shared, peer: MemberId) -> Duration {
 impl Membership {
     /// Begins a leadership transfer, unless the same one is in progress.
     fn begin_transfer(&mut self, shared: &Shared, now: Instant, ballot: Ballot, to: MemberId) {
-        if self.leader_transfer.as_ref().is_none_or(|h| h.ballot != ballot || h.to != to) {
-            let deadline = now.after(transfer_timeout(shared, to));
-            self.leader_transfer =
-                Some(Transfer { ballot, to, deadline, requested: false, announced: false });
+        // A repeated request must not extend the deadline, since nothing is proposed until then.
+        if let Some(current) = &self.leader_transfer
+            && current.ballot == ballot
+            && current.to == to
+        {
+            return;
         }
+        let deadline = now.after(transfer_timeout(shared, to));
+        self.leader_transfer = Some(Transfer { ballot, to, deadline, requested: false, announced: false });
     }
 
     /// Ends requests that have timed out. Returns whether a leadership transfer did.
@@ -74,13 +78,15 @@ impl Membership {
             self.reply_to_takeovers(shared, &Err(Rejection::NotTransferred));
         }
         let Some(leader_transfer) = self.leader_transfer.as_mut() else { return false };
-        leader_transfer.requested = false;
-        leader_transfer.announced = false;
-        if now >= leader_transfer.deadline {
-            self.leader_transfer = None;
-            self.reply_to_transfers(shared, |_| Err(Rejection::NotTransferred));
+        if now < leader_transfer.deadline {
+            // Either message may have been lost, so both may be sent again in each heartbeat interval.
+            leader_transfer.requested = false;
+            leader_transfer.announced = false;
+            return false;
         }
-        self.leader_transfer.is_none()
+        self.leader_transfer = None;
+        self.reply_to_transfers(shared, |_| Err(Rejection::NotTransferred));
+        true
     }
 
     /// Answers every request for the leadership transfer; `outcome` gets whether the requester announced a stop.
@@ -95,7 +101,8 @@ impl Membership {
     }
 
     fn reply_to_takeovers(&mut self, shared: &mut Shared, outcome: &Result<AdminOutcome, Rejection>) {
-        for request in self.takeover_requests.take().map(|(_, requests)| requests).unwrap_or_default() {
+        let Some((_, requests)) = self.takeover_requests.take() else { return };
+        for request in requests {
             shared.output(Output::AdminReply { request, outcome: outcome.clone() });
         }
     }
@@ -129,72 +136,84 @@ impl Node {
         change: Change,
     ) {
         let entry = ConfigurationEntry { expected_version, operation, change };
-        if let Err(Some(rejection)) = self.try_queue_change(now, request, cluster, entry) {
+        if let Err(rejection) = self.try_queue_change(now, request, cluster, entry) {
             self.shared.output(Output::AdminReply { request, outcome: Err(rejection) });
         }
     }
 
-    /// Queues a membership change. `Err(None)` means that the request is answered already.
+    /// Queues a membership change, or responds at once if the log has it already.
     fn try_queue_change(
         &mut self,
         now: Instant,
         request: RequestId,
         cluster: ClusterId,
         entry: ConfigurationEntry,
-    ) -> Result<(), Option<Rejection>> {
-        let Some(system) = self.shared.system.as_ref().filter(|_| self.lifecycle == MemberState::Active)
-        else {
-            return Err(Some(Rejection::NotActive(self.lifecycle.clone())));
+    ) -> Result<(), Rejection> {
+        let (Some(system), MemberState::Active) = (&self.shared.system, &self.lifecycle) else {
+            return Err(Rejection::NotActive(self.lifecycle.clone()));
         };
-        if let Some(actual) = self.shared.cluster.filter(|actual| *actual != cluster) {
-            return Err(Some(Rejection::OtherCluster { actual }));
+        if let Some(actual) = self.shared.cluster
+            && actual != cluster
+        {
+            return Err(Rejection::OtherCluster { actual });
         }
+        // A retry gets the original outcome from any member, also after a change of leader.
         if let Some(created) = system.configurations().find_by_operation(&entry.operation) {
             let outcome = Ok(self.changed_outcome(created.clone()));
             self.shared.output(Output::AdminReply { request, outcome });
-            return Err(None);
+            return Ok(());
         }
-        let next = self.shared.chosen_through.next();
-        let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_serving()) else {
-            return Err(Some(self.not_leader_rejection()));
-        };
-        if proposer.pending_change.is_some() {
-            let version = system.configurations().latest().version + 1;
-            return Err(Some(Rejection::Change(ChangeRejected::Pending { version })));
-        }
-        entry.validate().map_err(|why| Some(Rejection::Change(why)))?;
-        let (needed, actual) = (entry.change.level(), system.settings().format_level);
-        if needed > actual {
-            return Err(Some(Rejection::FormatLevel { needed, actual }));
-        }
-        system
-            .configurations()
-            .check_change(next.max(proposer.next_slot), &entry)
-            .map_err(|e| Some(Rejection::Change(e)))?;
-        if let Change::Promote { member } = &entry.change {
-            let progress = proposer.progress.get(member);
-            let ready = progress.is_some_and(|p| p.caught_up) && proposer.has_promise_of(*member);
-            if !ready || !system.history().is_fetched_by(*member) {
-                let durable = progress.map_or(0, |p| p.durable_through.0);
-                let behind = self.shared.chosen_through.0.saturating_sub(durable);
-                return Err(Some(Rejection::NotCaughtUp { member: *member, behind }));
-            }
-            // A member that would halt at an unreadable entry must not be needed for a quorum.
-            let level = system.settings().format_level;
-            if !self.member_supports_level(now, *member, level) && !mutant!(LevelIgnored) {
-                return Err(Some(Rejection::NotEveryMember { member: *member, level }));
-            }
-        }
+        self.check_change(now, &entry)?;
         if let Some(proposer) = self.proposer.as_mut() {
             proposer.pending_change = Some(PendingChange { entry, slot: None, request });
         }
         Ok(())
     }
 
+    /// Checks that this member may propose a membership change now.
+    fn check_change(&self, now: Instant, entry: &ConfigurationEntry) -> Result<(), Rejection> {
+        let system = self.shared.state();
+        let Some(proposer) = self.serving_proposer() else { return Err(self.not_leader_rejection()) };
+        if proposer.pending_change.is_some() {
+            let version = system.configurations().latest().version + 1;
+            return Err(Rejection::Change(ChangeRejected::Pending { version }));
+        }
+        entry.validate().map_err(Rejection::Change)?;
+        let (needed, actual) = (entry.change.level(), system.settings().format_level);
+        if needed > actual {
+            return Err(Rejection::FormatLevel { needed, actual });
+        }
+        // Apply decides. Checking here as well saves the slot of a change that apply would reject.
+        let earliest_slot = proposer.next_slot.max(self.shared.chosen_through.next());
+        system.configurations().check_change(earliest_slot, entry).map_err(Rejection::Change)?;
+        if let Change::Promote { member } = &entry.change {
+            self.check_promotion(now, proposer, *member)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that a learner can vote at once. The next quorum may need it, and the log would stall while it catches up.
+    fn check_promotion(&self, now: Instant, proposer: &Proposer, member: MemberId) -> Result<(), Rejection> {
+        let system = self.shared.state();
+        let is_ready = proposer.is_caught_up(member) && proposer.has_promise_of(member);
+        if !is_ready || !system.history().is_fetched_by(member) {
+            let durable = proposer.progress.get(&member).map_or(0, |peer| peer.durable_through.0);
+            let behind = self.shared.chosen_through.0.saturating_sub(durable);
+            return Err(Rejection::NotCaughtUp { member, behind });
+        }
+        inject!(LevelIgnored, return Ok(()));
+        // A member that would halt at an unreadable entry must not be needed for a quorum.
+        let level = system.settings().format_level;
+        if !self.member_supports_level(now, member, level) {
+            return Err(Rejection::NotEveryMember { member, level });
+        }
+        Ok(())
+    }
+
     /// Rejects the waiting change, because it could not be read back unchanged. It never reaches the log.
     pub(crate) fn reject_unreadable_change(&mut self, slot: Slot) {
-        let pending = self.proposer.as_mut().and_then(|proposer| proposer.pending_change.take());
-        let Some(PendingChange { request, .. }) = pending else { return };
+        let Some(proposer) = &mut self.proposer else { return };
+        let Some(PendingChange { request, .. }) = proposer.pending_change.take() else { return };
         self.shared.emit_notice(Notice::NotProposed { slot });
         self.shared.output(Output::AdminReply { request, outcome: Err(Rejection::Unreadable) });
     }
@@ -214,17 +233,18 @@ impl Node {
         self.shared.disk.note_system_changed();
         if let Ok(configuration) = &result {
             self.shared.emit_notice(Notice::Configured(configuration.clone()));
-            if mutant!(RemovedStopsEarly)
-                && configuration.removed.as_ref().is_some_and(|r| r.0 == self.shared.me)
-            {
-                self.lifecycle = MemberState::Removed;
-            }
+            inject!(
+                RemovedStopsEarly,
+                if matches!(configuration.removed, Some((member, _)) if member == self.shared.me) {
+                    self.lifecycle = MemberState::Removed;
+                }
+            );
         }
         let Some(proposer) = self.proposer.as_mut() else { return };
-        if proposer.pending_change.as_ref().is_none_or(|pending| pending.entry.operation != operation) {
+        let Some(pending) = proposer.pending_change.take_if(|pending| pending.entry.operation == operation)
+        else {
             return;
-        }
-        let Some(pending) = proposer.pending_change.take() else { return };
+        };
         let outcome = match result {
             Ok(configuration) => Ok(self.changed_outcome(configuration)),
             Err(rejected) => Err(Rejection::Change(rejected)),
@@ -245,18 +265,23 @@ impl Node {
     /// to be chosen. A later configuration also counts, since the members of the first one without it may be
     /// gone by then. A quorum of the newest one must have the history files.
     pub(crate) fn can_retire(&self, configuration: &Configuration) -> bool {
-        let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_serving()) else { return false };
-        let needed = configuration.effective_from.previous();
-        let next = self.shared.chosen_through.next();
-        let holding: BTreeSet<MemberId> =
-            proposer.progress.iter().filter(|(_, p)| p.durable_through >= needed).map(|(m, _)| *m).collect();
-        // The newest ones first: the members of old ones are gone, and the status asks this for every removal.
-        let since = self.shared.state().configurations().since(configuration.version);
-        let held = since.iter().rev().any(|c| c.effective_from <= next && c.has_quorum(&holding));
+        let Some(proposer) = self.serving_proposer() else { return false };
+        let last_voted = configuration.effective_from.previous();
+        if self.shared.chosen_through < last_voted {
+            return false;
+        }
         let system = self.shared.state();
         let has_history = system.history().is_intact(system.configurations().latest());
         inject!(RetiredWithoutHistory, has_history = true);
-        self.shared.chosen_through >= needed && has_history && (held || mutant!(RetiredEarly))
+        if !has_history {
+            return false;
+        }
+        inject!(RetiredEarly, return true);
+        let holders = proposer.members_with(|peer| peer.durable_through >= last_voted);
+        let next = self.shared.chosen_through.next();
+        // The newest ones first: the members of old ones are gone, and the status asks this for every removal.
+        let successors = system.configurations().since(configuration.version);
+        successors.iter().rev().any(|later| later.effective_from <= next && later.has_quorum(&holders))
     }
 
     /// Tells connected removed members that may retire that their vote is no longer needed.
@@ -284,20 +309,25 @@ impl Node {
         cluster: ClusterId,
         to: Option<MemberId>,
     ) {
-        let rejection = match self.shared.cluster {
-            Some(actual) if actual != cluster => Some(Rejection::OtherCluster { actual }),
-            _ if self.proposer.as_ref().is_some_and(|p| p.is_leading()) => None,
-            _ => match self.election.leader.filter(|_| to == Some(self.shared.me)) {
-                Some(leader) if leader.member != self.shared.me => {
-                    return self.request_takeover(now, request, leader);
-                }
-                _ => Some(self.not_leader_rejection()),
-            },
-        };
-        if let Some(rejection) = rejection {
-            return self.shared.output(Output::AdminReply { request, outcome: Err(rejection) });
+        if let Some(actual) = self.shared.cluster
+            && actual != cluster
+        {
+            let outcome = Err(Rejection::OtherCluster { actual });
+            return self.shared.output(Output::AdminReply { request, outcome });
         }
-        if to == Some(self.shared.me) {
+        let is_target = to == Some(self.shared.me);
+        if !self.is_leading() {
+            // A follower can ask for the leadership, but cannot give it to a third member.
+            if is_target
+                && let Some(leader) = self.election.leader
+                && leader.member != self.shared.me
+            {
+                return self.request_takeover(now, request, leader);
+            }
+            let outcome = Err(self.not_leader_rejection());
+            return self.shared.output(Output::AdminReply { request, outcome });
+        }
+        if is_target {
             let outcome = Ok(AdminOutcome::Transferred(self.shared.me));
             return self.shared.output(Output::AdminReply { request, outcome });
         }
@@ -306,8 +336,11 @@ impl Node {
 
     /// Rejects what only the leader can do.
     fn not_leader_rejection(&self) -> Rejection {
-        let elsewhere = self.election.leader.map(|b| b.member).filter(|m| *m != self.shared.me);
-        elsewhere.map_or(Rejection::NoLeader, |leader| Rejection::NotLeader { leader })
+        match self.election.leader {
+            Some(ballot) if ballot.member != self.shared.me => Rejection::NotLeader { leader: ballot.member },
+            // A member that is elected but does not serve yet must not redirect the client to itself.
+            _ => Rejection::NoLeader,
+        }
     }
 
     /// Asks the leader to transfer leadership to this member. Whoever requests this may be unable to reach the leader.
@@ -329,7 +362,7 @@ impl Node {
     /// leads.
     pub(crate) fn prepare_stop(&mut self, now: Instant, request: RequestId) {
         self.announce_stop(now);
-        if self.proposer.as_ref().is_some_and(|p| p.is_leading()) {
+        if self.is_leading() {
             return self.begin_leader_transfer(now, None, Some(TransferRequest { request, stopping: true }));
         }
         self.step_down("stopping");
@@ -342,16 +375,18 @@ impl Node {
         to: Option<MemberId>,
         requester: Option<TransferRequest>,
     ) {
-        let target = to
-            .filter(|m| self.can_take_over(*m))
-            .or_else(|| if to.is_some() { None } else { self.best_successor(|_| true) });
+        let target = match to {
+            Some(named) => self.can_take_over(named).then_some(named),
+            None => self.best_successor(|_| true),
+        };
         let Some(to) = target else {
             if let Some(TransferRequest { request, .. }) = requester {
                 self.shared.output(Output::AdminReply { request, outcome: Err(Rejection::NotTransferred) });
             }
             return;
         };
-        let Some(ballot) = self.proposer.as_ref().map(|p| p.ballot) else { return };
+        debug_assert_ne!(to, self.shared.me);
+        let Some(Proposer { ballot, .. }) = self.proposer else { return };
         self.membership.transfer_requests.extend(requester);
         // For the rest of this ballot, the leader must not rely on leases that its successor may override.
         self.leases.relinquish(ballot);
@@ -359,9 +394,9 @@ impl Node {
     }
 
     fn can_take_over(&self, member: MemberId) -> bool {
-        let next = self.shared.chosen_through.next();
-        member != self.shared.me
-            && self.shared.state().configurations().from(next).all(|c| c.is_voter(member))
+        // A member whose removal is pending would have to transfer the leadership again.
+        let mut configurations = self.shared.state().configurations().from(self.shared.chosen_through.next());
+        member != self.shared.me && configurations.all(|configuration| configuration.is_voter(member))
     }
 
     /// Of the connected voters that `is_eligible` selects, one that keeps up, if possible with space on its disk and
@@ -369,42 +404,50 @@ impl Node {
     pub(crate) fn best_successor(&self, is_eligible: impl Fn(MemberId) -> bool) -> Option<MemberId> {
         let proposer = self.proposer.as_ref()?;
         let voters = self.shared.state().configurations().latest().voters();
-        let able =
-            voters.filter(|m| is_eligible(*m) && self.can_take_over(*m) && self.shared.connected.contains(m));
-        able.max_by_key(|m| {
-            let progress = proposer.progress.get(m);
-            let has_space = !self.shared.space.full_peers.contains(m);
-            let is_fit = progress.is_some_and(|p| !p.gave_up_leadership);
-            (progress.is_some_and(|p| p.caught_up), has_space, is_fit, progress.map(|p| p.chosen_through))
+        let candidates = voters.filter(|voter| {
+            is_eligible(*voter) && self.can_take_over(*voter) && self.shared.connected.contains(voter)
+        });
+        candidates.max_by_key(|voter| {
+            let has_space = !self.shared.space.full_peers.contains(voter);
+            match proposer.progress.get(voter) {
+                Some(peer) => {
+                    (peer.caught_up, has_space, !peer.gave_up_leadership, Some(peer.chosen_through))
+                }
+                None => (false, has_space, false, None),
+            }
         })
     }
 
     /// Whether a leadership transfer is in progress; meanwhile this member proposes nothing new.
     pub(crate) fn is_transferring(&self) -> bool {
-        let ballot = self.proposer.as_ref().map(|p| p.ballot);
-        self.membership.leader_transfer.as_ref().is_some_and(|h| Some(h.ballot) == ballot)
+        let (Some(transfer), Some(proposer)) = (&self.membership.leader_transfer, &self.proposer) else {
+            return false;
+        };
+        // A transfer outlives its ballot, because its requests wait for the next leader.
+        transfer.ballot == proposer.ballot
     }
 
     /// Asks the target to take over, once everything proposed is chosen and the target knows it.
     pub(crate) fn drive_leader_transfer(&mut self, now: Instant) {
         let chosen_through = self.shared.chosen_through;
-        let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_leading()) else { return };
-        let ballot = proposer.ballot;
-        let Some(leader_transfer) = self.membership.leader_transfer.as_mut().filter(|h| h.ballot == ballot)
-        else {
+        let (Some(transfer), Some(proposer)) = (&mut self.membership.leader_transfer, &self.proposer) else {
             return;
         };
-        if proposer.next_slot != chosen_through.next() && !proposer.in_flight.is_empty() {
+        if !proposer.is_leading() || transfer.ballot != proposer.ballot {
             return;
         }
-        let knows =
-            proposer.progress.get(&leader_transfer.to).is_some_and(|p| p.chosen_through >= chosen_through);
-        if knows && !leader_transfer.requested {
-            leader_transfer.requested = true;
-            let to = leader_transfer.to;
-            self.shared.send(to, LeaderTransfer { ballot });
-        } else if !knows && !leader_transfer.announced {
-            leader_transfer.announced = true;
+        let has_open_slots = proposer.next_slot != chosen_through.next() && !proposer.in_flight.is_empty();
+        if has_open_slots {
+            return;
+        }
+        // A target that has the whole log needs to recover nothing, so the pause is short.
+        let is_target_ready =
+            proposer.progress.get(&transfer.to).is_some_and(|peer| peer.chosen_through >= chosen_through);
+        if is_target_ready && !transfer.requested {
+            transfer.requested = true;
+            self.shared.send(transfer.to, LeaderTransfer { ballot: transfer.ballot });
+        } else if !is_target_ready && !transfer.announced {
+            transfer.announced = true;
             self.send_heartbeats(now);
         }
     }
@@ -413,10 +456,11 @@ impl Node {
     /// nothing, its heartbeats prevent an election, and its successor may be unable to campaign.
     pub(crate) fn handle_membership_timeout(&mut self, now: Instant) {
         let timed_out = self.membership.expire_requests(&mut self.shared, now);
-        let (me, next) = (self.shared.me, self.shared.chosen_through.next());
-        let is_removed =
-            || self.shared.system.as_ref().is_some_and(|s| !s.configurations().at(next).is_voter(me));
-        if timed_out && is_removed() && !mutant!(RemovedLeaderStays) {
+        if !timed_out || self.shared.system.is_none() {
+            return;
+        }
+        inject!(RemovedLeaderStays, return);
+        if !self.shared.current_configuration().is_voter(self.shared.me) {
             self.step_down("it is removed, and its successor did not take over");
         }
     }
@@ -437,9 +481,11 @@ impl Node {
         from: MemberId,
         LeaderTransfer { ballot }: LeaderTransfer,
     ) {
-        if let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_leading() && p.ballot == ballot) {
+        if let Some(proposer) = self.leading_proposer()
+            && proposer.ballot == ballot
+        {
             // Nothing is proposed during a leadership transfer, so a member that is far behind gets none.
-            if proposer.progress.get(&from).is_some_and(|p| p.caught_up) {
+            if proposer.is_caught_up(from) {
                 self.begin_leader_transfer(now, Some(from), None);
             }
             return;

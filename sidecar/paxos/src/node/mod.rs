@@ -119,7 +119,7 @@ impl Node {
             peers: identity::Peers::new(disk.peers),
             forks: identity::forks::Forks::default(),
             undecided: None,
-            promised: if mutant!(PromiseForgotten) { Ballot::ZERO } else { disk.promised },
+            promised: disk.promised,
             records: acceptor::records::SlotRecords::default(),
             decode_cache: acceptor::decode_cache::DecodeCache::default(),
             record_repair: learner::record_repair::RecordRepair::default(),
@@ -145,6 +145,7 @@ impl Node {
             next_beat: now,
             genesis: disk.genesis,
         };
+        inject!(PromiseForgotten, node.promised = Ballot::ZERO);
         node.shared.record_chain();
         node.load_records(disk.records, disk.chosen_through);
         node.shared.disk.note_loaded(node.shared.chosen_through);
@@ -219,6 +220,7 @@ impl Node {
     /// Returns the next output. Call it until it returns `None`.
     pub fn poll_output(&mut self, now: Instant) -> Option<Output> {
         self.clock = self.clock.max(now);
+        // Proposals and writes are made as late as possible, so that all inputs so far share them (group commit).
         if !self.shared.has_output() && !self.halted {
             self.try_clear_undecided();
             self.drive_proposer(now);
@@ -229,27 +231,13 @@ impl Node {
 
     /// When the next [`Input::Timeout`] is due.
     pub fn next_deadline(&self) -> Option<Instant> {
-        if self.halted {
+        if self.halted || self.has_stopped() || self.lifecycle == MemberState::Uninitialized {
             return None;
         }
-        match self.lifecycle {
-            MemberState::Quarantined(_)
-            | MemberState::Halted(_)
-            | MemberState::Removed
-            | MemberState::Uninitialized => None,
-            _ => {
-                let next = self.next_beat.min(self.election.deadline);
-                [
-                    self.rate_limiter.deadline(),
-                    self.election.evidence.pre_vote_deadline(),
-                    self.reads.deadline,
-                ]
-                .into_iter()
-                .flatten()
-                .chain([next])
-                .min()
-            }
-        }
+        let periodic = self.next_beat.min(self.election.deadline);
+        let occasional =
+            [self.rate_limiter.deadline(), self.election.evidence.pre_vote_deadline(), self.reads.deadline];
+        Some(occasional.into_iter().flatten().fold(periodic, Instant::min))
     }
 
     /// The replicated state; `None` before a genesis is known.
@@ -292,6 +280,11 @@ impl Node {
     /// Whether this member may vote: its genesis is confirmed and its handshake answered.
     fn is_active(&self) -> bool {
         self.lifecycle == MemberState::Active && !self.halted
+    }
+
+    /// Whether this process has left the protocol for good.
+    fn has_stopped(&self) -> bool {
+        matches!(self.lifecycle, MemberState::Quarantined(_) | MemberState::Halted(_) | MemberState::Removed)
     }
 
     /// Issues the pending writes.

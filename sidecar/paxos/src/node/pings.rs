@@ -8,7 +8,8 @@ use core::time::Duration;
 impl Node {
     /// Pings each connected peer once per election timeout.
     pub(crate) fn send_pings(&mut self, now: Instant) {
-        let Some(last_index) = self.shared.system.as_ref().map(|system| system.last_index()) else { return };
+        let Some(system) = &self.shared.system else { return };
+        let last_index = system.last_index();
         let interval = self.shared.settings().timeout;
         let due = self.shared.latency.take_due_pings(now, interval);
         if due.is_empty() {
@@ -63,7 +64,8 @@ impl Node {
                 newest = newest.max(report.leader);
             }
         }
-        let leader = newest.filter(|leader| *leader >= self.promised)?.member;
-        (leader != me).then_some(leader)
+        let leader = newest?;
+        // This member would reject a leader below its promise, even over a working link.
+        (leader >= self.promised && leader.member != me).then_some(leader.member)
     }
 }

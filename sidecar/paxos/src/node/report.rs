@@ -15,53 +15,53 @@ impl Node {
     /// The state of the core, for status calls and metrics.
     pub fn status(&self, now: Instant) -> Status {
         let system = self.shared.system.as_ref();
+        let hang_timeout = DISK_HANG_TIMEOUT + WRITE_TIME_FACTOR * self.shared.disk.write_time();
         Status {
             member: self.shared.me,
             incarnation: self.shared.incarnation,
             state: self.lifecycle.clone(),
             cluster: self.shared.cluster,
-            genesis: self.genesis.as_ref().map(Genesis::digest).or(self.joined.map(|(_, digest)| digest)),
+            genesis: self.cluster_identity().map(|(_, digest)| digest),
             role: self.role(),
             promised: self.promised,
             leader: self.election.leader,
             unreachable_leader: self.unreachable_leader(),
-            fencing_epoch: system.map_or(Slot(0), |s| s.fencing_epoch()),
-            recoveries: system.map_or(0, |s| s.recoveries()),
+            fencing_epoch: system.map_or(Slot(0), |system| system.fencing_epoch()),
+            recoveries: system.map_or(0, |system| system.recoveries()),
             trim_through: self.shared.trim_through,
             chosen_through: self.shared.chosen_through,
             durable_through: self.shared.disk.durable_chosen_through(),
-            applied: system.map_or(Slot(0), |s| s.applied()),
-            last_index: system.map_or(Index(0), |s| s.last_index()),
+            applied: system.map_or(Slot(0), |system| system.applied()),
+            last_index: self.shared.last_index(),
             first_index: self.first_index(),
-            settings: system.map(|s| *s.settings()),
+            settings: system.map(|system| *system.settings()),
             lease: self.proposer.is_some() && self.has_lease(now),
             reads_under_lease: self.reads.under_lease,
             snapshot_through: self.snapshots.durable_through(),
-            session_rows: system.map_or(0, |s| s.sessions().rows()),
-            snapshot_points: system.map_or(0, |s| s.trimming().points.len()),
-            chain: system.map_or(0, |s| s.chain().head),
-            caught_up_once: self.catch_up.has_ever_caught_up()
-                || self.proposer.as_ref().is_some_and(|p| p.is_serving()),
+            session_rows: system.map_or(0, |system| system.sessions().rows()),
+            snapshot_points: system.map_or(0, |system| system.trimming().points.len()),
+            chain: system.map_or(0, |system| system.chain().head),
+            caught_up_once: self.catch_up.has_ever_caught_up() || self.is_serving(),
             damaged: self.record_repair.slots().union(self.records.damaged_slots()).copied().collect(),
             peers: self.peer_statuses(now),
             removed: self.removed_members(),
             waiting_appends: self.appends.len(),
             unwritten_bytes: self.shared.disk.backlog_bytes(),
-            disk_hangs: self
-                .shared
-                .disk
-                .is_stalled(now, DISK_HANG_TIMEOUT + WRITE_TIME_FACTOR * self.shared.disk.write_time()),
+            disk_hangs: self.shared.disk.is_stalled(now, hang_timeout),
             undecided: self.awaited_voters(),
         }
     }
 
     /// The index after the last one that the default retention has removed, or that this member cannot read yet.
     pub fn first_index(&self) -> Index {
-        let first = self.first_slot_index();
-        let manifest = self.shared.system.as_ref().map(|system| &system.history().manifest);
-        manifest
-            .filter(|manifest| first <= manifest.sealed_through.next())
-            .map_or(first, |manifest| manifest.last_expired_by_default.next())
+        let first_in_slots = self.first_slot_index();
+        let Some(system) = &self.shared.system else { return first_in_slots };
+        let manifest = &system.history().manifest;
+        // History extends the readable log only if no entries are missing between it and the slots.
+        if first_in_slots > manifest.sealed_through.next() {
+            return first_in_slots;
+        }
+        manifest.last_expired_by_default.next()
     }
 
     /// The first index whose record this member has not deleted.
@@ -114,8 +114,7 @@ impl Node {
 
     /// The member's role in its configuration. Cheaper than [`Node::status`].
     pub fn role(&self) -> Role {
-        let Some(system) = self.shared.system.as_ref().filter(|_| self.lifecycle == MemberState::Active)
-        else {
+        let (Some(system), MemberState::Active) = (&self.shared.system, &self.lifecycle) else {
             return Role::None;
         };
         match &self.proposer {
@@ -123,13 +122,12 @@ impl Node {
             Some(_) => return Role::Candidate,
             None => {}
         }
-        match system.configurations().at(self.shared.chosen_through.next()).members.get(&self.shared.me) {
-            None => match system.configurations().latest().members.contains_key(&self.shared.me) {
-                true => Role::Learner,
-                false => Role::None,
-            },
+        match self.shared.current_configuration().members.get(&self.shared.me) {
             Some(member) if member.voter => Role::Follower,
             Some(_) => Role::Learner,
+            // The configuration that adds this member is not in force yet.
+            None if system.configurations().latest().members.contains_key(&self.shared.me) => Role::Learner,
+            None => Role::None,
         }
     }
 
@@ -139,38 +137,49 @@ impl Node {
             members.extend(system.configurations().latest().members.keys());
         }
         members.remove(&self.shared.me);
-        let leader = self.proposer.as_ref().filter(|p| p.is_leading());
-        let status = |member: MemberId| {
-            let progress = leader.and_then(|p| p.progress.get(&member));
-            PeerStatus {
-                member,
-                incarnation: self.peers.of(member).incarnation,
-                connected: self.shared.connected.contains(&member),
-                durable_through: progress.map_or(Slot(0), |p| p.durable_through),
-                silent: progress.and_then(|p| p.time_since_response(now)),
-                caught_up: progress.is_some_and(|p| p.caught_up)
-                    && self.shared.state().history().is_fetched_by(member),
-                round_trip: self.shared.latency.measured_round_trip(member),
-                lag_entries: self.shared.latency.report(member).map(|report| report.lag_entries),
-                lag: leader
-                    .map(|leader| progress.and_then(|p| p.lag(now)).unwrap_or(now.since(leader.since))),
-                gave_up_leadership: progress.is_some_and(|p| p.gave_up_leadership),
-            }
+        members.into_iter().map(|member| self.peer_status(now, member)).collect()
+    }
+
+    fn peer_status(&self, now: Instant, member: MemberId) -> PeerStatus {
+        let mut status = PeerStatus {
+            member,
+            incarnation: self.peers.of(member).incarnation,
+            connected: self.shared.connected.contains(&member),
+            round_trip: self.shared.latency.measured_round_trip(member),
+            lag_entries: self.shared.latency.report(member).map(|report| report.lag_entries),
+            durable_through: Slot(0),
+            silent: None,
+            caught_up: false,
+            lag: None,
+            gave_up_leadership: false,
         };
-        members.into_iter().map(status).collect()
+        // Only a leader follows the progress of its peers.
+        let Some(leader) = self.leading_proposer() else { return status };
+        // A peer that has answered no heartbeat has lagged for the whole leadership.
+        status.lag = Some(now.since(leader.since));
+        let Some(peer) = leader.progress.get(&member) else { return status };
+        PeerStatus {
+            durable_through: peer.durable_through,
+            silent: peer.time_since_response(now),
+            caught_up: peer.caught_up && self.shared.state().history().is_fetched_by(member),
+            lag: peer.lag(now).or(status.lag),
+            gave_up_leadership: peer.gave_up_leadership,
+            ..status
+        }
     }
 
     fn removed_members(&self) -> Vec<RemovedMember> {
         let Some(system) = &self.shared.system else { return Vec::new() };
-        let removals =
-            system.configurations().all().iter().filter_map(|c| c.removed.as_ref().map(|r| (c, r)));
-        removals
-            .map(|(configuration, (member, name))| RemovedMember {
+        let mut removed = Vec::new();
+        for configuration in system.configurations().all() {
+            let Some((member, name)) = &configuration.removed else { continue };
+            removed.push(RemovedMember {
                 member: *member,
                 name: name.clone(),
                 version: configuration.version,
                 retired: self.can_retire(configuration),
-            })
-            .collect()
+            });
+        }
+        removed
     }
 }

@@ -44,6 +44,8 @@ impl Leases {
             return false;
         }
         if span > self.durable {
+            // After a restart this member waits for the length that is on disk. So store the new length first, and grant the lease
+            // with a later heartbeat.
             if span > self.issued {
                 self.issued = span;
                 shared.disk.write(Write::Lease(span));
@@ -51,6 +53,7 @@ impl Leases {
             }
             return false;
         }
+        debug_assert!(self.durable <= self.issued, "a length is issued before it is durable");
         self.grants.retain(|_, until| *until > now);
         let until = self.grants.entry(ballot).or_insert(now);
         *until = now.after(span).max(*until);
@@ -68,9 +71,14 @@ impl Leases {
         leader_transfer: Option<Ballot>,
     ) -> Option<Duration> {
         inject!(LeaseForgotten, return None);
-        let others =
-            self.grants.iter().filter(|(b, _)| b.member != candidate && Some(**b) != leader_transfer);
-        let until = others.map(|(_, until)| *until).max().unwrap_or_default().max(self.restart);
+        let mut until = self.restart;
+        for (ballot, expires) in &self.grants {
+            // A lease protects its holder from other candidates, unless the holder has asked one of them to take over.
+            let is_waived = ballot.member == candidate || Some(*ballot) == leader_transfer;
+            if !is_waived {
+                until = until.max(*expires);
+            }
+        }
         (until > now).then(|| until.since(now))
     }
 
@@ -102,23 +110,33 @@ impl Node {
         candidate: MemberId,
         leader_transfer: Option<Ballot>,
     ) -> Option<Duration> {
-        let overridden = mutant!(EvidenceOverLease) && self.election.evidence.is_leader_suspected();
-        self.leases.remaining_wait(now, candidate, leader_transfer).filter(|_| !overridden)
+        // Evidence that the leader is dead shortens no lease: the evidence may be wrong, and the leader may still serve reads.
+        inject!(
+            EvidenceOverLease,
+            if self.election.evidence.is_leader_suspected() {
+                return None;
+            }
+        );
+        self.leases.remaining_wait(now, candidate, leader_transfer)
     }
 
     /// Whether a quorum of conf(chosen_through + 1) promises to no other member now. Each grant counts from
     /// when the answered heartbeat was *sent*, and is shortened by the drift between two clocks.
     pub(crate) fn has_lease(&self, now: Instant) -> bool {
-        let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_serving()) else { return false };
+        let Some(proposer) = self.serving_proposer() else { return false };
         if self.leases.requested_duration(&self.shared, proposer.ballot).is_zero() {
             return false;
         }
         let me = self.shared.me;
-        let configuration = self.shared.state().configurations().at(self.shared.chosen_through.next());
-        let granted = |member: &MemberId| match proposer.progress.get(member) {
-            _ if *member == me => true,
-            progress => progress.is_some_and(|p| p.lease_until > now),
+        let configuration = self.shared.current_configuration();
+        if !configuration.is_voter(me) {
+            return false;
+        }
+        // This member needs no grant from itself: it steps down when it promises a higher ballot.
+        let has_granted = |voter: &MemberId| {
+            *voter == me || proposer.progress.get(voter).is_some_and(|peer| peer.lease_until > now)
         };
-        configuration.is_voter(me) && configuration.voters().filter(granted).count() >= configuration.quorum()
+        let grants = configuration.voters().filter(has_granted).count();
+        grants >= configuration.quorum()
     }
 }

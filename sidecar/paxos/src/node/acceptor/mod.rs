@@ -49,12 +49,13 @@ impl Node {
     /// Whether this disk has lost a record that a promise from slot `from` on would have to show. The candidate
     /// has all chosen values below `from`.
     pub(crate) fn has_lost_record_from(&self, from: Slot) -> bool {
-        self.record_repair.slots().range(from..).next().is_some() && !mutant!(MissingPromised)
+        inject!(MissingPromised, return false);
+        self.record_repair.slots().last().is_some_and(|last_lost| *last_lost >= from)
     }
 
     /// Raises the promised ballot. A leadership of this member under a lower one ends in the same step.
     pub(crate) fn raise_promise(&mut self, now: Instant, ballot: Ballot) {
-        if self.proposer.as_ref().is_some_and(|p| p.ballot < ballot) {
+        if self.proposer.as_ref().is_some_and(|proposer| proposer.ballot < ballot) {
             self.step_down("promised a higher ballot");
         }
         self.promised = ballot;
@@ -70,9 +71,11 @@ impl Node {
     /// The driver found the record of a slot damaged on the disk, or missing although the slot is durably known
     /// to be chosen.
     pub(crate) fn handle_damaged(&mut self, slot: Slot) {
-        let known =
+        let is_known =
             self.record_repair.slots().contains(&slot) || self.records.damaged_slots().contains(&slot);
-        if self.shared.system.is_some() && slot > self.shared.trim_through && !known {
+        // The report may be older than a trim that has deleted the slot.
+        let is_needed = self.shared.system.is_some() && slot > self.shared.trim_through;
+        if is_needed && !is_known {
             self.repair_or_flag_record(slot);
         }
     }
@@ -103,12 +106,14 @@ impl Node {
         from: MemberId,
         AlreadyChosen { ballot, trim_through }: AlreadyChosen,
     ) {
-        if mutant!(AlreadyChosenVotes)
-            && let Some(proposer) = &self.proposer
-        {
-            let slots: Vec<Slot> = proposer.in_flight.range(..=trim_through).map(|(s, _)| *s).collect();
-            self.handle_accepted(now, from, ballot, &slots);
-        }
+        inject!(
+            AlreadyChosenVotes,
+            if let Some(proposer) = &self.proposer {
+                let slots: Vec<Slot> =
+                    proposer.in_flight.range(..=trim_through).map(|(slot, _)| *slot).collect();
+                self.handle_accepted(now, from, ballot, &slots);
+            }
+        );
         self.catch_up.note_chosen(from, trim_through);
     }
 
@@ -124,6 +129,7 @@ impl Node {
             return self.shared.emit_notice(Notice::Damaged { slot, from: Some(from) });
         }
         if !self.is_active() {
+            // A member that may not vote yet may still learn.
             return self.catch_up.note_chosen(from, chosen_through);
         }
         if ballot < self.promised {
@@ -138,12 +144,14 @@ impl Node {
             return self.accept_applied_slot(now, from, &record);
         }
         if self.records.get(slot).is_some_and(|held| held.chosen && held.value != record.value) {
+            // Only a leader that has been replaced can propose another value than the chosen one. Tell it that it is behind.
             return self.send_chosen_position(from);
         }
         if self.has_space_for_vote(now, &record, chosen_through) && self.check_value_readable(from, &record) {
             if ballot > self.promised {
                 self.raise_promise(now, ballot);
             }
+            debug_assert_eq!(ballot, self.promised, "a vote is also a promise");
             self.records.accept(&mut self.shared, record);
             self.shared.disk.defer_accepted(from, ballot, slot);
         }
@@ -155,18 +163,21 @@ impl Node {
     /// leader reaches a quorum without this member, or sends it again. This bounds memory however slow the
     /// disk is. A retry stores no value, but its response waits for the disk, too.
     fn is_backlog_full(&self, record: &SlotRecord) -> bool {
-        let held = record.slot <= self.shared.chosen_through
-            || self.records.get(record.slot).is_some_and(|held| held.ballot == record.ballot);
-        let more = if held { 0 } else { record.value.len() };
+        inject!(BacklogUnbounded, return false);
+        let is_retry = record.slot <= self.shared.chosen_through || self.records.has_vote_for(record);
+        let added_bytes = if is_retry { 0 } else { record.value.len() };
         let backlog = self.shared.disk.memory_bytes(&self.shared.bounds);
-        backlog > 0 && backlog + more > self.shared.bounds.accept_backlog && !mutant!(BacklogUnbounded)
+        // An idle disk takes a value of any size, or a large value would never get a vote.
+        backlog > 0 && backlog + added_bytes > self.shared.bounds.accept_backlog
     }
 
     /// Whether this member could apply the value. If not, it does not vote for it: once chosen, the value
     /// would halt every member.
     fn check_value_readable(&mut self, from: MemberId, record: &SlotRecord) -> bool {
         let read = self.read_value(&record.value);
-        if read.is_ok() || mutant!(UndecodableProposed) {
+        let is_readable = read.is_ok();
+        inject!(UndecodableProposed, is_readable = true);
+        if is_readable {
             self.decode_cache.insert(record.slot, &record.value, read);
             return true;
         }
@@ -183,10 +194,12 @@ impl Node {
     /// may then propose another value, which gets no vote.
     fn accept_applied_slot(&mut self, now: Instant, from: MemberId, record: &SlotRecord) {
         let ballot = record.ballot;
-        if mutant!(ChosenOverwritten) {
+        debug_assert!(record.slot <= self.shared.chosen_through && ballot >= self.promised);
+        inject!(ChosenOverwritten, {
             self.shared.disk.write(Write::Record(SlotRecord { chosen: true, ..record.clone() }));
             return self.shared.disk.defer_accepted(from, ballot, record.slot);
-        }
+        });
+        // Only the hashes of recent slots are kept. For an older slot the value cannot be compared, so it gets no vote either.
         if self.records.applied_value_hash(record.slot) != Some(xxh3_128(&record.value)) {
             let trim_through = self.shared.chosen_through;
             return self.shared.send(from, AlreadyChosen { ballot, trim_through });

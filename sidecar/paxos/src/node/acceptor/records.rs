@@ -39,6 +39,11 @@ impl SlotRecords {
         self.records.range(slots)
     }
 
+    /// Whether the slot of `proposal` already has a record under the same ballot, and so with the same value.
+    pub(crate) fn has_vote_for(&self, proposal: &SlotRecord) -> bool {
+        self.get(proposal.slot).is_some_and(|held| held.ballot == proposal.ballot)
+    }
+
     /// The hash of the value that was applied in a slot, if that slot is recent.
     pub(crate) fn applied_value_hash(&self, slot: Slot) -> Option<u128> {
         self.recent.get(&slot).copied()
@@ -69,8 +74,7 @@ impl SlotRecords {
     /// Whether a vote far beyond the chosen prefix may be held until the slots before it are learnt. Without such votes, a
     /// distant member would have a new gap whenever it has closed one.
     pub(crate) fn has_room_for(&self, record: &SlotRecord, bounds: &Bounds) -> bool {
-        let is_held = self.records.get(&record.slot).is_some_and(|held| held.ballot == record.ballot);
-        is_held || self.memory_bytes(bounds) + record.value.len() <= bounds.pipeline
+        self.has_vote_for(record) || self.memory_bytes(bounds) + record.value.len() <= bounds.pipeline
     }
 
     /// Records a vote, which replaces a record of a lower ballot. A duplicate needs no write: its response waits for
@@ -99,7 +103,10 @@ impl SlotRecords {
     /// Stores a learnt record. Its value is chosen, so it replaces any other. Returns false if it is known
     /// already.
     pub(crate) fn learn(&mut self, shared: &mut Shared, mut record: SlotRecord) -> bool {
-        if let Some(held) = self.records.get(&record.slot).filter(|held| held.chosen) {
+        debug_assert!(record.slot > shared.chosen_through, "{record:?} is applied already");
+        if let Some(held) = self.records.get(&record.slot)
+            && held.chosen
+        {
             assert!(
                 held.value == record.value,
                 "{:?} was chosen twice: {held:?} and {record:?}",
@@ -135,10 +142,12 @@ impl SlotRecords {
     /// be the chosen one only if its record has *exactly* that ballot. Only the first `window` records are visited: a member
     /// that is behind may hold many more, far beyond those that it can apply.
     pub(crate) fn note_chosen_through(&mut self, ballot: Ballot, through: Slot, window: u64) {
-        for (_, record) in
-            self.records.range_mut(..=through).take(usize::try_from(window).unwrap_or(usize::MAX))
-        {
-            if record.ballot == ballot || mutant!(InferenceAtLeast) && record.ballot <= ballot {
+        let window = usize::try_from(window).unwrap_or(usize::MAX);
+        for (_, record) in self.records.range_mut(..=through).take(window) {
+            // A vote under a lower ballot may be for a value that this leader has replaced.
+            let has_leaders_value = record.ballot == ballot;
+            inject!(InferenceAtLeast, has_leaders_value = record.ballot <= ballot);
+            if has_leaders_value {
                 record.chosen = true;
             }
         }
@@ -147,11 +156,13 @@ impl SlotRecords {
     /// Removes the next record to apply, if its value is known to be chosen.
     pub(crate) fn take_chosen(&mut self, shared: &Shared) -> Option<(Slot, Bytes)> {
         let next = shared.chosen_through.next();
-        if !self.records.get(&next).is_some_and(|record| record.chosen) {
+        if !self.records.get(&next)?.chosen {
             return None;
         }
         let record = self.records.remove(&next)?;
         self.bytes -= record.value.len();
+        debug_assert!(!self.records.is_empty() || self.bytes == 0, "{} bytes without a record", self.bytes);
+        // A new leader may propose this slot again. The hash lets this member vote then without reading its disk.
         self.recent.insert(next, xxh3_128(&record.value));
         while self.recent.len() as u64 > shared.accept_window() {
             self.recent.pop_first();
@@ -161,11 +172,12 @@ impl SlotRecords {
 
     /// Forgets what an installed snapshot at `slot` replaced.
     pub(crate) fn note_installed(&mut self, slot: Slot) {
-        if !mutant!(InstallKeepsBelow) {
-            self.records.retain(|record, _| *record > slot);
-        }
+        // The votes after the snapshot stay: a leader may have counted them.
+        let replaced_through = slot;
+        inject!(InstallKeepsBelow, replaced_through = Slot(0));
+        self.records.retain(|held, _| *held > replaced_through);
         inject!(InstallClearsAbove, self.records.clear());
         self.bytes = self.records.values().map(|record| record.value.len()).sum();
-        self.damaged.retain(|record| *record > slot);
+        self.damaged.retain(|damaged| *damaged > slot);
     }
 }

@@ -12,23 +12,30 @@ impl Node {
     /// is proposed instead (`None`). A no-op follows once others' promises show that too few members can have
     /// voted for it.
     pub(crate) fn value_to_adopt(&mut self, slot: Slot, value: Bytes) -> Option<Bytes> {
-        if self.read_value(&value).is_ok() || mutant!(UndecodableProposed) {
+        inject!(UndecodableProposed, return Some(value));
+        if self.read_value(&value).is_ok() {
             return Some(value);
         }
         let (chosen_through, system) = (self.shared.chosen_through, self.shared.system.as_ref()?);
         let proposer = self.proposer.as_mut()?;
         // If it had been chosen under some ballot, every later ballot would have proposed it too. So all
         // members that voted for it report it now, except those that may have forgotten their vote.
-        let mut promisers = proposer.promised_members(chosen_through);
-        promisers.retain(|member| !proposer.undecided.contains(member) || mutant!(UndecidedDeniesVote));
-        let reported =
-            |member: &MemberId| proposer.unreadable.get(&slot).is_some_and(|by| by.contains(member));
-        let conf = system.configurations().at(slot);
-        let may_hold = conf.voters().filter(|voter| reported(voter) || !promisers.contains(voter)).collect();
-        if !conf.has_quorum(&may_hold) && slot > proposer.reported_chosen {
+        let mut witnesses = proposer.promised_members(chosen_through);
+        witnesses.retain(|member| !proposer.undecided.contains(member));
+        inject!(UndecidedDeniesVote, witnesses = proposer.promised_members(chosen_through));
+        let reporters = proposer.unreadable.get(&slot);
+        let may_have_voted = |voter: &MemberId| {
+            !witnesses.contains(voter) || reporters.is_some_and(|members| members.contains(voter))
+        };
+        let configuration = system.configurations().at(slot);
+        let possible_votes = configuration.voters().filter(may_have_voted).collect();
+        let may_be_chosen = configuration.has_quorum(&possible_votes) || slot <= proposer.reported_chosen;
+        if !may_be_chosen {
             return Some(Value::NoOp.encode());
         }
-        if core::mem::replace(&mut proposer.withheld, slot) != slot {
+        // Recovery retries the slot at every poll, but reports it only once.
+        if proposer.withheld != slot {
+            proposer.withheld = slot;
             self.shared.emit_notice(Notice::Withheld { slot });
         }
         None
@@ -43,6 +50,7 @@ impl Node {
             proposer.withheld_since = None;
             return false;
         }
-        now.since(*proposer.withheld_since.get_or_insert(now)) >= timeout * 2
+        let since = *proposer.withheld_since.get_or_insert(now);
+        now.since(since) >= timeout * 2
     }
 }

@@ -4,7 +4,7 @@ use crate::io::Output;
 use crate::messages::{LearnRequest, Promise, PromiseMore, ViewId};
 use crate::node::Node;
 use crate::node::shared::Shared;
-use crate::slot_record::SlotRecord;
+use crate::slot_record::{SlotRecord, value_bytes};
 use crate::types::{Ballot, Instant, MemberId, Slot};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -66,15 +66,12 @@ impl Views {
         under: Ballot,
         slot: Slot,
     ) -> bool {
-        !mutant!(PromiseStartedOver)
-            && self.open.values().any(|view| {
-                let fresh = now.since(view.last_activity) < shared.response_timeout(candidate, view.sent);
-                let (to, ballot, from) = match &view.purpose {
-                    ViewPurpose::Promise { to, ballot, from, .. } => (*to, *ballot, *from),
-                    ViewPurpose::Learn { .. } => return false,
-                };
-                fresh && (to, ballot) == (candidate, under) && from <= slot
-            })
+        inject!(PromiseStartedOver, return false);
+        self.open.values().any(|view| {
+            let ViewPurpose::Promise { to, ballot, from, .. } = view.purpose else { return false };
+            let covers_request = to == candidate && ballot == under && from <= slot;
+            covers_request && now.since(view.last_activity) < shared.response_timeout(candidate, view.sent)
+        })
     }
 
     /// Opens a view and reads its first `bytes` of records from slot `from` on.
@@ -126,28 +123,30 @@ impl Views {
         shared.output(Output::CloseView(view));
     }
 
-    fn close_all(&mut self, shared: &mut Shared, predicate: impl Fn(&View) -> bool) {
-        let closing: Vec<ViewId> =
-            self.open.iter().filter(|(_, view)| predicate(view)).map(|(id, _)| *id).collect();
-        closing.into_iter().for_each(|view| self.close(shared, view));
+    fn close_all(&mut self, shared: &mut Shared, should_close: impl Fn(&Shared, &View) -> bool) {
+        self.open.retain(|id, view| {
+            let closes = should_close(shared, view);
+            if closes {
+                shared.output(Output::CloseView(*id));
+            }
+            !closes
+        });
     }
 
     /// Drops the promises that were being sent to `member`, because its connection is new or broken.
     pub(crate) fn close_promises_to(&mut self, shared: &mut Shared, member: MemberId) {
         self.close_all(
             shared,
-            |view| matches!(view.purpose, ViewPurpose::Promise { to, .. } if to == member),
+            |_, view| matches!(view.purpose, ViewPurpose::Promise { to, .. } if to == member),
         );
     }
 
     /// Closes views that are no longer read: a candidate that went away must not keep one open.
     pub(crate) fn expire(&mut self, shared: &mut Shared, now: Instant) {
         let timeout = shared.settings().timeout * 8 + 2 * shared.latency.longest_round_trip();
-        let is_expired =
-            |view: &View| now.since(view.last_activity) > timeout + shared.transit_time(view.sent);
-        let expired: Vec<ViewId> =
-            self.open.iter().filter(|(_, view)| is_expired(view)).map(|(id, _)| *id).collect();
-        expired.into_iter().for_each(|view| self.close(shared, view));
+        self.close_all(shared, |shared, view| {
+            now.since(view.last_activity) > timeout + shared.transit_time(view.sent)
+        });
     }
 }
 
@@ -162,10 +161,11 @@ impl Node {
         from: Slot,
         chosen: Slot,
     ) {
-        if self.promised != ballot
-            || !self.is_active()
-            || self.views.is_sending_promise(&self.shared, now, to, ballot, from)
-        {
+        // While the promise was written, this member may have promised a higher ballot, or have been quarantined.
+        if self.promised != ballot || !self.is_active() {
+            return;
+        }
+        if self.views.is_sending_promise(&self.shared, now, to, ballot, from) {
             return;
         }
         self.views.close_promises_to(&mut self.shared, to);
@@ -190,12 +190,17 @@ impl Node {
         end: bool,
     ) {
         let Some(open) = self.views.open.get(&view) else { return };
+        // Only the watermark that was on disk when the view was opened vouches for the view's records.
+        let chosen_through = open.chosen;
+        inject!(WatermarkNotDurable, chosen_through = self.shared.chosen_through);
         for record in &mut records {
-            record.chosen |= record.slot
-                <= if mutant!(WatermarkNotDurable) { self.shared.chosen_through } else { open.chosen };
-            let applied = self.records.applied_value_hash(record.slot).filter(|_| record.chosen);
-            if applied.is_some_and(|applied| applied != xxh3_128(&record.value)) {
+            record.chosen |= record.slot <= chosen_through;
+            if record.chosen
+                && let Some(applied) = self.records.applied_value_hash(record.slot)
+                && applied != xxh3_128(&record.value)
+            {
                 // This member applied another value: the disk has lost the record that replaced this one.
+                // With a wrong checksum, the record is repaired like any other damaged one.
                 record.checksum = !record.checksum;
             }
         }
@@ -204,7 +209,7 @@ impl Node {
             ViewPurpose::Promise { .. } => self.send_promise_chunk(now, view, records, end),
             ViewPurpose::Learn { to, request } => {
                 self.views.close(&mut self.shared, view);
-                let bytes = records.iter().map(|record| record.value.len()).sum();
+                let bytes = value_bytes(&records);
                 self.rate_limiter.charge(&self.shared, now, bytes, request.retries);
                 self.handle_missing_record(request.from, &records, end, durable);
                 self.send_learned(now, to, request, records);
@@ -222,6 +227,7 @@ impl Node {
         end: bool,
         chosen: Slot,
     ) -> Option<Slot> {
+        inject!(MissingPromised, return None);
         let first = from.max(self.shared.trim_through.next());
         let mut next = first;
         for record in records.iter().filter(|record| record.slot >= first) {
@@ -230,27 +236,32 @@ impl Node {
             }
             next = next.next();
         }
-        let shown = if end { chosen } else { records.last()?.slot.min(chosen) };
-        (next <= shown && !mutant!(MissingPromised)).then_some(next)
+        // A slot after the last record may still come with the next part of the view.
+        let expected_through = if end { chosen } else { records.last()?.slot.min(chosen) };
+        (next <= expected_through).then_some(next)
     }
 
     /// Returns the first vote that was on disk before `ballot` was promised and that the same part of a view
     /// does not show.
     fn first_lost_vote(&self, from: Slot, records: &[SlotRecord], end: bool, ballot: Ballot) -> Option<Slot> {
+        inject!(MissingPromised, return None);
         let last = if end { Slot(u64::MAX) } else { records.last()?.slot };
-        let votes = self.records.range(from..=last.max(from));
-        let mut votes =
-            votes.filter(|(slot, record)| **slot <= last && record.ballot < ballot && !record.chosen);
-        // If the disk lost the latest vote, the view may show an older one.
-        let shown = |slot: &Slot, vote: &SlotRecord| {
-            let record =
-                records.binary_search_by_key(slot, |record| record.slot).ok().and_then(|at| records.get(at));
-            record.is_some_and(|record| record.ballot == vote.ballot)
-        };
-        votes
-            .find(|(slot, vote)| !shown(slot, vote))
-            .map(|(slot, _)| *slot)
-            .filter(|_| !mutant!(MissingPromised))
+        if last < from {
+            return None;
+        }
+        for (slot, vote) in self.records.range(from..=last) {
+            // A learnt value, or a vote under this or a later ballot, may have been written after the view was opened.
+            if vote.chosen || vote.ballot >= ballot {
+                continue;
+            }
+            // If the disk lost the latest vote, the view may show an older one.
+            let position = records.binary_search_by_key(slot, |record| record.slot);
+            let is_shown = position.is_ok_and(|position| records[position].ballot == vote.ballot);
+            if !is_shown {
+                return Some(*slot);
+            }
+        }
+        None
     }
 
     /// Handles a record that a view should show and does not.
@@ -278,6 +289,8 @@ impl Node {
         let still_promised = self.promised;
         let open = self.views.open.get(&view).map(|view| &view.purpose);
         let Some(&ViewPurpose::Promise { next, chosen, ballot, undecided, .. }) = open else { return };
+        // A promise must show every vote. If one is missing or corrupt, the promise is never completed: the candidate would take
+        // the slot for empty, and could propose another value than the chosen one.
         let missing = self.first_missing_slot(next, &records, last, chosen);
         let missing = missing.or_else(|| self.first_lost_vote(next, &records, last, ballot));
         let Some(open) = self.views.open.get_mut(&view) else { return };
@@ -286,17 +299,19 @@ impl Node {
             return;
         };
         let (to, ballot, from, chosen_through, number) = (*to, *ballot, *from, *chosen, *chunk);
-        let damaged =
-            records.iter().find(|record| !record.is_intact(cluster)).map(|record| record.slot).or(missing);
-        let bytes = |records: &[SlotRecord]| records.iter().map(|record| record.value.len()).sum::<usize>();
-        if number == 0 && bytes(&records) > self.shared.bounds.small_chunk {
+        let corrupt = records.iter().find(|record| !record.is_intact(cluster));
+        let damaged = corrupt.map(|record| record.slot).or(missing);
+        if number == 0 && value_bytes(&records) > self.shared.bounds.small_chunk {
+            // The position does not advance, so the next chunk reads these records again.
             (records, last) = (Vec::new(), false);
         }
-        let sent = bytes(&records);
+        let sent = value_bytes(&records);
         (open.last_activity, open.sent) = (now, sent);
         *chunk += 1;
         *reading = false;
-        *next = records.last().map_or(*next, |record| record.slot.next());
+        if let Some(last_sent) = records.last() {
+            *next = last_sent.slot.next();
+        }
         if last || damaged.is_some() || ballot != still_promised {
             self.views.close(&mut self.shared, view);
         }

@@ -26,7 +26,6 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use core::time::Duration;
 use synod_log::settings::SettingsError;
 use synod_log::state_machine::{CommandOutcome, Reply};
 use synod_log::value::{Command, Operation, Origin};
@@ -86,6 +85,24 @@ impl Appends {
         self.commands.len()
     }
 
+    /// Whether the sequence numbers of the forwarded commands are those of the leader under `ballot`.
+    fn is_forwarding_under(&self, ballot: Ballot) -> bool {
+        self.forwarded.is_some_and(|(current, _)| current == ballot)
+    }
+
+    /// The sequence number of a command, if it was forwarded under the current ballot.
+    fn sequence_of(&self, own: &OwnCommand) -> Option<u64> {
+        match own.stage {
+            Stage::Forwarded { ballot, sequence } if self.is_forwarding_under(ballot) => Some(sequence),
+            _ => None,
+        }
+    }
+
+    fn requests_in_stage(&self, is_selected: impl Fn(Stage) -> bool) -> Vec<RequestId> {
+        let selected = self.commands.iter().filter(|(_, own)| is_selected(own.stage));
+        selected.map(|(request, _)| *request).collect()
+    }
+
     pub(crate) fn note_proposed(&mut self, request: RequestId, ballot: Ballot) {
         if let Some(own) = self.commands.get_mut(&request) {
             own.stage = Stage::Proposed(ballot);
@@ -95,15 +112,12 @@ impl Appends {
     /// Records that a client cancelled a forwarded command, which is still resent if later commands may depend on
     /// it.
     fn abandon(&mut self, request: RequestId, own: &OwnCommand) {
-        if let Stage::Forwarded { ballot, sequence } = own.stage
-            && self.forwarded.is_some_and(|(under, _)| under == ballot)
-            && !mutant!(CancelledForwardBlocks)
-        {
-            let command = own.command.encode();
-            self.abandoned_bytes += command.len();
-            self.abandoned.insert(sequence, (request, command));
-            self.abandoned_sequences.insert(request, sequence);
-        }
+        inject!(CancelledForwardBlocks, return);
+        let Some(sequence) = self.sequence_of(own) else { return };
+        let command = own.command.encode();
+        self.abandoned_bytes += command.len();
+        self.abandoned.insert(sequence, (request, command));
+        self.abandoned_sequences.insert(request, sequence);
     }
 
     /// Records that the leader has taken the command with this sequence number, and so all earlier ones.
@@ -111,6 +125,7 @@ impl Appends {
         while let Some(taken) = self.in_flight.pop_front_if(|command| command.sequence <= sequence) {
             self.in_flight_bytes -= taken.bytes;
         }
+        debug_assert!(!self.in_flight.is_empty() || self.in_flight_bytes == 0, "bytes without a command");
         while let Some(first) = self.abandoned.first_entry().filter(|first| *first.key() <= sequence) {
             let (request, command) = first.remove();
             self.abandoned_sequences.remove(&request);
@@ -123,35 +138,32 @@ impl Appends {
         if self.in_flight.is_empty() && self.abandoned.is_empty() {
             return;
         }
-        let abandoned = self.abandoned_sequences.get(&request).copied();
-        let own = self.commands.get(&request).and_then(|own| match own.stage {
-            Stage::Forwarded { ballot, sequence } => Some((ballot, sequence)),
-            _ => None,
-        });
-        let under = self.forwarded.map(|(ballot, _)| ballot);
-        let own = own.filter(|(ballot, _)| Some(*ballot) == under).map(|(_, sequence)| sequence);
-        if let Some(sequence) = abandoned.or(own) {
+        if let Some(&sequence) = self.abandoned_sequences.get(&request) {
+            return self.note_accepted_through(sequence);
+        }
+        if let Some(own) = self.commands.get(&request)
+            && let Some(sequence) = self.sequence_of(own)
+        {
             self.note_accepted_through(sequence);
         }
     }
 
     /// Whether the link to the leader has capacity for another command now.
     fn has_capacity(&self, request: RequestId, leader: Ballot, bounds: &Bounds) -> bool {
-        if self.forwarded.is_none_or(|(ballot, _)| ballot != leader) {
+        // Nothing is in flight to a new leader, and an idle link takes a command of any size.
+        if !self.is_forwarding_under(leader) || self.in_flight.is_empty() {
             return true;
         }
         let bytes = self.commands.get(&request).map_or(0, |own| own.command.payload_bytes());
         let overhead = self.in_flight.len() * REQUEST_ITEMS * bounds.item;
-        self.in_flight.is_empty() || self.in_flight_bytes + overhead + bytes <= bounds.pipeline
+        self.in_flight_bytes + overhead + bytes <= bounds.pipeline
     }
 
     /// Answers forwarded and proposed commands with `rejection`, because a snapshot replaced the slots that may
     /// contain them.
     pub(crate) fn reject_in_flight(&mut self, shared: &mut Shared, rejection: &Rejection) {
-        let in_flight = |own: &OwnCommand| matches!(own.stage, Stage::Forwarded { .. } | Stage::Proposed(_));
-        let requests: Vec<RequestId> =
-            self.commands.iter().filter(|(_, own)| in_flight(own)).map(|(r, _)| *r).collect();
-        for request in requests {
+        let is_in_flight = |stage| matches!(stage, Stage::Forwarded { .. } | Stage::Proposed(_));
+        for request in self.requests_in_stage(is_in_flight) {
             if let Some(own) = self.commands.remove(&request) {
                 self.abandon(request, &own);
             }
@@ -163,13 +175,11 @@ impl Appends {
     /// applied. Those that are not applied by now never will be. They are answered as not appended, and Synod
     /// does not send them again.
     pub(crate) fn resolve_earlier_ballots(&mut self, shared: &mut Shared, ballot: Ballot) {
-        let settled = |own: &OwnCommand| match own.stage {
+        let is_settled = |stage| match stage {
             Stage::Queued | Stage::Waiting(_) => false,
             Stage::Forwarded { ballot: under, .. } | Stage::Proposed(under) => under < ballot,
         };
-        let requests: Vec<RequestId> =
-            self.commands.iter().filter(|(_, own)| settled(own)).map(|(request, _)| *request).collect();
-        for request in requests {
+        for request in self.requests_in_stage(is_settled) {
             self.commands.remove(&request);
             reply(shared, request, Err(Rejection::NoLeader));
         }
@@ -229,11 +239,11 @@ impl Node {
     pub(crate) fn handle_command(&mut self, now: Instant, request: RequestId, operation: Operation) {
         let origin = Origin { member: self.shared.me, incarnation: self.shared.incarnation, request };
         let command = Command { origin, operation };
-        let within = match &self.shared.system {
+        let validation = match &self.shared.system {
             Some(system) => system.check_command(&command),
             None => command.validate(),
         };
-        if let Err(error) = within {
+        if let Err(error) = validation {
             return reply(&mut self.shared, request, Err(Rejection::Invalid(error)));
         }
         // While it joins or recovers, commands wait for their deadline.
@@ -263,16 +273,18 @@ impl Node {
         if settings.format_level != actual + 1 {
             return Some(Rejection::Settings(SettingsError::FormatLevel { actual }));
         }
-        let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_serving()) else {
-            let leader = self.election.leader.map(|b| b.member);
-            return Some(leader.map_or(Rejection::NoLeader, |leader| Rejection::NotLeader { leader }));
+        let Some(proposer) = self.serving_proposer() else {
+            return Some(match self.election.leader {
+                Some(ballot) => Rejection::NotLeader { leader: ballot.member },
+                None => Rejection::NoLeader,
+            });
         };
         // A member that is being added has not reported its level yet.
         let adding = proposer.pending_change.as_ref().map(|pending| pending.entry.change.member());
-        let members = self.shared.state().configurations().latest().members.keys().copied().chain(adding);
+        let mut members = self.shared.state().configurations().latest().members.keys().copied().chain(adding);
         let level = settings.format_level;
-        let mut behind = members.filter(|member| !self.member_supports_level(now, *member, level));
-        behind.next().map(|member| Rejection::NotEveryMember { member, level })
+        let outdated = members.find(|member| !self.member_supports_level(now, *member, level))?;
+        Some(Rejection::NotEveryMember { member: outdated, level })
     }
 
     /// Whether `member` has recently told this leader that it can read `level`.
@@ -280,9 +292,9 @@ impl Node {
         if member == self.shared.me {
             return self.readable_level >= level;
         }
-        let progress = self.proposer.as_ref().and_then(|proposer| proposer.progress.get(&member));
-        let is_recent = |span: Duration| span < self.shared.settings().timeout;
-        progress.is_some_and(|p| p.format_level >= level && p.time_since_response(now).is_some_and(is_recent))
+        let Some(peer) = self.peer_progress(member) else { return false };
+        // An old response proves nothing: the member may have been downgraded since.
+        peer.format_level >= level && peer.responded_within(now, self.shared.settings().timeout)
     }
 
     /// Passes queued commands to the leader, on whatever member it is. They are held while no leader is known or
@@ -294,19 +306,18 @@ impl Node {
         }
         inject!(Reforwarded, self.appends.requeue_forwarded(leader));
         let bounds = self.shared.bounds;
-        let me = self.shared.me;
-        while let Some(request) = self
-            .appends
-            .queued
-            .front()
-            .copied()
-            .filter(|r| leader.member == me || self.appends.has_capacity(*r, leader, &bounds))
-        {
+        let is_remote = leader.member != self.shared.me;
+        while let Some(&request) = self.appends.queued.front() {
+            // Commands keep their order, so a small one does not pass a large one that waits for the link.
+            if is_remote && !self.appends.has_capacity(request, leader, &bounds) {
+                return;
+            }
             self.appends.queued.pop_front();
-            if leader.member != me {
+            if is_remote {
                 self.appends.forward(&mut self.shared, now, request, leader);
                 continue;
             }
+            // A request without a command was cancelled while it was queued.
             let Some(own) = self.appends.commands.get_mut(&request) else { continue };
             own.stage = Stage::Waiting(leader);
             let command = own.command.clone();
@@ -318,7 +329,8 @@ impl Node {
 
     /// Adds a command to the leader's queue. Returns false if the queue is full or this member does not lead.
     pub(crate) fn enqueue(&mut self, queued: QueuedCommand) -> bool {
-        self.proposer.as_mut().filter(|p| p.is_leading()).is_some_and(|p| p.queue.add(queued))
+        let Some(proposer) = &mut self.proposer else { return false };
+        proposer.is_leading() && proposer.queue.add(queued)
     }
 
     /// Rejects commands that could not be read back unchanged from a batch, so that none of them reaches the
@@ -343,27 +355,32 @@ impl Node {
     /// Answers an applied command. The member that took it from its client does so. The leader also tells a
     /// forwarding follower at once, before that one applies the slot.
     pub(crate) fn complete_command(&mut self, outcome: CommandOutcome) {
-        let CommandOutcome { origin, result } = outcome;
+        let origin = outcome.origin;
         if origin.member != self.shared.me {
-            let Some(ballot) = self.proposer.as_ref().filter(|p| p.is_leading()).map(|p| p.ballot) else {
-                return;
-            };
-            self.owe_watermark(origin.member);
-            let outcome = match result {
-                Ok(Reply::Appended { first, last, duplicate }) => {
-                    ForwardOutcome::Appended { first, last, duplicate }
-                }
-                Ok(Reply::SessionOpened(session)) => ForwardOutcome::SessionOpened(session),
-                // The member that took the command answers it when it applies the slot.
-                Ok(_) | Err(_) => return,
-            };
-            let Origin { member, incarnation, request } = origin;
-            return self.shared.send(member, ForwardReply { request, incarnation, ballot, outcome });
+            return self.complete_forwarded_command(outcome);
         }
+        // The request ids of an earlier process mean nothing to this one.
         if origin.incarnation == self.shared.incarnation {
             self.appends.note_request_accepted(origin.request);
-            self.appends.complete(&mut self.shared, origin.request, result.map_err(Rejection::from));
+            self.appends.complete(&mut self.shared, origin.request, outcome.result.map_err(Rejection::from));
         }
+    }
+
+    /// Tells a follower the outcome of its command, if this member leads.
+    fn complete_forwarded_command(&mut self, CommandOutcome { origin, result }: CommandOutcome) {
+        let Some(proposer) = self.leading_proposer() else { return };
+        let ballot = proposer.ballot;
+        self.owe_watermark(origin.member);
+        let outcome = match result {
+            Ok(Reply::Appended { first, last, duplicate }) => {
+                ForwardOutcome::Appended { first, last, duplicate }
+            }
+            Ok(Reply::SessionOpened(session)) => ForwardOutcome::SessionOpened(session),
+            // The member that took the command answers it when it applies the slot.
+            Ok(_) | Err(_) => return,
+        };
+        let Origin { member, incarnation, request } = origin;
+        self.shared.send(member, ForwardReply { request, incarnation, ballot, outcome });
     }
 
     /// Returns the queue of an ended leadership to its senders, since it was never proposed.

@@ -9,7 +9,6 @@
 use crate::io::{Consistency, Output, Rejection};
 use crate::messages::{ReadPoint, ReadPointRequest, Watermark};
 use crate::node::Node;
-use crate::node::proposer::Proposer;
 use crate::node::proposer::read_rounds::Reader;
 use crate::node::shared::Shared;
 use crate::status::MemberState;
@@ -53,15 +52,15 @@ pub(crate) struct Reads {
 impl Reads {
     /// Request ids include the incarnation, so that a late response to an earlier one matches no request.
     pub(crate) fn new(incarnation: Incarnation) -> Reads {
-        Reads {
-            last_request: if mutant!(RequestIdsReused) { 0 } else { incarnation.0 << 40 },
-            ..Reads::default()
-        }
+        let last_request = incarnation.0 << 40;
+        inject!(RequestIdsReused, last_request = 0);
+        Reads { last_request, ..Reads::default() }
     }
 
     fn add(&mut self, shared: &mut Shared, now: Instant, request: RequestId, consistency: Consistency) {
-        if let (Consistency::StaleBounded(bound), Some((point, outstanding))) = (consistency, self.known)
-            && now.since(outstanding) <= bound
+        if let Consistency::StaleBounded(bound) = consistency
+            && let Some((point, requested_at)) = self.known
+            && now.since(requested_at) <= bound
             && point <= shared.chosen_through
         {
             // The leader read this point after it was requested. Only this member's clock is needed to tell
@@ -69,6 +68,7 @@ impl Reads {
             self.wait_for(point, request);
             return self.complete_ready(shared);
         }
+        // A request that is already in flight may return a point from before this read arrived.
         let next_request = RequestId(self.last_request + 1);
         self.waiting.insert((next_request, request));
         self.first_requests.insert(request, next_request);
@@ -81,12 +81,15 @@ impl Reads {
         let round_trip = shared.latency.round_trip(leader.member);
         let Some(newest) = self.outstanding.back().filter(|newest| newest.ballot == leader) else {
             // A leader rejects requests until its LeaderStart is applied, which takes seconds on slow disks.
-            let rejected = self.rejected.filter(|rejected| rejected.ballot == leader);
-            return Some(
-                rejected.map_or(now, |rejected| rejected.sent.after(shared.pipelining_interval(round_trip))),
-            );
+            return match self.rejected {
+                Some(rejected) if rejected.ballot == leader => {
+                    Some(rejected.sent.after(shared.pipelining_interval(round_trip)))
+                }
+                _ => Some(now),
+            };
         };
         if newest.id < *needed {
+            // A read has arrived since the newest request, and needs another one.
             return Some(newest.sent.after(shared.pipelining_interval(round_trip)));
         }
         // The leader needs a round trip of its own before it responds. This member's own request cannot be lost.
@@ -102,6 +105,7 @@ impl Reads {
             self.outstanding.remove(MAX_REQUESTS / 2);
         }
         self.outstanding.push_back(PointRequest { id, sent: now, ballot: leader });
+        debug_assert!(self.outstanding.len() <= MAX_REQUESTS);
         id
     }
 
@@ -132,10 +136,13 @@ impl Reads {
 
     /// Answers the reads whose read point is applied.
     pub(crate) fn complete_ready(&mut self, shared: &mut Shared) {
-        if shared.chains.has_diverged() && !mutant!(ChainNotCompared) {
+        // While this log differs from the leader's, it may be the wrong one.
+        let has_diverged = shared.chains.has_diverged();
+        inject!(ChainNotCompared, has_diverged = false);
+        if has_diverged {
             return;
         }
-        let index = shared.system.as_ref().map(|s| s.last_index()).unwrap_or_default();
+        let index = shared.last_index();
         while let Some(&(point, request)) = self.ready_at.first()
             && point <= shared.chosen_through
         {
@@ -145,12 +152,20 @@ impl Reads {
         }
     }
 
+    /// Removes a read, whether it waits for its read point or for the apply. Returns false if there is no such read.
+    fn remove(&mut self, request: RequestId) -> bool {
+        if let Some(first_request) = self.first_requests.remove(&request)
+            && self.waiting.remove(&(first_request, request))
+        {
+            return true;
+        }
+        let Some(point) = self.points.remove(&request) else { return false };
+        self.ready_at.remove(&(point, request))
+    }
+
     /// Drops a read that its client cancelled.
     pub(crate) fn cancel(&mut self, shared: &mut Shared, request: RequestId, leader: Option<Ballot>) {
-        let found =
-            self.first_requests.remove(&request).is_some_and(|first| self.waiting.remove(&(first, request)))
-                || self.points.remove(&request).is_some_and(|point| self.ready_at.remove(&(point, request)));
-        if found {
+        if self.remove(request) {
             let rejection = if leader.is_some() { Rejection::NotConfirmed } else { Rejection::NoLeader };
             shared.output(Output::ReadReady { request, outcome: Err(rejection) });
         }
@@ -215,8 +230,10 @@ impl Node {
             return self.shared.send(leader.member, ReadPointRequest { request, ballot: leader });
         }
         let leased = self.has_lease(now) && !self.is_chain_disputed();
-        let ready = |p: &&mut Proposer| p.is_serving() || mutant!(ReadBeforeStart);
-        let Some(proposer) = self.proposer.as_mut().filter(ready) else { return };
+        let Some(proposer) = &mut self.proposer else { return };
+        if !proposer.can_serve_reads() {
+            return;
+        }
         let request = self.reads.begin_request(now, leader);
         let point = self.shared.chosen_through;
         if leased {

@@ -44,14 +44,13 @@ impl FailureEvidence {
     /// promised it anything.
     pub(crate) fn note_leader_message(&mut self, ballot: Ballot, has_quorum: bool) {
         self.last_leader = self.last_leader.max(ballot);
-        if !mutant!(EvidenceOutlives) {
-            self.suspicion = self.suspicion.filter(|suspicion| ballot < suspicion.ballot && !has_quorum);
-        }
+        inject!(EvidenceOutlives, return);
+        self.suspicion.take_if(|suspicion| ballot >= suspicion.ballot || has_quorum);
     }
 
     /// Withdraws the evidence against `member`, which can be reached again.
     pub(crate) fn withdraw(&mut self, member: MemberId) {
-        self.suspicion = self.suspicion.filter(|suspicion| suspicion.ballot.member != member);
+        self.suspicion.take_if(|suspicion| suspicion.ballot.member == member);
     }
 
     /// Whether the last heard leader appears to be gone.
@@ -73,8 +72,12 @@ impl FailureEvidence {
             return;
         }
         // Give a candidate that was promised since then a chance.
-        let due = (promised <= leader)
-            .then(|| now.after(shared.random.duration_up_to(heartbeat / PRE_VOTE_JITTER_DIVISOR)));
+        let due = if promised > leader {
+            None
+        } else {
+            let jitter = shared.random.duration_up_to(heartbeat / PRE_VOTE_JITTER_DIVISOR);
+            Some(now.after(jitter))
+        };
         self.suspicion = Some(Suspicion { ballot: leader, due, pause: heartbeat / FIRST_RETRY_DIVISOR });
     }
 
@@ -86,6 +89,7 @@ impl FailureEvidence {
             let stagger = shared.settings().heartbeat / PRE_VOTE_JITTER_DIVISOR;
             suspicion.due = Some(now.after(wait + shared.random.duration_up_to(stagger)));
         } else {
+            // Exponential backoff, until the election timer is as fast.
             let again = now.after(suspicion.pause + shared.random.duration_up_to(suspicion.pause));
             suspicion.due = (suspicion.pause < shared.settings().timeout).then_some(again);
             suspicion.pause *= 2;
@@ -96,14 +100,16 @@ impl FailureEvidence {
     /// candidate.
     pub(crate) fn postpone_pre_vote(&mut self, shared: &mut Shared, now: Instant) {
         let heartbeat = shared.settings().heartbeat;
-        if let Some(due) = self.suspicion.as_mut().and_then(|suspicion| suspicion.due.as_mut()) {
+        if let Some(Suspicion { due: Some(due), .. }) = &mut self.suspicion {
             *due = now.after(heartbeat + shared.random.duration_up_to(heartbeat)).max(*due);
         }
     }
 
     /// Leaves the next pre-vote to the election timer, because this member has promised a candidate.
     pub(crate) fn defer_to_timer(&mut self) {
-        self.suspicion = self.suspicion.map(|suspicion| Suspicion { due: None, ..suspicion });
+        if let Some(suspicion) = &mut self.suspicion {
+            suspicion.due = None;
+        }
     }
 }
 

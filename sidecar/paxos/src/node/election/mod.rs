@@ -126,7 +126,7 @@ impl Node {
         self.election.note_round(ballot.round);
         self.election.evidence.note_leader_message(ballot, has_quorum);
         self.election.last_contact = now;
-        if self.proposer.as_ref().is_some_and(|p| p.ballot < ballot) {
+        if self.proposer.as_ref().is_some_and(|proposer| proposer.ballot < ballot) {
             self.step_down("another member leads under a higher ballot");
         }
         if self.election.leader.is_none_or(|leader| leader < ballot) {
@@ -153,6 +153,7 @@ impl Node {
     /// neither campaigns nor agrees to other candidates. Otherwise no election would end on disks that take longer than an
     /// election timeout, or with a backlog that does, because each would be interrupted by the next.
     pub(crate) fn note_promise_begun(&mut self, ballot: Ballot) {
+        debug_assert_eq!(ballot, self.promised);
         self.election.promise_in_transit =
             Some(PromiseInTransit { ballot, deadline: None, chunk: (0, false), has_timed_out: false });
         self.election.pre_votes.clear();
@@ -187,10 +188,15 @@ impl Node {
         let deadline = Some(now.after(self.shared.settings().timeout + in_transit));
         self.election.promise_in_transit =
             Some(PromiseInTransit { ballot, deadline, chunk, has_timed_out: false });
-        if chunk.0 == 0 || !mutant!(LongPromiseOvertaken) {
-            self.reset_election_timer(now);
-            self.election.deadline = self.election.deadline.after(in_transit);
-        }
+        inject!(
+            LongPromiseOvertaken,
+            if chunk.0 > 0 {
+                return;
+            }
+        );
+        // Each chunk restarts the timer, or this member would campaign against the candidate that it is still answering.
+        self.reset_election_timer(now);
+        self.election.deadline = self.election.deadline.after(in_transit);
     }
 
     /// Whether a promise is in transit: from this member to the candidate that it promised, or in chunks to this member as the
@@ -218,32 +224,38 @@ impl Node {
     /// lead.
     fn is_campaign_banned(&self, now: Instant) -> bool {
         let Some(CampaignBan { since, until }) = self.election.campaign_ban else { return false };
-        let heard = self.election.heard.max(since);
-        let is_over = now >= until || now.since(heard) >= self.shared.settings().timeout * STOP_BAN_TIMEOUTS;
-        !is_over || mutant!(StopBlocksForever)
+        inject!(StopBlocksForever, return true);
+        let leaderless_for = now.since(self.election.heard.max(since));
+        now < until && leaderless_for < self.shared.settings().timeout * STOP_BAN_TIMEOUTS
     }
 
     /// Whether the leader appears able to take commands. A command that is sent to a dead leader is settled only by
     /// the next LeaderStart, whereas a held command can go to the next leader.
     pub(crate) fn is_leader_reachable(&self, now: Instant, leader: Ballot) -> bool {
+        inject!(ForwardedToDeadLeader, return true);
         let silence = self.shared.settings().heartbeat * MAX_MISSED_HEARTBEATS;
         let is_silent = now.since(self.election.last_contact) >= silence;
         // A superseded leader may still send heartbeats, but its batches are void.
         let is_able = self.shared.connected.contains(&leader.member) && !self.is_superseded(leader);
-        (is_able && !is_silent) || mutant!(ForwardedToDeadLeader)
+        is_able && !is_silent
     }
 
     /// Whether this member may campaign: it granted no lease to another that is still valid, it is a voter of
     /// conf(chosen_through + 1), and everything chosen is applied.
     pub(crate) fn may_campaign(&self, now: Instant, leader_transfer: Option<Ballot>) -> bool {
-        self.is_active()
-            && !self.is_campaign_banned(now)
-            && self.records.damaged_slots().is_empty()
-            && self.remaining_lease_wait(now, self.shared.me, leader_transfer).is_none()
-            && self.shared.system.as_ref().is_some_and(|s| {
-                s.applied() == self.shared.chosen_through
-                    && s.configurations().at(self.shared.chosen_through.next()).is_voter(self.shared.me)
-            })
+        if !self.is_active() || self.is_campaign_banned(now) {
+            return false;
+        }
+        // A candidate promises to itself, so whatever prevents a promise also prevents a campaign.
+        if !self.records.damaged_slots().is_empty() {
+            return false;
+        }
+        if self.remaining_lease_wait(now, self.shared.me, leader_transfer).is_some() {
+            return false;
+        }
+        let Some(system) = &self.shared.system else { return false };
+        system.applied() == self.shared.chosen_through
+            && self.shared.current_configuration().is_voter(self.shared.me)
     }
 
     pub(crate) fn handle_election_timeout(&mut self, now: Instant) {
@@ -254,6 +266,7 @@ impl Node {
             return;
         }
         match self.election.promise_in_transit.as_mut() {
+            // The promise is still being written, so its candidate has not had its chance yet.
             Some(PromiseInTransit { deadline: None, .. }) => return,
             // A chunk has not arrived in time. The next election allows for a slower link.
             Some(PromiseInTransit { chunk: (1.., true), has_timed_out: timed_out @ false, .. }) => {
@@ -277,6 +290,7 @@ impl Node {
     pub(crate) fn start_pre_vote(&mut self, now: Instant) {
         self.election.last_pre_vote += 1;
         let id = self.election.last_pre_vote;
+        // On a distant link, the responses to one pre-vote arrive after the next has begun. They still count.
         let max_age = self.shared.settings().heartbeat + 2 * self.shared.latency.longest_round_trip();
         let pre_votes = &mut self.election.pre_votes;
         while pre_votes.pop_front_if(|pre_vote| now.since(pre_vote.sent) > max_age).is_some() {}
@@ -302,7 +316,7 @@ impl Node {
     pub(crate) fn phase_one_voters(&self) -> Vec<MemberId> {
         let next = self.shared.chosen_through.next();
         let configurations = self.shared.state().configurations().from(next);
-        let voters: BTreeSet<_> = configurations.flat_map(|c| c.voters()).collect();
+        let voters: BTreeSet<_> = configurations.flat_map(|configuration| configuration.voters()).collect();
         voters.into_iter().filter(|voter| *voter != self.shared.me).collect()
     }
 
@@ -316,22 +330,29 @@ impl Node {
         if !self.is_active() {
             return;
         }
-        let transferred = leader_transfer.is_some() && leader_transfer == self.election.leader;
-        let heard = !transferred && (self.has_recent_leader(now) || self.has_responsive_quorum(now));
-        let leased = self.remaining_lease_wait(now, from, leader_transfer).is_some();
-        let promise_in_transit = self.is_promise_in_transit(now);
-        inject!(LongPromiseInterrupted, promise_in_transit = false);
+        // A working leader is not disturbed, unless it has asked the candidate to take over.
+        let is_transfer = leader_transfer.is_some() && leader_transfer == self.election.leader;
+        let has_leader = !is_transfer && (self.has_recent_leader(now) || self.has_responsive_quorum(now));
+        // Neither is an election that makes progress.
+        let has_candidate = self.is_promise_in_transit(now);
+        inject!(LongPromiseInterrupted, has_candidate = false);
+        // The remaining conditions are those of `handle_prepare`.
+        let is_bound_by_lease = self.remaining_lease_wait(now, from, leader_transfer).is_some();
         let is_intact = self.records.damaged_slots().is_empty() && !self.has_lost_record_from(first);
-        let willing = !heard && !leased && !promise_in_transit && ballot > self.promised && is_intact;
+        let could_promise = ballot > self.promised && is_intact && !is_bound_by_lease;
+        let willing = could_promise && !has_leader && !has_candidate;
         // Do not report slots whose records this member has lost: a candidate would wait for them before it
         // campaigns.
-        let reported =
-            self.record_repair.slots().first().map_or(self.shared.chosen_through, |lost| lost.previous());
-        let (promised, chosen_through) = (self.promised, reported);
-        if willing && first > self.shared.chosen_through {
+        let chosen_through = match self.record_repair.slots().first() {
+            Some(first_lost) => first_lost.previous(),
+            None => self.shared.chosen_through,
+        };
+        // A candidate that is behind must learn first, so this member does not wait for it.
+        let is_candidate_up_to_date = first > self.shared.chosen_through;
+        if willing && is_candidate_up_to_date {
             self.election.evidence.postpone_pre_vote(&mut self.shared, now);
         }
-        self.shared.send(from, PreVoteReply { id, willing, promised, chosen_through });
+        self.shared.send(from, PreVoteReply { id, willing, promised: self.promised, chosen_through });
     }
 
     pub(crate) fn handle_pre_vote_reply(
@@ -362,8 +383,7 @@ impl Node {
         let Some(pre_vote) = self.election.pre_votes.iter().find(|pre_vote| pre_vote.id == id) else {
             return;
         };
-        let next = self.shared.chosen_through.next();
-        if self.shared.state().configurations().from(next).all(|c| c.has_quorum(&pre_vote.willing)) {
+        if self.shared.has_all_quorums(&pre_vote.willing) {
             self.campaign(now, None);
         }
     }
@@ -383,6 +403,7 @@ impl Node {
         let from = self.shared.chosen_through.next();
         self.proposer = Some(Proposer::new(ballot, from, leader_transfer, now));
         self.shared.disk.defer_until_durable(Gated::OwnPromise(ballot));
+        // If the Prepare left before the promise is on disk, a restart could use the same ballot for other values.
         for voter in self.phase_one_voters() {
             inject!(PrepareBeforeSync, self.shared.emit(voter, Prepare { ballot, from, leader_transfer }));
             self.shared
@@ -394,7 +415,7 @@ impl Node {
     /// Handles a rejection: a peer has promised a higher ballot than this member's.
     pub(crate) fn handle_nack(&mut self, now: Instant, Nack { promised, .. }: Nack) {
         self.election.note_round(promised.round);
-        if self.proposer.as_ref().is_some_and(|p| promised > p.ballot) {
+        if self.proposer.as_ref().is_some_and(|proposer| promised > proposer.ballot) {
             self.step_down("a peer has promised a higher ballot");
             self.reset_election_timer(now);
         }
@@ -408,6 +429,7 @@ impl Node {
             self.shared.emit_notice(Notice::SteppedDown { ballot: proposer.ballot, why });
         }
         if proposer.stall_monitor.is_stalled {
+            // Either this member cannot replicate, or its links are slower than it allowed for. Prepare for both.
             self.election.abdication.begin(self.clock);
             self.shared.latency.note_transit_timeout();
         }

@@ -104,11 +104,12 @@ impl Node {
             return true;
         }
         self.forks.rejected_sources.insert(source);
-        let configuration = self.shared.state().configurations().at(self.shared.chosen_through.next());
+        let configuration = self.shared.current_configuration();
         let rejected = &self.forks.rejected_sources;
         // The voters that this member knows may have been replaced since. Then it takes the leader and one more witness.
         let is_leader_rejected = self.election.leader.is_some_and(|leader| rejected.contains(&leader.member));
-        if configuration.has_quorum(rejected) || is_leader_rejected && rejected.len() >= 2 {
+        let is_outvoted = configuration.has_quorum(rejected) || (is_leader_rejected && rejected.len() >= 2);
+        if is_outvoted {
             self.quarantine_as_diverged(lineage.slot, None);
         }
         false
@@ -139,6 +140,7 @@ impl Node {
         } else if difference == Difference::Configurations {
             self.ignore_foreign_peer(peer, own.slot);
         } else {
+            // Both logs have the same voters, so a quorum of them can decide which one is right.
             self.compare_chains_at(own.slot);
         }
         Some(difference)

@@ -33,15 +33,20 @@ impl Successors {
 
     /// The nonce that this incarnation of a peer must echo before its votes count; `None` if they count.
     pub(crate) fn pending_nonce(&self, from: MemberId, incarnation: Incarnation) -> Option<u64> {
-        let successor =
-            self.0.get(&from).filter(|known| incarnation < known.incarnation && !known.is_copy)?;
+        let successor = self.0.get(&from)?;
+        if incarnation >= successor.incarnation || successor.is_copy {
+            return None;
+        }
+        // The challenge is derived from the successor's nonce, so a response proves that its sender ran after the successor started.
         Some(!successor.nonce)
     }
 
     /// Records a `Welcome`.
     pub(crate) fn note_welcome(&mut self, from: MemberId, incarnation: Incarnation, nonce: u64) {
-        if self.pending_nonce(from, incarnation) == Some(nonce) {
-            self.0.entry(from).and_modify(|successor| successor.is_copy = true);
+        if self.pending_nonce(from, incarnation) == Some(nonce)
+            && let Some(successor) = self.0.get_mut(&from)
+        {
+            successor.is_copy = true;
         }
     }
 }

@@ -97,23 +97,15 @@ impl Node {
     /// Loads the stored records above the applied slot, and applies those that are durably known to be chosen.
     pub(crate) fn load_records(&mut self, records: BTreeMap<Slot, SlotRecord>, chosen_through: Slot) {
         let Some(cluster) = self.shared.cluster else { return };
-        if !mutant!(MissingPromised) {
-            // When the watermark was written, every slot up to it had a record.
-            let missing = self.shared.chosen_through.0 + 1..=chosen_through.0;
-            for slot in missing.map(Slot).filter(|slot| !records.contains_key(slot)) {
-                self.records.add_damaged(slot);
-                self.shared.emit_notice(Notice::Damaged { slot, from: None });
-            }
-        }
+        self.flag_missing_records(&records, chosen_through);
         for (slot, mut record) in records {
             if slot <= self.shared.chosen_through {
                 continue;
             }
             if !record.is_intact(cluster) {
-                if !mutant!(DamagedReadAsEmpty) {
-                    self.records.add_damaged(slot);
-                }
                 self.shared.emit_notice(Notice::Damaged { slot, from: None });
+                inject!(DamagedReadAsEmpty, continue);
+                self.records.add_damaged(slot);
                 continue;
             }
             record.chosen |= slot <= chosen_through;
@@ -122,14 +114,28 @@ impl Node {
         self.advance();
     }
 
+    /// Marks the unapplied slots up to the stored watermark as damaged if they have no record.
+    fn flag_missing_records(&mut self, records: &BTreeMap<Slot, SlotRecord>, watermark: Slot) {
+        inject!(MissingPromised, return);
+        // When the watermark was written, every slot up to it had a record.
+        let unapplied = self.shared.chosen_through.0 + 1..=watermark.0;
+        for slot in unapplied.map(Slot) {
+            if !records.contains_key(&slot) {
+                self.records.add_damaged(slot);
+                self.shared.emit_notice(Notice::Damaged { slot, from: None });
+            }
+        }
+    }
+
     pub(crate) fn init_lifecycle(&mut self, removed: bool, quarantined: Option<String>) {
         self.handshake.nonce = self.shared.random.next();
         if self.halted {
             // The member halted while its records were loaded, at a value that it cannot read.
             return;
         }
+        inject!(TombstoneIgnored, removed = false);
         self.lifecycle = match (&self.genesis, quarantined) {
-            _ if removed && !mutant!(TombstoneIgnored) => MemberState::Removed,
+            _ if removed => MemberState::Removed,
             (_, Some(why)) => MemberState::Quarantined(why),
             (None, None) if self.joined.is_some() => MemberState::Joining,
             (None, None) => MemberState::Uninitialized,
@@ -140,34 +146,53 @@ impl Node {
     }
 
     pub(crate) fn initialize(&mut self, request: RequestId, genesis: Genesis) {
-        let digest = genesis.digest();
-        let outcome = match (&self.genesis, genesis.validate()) {
-            (Some(held), _) if held.is_same_cluster(&genesis) => Ok(AdminOutcome::Initialized(held.digest())),
-            (_, Err(error)) => Err(Rejection::Genesis(error)),
-            (Some(_), Ok(())) => Err(Rejection::OtherGenesis),
-            (None, Ok(())) if !genesis.members.contains_key(&self.shared.me) => {
-                Err(Rejection::NotListed(self.shared.me))
-            }
-            (None, Ok(())) if self.joined.is_some_and(|j| j != (genesis.cluster, digest)) => {
-                Err(Rejection::OtherGenesis)
-            }
-            (None, Ok(())) => {
-                self.adopt_genesis(genesis);
-                self.lifecycle = MemberState::Joining;
-                self.handshake.restart_wait(self.clock);
-                for peer in self.shared.connected.clone() {
-                    self.send_hello(peer);
-                }
-                self.try_activate();
-                Ok(AdminOutcome::Initialized(digest))
-            }
-        };
+        let outcome = self.try_initialize(genesis);
         self.reply_when_durable(request, outcome);
     }
 
+    fn try_initialize(&mut self, genesis: Genesis) -> Result<AdminOutcome, Rejection> {
+        // The request is idempotent, so that its sender can retry after a lost response.
+        if let Some(held) = &self.genesis
+            && held.is_same_cluster(&genesis)
+        {
+            return Ok(AdminOutcome::Initialized(held.digest()));
+        }
+        genesis.validate().map_err(Rejection::Genesis)?;
+        if self.genesis.is_some() {
+            return Err(Rejection::OtherGenesis);
+        }
+        if !genesis.members.contains_key(&self.shared.me) {
+            return Err(Rejection::NotListed(self.shared.me));
+        }
+        let digest = genesis.digest();
+        if self.joined.is_some_and(|joined| joined != (genesis.cluster, digest)) {
+            return Err(Rejection::OtherGenesis);
+        }
+        self.adopt_genesis(genesis);
+        self.handshake.restart_wait(self.clock);
+        self.begin_joining();
+        self.try_activate();
+        Ok(AdminOutcome::Initialized(digest))
+    }
+
+    /// Greets the peers that connected while this member had no cluster.
+    fn begin_joining(&mut self) {
+        self.lifecycle = MemberState::Joining;
+        for peer in self.shared.connected.clone() {
+            self.send_hello(peer);
+        }
+    }
+
+    /// The cluster that this disk belongs to, with the digest of its genesis. A member that joins knows both before it has the genesis.
+    pub(crate) fn cluster_identity(&self) -> Option<(ClusterId, Digest)> {
+        match &self.genesis {
+            Some(genesis) => Some((genesis.cluster, genesis.digest())),
+            None => self.joined,
+        }
+    }
+
     pub(crate) fn join(&mut self, request: RequestId, cluster: ClusterId, digest: Digest) {
-        let held = self.genesis.as_ref().map(|g| (g.cluster, g.digest())).or(self.joined);
-        let outcome = match held {
+        let outcome = match self.cluster_identity() {
             Some(held) if held == (cluster, digest) => Ok(AdminOutcome::Joined),
             Some((actual, _)) if actual != cluster => Err(Rejection::OtherCluster { actual }),
             Some(_) => Err(Rejection::OtherGenesis),
@@ -175,10 +200,7 @@ impl Node {
                 self.joined = Some((cluster, digest));
                 self.shared.cluster = Some(cluster);
                 self.shared.disk.write(Write::Joined { cluster, digest });
-                self.lifecycle = MemberState::Joining;
-                for peer in self.shared.connected.clone() {
-                    self.send_hello(peer);
-                }
+                self.begin_joining();
                 Ok(AdminOutcome::Joined)
             }
         };
@@ -193,6 +215,7 @@ impl Node {
     }
 
     fn adopt_genesis(&mut self, genesis: Genesis) {
+        debug_assert!(self.genesis.is_none(), "a disk never changes its genesis");
         self.shared.cluster = Some(genesis.cluster);
         self.shared.system = Some(SystemState::new(&genesis));
         self.shared.record_chain();
@@ -202,12 +225,16 @@ impl Node {
 
     /// Whether a message is dropped because its sender has restarted since, or may have.
     pub fn is_from_stale_incarnation(&self, from: MemberId, counters: Counters, message: &Message) -> bool {
-        let is_superseded = counters.incarnation < self.peers.of(from).incarnation;
-        let is_challenged = || self.handshake.successors.pending_nonce(from, counters.incarnation).is_some();
+        inject!(IncarnationUnchecked, return false);
         // Answer a Hello whatever its counters are: it may be from a disk that was restored from an old copy.
-        (is_superseded || message.is_gated() && is_challenged())
-            && !matches!(message, Message::Hello(_))
-            && !mutant!(IncarnationUnchecked)
+        if matches!(message, Message::Hello(_)) {
+            return false;
+        }
+        if counters.incarnation < self.peers.of(from).incarnation {
+            return true;
+        }
+        // A newer process has greeted this member, and its disk may lack what this message vouches for.
+        message.is_gated() && self.handshake.successors.pending_nonce(from, counters.incarnation).is_some()
     }
 
     /// Records the sender's counters, if it has passed its handshake: until then it may be a copy of a member that
@@ -225,7 +252,9 @@ impl Node {
             Message::Welcome(welcome) => successors.note_welcome(from, counters.incarnation, welcome.nonce),
             _ => {}
         }
-        if message.implies_completed_handshake() || mutant!(UnconfirmedPeerRemembered) {
+        let is_confirmed = message.implies_completed_handshake();
+        inject!(UnconfirmedPeerRemembered, is_confirmed = true);
+        if is_confirmed {
             self.peers.remember(&mut self.shared, from, counters);
         }
         true
@@ -278,8 +307,7 @@ impl Node {
         if !self.needs_handshake() && !self.is_active() {
             return;
         }
-        let digest = self.genesis.as_ref().map(Genesis::digest).or(self.joined.map(|(_, digest)| digest));
-        let Some(genesis) = digest else { return };
+        let Some((_, genesis)) = self.cluster_identity() else { return };
         self.handshake.joining_peers.insert(to);
         self.send_after_genesis(to, self.build_hello(self.handshake.nonce, genesis));
     }
@@ -347,6 +375,7 @@ impl Node {
             self.handshake.agreed.insert(from);
             self.try_activate();
         }
+        // Two lineages can be compared only at a slot that both logs have.
         let lineage = lineage.and_then(|lineage| self.shared.lineage(lineage.slot)).map(Box::new);
         let welcome = Welcome { full_genesis, lineage, ..self.build_welcome(from, nonce, digest) };
         self.send_after_genesis(from, welcome);
@@ -387,17 +416,13 @@ impl Node {
             return;
         }
         let full_genesis = welcome.full_genesis.take();
-        if let (None, Some((_, digest)), Some(bytes)) = (&self.genesis, self.joined, full_genesis) {
+        if self.genesis.is_none()
+            && let Some((_, expected)) = self.joined
+            && let Some(bytes) = full_genesis
+        {
+            // A member that joins was given only the digest, which authenticates the genesis of any peer.
             match Genesis::decode(bytes) {
-                Ok(full) if full.digest() == digest => {
-                    let is_bootstrap_member = full.members.contains_key(&self.shared.me);
-                    self.adopt_genesis(full);
-                    // A bootstrap member that was told to join still has to know that every other bootstrap member
-                    // holds the genesis: others conclude that from its vote.
-                    if !is_bootstrap_member {
-                        self.finish_joining();
-                    }
-                }
+                Ok(full) if full.digest() == expected => self.adopt_genesis_of_peer(full),
                 _ => return,
             }
         }
@@ -410,9 +435,20 @@ impl Node {
         self.try_activate();
     }
 
+    fn adopt_genesis_of_peer(&mut self, genesis: Genesis) {
+        let is_bootstrap_member = genesis.members.contains_key(&self.shared.me);
+        self.adopt_genesis(genesis);
+        // A bootstrap member that was told to join still has to know that every other bootstrap member
+        // holds the genesis: others conclude that from its vote.
+        if !is_bootstrap_member {
+            self.finish_joining();
+        }
+    }
+
     /// Quarantines this member if a live peer remembers higher counters than this disk shows. The disk was then
     /// restored from an old copy and has forgotten promises, so it must never vote again.
     fn quarantine_if_behind(&mut self, by: MemberId, remembered: Counters) {
+        inject!(IncarnationUnchecked, return);
         let mut own = self.shared.counters();
         let is_behind = match remembered.incarnation.cmp(&own.incarnation) {
             Ordering::Less => {
@@ -424,11 +460,7 @@ impl Node {
             Ordering::Equal => !self.handshake.is_passed || remembered.written > own.written,
             Ordering::Greater => true,
         };
-        let is_inactive = matches!(
-            self.lifecycle,
-            MemberState::Quarantined(_) | MemberState::Halted(_) | MemberState::Removed
-        );
-        if !is_behind || is_inactive || mutant!(IncarnationUnchecked) {
+        if !is_behind || self.has_stopped() {
             return;
         }
         let cause = match self.lifecycle == MemberState::Active && remembered.incarnation > own.incarnation {
@@ -462,7 +494,8 @@ impl Node {
     fn finish_joining(&mut self) {
         self.confirm_genesis();
         let is_new_disk = self.shared.incarnation.0 == 1;
-        if is_new_disk || mutant!(JoinSkipsHandshake) {
+        inject!(JoinSkipsHandshake, is_new_disk = true);
+        if is_new_disk {
             self.activate();
         } else {
             self.begin_recovering();
@@ -476,6 +509,7 @@ impl Node {
     }
 
     fn activate(&mut self) {
+        debug_assert!(self.genesis_confirmed, "a member votes only under a confirmed genesis");
         self.lifecycle = MemberState::Active;
         self.handshake.is_passed = true;
     }
@@ -507,24 +541,26 @@ impl Node {
     fn is_handshake_complete(&self) -> bool {
         let mut responders = self.handshake.responders.clone();
         responders.insert(self.shared.me);
-        if self.handshake.has_waited || mutant!(StartDoesNotWait) {
-            let next = self.shared.chosen_through.next();
-            return self.shared.state().configurations().from(next).all(|c| c.has_quorum(&responders));
+        let has_waited = self.handshake.has_waited;
+        inject!(StartDoesNotWait, has_waited = true);
+        if has_waited {
+            return self.shared.has_all_quorums(&responders);
         }
         let Some(listed) = &self.handshake.listed else { return false };
         let has_voters = self.phase_one_voters().iter().all(|voter| responders.contains(voter));
         let has_peers = listed.is_subset(&responders) && self.shared.connected.is_subset(&responders);
-        has_voters && (has_peers || mutant!(ListedPeersNotAwaited))
+        inject!(ListedPeersNotAwaited, has_peers = true);
+        has_voters && has_peers
     }
 
     /// Whether to ignore a message because its sender was removed. Removed members may not campaign once the
     /// configuration without them is in force. As acceptors they are heard until they retire.
     pub(crate) fn is_rejected_sender(&self, from: MemberId, message: &Message) -> bool {
-        let campaigns = matches!(message, Message::PreVote(_) | Message::Prepare(_));
-        let configurations = self.shared.state().configurations();
-        campaigns
-            && configurations.removal_slot(from).is_some()
-            && configurations.from(self.shared.chosen_through.next()).all(|c| !c.is_voter(from))
+        if !matches!(message, Message::PreVote(_) | Message::Prepare(_)) {
+            return false;
+        }
+        let is_removed = self.shared.state().configurations().removal_slot(from).is_some();
+        is_removed && !self.shared.is_current_or_future_voter(from)
     }
 
     /// Tells a lagging member how far the log goes, so that it asks for the entry that removed it.
@@ -556,6 +592,7 @@ impl Node {
 
     /// Ends every role of this member and answers all waiting requests.
     pub(crate) fn deactivate(&mut self, why: &'static str) {
+        debug_assert!(self.has_stopped(), "the rejections name the new state, which is {:?}", self.lifecycle);
         self.step_down(why);
         self.forget_leader();
         self.appends.reject_all(&mut self.shared, &self.lifecycle);

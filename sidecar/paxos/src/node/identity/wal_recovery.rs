@@ -27,7 +27,9 @@ pub(crate) enum Undecided {
 impl Node {
     /// Handles the durable `undecided` flag at startup.
     pub(crate) fn begin_wal_recovery(&mut self) {
-        if self.genesis_confirmed && !mutant!(UndecidedIgnored) {
+        let may_have_voted = self.genesis_confirmed;
+        inject!(UndecidedIgnored, may_have_voted = false);
+        if may_have_voted {
             self.undecided = Some(Undecided::CatchingUp { target: None });
             self.shared.emit_notice(Notice::Undecided);
         } else {
@@ -41,9 +43,10 @@ impl Node {
     /// A disk that forgot a promotion might take itself for the only voter. One that forgot that a removal is in force
     /// would wait forever for a voter that has retired.
     pub(crate) fn protect_configuration(&mut self, slot: Slot) {
+        inject!(ConfigurationStoredOnce, return);
         let newest = self.shared.state().configurations().latest();
         let is_change = slot == newest.slot || slot.next() == newest.effective_from;
-        if is_change && !mutant!(ConfigurationStoredOnce) {
+        if is_change {
             self.shared.disk.begin_generation();
         }
     }
@@ -54,7 +57,9 @@ impl Node {
     /// this leader has proposed nothing there, and its LeaderStart has settled all lower ballots (docs: decisions/0002).
     pub(crate) fn last_proposed_slot(&self) -> Option<Slot> {
         let proposer = self.proposer.as_ref()?;
-        if !proposer.is_serving() && !mutant!(RecoveringLeaderDecides) {
+        let is_serving = proposer.is_serving();
+        inject!(RecoveringLeaderDecides, is_serving = true);
+        if !is_serving {
             return None;
         }
         inject!(ChosenPrefixDecides, return Some(self.shared.chosen_through));
@@ -70,7 +75,8 @@ impl Node {
         // A delayed heartbeat may be older than a lost vote. One that names this incarnation is not.
         let own = beat.counters.iter().find(|(member, _)| *member == self.shared.me);
         let is_fresh = own.is_some_and(|(_, counters)| counters.incarnation == self.shared.incarnation);
-        if !is_fresh && !mutant!(StaleHeartbeatDecides) {
+        inject!(StaleHeartbeatDecides, is_fresh = true);
+        if !is_fresh {
             return;
         }
         // Each target is sufficient, so keep the lowest: on a busy log, the newest one is always ahead.
@@ -81,8 +87,7 @@ impl Node {
     pub(crate) fn try_clear_undecided(&mut self) {
         let Some(Undecided::CatchingUp { target }) = self.undecided else { return };
         let has_reached_target = target.is_some_and(|slot| slot <= self.shared.chosen_through);
-        let is_serving = self.proposer.as_ref().is_some_and(|proposer| proposer.is_serving());
-        if has_reached_target || is_serving {
+        if has_reached_target || self.is_serving() {
             self.undecided = Some(Undecided::Clearing);
             self.shared.disk.write(Write::Undecided(false));
             self.shared.disk.defer_until_durable(Gated::Decided);

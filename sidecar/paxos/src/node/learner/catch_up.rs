@@ -5,7 +5,7 @@ use crate::io::Notice;
 use crate::messages::{LearnRequest, Learned, Lineage, Window};
 use crate::node::Node;
 use crate::node::shared::Shared;
-use crate::slot_record::SlotRecord;
+use crate::slot_record::{SlotRecord, value_bytes};
 use crate::storage::Write;
 use crate::types::{Ballot, Instant, MemberId, Slot};
 use alloc::boxed::Box;
@@ -85,9 +85,9 @@ impl CatchUp {
 
     /// Forgets requests to a disconnected member, so that another is asked at the next heartbeat interval.
     pub(crate) fn note_disconnected(&mut self, member: MemberId) {
-        self.outstanding = self.outstanding.filter(|(outstanding, _)| *outstanding != member);
-        self.next = self.next.filter(|next| *next != member);
-        self.streaming = self.streaming.filter(|streaming| *streaming != member);
+        self.outstanding.take_if(|(asked, _)| *asked == member);
+        self.next.take_if(|next| *next == member);
+        self.streaming.take_if(|streaming| *streaming == member);
     }
 
     /// Records the report of `member` that it knows every slot up to `through` to be chosen.
@@ -123,6 +123,7 @@ impl CatchUp {
         has_leader: bool,
     ) {
         if self.known <= shared.chosen_through {
+            // Without a leader, this member may merely not have heard what it lacks.
             self.caught_up_once |= has_leader;
             (self.outstanding, self.next, self.streaming, self.unresponsive) = (None, None, None, None);
             self.installs = 0;
@@ -159,7 +160,9 @@ impl CatchUp {
 
     /// Backs off if the member that was asked has not responded.
     fn note_timeout(&mut self, shared: &mut Shared) {
-        if let Some((source, _)) = self.outstanding.filter(|_| !self.has_response) {
+        if let Some((source, _)) = self.outstanding
+            && !self.has_response
+        {
             self.unresponsive = Some(source);
             self.doublings = (self.doublings + 1).min(MAX_DOUBLINGS);
             shared.note_overdue(self.last_part_bytes);
@@ -170,7 +173,9 @@ impl CatchUp {
     /// shrinks only if half of it would have been ample.
     fn note_response(&mut self, shared: &mut Shared, now: Instant, from: MemberId, bytes: usize) -> bool {
         self.last_part_bytes = bytes;
-        if let Some((_, asked)) = self.outstanding.filter(|(source, _)| *source == from) {
+        if let Some((source, asked)) = self.outstanding
+            && source == from
+        {
             self.has_response = true;
             if 4 * now.since(asked) < self.timeout(shared, from) {
                 self.doublings = self.doublings.saturating_sub(1);
@@ -189,12 +194,14 @@ impl CatchUp {
         leader: Option<Ballot>,
         source: MemberId,
     ) {
-        let is_in_progress = self.next.is_some() || !self.has_response && self.is_waiting(shared, now);
-        if !is_in_progress {
-            self.note_timeout(shared);
-            let source = Some(source).filter(|source| self.unresponsive != Some(*source));
-            self.request(shared, now, leader, source);
+        let awaits_disk = self.next.is_some();
+        let awaits_response = !self.has_response && self.is_waiting(shared, now);
+        if awaits_disk || awaits_response {
+            return;
         }
+        self.note_timeout(shared);
+        let preferred = if self.unresponsive == Some(source) { None } else { Some(source) };
+        self.request(shared, now, leader, preferred);
     }
 
     /// Plans the next request to `source`. It acknowledges the parts so far if they are complete, and else restarts the transfer.
@@ -215,9 +222,7 @@ impl CatchUp {
         }
     }
 
-    /// Requests missing slots from one member that has them, then from each in turn. For a short gap the
-    /// leader is asked first, since it certainly has the values. For a long one it is the member that the
-    /// leader names, or else any other, since the leader is the busiest.
+    /// Requests the missing slots, if the disk keeps up and there is a member to ask.
     fn request(
         &mut self,
         shared: &mut Shared,
@@ -228,43 +233,75 @@ impl CatchUp {
         if shared.has_learn_backlog() {
             return;
         }
-        let from = shared.chosen_through.next();
-        let holding =
-            self.holders.iter().filter(|(member, through)| **through >= from && **member != shared.me);
-        let mut holders: Vec<MemberId> = holding.map(|(member, _)| *member).collect();
-        if holders.iter().any(|member| shared.connected.contains(member)) {
-            holders.retain(|member| shared.connected.contains(member));
-        }
-        if self.outstanding.is_some() {
-            // The last member that was asked did not help, perhaps because its own record is damaged. All others
-            // may have more than they reported.
-            let others =
-                shared.connected.iter().filter(|m| !holders.contains(m)).copied().collect::<Vec<_>>();
-            holders.extend(others);
-        }
-        let leader = leader.map(|b| b.member);
-        let (mut preferred, mut first) = (preferred, leader.filter(|leader| holders.contains(leader)));
-        if self.is_far_behind(shared) {
-            // The source answered a heartbeat of the leader, so it is alive, and the leader knows what it
-            // has.
-            first = self
-                .source
-                .filter(|source| shared.connected.contains(source) && self.unresponsive != Some(*source));
-            preferred = preferred.filter(|member| first.is_none() || Some(*member) != leader);
-            if self.outstanding.is_none() && holders.iter().any(|member| Some(*member) != leader) {
-                holders.retain(|member| Some(*member) != leader);
-            }
-        }
-        let first = first.filter(|_| self.outstanding.is_none());
-        let turn = self.attempts.checked_rem(holders.len() as u64).unwrap_or(0);
-        let turn = usize::try_from(turn).unwrap_or(0);
-        let Some(to) = preferred.or(first).or(holders.get(turn).copied()) else { return };
+        let leader = leader.map(|ballot| ballot.member);
+        let Some(to) = self.select_source(shared, leader, preferred) else { return };
         self.attempts += 1;
         (self.outstanding, self.has_response) = (Some((to, now)), false);
         let continues = self.streaming.take() == Some(to);
         let window = if continues { self.window.acknowledge(shared, now, to) } else { Window::default() };
-        let (through, retries) = (self.known, self.installs.saturating_sub(1));
-        shared.send(to, LearnRequest { from, through, retries, window });
+        // A member that needs a second snapshot was overtaken by a trim. Its source then serves it faster.
+        let retries = self.installs.saturating_sub(1);
+        let from = shared.chosen_through.next();
+        shared.send(to, LearnRequest { from, through: self.known, retries, window });
+    }
+
+    /// The member to ask: the `preferred` one, or else the best one, and after that each in turn.
+    fn select_source(
+        &self,
+        shared: &Shared,
+        leader: Option<MemberId>,
+        mut preferred: Option<MemberId>,
+    ) -> Option<MemberId> {
+        let is_retry = self.outstanding.is_some();
+        let mut candidates = self.possible_sources(shared);
+        // For a short gap the leader is best, since it certainly has the values.
+        let mut best = leader.filter(|leader| candidates.contains(leader));
+        if self.is_far_behind(shared) {
+            // A long transfer avoids the leader, which is the busiest member. The source that the leader names has answered its
+            // heartbeat, so it is alive, and the leader knows what it has.
+            best = self
+                .source
+                .filter(|source| shared.connected.contains(source) && self.unresponsive != Some(*source));
+            if best.is_some() && preferred == leader {
+                preferred = None;
+            }
+            let is_follower = |member: &MemberId| Some(*member) != leader;
+            if !is_retry && candidates.iter().any(is_follower) {
+                candidates.retain(is_follower);
+            }
+        }
+        if preferred.is_some() {
+            return preferred;
+        }
+        if best.is_some() && !is_retry {
+            return best;
+        }
+        let turn = self.attempts.checked_rem(candidates.len() as u64)?;
+        Some(candidates[turn as usize])
+    }
+
+    /// The members that may have the next slot, in the order in which they take turns.
+    fn possible_sources(&self, shared: &Shared) -> Vec<MemberId> {
+        let mut sources = Vec::new();
+        for (member, chosen_through) in &self.holders {
+            if *chosen_through > shared.chosen_through && *member != shared.me {
+                sources.push(*member);
+            }
+        }
+        let is_connected = |member: &MemberId| shared.connected.contains(member);
+        if sources.iter().any(is_connected) {
+            sources.retain(is_connected);
+        }
+        if self.outstanding.is_some() {
+            // The last member that was asked did not help, perhaps because its own record is damaged. All others
+            // may have more than they reported.
+            for member in &shared.connected {
+                if !sources.contains(member) {
+                    sources.push(*member);
+                }
+            }
+        }
+        sources
     }
 }
 
@@ -289,7 +326,8 @@ impl Node {
     /// under its `ballot`, which arrive in order: if this is the first, none for an earlier slot follows.
     pub(crate) fn request_chosen_before(&mut self, now: Instant, slot: Slot, ballot: Ballot, through: Slot) {
         let next = self.shared.chosen_through.next();
-        if next > through || next >= slot || self.catch_up.outstanding.is_some() {
+        let lacks_chosen_slot = next <= through && next < slot;
+        if !lacks_chosen_slot || self.catch_up.outstanding.is_some() {
             return;
         }
         let is_first = || self.records.range(next..slot).all(|(_, record)| record.ballot < ballot);
@@ -304,9 +342,9 @@ impl Node {
         if self.views.is_serving_learn(from) && !request.window.acknowledges {
             return;
         }
-        if slot <= self.shared.trim_through
-            || slot > self.shared.chosen_through.min(self.last_slot_readable_by(from))
-        {
+        let last_available = self.shared.chosen_through.min(self.last_slot_readable_by(from));
+        if slot <= self.shared.trim_through || slot > last_available {
+            // The empty response has the ends of this log. They tell the member to fetch a snapshot, or to ask elsewhere.
             return self.send_learned(now, from, request, Vec::new());
         }
         self.serve_or_enqueue(now, from, CatchUpRequest::SlotRecords(request));
@@ -315,12 +353,14 @@ impl Node {
     /// The last slot that `member` may learn. A removed member gets the entry that removed it and the slots in which it
     /// still votes, and no later entry (docs: security.md, "Who is trusted").
     fn last_slot_readable_by(&self, member: MemberId) -> Slot {
-        let removed =
-            self.shared.system.as_ref().and_then(|system| system.configurations().removal_slot(member));
-        match (removed, &self.genesis) {
-            (Some(slot), Some(genesis)) => Slot(slot.0.saturating_add(u64::from(genesis.alpha))).previous(),
-            _ => Slot(u64::MAX),
+        if let Some(system) = &self.shared.system
+            && let Some(removal) = system.configurations().removal_slot(member)
+            && let Some(genesis) = &self.genesis
+        {
+            let effective_from = Slot(removal.0.saturating_add(u64::from(genesis.alpha)));
+            return effective_from.previous();
         }
+        Slot(u64::MAX)
     }
 
     /// Sends the records of a view that are known to be chosen, from slot `from` up to the first gap.
@@ -347,7 +387,7 @@ impl Node {
             next = next.next();
             chosen.push(record);
         }
-        let bytes = chosen.iter().map(|record| record.value.len()).sum();
+        let bytes = value_bytes(&chosen);
         self.rate_limiter.note_served(
             &self.shared,
             now,
@@ -355,13 +395,15 @@ impl Node {
             CatchUpRequest::SlotRecords(request),
             (next.0, bytes),
         );
-        let lineage = self.shared.lineage(from.previous()).filter(|_| !chosen.is_empty()).map(Box::new);
+        // The lineage lets the receiver check that the records extend its own log, and not a fork.
+        let lineage =
+            if chosen.is_empty() { None } else { self.shared.lineage(from.previous()).map(Box::new) };
         self.shared.emit(to, Learned { from, trim_through, chosen_through, records: chosen, lineage });
     }
 
     pub(crate) fn handle_learned(&mut self, now: Instant, from: MemberId, part: Learned) {
         let Learned { from: slot, trim_through, chosen_through, records, lineage } = part;
-        let bytes = records.iter().map(|record| record.value.len()).sum();
+        let bytes = value_bytes(&records);
         let is_response = self.catch_up.note_response(&mut self.shared, now, from, bytes);
         let next = self.shared.chosen_through.next();
         if slot > next && !records.is_empty() {
@@ -378,10 +420,15 @@ impl Node {
         self.catch_up.note_chosen(from, chosen_through);
         let outcome = self.store_learnt_records(now, from, records);
         self.note_peer_trimmed(trim_through);
-        if is_response && trim_through > self.shared.chosen_through {
+        // A late part of another member is stored, but only the member that was asked last continues the transfer.
+        if !is_response {
+            return;
+        }
+        if trim_through > self.shared.chosen_through {
+            // The source has trimmed the next slot, so only its snapshot can close the gap.
             (self.catch_up.outstanding, self.catch_up.next) = (None, None);
             self.snapshots.request(&mut self.shared, now, from);
-        } else if is_response && slot > trim_through && outcome != PartOutcome::Useless {
+        } else if slot > trim_through && outcome != PartOutcome::Useless {
             // Each part is acknowledged by the next request, as long as the disk keeps up.
             self.catch_up.window.note_part(now, bytes);
             self.catch_up.continue_with(from, outcome == PartOutcome::Stored);
@@ -399,6 +446,7 @@ impl Node {
         let Some(cluster) = self.shared.cluster else { return false };
         let differs = |record: &SlotRecord| {
             let applied = self.records.applied_value_hash(record.slot);
+            // A record that was damaged on its way differs too, but is no evidence of a fork.
             applied.is_some_and(|applied| applied != xxh3_128(&record.value)) && record.is_intact(cluster)
         };
         !records.iter().any(differs)

@@ -14,6 +14,7 @@ use core::time::Duration;
 const IDLE_HEARTBEATS: u32 = 2;
 /// How far serving may run ahead of its rate, to make up for late timers.
 const MAX_BURST: Duration = Duration::from_millis(20);
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
 /// Maximum number of retries that double the rate.
 const MAX_DOUBLINGS: u32 = 8;
 
@@ -93,8 +94,8 @@ impl RateLimiter {
     fn pop_due_request(&mut self, bounds: &Bounds, now: Instant) -> Option<(MemberId, CatchUpRequest)> {
         while !self.is_busy() || self.charged_until <= now {
             let to = self.waiting.pop_front()?;
-            if let Some(request) =
-                self.transfers.get(&to).and_then(|transfer| transfer.next_part(bounds.pipeline))
+            if let Some(transfer) = self.transfers.get(&to)
+                && let Some(request) = transfer.next_part(bounds.pipeline)
             {
                 return Some((to, request));
             }
@@ -111,7 +112,11 @@ impl RateLimiter {
         request: CatchUpRequest,
         (end, bytes): (u64, usize),
     ) {
-        let Some(transfer) = self.transfers.get_mut(&to).filter(|_| bytes > 0) else { return };
+        // An empty part is not acknowledged, so it is not in flight.
+        if bytes == 0 {
+            return;
+        }
+        let Some(transfer) = self.transfers.get_mut(&to) else { return };
         transfer.note_sent(request, end, bytes, now.after(shared.transit_time(bytes)));
         if transfer.next_part(shared.bounds.pipeline).is_some() {
             self.enqueue(to);
@@ -134,14 +139,22 @@ impl RateLimiter {
         if !self.is_busy() {
             return;
         }
-        let beat = shared.settings().heartbeat;
-        let beats = 1_000_000_000 / u64::try_from(beat.as_nanos()).unwrap_or(u64::MAX).max(1);
-        let appends = self.appends.saturating_mul(beats.max(1));
-        let rate = shared.bounds.learn_rate.saturating_add(appends.saturating_mul(2));
-        let rate = rate.saturating_mul(1 << retries.min(MAX_DOUBLINGS));
-        let cost = (bytes as u64).saturating_mul(1_000_000_000) / rate;
-        let from = self.charged_until.max(Instant(now.0.saturating_sub(MAX_BURST.as_nanos() as u64)));
-        self.charged_until = from.after(Duration::from_nanos(cost));
+        let cost_nanos =
+            (bytes as u64).saturating_mul(NANOS_PER_SECOND) / self.bytes_per_second(shared, retries);
+        // Time in which nothing was served is credited only up to one burst.
+        let earliest_start = Instant(now.0.saturating_sub(MAX_BURST.as_nanos() as u64));
+        let start = self.charged_until.max(earliest_start);
+        self.charged_until = start.after(Duration::from_nanos(cost_nanos));
+    }
+
+    /// The rate at which a member is served while appends continue.
+    fn bytes_per_second(&self, shared: &Shared, retries: u32) -> u64 {
+        let interval_nanos = u64::try_from(shared.settings().heartbeat.as_nanos()).unwrap_or(u64::MAX);
+        let intervals_per_second = NANOS_PER_SECOND / interval_nanos.max(1);
+        let append_rate = self.appends.saturating_mul(intervals_per_second.max(1));
+        // The member catches up only if it learns faster than the log grows.
+        let rate = shared.bounds.learn_rate.saturating_add(append_rate.saturating_mul(2));
+        rate.saturating_mul(1 << retries.min(MAX_DOUBLINGS))
     }
 }
 
@@ -184,17 +197,18 @@ impl Node {
     pub(crate) fn catch_up_source_for(&self, now: Instant, member: MemberId) -> Option<MemberId> {
         let (proposer, shared) = (self.proposer.as_ref()?, &self.shared);
         let alpha = shared.state().configurations().alpha();
-        let behind = proposer.progress.get(&member).map_or(Slot(0), |progress| progress.chosen_through);
-        if behind.0 + alpha >= shared.chosen_through.0 {
+        let is_near_end = |slot: Slot| slot.0 + alpha >= shared.chosen_through.0;
+        let position = proposer.progress.get(&member).map_or(Slot(0), |peer| peer.chosen_through);
+        if is_near_end(position) {
             return None;
         }
         let timeout = shared.settings().timeout / 2;
-        let others = proposer.progress.iter().filter(|(other, progress)| {
-            **other != member
-                && shared.connected.contains(other)
-                && progress.durable_through.0 + alpha >= shared.chosen_through.0
-                && progress.time_since_response(now).is_some_and(|silent| silent < timeout)
+        let sources = proposer.progress.iter().filter(|(id, peer)| {
+            let is_alive = shared.connected.contains(id) && peer.responded_within(now, timeout);
+            // A source serves from its disk, so only its durable prefix counts.
+            **id != member && is_alive && is_near_end(peer.durable_through)
         });
-        others.min_by_key(|(other, progress)| (progress.load, **other)).map(|(other, _)| *other)
+        let (least_busy, _) = sources.min_by_key(|(id, peer)| (peer.load, **id))?;
+        Some(*least_busy)
     }
 }

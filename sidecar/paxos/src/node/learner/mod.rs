@@ -21,12 +21,16 @@ const BEHIND_TIMEOUTS: u32 = 2;
 impl Node {
     /// Whether this member lags so far that it would not apply a new command in time to respond to it.
     pub fn is_behind(&self) -> bool {
-        self.unapplied.is_some_and(|(slot, since)| {
-            slot > self.shared.chosen_through
-                && (self.is_out_of_space()
-                    || self.clock.since(since)
-                        >= (self.shared.settings().timeout + self.commit_latency()) * BEHIND_TIMEOUTS)
-        })
+        let Some((slot, since)) = self.unapplied else { return false };
+        if slot <= self.shared.chosen_through {
+            return false;
+        }
+        // A member without space drops entries, so waiting would not help.
+        if self.is_out_of_space() {
+            return true;
+        }
+        let allowed_lag = (self.shared.settings().timeout + self.commit_latency()) * BEHIND_TIMEOUTS;
+        self.clock.since(since) >= allowed_lag
     }
 
     /// The leader under `ballot` reports that every slot up to `through` is chosen. This member knows the
@@ -36,6 +40,7 @@ impl Node {
         if through <= self.shared.chosen_through {
             return;
         }
+        // The lag is measured on one slot at a time, until that slot is applied.
         if self.unapplied.is_none_or(|(slot, _)| slot <= self.shared.chosen_through) {
             self.unapplied = Some((through, self.clock));
         }
@@ -60,28 +65,20 @@ impl Node {
     }
 
     fn apply(&mut self, slot: Slot, bytes: Bytes) {
-        let read = self.decode_cache.take(slot, &bytes).map_or_else(|| self.read_value(&bytes), Ok);
-        let Some(system) = self.shared.system.as_mut() else { return };
-        let effect = match read {
-            Ok(value) => system.apply_decoded(slot, &bytes, value),
-            Err(_) => {
-                // Guessing would make this member diverge, so it halts and reports why.
-                self.step_down("an undecodable value was chosen");
-                self.halted = true;
-                self.lifecycle = MemberState::Halted(
-                    "it cannot decode a chosen entry: run the version that wrote it, or a newer one".into(),
-                );
-                return self.shared.emit_notice(Notice::Undecodable { slot });
-            }
+        debug_assert_eq!(slot, self.shared.chosen_through.next(), "slots are applied in order");
+        let decoded = match self.decode_cache.take(slot, &bytes) {
+            Some(value) => Ok(value),
+            None => self.read_value(&bytes),
         };
+        let Some(system) = self.shared.system.as_mut() else { return };
+        let Ok(value) = decoded else { return self.halt_at_undecodable_value(slot) };
+        let effect = system.apply_decoded(slot, &bytes, value);
         self.shared.chosen_through = slot;
         self.shared.record_chain();
         self.protect_configuration(slot);
         self.catch_up.note_progress();
-        self.rate_limiter.note_applied(
-            bytes.len(),
-            matches!(&effect, Effect::Batch { entries, .. } if !entries.is_empty()),
-        );
+        let has_entries = matches!(&effect, Effect::Batch { entries, .. } if !entries.is_empty());
+        self.rate_limiter.note_applied(bytes.len(), has_entries);
         if let Some(proposer) = self.proposer.as_mut() {
             proposer.remove_in_flight(slot);
         }
@@ -105,21 +102,33 @@ impl Node {
         self.reads.complete_ready(&mut self.shared);
     }
 
+    /// Halts and reports why. Skipping the value, or guessing its meaning, would make this member diverge.
+    fn halt_at_undecodable_value(&mut self, slot: Slot) {
+        self.step_down("an undecodable value was chosen");
+        self.halted = true;
+        self.lifecycle = MemberState::Halted(
+            "it cannot decode a chosen entry: run the version that wrote it, or a newer one".into(),
+        );
+        self.shared.emit_notice(Notice::Undecodable { slot });
+    }
+
     /// LeaderStart settles every earlier ballot: what was proposed under one and is not applied by now never
     /// will be (docs: decisions/0002).
     fn apply_leader_start(&mut self, slot: Slot, ballot: Ballot) {
         self.shared.disk.note_system_changed();
-        let serving =
-            self.proposer.as_mut().filter(|p| p.ballot == ballot && p.phase == Phase::Proposed(slot));
-        if let Some(proposer) = serving {
+        if let Some(proposer) = &mut self.proposer
+            && proposer.ballot == ballot
+            && proposer.phase == Phase::Proposed(slot)
+        {
             proposer.phase = Phase::Serving(slot);
             proposer.probe = None;
             // Count the time since the last leader's newest batch, as far as this member saw it pass. But no
             // client could renew a lease without a leader.
-            let has_leases = self.shared.state().has_client_leases();
-            proposer
-                .last_batch_at
-                .get_or_insert(self.log_time_seen.filter(|_| !has_leases).unwrap_or(self.clock));
+            let counted_from = match self.log_time_seen {
+                Some(seen) if !self.shared.state().has_client_leases() => seen,
+                _ => self.clock,
+            };
+            proposer.last_batch_at.get_or_insert(counted_from);
             let epoch = self.shared.state().fencing_epoch();
             self.shared.emit_notice(Notice::Leading { ballot, epoch });
         }

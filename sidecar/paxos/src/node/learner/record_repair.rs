@@ -48,6 +48,8 @@ impl RecordRepair {
 
     /// The first and last of the next records to request together. At least one record must be missing.
     fn next_missing_range(&self) -> (Slot, Slot) {
+        debug_assert!(!self.slots.is_empty());
+        // After the last range, the search wraps around to those that were skipped.
         let first = self.slots.range(self.resume_at..).next().or(self.slots.first());
         let first = first.copied().unwrap_or_default();
         let mut last = first;
@@ -85,6 +87,7 @@ impl RecordRepair {
 
     /// Requests records from `source`, or else from each peer in turn.
     fn fetch(&mut self, shared: &mut Shared, now: Instant, catch_up: &mut CatchUp, source: Option<MemberId>) {
+        // A trimmed slot needs no repair.
         self.slots = self.slots.split_off(&shared.trim_through.next());
         if self.slots.is_empty() || shared.connected.is_empty() {
             (self.since, self.step_downs, self.failed_attempts) = (None, 0, 0);
@@ -92,13 +95,17 @@ impl RecordRepair {
         }
         self.since.get_or_insert(now);
         if self.failed_attempts >= shared.connected.len() {
+            // No peer has supplied this range. It must not hold up the repair of later ones.
             let (_, through) = self.next_missing_range();
             (self.resume_at, self.failed_attempts) = (through.next(), 0);
         }
         let (from, through) = self.next_missing_range();
         let turn = usize::try_from(catch_up.next_attempt() % shared.connected.len() as u64).unwrap_or(0);
-        let source = source.filter(|source| shared.connected.contains(source));
-        if let Some(to) = source.or_else(|| shared.connected.iter().nth(turn).copied()) {
+        let source = match source {
+            Some(source) if shared.connected.contains(&source) => Some(source),
+            _ => shared.connected.iter().nth(turn).copied(),
+        };
+        if let Some(to) = source {
             self.failed_attempts += 1;
             self.response_due = now.after(2 * shared.latency.round_trip(to));
             shared.send(to, LearnRequest { from, through, retries: 0, window: Window::default() });

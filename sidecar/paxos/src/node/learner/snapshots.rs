@@ -118,6 +118,7 @@ impl Snapshots {
 
     /// Writes a snapshot of the system state at a snapshot point that was just applied.
     pub(crate) fn take(&mut self, shared: &mut Shared, slot: Slot) {
+        debug_assert_eq!(slot, shared.chosen_through, "the state is that of the snapshot point");
         let Some(system) = &shared.system else { return };
         let state = system.encode();
         let digest = Some(xxh3_128(&state));
@@ -133,12 +134,15 @@ impl Snapshots {
     /// Heals a snapshot that the driver found damaged on the disk: from memory, whose bytes were checked when
     /// they were read, or else from a peer, which has the same bytes.
     pub(crate) fn handle_damaged(&mut self, shared: &mut Shared, now: Instant, slot: Slot) {
-        let Some(digest) = self.held.get(&slot).copied().filter(|_| slot >= shared.trim_through) else {
+        let Some(&digest) = self.held.get(&slot) else { return };
+        if slot < shared.trim_through {
             return;
-        };
-        let loaded = self.loaded.as_ref();
-        let intact = loaded.filter(|l| l.slot == slot && digest.is_none_or(|digest| digest == l.digest));
-        if let Some(state) = intact.map(|loaded| loaded.state.clone()) {
+        }
+        if let Some(loaded) = &self.loaded
+            && loaded.slot == slot
+            && digest.is_none_or(|digest| digest == loaded.digest)
+        {
+            let state = loaded.state.clone();
             shared.emit_notice(Notice::DamagedSnapshot { slot, healed: true });
             return shared.disk.write(Write::Snapshot { slot, state });
         }
@@ -161,6 +165,7 @@ impl Snapshots {
             self.repair = None;
             return shared.emit_notice(Notice::DamagedSnapshot { slot, healed: false });
         }
+        debug_assert!(peers > 0, "without peers the attempts are exhausted at once");
         if let Some(to) = shared.connected.iter().nth(turn % peers).copied() {
             shared.send(to, SnapshotRequest { slot, offset, window: Window::default() });
         }
@@ -190,6 +195,7 @@ impl Snapshots {
         }
         let state: Bytes = core::mem::take(&mut repair.bytes).into();
         let digest = xxh3_128(&state);
+        // The digest is unknown if this process has never read the snapshot intact.
         let known = self.held.get(&slot).copied().flatten();
         let is_valid = known.is_none_or(|known| known == digest)
             && SystemState::decode(state.clone()).is_ok_and(|system| system.applied() == slot);
@@ -205,13 +211,17 @@ impl Snapshots {
 
     /// Drops an unused snapshot from memory, and asks the next peer if one does not answer.
     pub(crate) fn handle_timeout(&mut self, shared: &mut Shared, now: Instant) {
-        self.loaded.iter_mut().for_each(|loaded| loaded.idle += 1);
-        self.loaded = self.loaded.take().filter(|loaded| loaded.idle < CACHE_IDLE_HEARTBEATS);
-        let received = self.repair.as_ref().map_or(0, |repair| repair.bytes.len().min(shared.bounds.chunk));
+        if let Some(loaded) = &mut self.loaded {
+            loaded.idle += 1;
+        }
+        self.loaded.take_if(|loaded| loaded.idle >= CACHE_IDLE_HEARTBEATS);
+        let Some(repair) = &self.repair else { return };
+        // The next part may be as large as what has arrived, up to a whole chunk.
+        let received = repair.bytes.len().min(shared.bounds.chunk);
         let timeout = shared.settings().heartbeat * 3
             + 2 * shared.latency.longest_round_trip()
             + shared.transit_time(received);
-        if self.repair.as_ref().is_some_and(|repair| now.since(repair.requested_at) >= timeout) {
+        if now.since(repair.requested_at) >= timeout {
             self.request_repair(shared, now);
         }
     }
@@ -225,10 +235,8 @@ impl Snapshots {
         slot: Slot,
         state: Option<Bytes>,
     ) {
-        if self.reading.as_ref().is_none_or(|(reading, _)| *reading != slot) {
-            return;
-        }
-        let Some((_, waiting)) = self.reading.take() else { return };
+        let Some((_, waiting)) = self.reading.take_if(|(reading, _)| *reading == slot) else { return };
+        // If the read has failed, or a trim has deleted the snapshot meanwhile, the members time out and ask again.
         let Some(state) = state else { return };
         let Some(held) = self.held.get_mut(&slot) else { return };
         let digest = xxh3_128(&state);
@@ -254,6 +262,7 @@ impl Snapshots {
         shared.trim_through = point.slot;
         self.held.retain(|slot, _| *slot >= point.slot);
         shared.disk.write(Write::Trim { through: point.slot });
+        // A start can no longer apply the deleted slots again, so the same write must have a state that is past them.
         shared.disk.note_system_changed();
         shared.output(Output::Trimmed { slot: point.slot, index: point.index });
     }
@@ -278,6 +287,7 @@ impl Snapshots {
                 fetch.since.get_or_insert(now);
                 (fetch.slot(), fetch.end())
             }
+            // Slot 0 asks for whichever snapshot the peer's log begins with.
             None => (Slot(0), 0),
         };
         shared.send(from, SnapshotRequest { slot, offset, window: Window::default() });
@@ -366,15 +376,17 @@ impl Snapshots {
             return None;
         }
         if slot <= shared.chosen_through || total > limits::SNAPSHOT_BYTES {
-            self.fetch = self.fetch.take().filter(|fetch| fetch.slot() != slot);
+            self.fetch.take_if(|fetch| fetch.slot() == slot);
             return None;
         }
         if part.bytes.is_empty() {
             return None;
         }
-        if let Some(fetch) =
-            self.fetch.as_ref().filter(|fetch| fetch.is_same_snapshot(&part) && offset > fetch.end())
+        if let Some(fetch) = &self.fetch
+            && fetch.is_same_snapshot(&part)
+            && offset > fetch.end()
         {
+            // An earlier part is lost, so the transfer starts again from the gap.
             if self.window.note_gap(fetch.end()) {
                 shared.send(from, SnapshotRequest { slot, offset: fetch.end(), window: Window::default() });
             }
@@ -397,6 +409,7 @@ impl Snapshots {
         if end < total {
             self.window.note_part(now, part.bytes.len());
             let window = self.window.acknowledge(shared, now, from);
+            // Parts are stored, so that the fetch can resume after a restart.
             shared.disk.write(Write::SnapshotPart(part));
             shared.send(from, SnapshotRequest { slot, offset: end, window });
             return None;
@@ -433,6 +446,7 @@ impl Node {
     /// incarnation do not change.
     fn install(&mut self, from: MemberId, mut system: SystemState, state: Bytes) {
         let slot = system.applied();
+        debug_assert!(slot > self.shared.chosen_through, "a snapshot never takes the log back");
         // A leader must not continue if a snapshot goes past what it knows to be chosen.
         self.step_down("a snapshot shows that the log advanced without this leader");
         inject!(
@@ -449,10 +463,10 @@ impl Node {
         self.shared.system = Some(system);
         self.shared.record_chain();
         self.records.note_installed(slot);
-        if mutant!(InstallLowersPromised) {
+        inject!(InstallLowersPromised, {
             self.promised = crate::types::Ballot::ZERO;
             self.shared.disk.write(Write::Promised(self.promised));
-        }
+        });
         self.snapshots.note_installed(slot, &state);
         self.shared.disk.write(Write::Install { slot, state });
         self.shared.disk.defer_until_durable(Gated::Snapshot(slot));

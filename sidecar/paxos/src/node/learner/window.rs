@@ -122,6 +122,7 @@ impl Transfer {
         }
         self.acknowledged = position;
         while self.in_flight.pop_front_if(|(end, _)| *end <= position).is_some() {}
+        // The receiver may be ahead of what was sent, if it has got slots from elsewhere.
         self.next = request.at(position.max(self.next.position()));
         true
     }
@@ -148,6 +149,7 @@ impl Transfer {
 
     /// The request for the next part, if the window has room for it. `limit` is this member's own bound in bytes.
     pub(crate) fn next_part(&self, limit: usize) -> Option<CatchUpRequest> {
+        // One part is always allowed. That starts a transfer, whose first window is empty.
         if self.in_flight.is_empty() {
             return Some(self.next);
         }

@@ -72,6 +72,7 @@ impl PendingCommands {
 
     fn delete_cancelled(&mut self) {
         let cancelled = core::mem::take(&mut self.cancelled);
+        // Request ids are unique only within a member, so a forwarded command may have the id of a cancelled one.
         self.commands
             .retain(|queued| queued.forwarded || !cancelled.contains(&queued.command.origin.request));
         self.cancelled_bytes = 0;
@@ -79,8 +80,10 @@ impl PendingCommands {
 
     /// Extends the checks of conditions and keys to the applied state, before the conflict window has moved past them.
     fn refresh_checks(&mut self, system: &SystemState) {
-        for append in self.commands.iter_mut().filter_map(|queued| queued.command.operation.as_append_mut()) {
-            system.refresh_check(append);
+        for queued in &mut self.commands {
+            if let Some(append) = queued.command.operation.as_append_mut() {
+                system.refresh_check(append);
+            }
         }
     }
 
@@ -100,6 +103,7 @@ impl PendingCommands {
             let is_full = bytes > limits::BATCH_BYTES
                 || entries > limits::BATCH_ENTRIES
                 || terms + own_terms > max_terms;
+            // The first command is always taken, or one that exceeds a limit by itself would block the queue.
             if is_full && !commands.is_empty() {
                 break;
             }
@@ -138,6 +142,7 @@ impl Node {
             fields = fields.compact();
         }
         let mut batch = Value::Batch { ballot, advance, fields, commands };
+        // A chosen value that cannot be decoded would halt every member, so each batch is read back before it is proposed.
         let mut encoded = batch.encode_and_decode();
         if encoded.is_none()
             && let Value::Batch { commands, .. } = &mut batch
@@ -160,12 +165,12 @@ impl Node {
         let me = self.shared.me;
         for command in commands.iter().filter(|command| command.origin.member == me) {
             self.appends.note_proposed(command.origin.request, ballot);
-            if mutant!(AcknowledgedEarly) {
-                let tail = self.shared.system.as_ref().map(|s| s.last_index()).unwrap_or_default();
+            inject!(AcknowledgedEarly, {
+                let tail = self.shared.last_index();
                 let (first, last) = (tail.next(), tail.plus(command.entry_count() as u64));
                 let outcome = Ok(synod_log::Reply::Appended { first, last, duplicate: false });
                 self.shared.output(crate::Output::CommandReply { request: command.origin.request, outcome });
-            }
+            });
         }
         let (bytes, read) = encoded?;
         self.decode_cache.insert(slot, &bytes, read);
@@ -200,10 +205,11 @@ impl Node {
     fn next_entry_time(&mut self) -> Option<Time> {
         let system = self.shared.system.as_ref()?;
         let proposer = self.proposer.as_mut()?;
-        let mut time = self.wall.min(Time::LATEST);
-        if !mutant!(EntryTimeGoesBack) {
-            time = time.max(system.entry_time()).max(proposer.entry_time);
-        }
+        let wall = self.wall.min(Time::LATEST);
+        // The newest entry is either applied, or in a batch of this leader that is still in flight.
+        let newest_entry = system.entry_time().max(proposer.entry_time);
+        let time = wall.max(newest_entry);
+        inject!(EntryTimeGoesBack, time = wall);
         proposer.entry_time = time;
         Some(time)
     }
@@ -224,8 +230,10 @@ impl Node {
                 *fence = system.slot_of_fence(*fence);
             }
             if command.payload_bytes() > MAX_UNSTRIPPED_ITEMS * self.shared.bounds.item {
-                system
-                    .strip_rejected(&mut command.operation, position == 0 && slot == system.applied().next());
+                // A large append that will be rejected need not store its entries. The applied state is exactly the one that the
+                // command will meet only if no other command comes before it.
+                let is_applied_next = position == 0 && slot == system.applied().next();
+                system.strip_rejected(&mut command.operation, is_applied_next);
             }
         }
         Some((commands, terms))

@@ -38,11 +38,12 @@ impl Node {
         let lifetime =
             if proposer.diverged_since.is_some() { 2 * dispute_timeout(&self.shared) } else { timeout };
         proposer.probe.take_if(|(picked, _)| now.since(*picked) >= lifetime);
-        let (_, probe) = *proposer
-            .probe
-            .get_or_insert((now, ChainPoint { slot: system.applied(), chain: system.chain().head }));
-        let newer = system.chain().points.last().filter(|(slot, _)| *slot > probe.slot);
-        Some(newer.map_or(probe, |&(slot, chain)| ChainPoint { slot, chain }))
+        let head = ChainPoint { slot: system.applied(), chain: system.chain().head };
+        let (_, probe) = *proposer.probe.get_or_insert((now, head));
+        match system.chain().points.last() {
+            Some(&(slot, chain)) if slot > probe.slot => Some(ChainPoint { slot, chain }),
+            _ => Some(probe),
+        }
     }
 
     /// Makes this leader ask all members for their chains at a slot in which a peer's log differs. That peer learns no later
@@ -55,16 +56,21 @@ impl Node {
 
     /// This member's chain at a recent slot or at a replicated chain point.
     fn chain_at(&self, slot: Slot) -> Option<u128> {
-        let recent = self.shared.chains.at(slot).map(|point| point.chain);
-        recent.or_else(|| self.shared.system.as_ref()?.chain().at(slot))
+        match self.shared.chains.at(slot) {
+            Some(recent) => Some(recent.chain),
+            None => self.shared.system.as_ref()?.chain().at(slot),
+        }
     }
 
     /// The response to a heartbeat's chain point: this member's chain there, or at its newest earlier point.
     pub(crate) fn chain_point_for(&self, requested: Option<ChainPoint>) -> Option<ChainPoint> {
         let points = &self.shared.system.as_ref()?.chain().points;
         let requested = requested?.slot;
-        let earlier = points.iter().rev().find(|(slot, _)| *slot <= requested);
-        self.shared.chains.at(requested).or(earlier.map(|&(slot, chain)| ChainPoint { slot, chain }))
+        if let Some(recent) = self.shared.chains.at(requested) {
+            return Some(recent);
+        }
+        let &(slot, chain) = points.iter().rfind(|(slot, _)| *slot <= requested)?;
+        Some(ChainPoint { slot, chain })
     }
 
     /// Compares the leader's chain with this member's, which answers no read while they differ. Returns false if
@@ -73,6 +79,7 @@ impl Node {
         let differed = self.shared.chains.has_diverged();
         let compared = self.shared.chains.expect(leader);
         if differed {
+            // If the chains agree again, the reads that were held back can complete.
             self.reads.complete_ready(&mut self.shared);
         }
         compared
@@ -86,10 +93,12 @@ impl Node {
 
     /// Returns the read point, or a rejection if its chain cannot be compared, so that a newer one is requested.
     pub(crate) fn verify_read_point(&mut self, point: ReadPoint) -> ReadPoint {
-        match point.chain.is_none_or(|chain| self.check_leader_chain(chain)) {
-            true => point,
-            false => ReadPoint { slot: None, chain: None, ..point },
+        if let Some(chain) = point.chain
+            && !self.check_leader_chain(chain)
+        {
+            return ReadPoint { slot: None, chain: None, ..point };
         }
+        point
     }
 
     /// Whether this leader has seen a chain that differs from its own, and no quorum has agreed on one since.
@@ -108,44 +117,58 @@ impl Node {
         if point.chain == own && proposer.diverged_since.is_none() && !peer_chain_differs(proposer, point) {
             return;
         }
+        // The members that have answered for this slot, by their chains.
         let mut groups: BTreeMap<u128, BTreeSet<MemberId>> = BTreeMap::from([(own, BTreeSet::from([me]))]);
         for (member, progress) in &proposer.progress {
-            if let Some(held) = progress.chain.filter(|held| held.slot == point.slot && *member != me) {
+            if let Some(held) = progress.chain
+                && held.slot == point.slot
+                && *member != me
+            {
                 groups.entry(held.chain).or_default().insert(*member);
             }
         }
         let (since, disputed) = *proposer.diverged_since.get_or_insert((now, point.slot));
         let Some(system) = &self.shared.system else { return };
         let configuration = system.configurations().at(point.slot.next());
-        let agreed = groups.iter().find(|(_, members)| configuration.has_quorum(members));
-        let have_all_answered =
-            configuration.voters().all(|voter| groups.values().any(|group| group.contains(&voter)));
-        match agreed.map(|(chain, members)| (*chain, members.iter().copied().collect::<Vec<_>>())) {
-            Some((chain, agreed)) => {
-                if point.slot >= disputed {
-                    proposer.diverged_since = None;
-                }
-                let at = ChainPoint { slot: point.slot, chain };
-                groups.remove(&chain);
-                let earlier_points =
-                    if chain == own { self.shared.chains.earlier_points(at.slot) } else { Vec::new() };
-                for member in groups.into_values().flatten() {
-                    if member == me {
-                        self.quarantine_as_diverged(at.slot, None);
-                    } else {
-                        let (agreed, earlier_points) = (agreed.clone(), earlier_points.clone());
-                        self.shared.send(member, Diverged { at, agreed, earlier_points });
-                    }
-                }
+        if let Some((&chain, quorum)) = groups.iter().find(|(_, members)| configuration.has_quorum(members)) {
+            // Agreement on an earlier slot does not settle the dispute.
+            if point.slot >= disputed {
+                proposer.diverged_since = None;
             }
-            // More responses may arrive. One member's chain must not stop a majority that is only late.
-            None if groups.len() < 2 || !have_all_answered || now.since(since) < timeout => {}
-            None => {
-                for member in groups.into_values().flatten().filter(|member| *member != me) {
-                    self.shared
-                        .send(member, Diverged { at: point, agreed: Vec::new(), earlier_points: Vec::new() });
-                }
-                self.halt_as_diverged(point);
+            let at = ChainPoint { slot: point.slot, chain };
+            let agreed = quorum.iter().copied().collect();
+            // With the quorum's earlier chains, a member can tell its administrator which entries differ.
+            let earlier_points =
+                if chain == own { self.shared.chains.earlier_points(at.slot) } else { Vec::new() };
+            groups.remove(&chain);
+            return self.quarantine_minority(
+                groups.into_values().flatten(),
+                &Diverged { at, agreed, earlier_points },
+            );
+        }
+        // More responses may arrive. One member's chain must not stop a majority that is only late.
+        let has_answered = |voter: MemberId| groups.values().any(|group| group.contains(&voter));
+        if groups.len() < 2 || !configuration.voters().all(has_answered) || now.since(since) < timeout {
+            return;
+        }
+        // Nothing shows which log is right. A report without a quorum halts its receiver.
+        for member in groups.into_values().flatten() {
+            if member != me {
+                self.shared
+                    .send(member, Diverged { at: point, agreed: Vec::new(), earlier_points: Vec::new() });
+            }
+        }
+        self.halt_as_diverged(point);
+    }
+
+    /// Stops the members that differ from a quorum. This leader may be one of them.
+    fn quarantine_minority(&mut self, minority: impl Iterator<Item = MemberId>, report: &Diverged) {
+        debug_assert!(!report.agreed.is_empty(), "a report without a quorum would halt the members");
+        for member in minority {
+            if member == self.shared.me {
+                self.quarantine_as_diverged(report.at.slot, None);
+            } else {
+                self.shared.send(member, report.clone());
             }
         }
     }

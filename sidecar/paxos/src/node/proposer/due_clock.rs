@@ -16,25 +16,29 @@ impl Node {
         let configuration = system.configurations().at(self.shared.chosen_through.next());
         let (voters, mut recent, mut estimates) = (configuration.voters().count(), Vec::new(), Vec::new());
         for voter in configuration.voters() {
-            let own = (voter == self.shared.me).then_some((self.wall, now));
-            let Some((time, requested)) = own.or_else(|| proposer.progress.get(&voter)?.wall) else {
-                continue;
+            let reading = if voter == self.shared.me {
+                Some((self.wall, now))
+            } else {
+                proposer.progress.get(&voter).and_then(|peer| peer.wall)
             };
+            let Some((time, requested)) = reading else { continue };
             // The voter read its clock after the request, so that now shows no more than the sum.
             let age = now.since(requested);
             estimates.push(Time(time.0.saturating_add(due::micros(age))));
-            recent.extend(
-                (age <= self.shared.settings().timeout + self.shared.latency.round_trip(voter))
-                    .then_some(time),
-            );
+            if age <= self.shared.settings().timeout + self.shared.latency.round_trip(voter) {
+                recent.push(time);
+            }
         }
-        let majority = due::majority_time(recent, voters).unwrap_or_default();
+        let mut reached = due::majority_time(recent, voters).unwrap_or_default();
         let delay_start = due::delay_start(estimates, voters)?;
         // A time that wrong clocks have left behind must not make new timers due. Until the rewind, apply rejects them.
-        let earlier = [proposer.due_clock, system.due_clock()].into_iter();
-        proposer.due_clock =
-            earlier.filter(|time| !due::is_ahead(*time, delay_start)).fold(majority, Time::max);
-        Some(ClockReading { reached: proposer.due_clock, delay_start })
+        for earlier in [proposer.due_clock, system.due_clock()] {
+            if !due::is_ahead(earlier, delay_start) {
+                reached = reached.max(earlier);
+            }
+        }
+        proposer.due_clock = reached;
+        Some(ClockReading { reached, delay_start })
     }
 
     /// Fills in the due times of a batch. Apply rejects an append without them, and its client retries.
@@ -42,13 +46,19 @@ impl Node {
         if commands.iter().any(|command| command.operation.needs_clock())
             && let Some(clock) = self.read_clocks(now)
         {
-            commands.iter_mut().for_each(|command| command.operation.resolve_times(clock));
+            for command in commands {
+                command.operation.resolve_times(clock);
+            }
         }
     }
 
     /// The batch that advances the due clock, if the state waits for a time that has come, or that rewinds it.
     pub(super) fn due_clock_batch(&mut self, now: Instant) -> Option<Value> {
-        let clock = self.read_clocks(now).filter(|_| !self.shared.space.is_spent())?;
+        let clock = self.read_clocks(now)?;
+        // The rest of the reserve is for the slots that free space.
+        if self.shared.space.is_spent() {
+            return None;
+        }
         let (system, ballot) = (self.shared.system.as_ref()?, self.proposer.as_ref()?.ballot);
         let batch = |operation| Value::internal_batch(ballot, [Operation::Clock(operation)]);
         if due::is_ahead(system.due_clock(), clock.delay_start) {

@@ -38,20 +38,23 @@ impl Node {
     pub(crate) fn handle_forward(&mut self, from: MemberId, forward: Forward) {
         let Forward { request, ballot, sequence, command } = forward;
         let incarnation = self.peers.of(from).incarnation;
-        let leads = self.proposer.as_ref().is_some_and(|p| p.ballot == ballot && p.is_leading());
-        let Some(proposer) = self.proposer.as_mut().filter(|_| leads) else { return };
+        let Some(proposer) = &mut self.proposer else { return };
+        if proposer.ballot != ballot || !proposer.is_leading() {
+            return;
+        }
         let taken = proposer.taken.entry((from, incarnation)).or_default();
-        if sequence > taken.through + 1
-            && taken.out_of_order.len() < MAX_OUT_OF_ORDER
-            && command.len() <= MAX_OUT_OF_ORDER_BYTES
-        {
+        let expected = taken.through + 1;
+        let can_wait = taken.out_of_order.len() < MAX_OUT_OF_ORDER && command.len() <= MAX_OUT_OF_ORDER_BYTES;
+        if sequence > expected && can_wait {
             taken.out_of_order.insert(sequence, (request, command.clone()));
         }
-        if sequence != taken.through + 1 && !mutant!(ForwardTakenTwice) {
+        inject!(ForwardTakenTwice, expected = sequence);
+        if sequence != expected {
             return;
         }
         taken.through = sequence;
         let mut commands = Vec::from([(request, command)]);
+        // This command may have closed a gap.
         while let Some(next) = taken.out_of_order.remove(&(taken.through + 1)) {
             taken.through += 1;
             commands.push(next);
@@ -62,8 +65,14 @@ impl Node {
     }
 
     fn accept_forwarded_command(&mut self, origin: Origin, ballot: Ballot, command: Bytes) {
-        let decoded = Command::decode(command).ok().filter(|command| command.origin == origin);
-        if !decoded.is_some_and(|command| self.enqueue(QueuedCommand { command, forwarded: true })) {
+        let is_queued = match Command::decode(command) {
+            // The origin decides who gets the response, so a peer may forward only its own commands.
+            Ok(command) if command.origin == origin => {
+                self.enqueue(QueuedCommand { command, forwarded: true })
+            }
+            _ => false,
+        };
+        if !is_queued {
             self.reject_forward(origin, ballot, "the leader's queue is full");
         }
     }

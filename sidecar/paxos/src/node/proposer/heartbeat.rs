@@ -103,28 +103,14 @@ impl Node {
         if self.proposer.is_none() {
             return;
         }
-        if self.proposer.as_ref().is_some_and(|p| p.is_leading()) {
-            let timeout = self.shared.settings().timeout;
+        if self.is_leading() {
             let is_stuck = self.check_recovery_stuck(now);
-            let is_disk_stalled = self.is_own_disk_stalled(now);
-            let why = if !self.quorum_responded_within(now, timeout) {
-                Some("no responses from a quorum")
-            } else if is_disk_stalled {
-                self.election.abdication.begin(now);
-                Some("its disk does not respond")
-            } else if is_stuck {
-                Some("it cannot read what others accepted")
-            } else {
-                self.record_repair
-                    .check_step_down(&self.shared, now)
-                    .then_some("one of its records is damaged, and no peer could supply it")
-            };
-            if let Some(why) = why {
+            if let Some(why) = self.check_leader_health(now, is_stuck) {
                 self.step_down(why);
                 self.reset_election_timer(now);
                 if is_stuck || !self.record_repair.slots().is_empty() {
-                    // Let another member lead.
-                    self.election.deadline = self.election.deadline.after(timeout * 2);
+                    // This member would meet the same obstacle again, so let another one campaign first.
+                    self.election.deadline = self.election.deadline.after(self.shared.settings().timeout * 2);
                 }
                 return;
             }
@@ -138,13 +124,33 @@ impl Node {
         self.resend_unanswered(now);
     }
 
+    /// Returns why this leader must step down, if it must.
+    fn check_leader_health(&mut self, now: Instant, is_recovery_stuck: bool) -> Option<&'static str> {
+        if !self.quorum_responded_within(now, self.shared.settings().timeout) {
+            return Some("no responses from a quorum");
+        }
+        if self.is_own_disk_stalled(now) {
+            self.election.abdication.begin(now);
+            return Some("its disk does not respond");
+        }
+        if is_recovery_stuck {
+            return Some("it cannot read what others accepted");
+        }
+        if self.record_repair.check_step_down(&self.shared, now) {
+            return Some("one of its records is damaged, and no peer could supply it");
+        }
+        None
+    }
+
     /// All members that get heartbeats: those of the newest configuration and of the one in force, and
     /// removed members that are connected.
     fn heartbeat_targets(&self) -> Vec<MemberId> {
         let configurations = self.shared.state().configurations();
         let mut all: BTreeSet<MemberId> = configurations.latest().members.keys().copied().collect();
         all.extend(configurations.at(self.shared.chosen_through.next()).members.keys());
-        all.extend(self.shared.connected.iter().filter(|m| configurations.removed().contains_key(m)));
+        all.extend(
+            self.shared.connected.iter().filter(|member| configurations.removed().contains_key(member)),
+        );
         all.remove(&self.shared.me);
         all.into_iter().collect()
     }
@@ -199,9 +205,10 @@ impl Node {
         if ballot.member != from {
             return;
         }
-        if !mutant!(HeartbeatCountersIgnored) {
-            self.record_gossiped_counters(from, &beat.counters);
-        }
+        // The counters come first: they may show that this disk is an old copy, which must not respond.
+        let counters = beat.counters.as_slice();
+        inject!(HeartbeatCountersIgnored, counters = &counters[..0]);
+        self.record_gossiped_counters(from, counters);
         if !self.is_active() {
             self.catch_up.note_source(beat.source);
             return self.catch_up.note_chosen(from, beat.chosen_through);
@@ -260,7 +267,10 @@ impl Node {
     pub(crate) fn handle_heartbeat_reply(&mut self, now: Instant, from: MemberId, reply: HeartbeatReply) {
         let (limit, chosen) = (self.catch_up_round_limit(from, reply.write_time), self.shared.chosen_through);
         let drift = self.shared.state().settings().clock_drift_percent;
-        let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == reply.ballot) else { return };
+        let Some(proposer) = &mut self.proposer else { return };
+        if proposer.ballot != reply.ballot {
+            return;
+        }
         let sent = proposer.sent.get(&reply.sequence).copied();
         let progress = proposer.progress.entry(from).or_default();
         if let Some((sent, lease)) = sent {
@@ -274,6 +284,7 @@ impl Node {
                     progress.lease_until.max(from.after(lease::effective_duration(lease, drift)));
             }
         }
+        // Responses may arrive out of order, so positions only advance.
         progress.sequence = progress.sequence.max(reply.sequence);
         progress.chosen_through = progress.chosen_through.max(reply.chosen_through);
         progress.snapshot_through = progress.snapshot_through.max(reply.snapshot_through);
@@ -293,21 +304,17 @@ impl Node {
 
     fn quorum_responded_within(&self, now: Instant, span: core::time::Duration) -> bool {
         let Some(proposer) = &self.proposer else { return false };
-        let mut responders: BTreeSet<MemberId> = proposer
-            .progress
-            .iter()
-            .filter(|(_, p)| p.responded_within(now, span))
-            .map(|(m, _)| *m)
-            .collect();
+        let mut responders = proposer.members_with(|peer| peer.responded_within(now, span));
         responders.insert(self.shared.me);
-        self.shared.state().configurations().at(self.shared.chosen_through.next()).has_quorum(&responders)
+        self.shared.current_configuration().has_quorum(&responders)
     }
 
     /// Whether heartbeats and Accepts claim a quorum. This becomes false well before the leader steps down, and
     /// while replication is stalled.
     pub(crate) fn has_responsive_quorum(&self, now: Instant) -> bool {
-        let leading = self.proposer.as_ref().is_some_and(|p| p.is_leading() && !p.stall_monitor.is_stalled);
-        leading && self.quorum_responded_within(now, self.shared.settings().timeout / 2)
+        let Some(proposer) = self.leading_proposer() else { return false };
+        !proposer.stall_monitor.is_stalled
+            && self.quorum_responded_within(now, self.shared.settings().timeout / 2)
     }
 
     /// Records that this member's own watermark is durable; the leader counts it like those of its peers.

@@ -163,17 +163,31 @@ impl Proposer {
         matches!(self.phase, Phase::Serving(_))
     }
 
+    /// Whether a member keeps up with the log; see [`PeerProgress::caught_up`].
+    pub(crate) fn is_caught_up(&self, member: MemberId) -> bool {
+        self.progress.get(&member).is_some_and(|peer| peer.caught_up)
+    }
+
+    /// The members whose progress meets a condition.
+    pub(crate) fn members_with(&self, condition: impl Fn(&PeerProgress) -> bool) -> BTreeSet<MemberId> {
+        let selected = self.progress.iter().filter(|(_, peer)| condition(peer));
+        selected.map(|(member, _)| *member).collect()
+    }
+
     /// Members whose promise counts: it is complete, and the candidate's chosen prefix reaches that member's
     /// trim point.
     pub(crate) fn promised_members(&self, chosen_through: Slot) -> BTreeSet<MemberId> {
-        self.promised.iter().filter(|(_, trim)| **trim <= chosen_through).map(|(m, _)| *m).collect()
+        // A promise shows no votes in trimmed slots, so the candidate must know their values already.
+        let usable = self.promised.iter().filter(|(_, trim_through)| **trim_through <= chosen_through);
+        usable.map(|(member, _)| *member).collect()
     }
 
     /// Whether phase 1 is complete for a configuration. The promise of a member that may have forgotten a vote
     /// counts only together with those of all voters, among which is every intact copy of that vote.
     fn has_promise_quorum(&self, configuration: &Configuration, chosen_through: Slot) -> bool {
         let mut promisers = self.promised_members(chosen_through);
-        if configuration.voters().any(|voter| !promisers.contains(&voter)) {
+        let have_all_promised = configuration.voters().all(|voter| promisers.contains(&voter));
+        if !have_all_promised {
             promisers.retain(|member| !self.undecided.contains(member));
         }
         configuration.has_quorum(&promisers)
@@ -181,6 +195,7 @@ impl Proposer {
 
     /// Records that a slot is proposed.
     fn add_in_flight(&mut self, slot: Slot, bytes: usize) {
+        debug_assert!(!self.in_flight.contains_key(&slot), "a ballot proposes once in {slot:?}");
         self.in_flight_bytes += bytes;
         self.in_flight.insert(slot, InFlight { votes: BTreeSet::new(), bytes });
     }
@@ -190,25 +205,58 @@ impl Proposer {
         if let Some(flight) = self.in_flight.remove(&slot) {
             self.in_flight_bytes -= flight.bytes;
         }
+        debug_assert!(!self.in_flight.is_empty() || self.in_flight_bytes == 0, "bytes without a slot");
     }
 
     pub(crate) fn has_promise_of(&self, member: MemberId) -> bool {
         self.promised.contains_key(&member)
     }
 
+    /// Merges the records of a complete promise into [`Proposer::reports`].
     pub(crate) fn report(&mut self, records: impl IntoIterator<Item = SlotRecord>) {
         for record in records {
-            let better = self.reports.get(&record.slot).is_none_or(|held| {
-                !held.chosen && (record.chosen || record.ballot > held.ballot || mutant!(LowestBallotAdopted))
-            });
-            if better {
+            if self.reports.get(&record.slot).is_none_or(|held| outranks(&record, held)) {
                 self.reports.insert(record.slot, record);
             }
         }
     }
 }
 
+/// Whether a leader must prefer `record` to `held`, which another member has reported for the same slot.
+fn outranks(record: &SlotRecord, held: &SlotRecord) -> bool {
+    debug_assert_eq!(record.slot, held.slot);
+    if held.chosen {
+        return false;
+    }
+    inject!(LowestBallotAdopted, return true);
+    // The central rule of Paxos: if a value was chosen, the vote with the highest ballot in any quorum has that value.
+    record.chosen || record.ballot > held.ballot
+}
+
 impl Node {
+    /// The proposer, once its phase 1 is complete.
+    pub(crate) fn leading_proposer(&self) -> Option<&Proposer> {
+        self.proposer.as_ref().filter(|proposer| proposer.is_leading())
+    }
+
+    /// The proposer, once its LeaderStart is applied.
+    pub(crate) fn serving_proposer(&self) -> Option<&Proposer> {
+        self.proposer.as_ref().filter(|proposer| proposer.is_serving())
+    }
+
+    pub(crate) fn is_leading(&self) -> bool {
+        self.leading_proposer().is_some()
+    }
+
+    pub(crate) fn is_serving(&self) -> bool {
+        self.serving_proposer().is_some()
+    }
+
+    /// What this candidate or leader knows about a member.
+    pub(crate) fn peer_progress(&self, member: MemberId) -> Option<&PeerProgress> {
+        self.proposer.as_ref()?.progress.get(&member)
+    }
+
     /// Does everything that a proposer can do now. It is called before every flush, so that inputs that
     /// arrive together share slots and writes.
     pub(crate) fn drive_proposer(&mut self, now: Instant) {
@@ -235,17 +283,21 @@ impl Node {
 
     /// Whether the applied log has the LeaderStart of a ballot above `ballot`.
     pub(crate) fn is_superseded(&self, ballot: Ballot) -> bool {
+        inject!(HigherLeaderStartIgnored, return false);
         self.shared.system.as_ref().is_some_and(|system| system.highest_ballot() > ballot)
-            && !mutant!(HigherLeaderStartIgnored)
     }
 
     fn become_leader(&mut self, now: Instant) {
         let next = self.shared.chosen_through.next();
-        let Some(proposer) = self.proposer.as_mut().filter(|p| !p.is_leading()) else { return };
+        let Some(proposer) = &mut self.proposer else { return };
+        if proposer.is_leading() {
+            return;
+        }
         let Some(system) = &self.shared.system else { return };
         if !proposer.has_promise_quorum(system.configurations().at(next), self.shared.chosen_through) {
             return;
         }
+        debug_assert!(proposer.in_flight.is_empty(), "nothing is proposed before phase 1 is complete");
         proposer.phase = Phase::Recovering;
         proposer.since = now;
         // The first promises may be old by now, and no heartbeat can be answered before a round trip has passed.
@@ -266,17 +318,20 @@ impl Node {
     /// Proposes in the next slot, if possible. Returns false if there is nothing more to do now.
     fn drive_next_slot(&mut self, now: Instant) -> bool {
         let chosen_through = self.shared.chosen_through;
-        let Some(proposer) = self.proposer.as_mut().filter(|p| p.is_leading()) else { return false };
-        if proposer.next_slot <= chosen_through {
-            proposer.next_slot = chosen_through.next();
+        let Some(proposer) = &mut self.proposer else { return false };
+        if !proposer.is_leading() {
+            return false;
         }
-        let slot = proposer.next_slot;
-        let reports_below = proposer.reports.split_off(&slot);
-        proposer.reports = reports_below;
+        // Slots that were learnt meanwhile need no proposal, and the reports about earlier slots are of no more use.
+        let slot = proposer.next_slot.max(chosen_through.next());
+        proposer.next_slot = slot;
+        proposer.reports = proposer.reports.split_off(&slot);
         let Some(system) = &self.shared.system else { return false };
-        // The alpha-window: no proposal in slot j before every slot up to j - alpha is chosen.
-        let unchecked = mutant!(AlphaUnchecked) && proposer.phase == Phase::Recovering;
-        if slot.0 > chosen_through.0 + system.configurations().alpha() && !unchecked {
+        // The alpha-window: no proposal in slot j before every slot up to j - alpha is chosen. Until then, the configuration of
+        // slot j is not known.
+        let is_in_window = slot.0 <= chosen_through.0 + system.configurations().alpha();
+        inject!(AlphaUnchecked, is_in_window = is_in_window || proposer.phase == Phase::Recovering);
+        if !is_in_window {
             return false;
         }
         if !system.configurations().at(slot).is_voter(self.shared.me) {
@@ -298,15 +353,19 @@ impl Node {
                 self.learn(report);
                 return true;
             }
+            // The reported value may have been chosen, so it is proposed again under this ballot.
             let Some(value) = self.value_to_adopt(slot, report.value) else { return false };
             self.propose(now, value);
             return true;
         }
-        if slot <= proposer.reported_chosen && !mutant!(NoOpBelowChosen) {
+        let is_known_chosen = slot <= proposer.reported_chosen;
+        inject!(NoOpBelowChosen, is_known_chosen = false);
+        if is_known_chosen {
             // Others know that the slot is chosen: learn its value, never propose a no-op.
             return false;
         }
         if proposer.reports.last_key_value().is_some_and(|(top, _)| slot < *top) {
+            // No member of the quorum has voted here, so nothing was chosen. Fill the hole, or later slots could not be applied.
             self.propose(now, Value::NoOp.encode());
             return true;
         }
@@ -323,11 +382,11 @@ impl Node {
                 // LeaderStart settles the commands of every earlier ballot. So everything that recovery proposed
                 // must be applied first, and every known configuration must have promised.
                 let chosen_through = self.shared.chosen_through;
-                let covered = system
+                let have_all_promised = system
                     .configurations()
                     .from(slot)
-                    .all(|c| proposer.has_promise_quorum(c, chosen_through));
-                if slot != self.shared.chosen_through.next() || !covered {
+                    .all(|configuration| proposer.has_promise_quorum(configuration, chosen_through));
+                if slot != chosen_through.next() || !have_all_promised {
                     return false;
                 }
                 proposer.phase = Phase::Proposed(slot);
@@ -342,39 +401,44 @@ impl Node {
         }
     }
 
+    /// Proposes in the steady state. In order of priority: a membership change, housekeeping, a batch, or a no-op.
     fn drive_serving_slot(&mut self, now: Instant, slot: Slot) -> bool {
         let transferring = self.is_transferring();
         let Some(system) = &self.shared.system else { return false };
+        // A new configuration takes effect only alpha slots later. Those slots are filled even if no client appends.
         let filling = system.configurations().latest().effective_from > slot;
         let Some(proposer) = self.proposer.as_mut() else { return false };
+        debug_assert!(proposer.is_serving() && slot == proposer.next_slot);
         if transferring && !filling {
             return false;
         }
-        if let Some(change) = proposer.pending_change.as_mut().filter(|c| c.slot.is_none()) {
+        if let Some(change) = &mut proposer.pending_change
+            && change.slot.is_none()
+        {
             let value = Value::Configuration(change.entry.clone());
-            let within = value.level() <= system.settings().format_level;
-            let value = value.encode_checked().filter(|_| within);
-            if value.is_some() {
-                change.slot = Some(slot);
-            }
-            match value {
-                Some(value) => self.propose(now, value),
-                None => self.reject_unreadable_change(slot),
+            let is_level_allowed = value.level() <= system.settings().format_level;
+            match value.encode_checked() {
+                Some(encoded) if is_level_allowed => {
+                    change.slot = Some(slot);
+                    self.propose(now, encoded);
+                }
+                _ => self.reject_unreadable_change(slot),
             }
             return true;
         }
         if !transferring && let Some(value) = proposer.housekeeping.take() {
-            let own_snapshot = self.snapshots.durable_through();
-            if (TrimContext { progress: &proposer.progress, own_snapshot }).is_still_due(&self.shared, &value)
-            {
+            let context =
+                TrimContext { progress: &proposer.progress, own_snapshot: self.snapshots.durable_through() };
+            if context.is_still_due(&self.shared, &value) {
                 proposer.housekeeping.note_proposed(slot);
                 self.propose(now, value.encode());
             }
             return true;
         }
-        let fits = proposer.in_flight_bytes < self.shared.bounds.proposed;
-        let is_suspect = proposer.has_lasting_dispute(&self.shared, now);
-        if !proposer.queue.is_empty() && self.shared.disk.is_idle() && fits && !transferring && !is_suspect {
+        let has_capacity =
+            self.shared.disk.is_idle() && proposer.in_flight_bytes < self.shared.bounds.proposed;
+        let takes_commands = !transferring && !proposer.has_lasting_dispute(&self.shared, now);
+        if !proposer.queue.is_empty() && has_capacity && takes_commands {
             if let Some(value) = self.build_batch(now, slot) {
                 self.propose(now, value);
             }
@@ -391,6 +455,7 @@ impl Node {
     /// Phase 2a in the next slot. The Accepts are sent while this member's own write is in progress.
     fn propose(&mut self, now: Instant, value: Bytes) {
         let (Some(cluster), Some(proposer)) = (self.shared.cluster, self.proposer.as_mut()) else { return };
+        debug_assert!(proposer.is_leading(), "phase 2 follows phase 1");
         let (ballot, slot) = (proposer.ballot, proposer.next_slot);
         proposer.next_slot = slot.next();
         assert!(ballot == self.promised, "proposing under {ballot:?} but promised {:?}", self.promised);
@@ -401,13 +466,14 @@ impl Node {
             self.fill_pipeline(now, to);
         }
         inject!(SelfVoteBeforeSync, return self.handle_accepted(now, self.shared.me, ballot, &[slot]));
+        // Like any other vote, the leader's own counts only once it is on disk.
         self.shared.disk.defer_until_durable(Gated::OwnVote(ballot, slot));
     }
 
     pub(crate) fn send_accept(&mut self, now: Instant, to: MemberId, record: &SlotRecord) {
         let (chosen_through, has_quorum) = (self.shared.chosen_through, self.has_responsive_quorum(now));
         let SlotRecord { slot, ballot, value, checksum, .. } = record.clone();
-        if let Some(pipeline) = self.proposer.as_mut().and_then(|proposer| proposer.pipelines.get_mut(&to)) {
+        if let Some(pipeline) = self.pipeline_mut(to) {
             pipeline.watermarks.note_sent(chosen_through);
         }
         self.shared.send(to, Accept { ballot, slot, value, checksum, chosen_through, has_quorum });
@@ -433,8 +499,13 @@ impl Node {
     /// Phase 2b. Only votes under this ballot from voters of conf(slot) count.
     pub(crate) fn handle_accepted(&mut self, now: Instant, from: MemberId, ballot: Ballot, slots: &[Slot]) {
         let me = self.shared.me;
-        let counts = |p: &&mut Proposer| p.ballot == ballot || mutant!(OlderBallotVotes);
-        let Some(proposer) = self.proposer.as_mut().filter(counts) else { return };
+        let Some(proposer) = &mut self.proposer else { return };
+        // A late vote under an earlier ballot of this member may be for another value.
+        let is_current = proposer.ballot == ballot;
+        inject!(OlderBallotVotes, is_current = true);
+        if !is_current {
+            return;
+        }
         let Some(system) = &self.shared.system else { return };
         if from != me {
             proposer.progress.entry(from).or_default().note_response(now);
@@ -446,6 +517,7 @@ impl Node {
                 let votes = core::mem::take(&mut flight.votes);
                 proposer.remove_in_flight(*slot);
                 if proposer.in_flight.is_empty() && !votes.contains(&me) {
+                    // The followers were faster than this disk, which alone holds up the next batch now.
                     proposer.disk_monitor.note_chosen_before_sync(now, votes);
                 }
                 self.records.note_quorum(*slot, ballot);
@@ -464,8 +536,10 @@ impl Node {
         if !proposer.in_flight.contains_key(&record.slot) {
             return;
         }
-        let own = self.records.get(record.slot);
-        if own.is_some_and(|own| own.value == record.value) || mutant!(LeaderAdopts) {
+        // Followers take their votes under this ballot as chosen once the leader's watermark passes the slot.
+        let is_own_value = self.records.get(record.slot).is_some_and(|own| own.value == record.value);
+        inject!(LeaderAdopts, is_own_value = true);
+        if is_own_value {
             proposer.remove_in_flight(record.slot);
         } else {
             self.step_down("another batch was chosen in a slot of ours");

@@ -4,7 +4,7 @@
 use super::{Phase, Proposer};
 use crate::messages::{Prepare, Promise, PromiseMore, ViewId};
 use crate::node::Node;
-use crate::slot_record::SlotRecord;
+use crate::slot_record::{SlotRecord, value_bytes};
 use crate::types::{Ballot, Instant, MemberId, Slot};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -48,10 +48,14 @@ impl Node {
             // It omits slots that this member lacks. Only a ballot that is used again after an undetected rollback leads here.
             return;
         }
-        let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == ballot) else { return };
+        let Some(proposer) = &mut self.proposer else { return };
+        if proposer.ballot != ballot {
+            return;
+        }
         if proposer.promised.contains_key(&from) || records.iter().any(|record| !record.is_intact(cluster)) {
             return;
         }
+        // Chunks of different views are never mixed: each view shows the disk at another moment.
         if chunk == 0 && proposer.partial.get(&from).is_none_or(|partial| partial.view != view) {
             let partial =
                 PartialPromise { view, next_chunk: 0, records: Vec::new(), last_activity: now, expected: 0 };
@@ -65,31 +69,30 @@ impl Node {
         }
         partial.next_chunk += 1;
         partial.last_activity = now;
-        let bytes = records.iter().map(|record| record.value.len()).sum::<usize>();
+        let bytes = value_bytes(&records);
         // An empty chunk announces large ones.
-        let expected = if records.is_empty() || bytes > bounds.small_chunk { bounds.chunk } else { bytes };
-        partial.expected = expected;
+        partial.expected =
+            if records.is_empty() || bytes > bounds.small_chunk { bounds.chunk } else { bytes };
         partial.records.extend(records);
-        if last || mutant!(LastChunkOptional) {
-            let records = proposer.partial.remove(&from).map(|p| p.records).unwrap_or_default();
-            if lacks_chosen_record(&records, first.max(trim_through.next()), chosen_through) {
-                // The member has lost a value that it knows to be chosen, and a quorum may not hear of what
-                // others voted for in that slot. The promise is asked for again, but its `chosen_through` is
-                // valid.
-                return self.catch_up.note_chosen(from, chosen_through);
-            }
-            self.note_undecided_promise(from, ballot, undecided);
-            self.complete_promise(now, from, ballot, trim_through, chosen_through, records);
-        } else {
-            self.shared.send(from, PromiseMore { ballot, view, chunk: chunk + 1 });
+        inject!(LastChunkOptional, last = true);
+        if !last {
+            return self.shared.send(from, PromiseMore { ballot, view, chunk: chunk + 1 });
         }
+        let records = core::mem::take(&mut partial.records);
+        proposer.partial.remove(&from);
+        if lacks_chosen_record(&records, first.max(trim_through.next()), chosen_through) {
+            // The member has lost a value that it knows to be chosen, and a quorum may not hear of what others voted for in that
+            // slot. The promise is asked for again, but its `chosen_through` is valid.
+            return self.catch_up.note_chosen(from, chosen_through);
+        }
+        self.note_undecided_promise(from, ballot, undecided);
+        self.complete_promise(now, from, ballot, trim_through, chosen_through, records);
     }
 
     /// Whether this member is a candidate that is receiving a promise in chunks.
     pub(crate) fn is_receiving_promise(&self, now: Instant) -> bool {
         let timeout = self.shared.settings().timeout;
-        let preparing = self.proposer.as_ref().filter(|p| !p.is_leading());
-        let Some(proposer) = preparing else { return false };
+        let Some(proposer @ Proposer { phase: Phase::Preparing, .. }) = &self.proposer else { return false };
         proposer.partial.iter().any(|(from, part)| {
             let in_transit = self.shared.latency.round_trip(*from) + self.shared.transit_time(part.expected);
             now.since(part.last_activity) < timeout + in_transit
@@ -99,11 +102,10 @@ impl Node {
     /// Records that a complete promise may lack forgotten votes. That matters only until LeaderStart is proposed,
     /// since later reports are not used.
     fn note_undecided_promise(&mut self, from: MemberId, ballot: Ballot, undecided: bool) {
-        let recovers = |p: &Proposer| matches!(p.phase, Phase::Preparing | Phase::Recovering);
-        if let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == ballot && recovers(p))
-            && undecided
-            && !mutant!(UndecidedPromiseCounts)
-        {
+        inject!(UndecidedPromiseCounts, return);
+        let Some(proposer) = &mut self.proposer else { return };
+        let uses_reports = matches!(proposer.phase, Phase::Preparing | Phase::Recovering);
+        if undecided && proposer.ballot == ballot && uses_reports {
             proposer.undecided.insert(from);
         }
     }
@@ -119,18 +121,19 @@ impl Node {
     ) {
         let unreadable = records.iter().filter(|record| self.read_value(&record.value).is_err());
         let unreadable: Vec<Slot> = unreadable.map(|record| record.slot).collect();
-        let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == ballot) else { return };
+        let Some(proposer) = &mut self.proposer else { return };
+        if proposer.ballot != ballot {
+            return;
+        }
         proposer.promised.insert(from, trim_through);
         proposer.reported_chosen = proposer.reported_chosen.max(chosen_through);
         // Once LeaderStart is proposed, every configuration that an earlier ballot could have proposed in has
         // promised. What a later promise reports was not chosen, and adopting it would contradict what
         // LeaderStart settled (docs: decisions/0002).
-        let recovers = match proposer.phase {
-            Phase::Preparing => true,
-            Phase::Recovering => !mutant!(LaterReportsIgnored),
-            Phase::Proposed(_) | Phase::Serving(_) => mutant!(LateReport),
-        };
-        if recovers {
+        let uses_reports = matches!(proposer.phase, Phase::Preparing | Phase::Recovering);
+        inject!(LaterReportsIgnored, uses_reports = proposer.phase == Phase::Preparing);
+        inject!(LateReport, uses_reports = true);
+        if uses_reports {
             for slot in unreadable {
                 proposer.unreadable.entry(slot).or_default().insert(from);
             }
@@ -149,33 +152,37 @@ impl Node {
     /// Asks for a promise that is needed and has not begun to arrive. The acceptor does not restart a promise
     /// that it is already sending.
     fn request_promise(&mut self, now: Instant, member: MemberId) {
-        let from = self.shared.chosen_through.next();
         let Some(proposer) = &self.proposer else { return };
-        let ballot = proposer.ballot;
-        let timeout = self.shared.response_timeout(member, 0);
         // Do not interrupt a promise whose chunks are still arriving.
-        let is_arriving = proposer.partial.get(&member).is_some_and(|p| now.since(p.last_activity) < timeout);
-        let asks = !is_arriving && !proposer.has_promise_of(member) && self.needs_promise_of(member);
-        if asks && self.disk_has_own_promise() {
-            let from = if proposer.is_leading() { from } else { proposer.from };
-            // This candidate's own promise is on disk, so the Prepare waits for no write. If it did, the repeated ones to a
-            // voter that never promises would keep a slow disk busy, and no batch would be formed.
-            self.shared.emit(member, Prepare { ballot, from, leader_transfer: proposer.leader_transfer });
+        if let Some(partial) = proposer.partial.get(&member)
+            && now.since(partial.last_activity) < self.shared.response_timeout(member, 0)
+        {
+            return;
         }
-    }
-
-    fn disk_has_own_promise(&self) -> bool {
-        self.proposer.as_ref().is_some_and(|p| p.has_promise_of(self.shared.me))
+        if proposer.has_promise_of(member) || !self.needs_promise_of(member) {
+            return;
+        }
+        // No Prepare may leave before this candidate's own promise is on disk.
+        if !proposer.has_promise_of(self.shared.me) {
+            return;
+        }
+        let from = if proposer.is_leading() { self.shared.chosen_through.next() } else { proposer.from };
+        // The Prepare waits for no further write. If it did, the repeated ones to a voter that never promises would keep a slow
+        // disk busy, and no batch would be formed.
+        self.shared.emit(
+            member,
+            Prepare { ballot: proposer.ballot, from, leader_transfer: proposer.leader_transfer },
+        );
     }
 
     /// Whether the promise of `member` may be needed: it is a voter in force or pending, or a learner that is
     /// about to vote.
     fn needs_promise_of(&self, member: MemberId) -> bool {
-        let configurations = self.shared.state().configurations();
-        let voter = configurations.from(self.shared.chosen_through.next()).any(|c| c.is_voter(member));
-        let caught_up =
-            self.proposer.as_ref().and_then(|p| p.progress.get(&member)).is_some_and(|p| p.caught_up);
-        voter || (caught_up && configurations.latest().members.contains_key(&member))
+        if self.shared.is_current_or_future_voter(member) {
+            return true;
+        }
+        let is_learner = self.shared.state().configurations().latest().members.contains_key(&member);
+        is_learner && self.peer_progress(member).is_some_and(|peer| peer.caught_up)
     }
 
     /// Resends unanswered requests on a timer. A new connection also resends them.
@@ -197,11 +204,12 @@ impl Node {
 /// Whether a promise from `first` on lacks the record of a slot that its sender knows to be chosen. The sender
 /// cannot report what it has lost, so the promise is not complete (docs: decisions/0017).
 fn lacks_chosen_record(records: &[SlotRecord], first: Slot, chosen_through: Slot) -> bool {
+    inject!(MissingPromised, return false);
     let mut next = first;
     for record in records {
         if record.slot == next {
             next = next.next();
         }
     }
-    next <= chosen_through && !mutant!(MissingPromised)
+    next <= chosen_through
 }

@@ -7,6 +7,7 @@
 use super::stall::WRITE_TIME_FACTOR;
 use super::watermarks::WatermarkDemand;
 use crate::node::Node;
+use crate::slot_record::SlotRecord;
 use crate::types::{Instant, MemberId, Slot};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -32,6 +33,8 @@ pub(crate) struct Pipeline {
 
 impl Pipeline {
     fn has_capacity(&self, bytes: usize, limit: usize) -> bool {
+        inject!(PipelineUnbounded, return true);
+        // An empty pipeline takes a value of any size.
         self.sent.is_empty() || self.bytes + bytes <= limit
     }
 
@@ -50,60 +53,76 @@ impl Pipeline {
     /// Records that the member holds every slot up to `through`.
     fn note_replicated_through(&mut self, through: Slot) {
         let above = self.sent.split_off(&through.next());
-        self.bytes -=
-            core::mem::replace(&mut self.sent, above).values().map(|(_, bytes)| bytes).sum::<usize>();
+        let replicated = core::mem::replace(&mut self.sent, above);
+        for (_, bytes) in replicated.values() {
+            self.bytes -= bytes;
+        }
+        debug_assert!(!self.sent.is_empty() || self.bytes == 0, "{} bytes without an Accept", self.bytes);
     }
 }
 
 impl Node {
+    fn pipeline(&self, member: MemberId) -> Option<&Pipeline> {
+        self.proposer.as_ref()?.pipelines.get(&member)
+    }
+
+    pub(super) fn pipeline_mut(&mut self, member: MemberId) -> Option<&mut Pipeline> {
+        self.proposer.as_mut()?.pipelines.get_mut(&member)
+    }
+
+    /// This leader's proposal in `slot`, if it is in flight and `member` has not voted for it.
+    fn proposal_awaiting_vote(&self, slot: Slot, member: MemberId) -> Option<SlotRecord> {
+        let proposer = self.proposer.as_ref()?;
+        if proposer.in_flight.get(&slot)?.votes.contains(&member) {
+            return None;
+        }
+        let record = self.records.get(slot)?;
+        (record.ballot == proposer.ballot).then(|| record.clone())
+    }
+
     /// Sends `member` its waiting Accepts, as far as its pipeline has capacity.
     pub(crate) fn fill_pipeline(&mut self, now: Instant, member: MemberId) {
         let limit = self.shared.bounds.pipeline;
-        if self
-            .proposer
-            .as_ref()
-            .and_then(|p| p.progress.get(&member))
-            .is_some_and(|peer| peer.is_window_full)
-        {
+        // The member would drop further Accepts until it has caught up.
+        if self.peer_progress(member).is_some_and(|peer| peer.is_window_full) {
             return;
         }
         while let Some(proposer) = self.proposer.as_mut() {
             let pipeline = proposer.pipelines.entry(member).or_default();
-            let Some((&slot, flight)) = proposer.in_flight.range(pipeline.next..).next() else { return };
-            let record = self.records.get(slot).filter(|record| record.ballot == proposer.ballot).cloned();
-            let wanted = record.filter(|_| !flight.votes.contains(&member));
-            let wanted = wanted.filter(|_| self.is_follower(slot, member));
-            let Some(proposer) = self.proposer.as_mut() else { return };
-            let pipeline = proposer.pipelines.entry(member).or_default();
-            if let Some(record) = &wanted {
-                if !pipeline.has_capacity(record.value.len(), limit) && !mutant!(PipelineUnbounded) {
-                    return;
-                }
-                pipeline.note_sent(now, slot, record.value.len());
+            let Some((&slot, _)) = proposer.in_flight.range(pipeline.next..).next() else { return };
+            let proposal =
+                if self.is_follower(slot, member) { self.proposal_awaiting_vote(slot, member) } else { None };
+            let Some(pipeline) = self.pipeline_mut(member) else { return };
+            let Some(record) = proposal else {
+                pipeline.next = slot.next();
+                continue;
+            };
+            if !pipeline.has_capacity(record.value.len(), limit) {
+                return;
             }
+            pipeline.note_sent(now, slot, record.value.len());
             pipeline.next = slot.next();
-            if let Some(record) = wanted {
-                self.send_accept(now, member, &record);
-            }
+            self.send_accept(now, member, &record);
         }
     }
 
     /// Records that `member` answered the Accepts of `slots`, which frees capacity for others.
     pub(crate) fn note_accepts_answered(&mut self, now: Instant, member: MemberId, slots: &[Slot]) {
-        let Some(proposer) = self.proposer.as_mut() else { return };
-        if let Some(pipeline) = proposer.pipelines.get_mut(&member) {
+        if let Some(pipeline) = self.pipeline_mut(member) {
+            // Only a response to the oldest Accept restarts the timer. Responses to later ones would hide that it was dropped.
             if pipeline.sent.first_key_value().is_some_and(|(oldest, _)| slots.contains(oldest)) {
                 (pipeline.progress_at, pipeline.timeouts) = (now, 0);
             }
-            slots.iter().for_each(|slot| pipeline.note_answered(*slot));
+            for slot in slots {
+                pipeline.note_answered(*slot);
+            }
         }
         self.fill_pipeline(now, member);
     }
 
     /// Records that `member` holds every slot up to `through`, from whatever source.
     pub(crate) fn note_replicated_through(&mut self, now: Instant, member: MemberId, through: Slot) {
-        let Some(proposer) = self.proposer.as_mut() else { return };
-        if let Some(pipeline) = proposer.pipelines.get_mut(&member) {
+        if let Some(pipeline) = self.pipeline_mut(member) {
             pipeline.note_replicated_through(through);
         }
         self.fill_pipeline(now, member);
@@ -118,16 +137,18 @@ impl Node {
 
     /// See [`crate::messages::Heartbeat::last_in_flight`].
     pub(crate) fn last_accept_in_flight(&self, member: MemberId) -> Option<Slot> {
-        let pipeline = self.proposer.as_ref()?.pipelines.get(&member)?;
-        pipeline.sent.keys().next_back().copied().filter(|_| pipeline.bytes > self.shared.bounds.small_chunk)
+        let pipeline = self.pipeline(member)?;
+        // A few bytes arrive soon on any link, and cost little if the follower requests them too.
+        if pipeline.bytes <= self.shared.bounds.small_chunk {
+            return None;
+        }
+        let (last, _) = pipeline.sent.last_key_value()?;
+        Some(*last)
     }
 
     /// Total size of the values in the Accepts that `member` has not answered.
     pub(crate) fn unanswered_accept_bytes(&self, member: MemberId) -> usize {
-        self.proposer
-            .as_ref()
-            .and_then(|proposer| proposer.pipelines.get(&member))
-            .map_or(0, |pipeline| pipeline.bytes)
+        self.pipeline(member).map_or(0, |pipeline| pipeline.bytes)
     }
 
     /// Resends Accepts if none was answered in the time that the member's link and disk need.
@@ -142,19 +163,21 @@ impl Node {
         let timeout = response_time * (1 << pipeline.timeouts)
             + WRITE_TIME_FACTOR * write_time
             + self.shared.transit_time(pipeline.bytes);
-        let is_late = |sent: Instant| now.since(sent.max(pipeline.progress_at)) >= timeout;
-        let late: Vec<Slot> =
-            pipeline.sent.iter().filter(|(_, (sent, _))| is_late(*sent)).map(|(slot, _)| *slot).collect();
+        let mut late = Vec::new();
+        for (&slot, &(sent, _)) in &pipeline.sent {
+            if now.since(sent.max(pipeline.progress_at)) >= timeout {
+                late.push(slot);
+            }
+        }
+        // The timer backs off only for slots that are still open.
         let is_needed = |slot: &Slot| proposer.in_flight.contains_key(slot);
         if late.iter().any(is_needed) {
             pipeline.timeouts = (pipeline.timeouts + 1).min(MAX_DOUBLINGS);
         }
         for slot in late {
-            let record = self.records.get(slot).cloned();
-            let Some(proposer) = self.proposer.as_mut() else { return };
-            let open = proposer.in_flight.get(&slot).is_some_and(|flight| !flight.votes.contains(&member));
-            let pipeline = proposer.pipelines.entry(member).or_default();
-            match record.filter(|record| open && record.ballot == proposer.ballot) {
+            let proposal = self.proposal_awaiting_vote(slot, member);
+            let Some(pipeline) = self.pipeline_mut(member) else { return };
+            match proposal {
                 Some(record) => {
                     pipeline.note_sent(now, slot, record.value.len());
                     self.send_accept(now, member, &record);

@@ -56,8 +56,18 @@ impl LeaderReads {
 }
 
 impl Proposer {
+    /// Whether this leader knows everything that is chosen. Before its LeaderStart is applied, it may lack appends that an earlier
+    /// leader has acknowledged.
+    pub(crate) fn can_serve_reads(&self) -> bool {
+        inject!(ReadBeforeStart, return true);
+        self.is_serving()
+    }
+
     pub(crate) fn queue_read(&mut self, point: Slot, reader: Reader) {
-        let first = self.sequence + u64::from(!mutant!(ReadJoinsOlderRound));
+        debug_assert!(self.can_serve_reads());
+        // The responses to an earlier heartbeat do not prove that this member still led when the read arrived.
+        let first = self.sequence + 1;
+        inject!(ReadJoinsOlderRound, first = self.sequence);
         let queue = &mut self.reads.0;
         if queue.len() >= MAX_QUEUED_READS
             && let Some(oldest) = queue.iter().position(|(_, _, queued)| queued.peer() == reader.peer())
@@ -65,6 +75,7 @@ impl Proposer {
             // The response to a member's later request also serves the reads of this one.
             queue.remove(oldest);
         }
+        debug_assert!(queue.back().is_none_or(|(last, _, _)| *last <= first), "reads are ordered by round");
         queue.push_back((first, point, reader));
     }
 
@@ -75,13 +86,14 @@ impl Proposer {
             // A single voter confirms every round by itself.
             return u64::MAX;
         }
-        let mut sequences: Vec<u64> = configuration
-            .voters()
-            .map(|voter| match self.progress.get(&voter) {
-                _ if voter == me => self.sequence,
-                progress => progress.map_or(0, |p| p.sequence),
-            })
-            .collect();
+        let last_answered = |voter: MemberId| {
+            if voter == me {
+                return self.sequence;
+            }
+            self.progress.get(&voter).map_or(0, |peer| peer.sequence)
+        };
+        let mut sequences: Vec<u64> = configuration.voters().map(last_answered).collect();
+        // Newest first: of three voters at the rounds 9, 7 and 4, a quorum has reached round 7.
         sequences.sort_unstable_by(|a, b| b.cmp(a));
         sequences.get(configuration.quorum() - 1).copied().unwrap_or(0)
     }
@@ -98,7 +110,7 @@ impl Node {
     ) {
         let leased = self.has_lease(now) && !self.is_chain_disputed();
         let point = self.shared.chosen_through;
-        let ready = |p: &&mut Proposer| p.ballot == ballot && (p.is_serving() || mutant!(ReadBeforeStart));
+        let ready = |proposer: &&mut Proposer| proposer.ballot == ballot && proposer.can_serve_reads();
         match self.proposer.as_mut().filter(ready) {
             None => self.shared.send(from, ReadPoint { request, slot: None, chain: None }),
             Some(_) if leased => {
@@ -114,7 +126,10 @@ impl Node {
 
     /// Answers reads whose round a quorum has confirmed, and starts the next round if needed.
     pub(crate) fn confirm_reads(&mut self, now: Instant) {
-        let Some(proposer) = self.proposer.as_mut().filter(|p| !p.reads.0.is_empty()) else { return };
+        let Some(proposer) = &mut self.proposer else { return };
+        if proposer.reads.0.is_empty() {
+            return;
+        }
         let Some(system) = &self.shared.system else { return };
         let configuration = system.configurations().at(self.shared.chosen_through.next());
         let confirmed = proposer.confirmed_round(self.shared.me, configuration);
@@ -123,11 +138,16 @@ impl Node {
         let ready = if disputed { Vec::new() } else { proposer.reads.take_confirmed(confirmed) };
         if proposer.reads.needs_round(proposer.sequence) {
             let in_flight = disputed || proposer.reads.is_round_in_flight(confirmed, proposer.sequence);
-            let last_sent = proposer.sent.last_key_value().map(|(_, (sent, _))| *sent).filter(|_| in_flight);
-            let interval = || self.shared.pipelining_interval(self.shared.latency.longest_round_trip());
-            match last_sent.map(|sent| sent.after(interval())) {
-                Some(due) if due > now => self.reads.wake_at(due),
-                _ => self.send_heartbeats(now),
+            // While a round is in flight, the next one waits a little, so that more reads share it.
+            let mut due = now;
+            if in_flight && let Some((_, (last_sent, _))) = proposer.sent.last_key_value() {
+                let interval = self.shared.pipelining_interval(self.shared.latency.longest_round_trip());
+                due = last_sent.after(interval);
+            }
+            if due > now {
+                self.reads.wake_at(due);
+            } else {
+                self.send_heartbeats(now);
             }
         }
         for (point, reader) in ready {
@@ -141,13 +161,12 @@ impl Node {
     /// Returns the reads of an ended leadership: its own ones ask the next leader, and followers are rejected
     /// so that they do the same.
     pub(crate) fn reject_leader_reads(&mut self, LeaderReads(waiting): LeaderReads) {
-        let peers: BTreeSet<(MemberId, RequestId)> = waiting
-            .into_iter()
-            .filter_map(|(_, _, reader)| match reader {
-                Reader::Peer(to, request) => Some((to, request)),
-                Reader::Own(_) => None,
-            })
-            .collect();
+        let mut peers = BTreeSet::new();
+        for (_, _, reader) in waiting {
+            if let Reader::Peer(to, request) = reader {
+                peers.insert((to, request));
+            }
+        }
         for (to, request) in peers {
             self.shared.send(to, ReadPoint { request, slot: None, chain: None });
         }

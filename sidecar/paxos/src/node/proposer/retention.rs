@@ -59,6 +59,17 @@ impl TrimContext<'_> {
         })
     }
 
+    /// The trim or snapshot point that is due. A trim comes first, because it frees space.
+    fn due_value(&self, shared: &Shared, ballot: Ballot) -> Option<Value> {
+        if let Some(forced) = due_forced_trim(shared, ballot) {
+            return Some(forced);
+        }
+        if let Some(point) = self.due_trim(shared) {
+            return Some(Value::Trim { through: point.slot });
+        }
+        shared.state().is_snapshot_point_due(shared.space.size).then_some(Value::SnapshotPoint)
+    }
+
     /// Whether a snapshot point or trim is still due when it is proposed. A lagging member may have reported since it
     /// was decided.
     pub(crate) fn is_still_due(&self, shared: &Shared, value: &Value) -> bool {
@@ -70,8 +81,12 @@ impl TrimContext<'_> {
 
     /// Whether a quorum of the newest configuration has a snapshot at or after `slot` on disk.
     fn has_snapshot_on_quorum(&self, shared: &Shared, slot: Slot) -> bool {
-        let mut holding: BTreeSet<MemberId> =
-            self.progress.iter().filter(|(_, p)| p.snapshot_through >= slot).map(|(m, _)| *m).collect();
+        let mut holding = BTreeSet::new();
+        for (member, peer) in self.progress {
+            if peer.snapshot_through >= slot {
+                holding.insert(*member);
+            }
+        }
         if self.own_snapshot >= slot {
             holding.insert(shared.me);
         }
@@ -86,13 +101,14 @@ impl TrimContext<'_> {
         let is_long_sealed =
             point.slot <= system.history().sealed_point.slot && system.bytes_after(point) >= longest;
         inject!(TrimDuringTransfer, return false);
+        // One slow member must not fill the disks of the others. Beyond these bounds it needs a snapshot.
         if is_long_sealed || system.exceeds_retention(point, MAX_RETENTION_FACTOR) {
             return false;
         }
-        let members = shared.state().configurations().latest().members.keys();
-        members.filter(|m| **m != shared.me && shared.connected.contains(m)).any(|member| {
-            let progress = self.progress.get(member);
-            progress.is_some_and(|p| p.chosen_through < point.slot)
+        system.configurations().latest().members.keys().any(|member| {
+            let is_connected_peer = *member != shared.me && shared.connected.contains(member);
+            is_connected_peer
+                && self.progress.get(member).is_some_and(|peer| peer.chosen_through < point.slot)
         })
     }
 }
@@ -116,9 +132,9 @@ impl Proposer {
     /// Returns an empty batch if one is due: log time advances only with batches.
     fn take_due_empty_batch(&mut self, now: Instant, system: &SystemState) -> Option<Value> {
         let pause = system.longest_pause()?;
-        if !self.queue.is_empty()
-            || self.last_batch_at.is_some_and(|last_batch_at| now.since(last_batch_at) < pause)
-        {
+        let has_recent_batch = self.last_batch_at.is_some_and(|formed| now.since(formed) < pause);
+        // A waiting command will advance log time with its own batch.
+        if has_recent_batch || !self.queue.is_empty() {
             return None;
         }
         let advance = self.log_time_advance(now, system);
@@ -131,13 +147,16 @@ impl Node {
     /// Proposes a batch that advances log time by `advance`, if this member leads. Only a dev cluster may call it: clients'
     /// leases end early (docs: decisions/0175).
     pub fn skip_log_time(&mut self, advance: Duration) {
-        let Some(proposer) = self.proposer.as_mut().filter(|p| p.is_serving()) else { return };
+        let Some(proposer) = &mut self.proposer else { return };
+        if !proposer.is_serving() {
+            return;
+        }
         let system = self.shared.state();
         let (points, skips) = (&system.trimming().points, &mut proposer.housekeeping.skips);
         // An entry is as old as the next snapshot point.
-        if system.last_index() > points.last().unwrap_or(&system.trimming().base).index
-            && points.len() + skips.len() < synod_log::limits::SNAPSHOT_POINTS / 2
-        {
+        let last_point = points.last().unwrap_or(&system.trimming().base);
+        let has_room = points.len() + skips.len() < synod_log::limits::SNAPSHOT_POINTS / 2;
+        if system.last_index() > last_point.index && has_room {
             skips.push_back(Value::SnapshotPoint);
         }
         skips.push_back(Value::Batch {
@@ -152,22 +171,26 @@ impl Node {
     /// one of the next slots, even if the window is never empty.
     pub(crate) fn handle_retention_timeout(&mut self, now: Instant) {
         let clock = self.due_clock_batch(now);
-        let Some(proposer) = self.proposer.as_mut().filter(|p| p.is_serving()) else { return };
+        let Some(proposer) = &mut self.proposer else { return };
+        if !proposer.is_serving() {
+            return;
+        }
         if proposer.housekeeping.due.is_some() || self.shared.chosen_through < proposer.housekeeping.last {
             return;
         }
         let system = self.shared.state();
         let context =
             TrimContext { progress: &proposer.progress, own_snapshot: self.snapshots.durable_through() };
-        let due = due_forced_trim(&self.shared, proposer.ballot);
-        let due =
-            due.or_else(|| context.due_trim(&self.shared).map(|point| Value::Trim { through: point.slot }));
-        let due = due
-            .or_else(|| system.is_snapshot_point_due(self.shared.space.size).then_some(Value::SnapshotPoint));
+        let retention = context.due_value(&self.shared, proposer.ballot);
         // The due clock goes first at every other turn, so that nothing starves.
-        let urgent = clock.clone().filter(|_| !proposer.housekeeping.was_clock);
-        proposer.housekeeping.was_clock = urgent.is_some();
-        proposer.housekeeping.due =
-            urgent.or(due).or_else(|| proposer.take_due_empty_batch(now, system)).or(clock);
+        let is_clocks_turn = clock.is_some() && !proposer.housekeeping.was_clock;
+        proposer.housekeeping.was_clock = is_clocks_turn;
+        proposer.housekeeping.due = if is_clocks_turn {
+            clock
+        } else if retention.is_some() {
+            retention
+        } else {
+            proposer.take_due_empty_batch(now, system).or(clock)
+        };
     }
 }

@@ -100,7 +100,9 @@ impl DiskMonitor {
 impl Node {
     /// Records that a write has completed.
     pub(crate) fn note_write_completed(&mut self, now: Instant) {
-        if let Some(proposer) = self.proposer.as_mut().filter(|_| self.shared.disk.is_idle()) {
+        if let Some(proposer) = &mut self.proposer
+            && self.shared.disk.is_idle()
+        {
             proposer.disk_monitor.note_idle(now, !proposer.queue.is_empty());
         }
     }
@@ -109,32 +111,35 @@ impl Node {
     /// faster, so leadership does not return to a slow disk, and has space for appends.
     pub(crate) fn transfer_if_disk_slow(&mut self, now: Instant) {
         let timeout = self.shared.settings().timeout;
-        let transferring = self.is_transferring();
-        let Some(proposer) = self.proposer.as_mut().filter(|p| p.is_serving() && !transferring) else {
-            return;
-        };
-        if proposer.disk_monitor.check(now, timeout) != Some(true) || mutant!(SlowDiskKept) {
+        if !self.is_serving() || self.is_transferring() {
             return;
         }
-        let (ballot, mut faster) = (proposer.ballot, core::mem::take(&mut proposer.disk_monitor.faster));
-        faster.retain(|m| {
-            !proposer.disk_monitor.tried.contains(m) && !self.shared.space.full_peers.contains(m)
+        let Some(proposer) = &mut self.proposer else { return };
+        let monitor = &mut proposer.disk_monitor;
+        if monitor.check(now, timeout) != Some(true) {
+            return;
+        }
+        inject!(SlowDiskKept, return);
+        let mut faster = core::mem::take(&mut monitor.faster);
+        faster.retain(|member| {
+            !monitor.tried.contains(member) && !self.shared.space.full_peers.contains(member)
         });
-        if let Some(to) = self.best_successor(|member| faster.contains(&member)) {
-            if let Some(proposer) = self.proposer.as_mut() {
-                proposer.disk_monitor.tried.insert(to);
-            }
-            self.shared.emit_notice(Notice::DiskSlow { ballot, to });
-            self.election.abdication.begin(now);
-            self.begin_leader_transfer(now, Some(to), None);
-        }
+        let Some(to) = self.best_successor(|member| faster.contains(&member)) else { return };
+        let Some(proposer) = &mut self.proposer else { return };
+        proposer.disk_monitor.tried.insert(to);
+        self.shared.emit_notice(Notice::DiskSlow { ballot: proposer.ballot, to });
+        self.election.abdication.begin(now);
+        self.begin_leader_transfer(now, Some(to), None);
     }
 
     /// Transfers leadership if another voter has been much closer to a quorum for a whole measurement window.
     pub(crate) fn transfer_if_links_slow(&mut self, now: Instant) {
-        let successor = self.closer_voter().filter(|_| !self.is_transferring());
+        let successor = if self.is_transferring() { None } else { self.closer_voter() };
         let window = self.shared.settings().timeout * WINDOW_TIMEOUTS;
-        let Some(proposer) = self.proposer.as_mut().filter(|p| p.is_serving()) else { return };
+        let Some(proposer) = &mut self.proposer else { return };
+        if !proposer.is_serving() {
+            return;
+        }
         let Some(to) = successor else {
             proposer.distant_since = None;
             return;
@@ -156,12 +161,13 @@ impl Node {
         }
         let own = shared.commit_time()?;
         self.best_successor(|member| {
-            let reported = shared.latency.report(member).and_then(|report| report.commit_time);
-            let is_fit = proposer.progress.get(&member).is_some_and(|p| p.caught_up && !p.gave_up_leadership);
-            reported.is_some_and(|commit_time| commit_time * MIN_SPEEDUP <= own)
-                && is_fit
-                && !proposer.disk_monitor.tried.contains(&member)
-                && !shared.space.full_peers.contains(&member)
+            let Some(report) = shared.latency.report(member) else { return false };
+            let Some(peer) = proposer.progress.get(&member) else { return false };
+            let is_much_faster =
+                report.commit_time.is_some_and(|commit_time| commit_time * MIN_SPEEDUP <= own);
+            let has_failed_before = peer.gave_up_leadership || proposer.disk_monitor.tried.contains(&member);
+            let has_space = !shared.space.full_peers.contains(&member);
+            is_much_faster && peer.caught_up && has_space && !has_failed_before
         })
     }
 }

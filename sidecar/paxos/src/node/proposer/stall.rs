@@ -31,7 +31,7 @@ impl Node {
         let Some(proposer) = &self.proposer else { return Vec::new() };
         let timeout = self.shared.settings().timeout;
         let mut times = Vec::new();
-        for voter in self.shared.state().configurations().at(self.shared.chosen_through.next()).voters() {
+        for voter in self.shared.current_configuration().voters() {
             if let Some(peer) = proposer.progress.get(&voter)
                 && peer.responded_within(now, timeout)
                 && !peer.is_window_full
@@ -44,7 +44,7 @@ impl Node {
     }
 
     fn quorum_size(&self) -> usize {
-        self.shared.state().configurations().at(self.shared.chosen_through.next()).quorum()
+        self.shared.current_configuration().quorum()
     }
 
     /// Whether this leader's disk hangs, while the other voters are a quorum whose disks work.
@@ -64,8 +64,11 @@ impl Node {
         if others.is_empty() || others.len() + 1 < quorum {
             return None;
         }
-        let mut write_time = *others.get(quorum.min(others.len()).checked_sub(1)?)?;
+        // The slot waits for the slowest disk of the fastest quorum.
+        let needed_others = quorum.min(others.len());
+        let mut write_time = others[needed_others - 1];
         if others.len() < quorum {
+            // The others are no quorum without this member, so its own disk counts too.
             write_time = write_time.max(self.shared.disk.write_pending(now));
         }
         let network = 2 * self.shared.latency.longest_round_trip() + self.shared.transit_time(bytes);

@@ -29,27 +29,37 @@ impl WatermarkDemand {
 
 impl Node {
     pub(crate) fn note_watermark_wish(&mut self, from: MemberId, accepted: &Accepted) {
-        let proposer = self.proposer.as_mut().filter(|proposer| proposer.ballot == accepted.ballot);
-        if let Some(demand) = proposer.and_then(|p| Some(&mut p.pipelines.get_mut(&from)?.watermarks)) {
-            demand.subscribed = accepted.wants_watermark.then(|| demand.subscribed.unwrap_or_default());
+        let Some(proposer) = &mut self.proposer else { return };
+        if proposer.ballot != accepted.ballot {
+            return;
+        }
+        let Some(pipeline) = proposer.pipelines.get_mut(&from) else { return };
+        if accepted.wants_watermark {
+            // A new subscriber starts at slot 0, so it gets the current watermark at once.
+            pipeline.watermarks.subscribed.get_or_insert(Slot(0));
+        } else {
+            pipeline.watermarks.subscribed = None;
         }
     }
 
     /// Records that a command of this follower was applied: its client waits for the response, or may read next.
     pub(crate) fn owe_watermark(&mut self, to: MemberId) {
-        let Some(proposer) = self.proposer.as_mut() else { return };
-        if let Some(pipeline) = proposer.pipelines.get_mut(&to) {
+        if let Some(pipeline) = self.pipeline_mut(to) {
             pipeline.watermarks.is_owed = true;
         }
     }
 
     /// Called after the Accepts that can be sent now.
     pub(crate) fn send_watermarks(&mut self) {
-        let Some(proposer) = self.proposer.as_mut().filter(|proposer| proposer.is_leading()) else { return };
-        let (ballot, mut chosen_through) = (proposer.ballot, self.shared.chosen_through);
-        if mutant!(WatermarkAhead) {
-            chosen_through = proposer.in_flight.keys().next().copied().unwrap_or(chosen_through);
+        let Some(proposer) = &mut self.proposer else { return };
+        if !proposer.is_leading() {
+            return;
         }
+        let (ballot, chosen_through) = (proposer.ballot, self.shared.chosen_through);
+        inject!(
+            WatermarkAhead,
+            chosen_through = *proposer.in_flight.keys().next().unwrap_or(&chosen_through)
+        );
         for (to, pipeline) in &mut proposer.pipelines {
             if pipeline.watermarks.is_due(chosen_through) {
                 pipeline.watermarks.note_sent(chosen_through);

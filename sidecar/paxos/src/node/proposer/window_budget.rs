@@ -26,7 +26,13 @@ impl WindowBudget {
     }
 
     pub(crate) fn note_proposed(&mut self, slot: Slot, terms: usize) {
-        self.in_flight.extend((terms > 0).then_some((slot, terms)));
+        debug_assert!(
+            self.in_flight.back().is_none_or(|(last, _)| *last < slot),
+            "slots are proposed in order"
+        );
+        if terms > 0 {
+            self.in_flight.push_back((slot, terms));
+        }
     }
 
     /// Whether another batch may be formed.
@@ -34,7 +40,8 @@ impl WindowBudget {
         while let Some((_, terms)) = self.in_flight.pop_front_if(|(slot, _)| *slot <= system.applied()) {
             self.applied_since_refresh += terms;
         }
-        self.in_flight.iter().map(|(_, terms)| terms).sum::<usize>() < WindowBudget::per_batch(system)
+        let terms_in_flight: usize = self.in_flight.iter().map(|(_, terms)| terms).sum();
+        terms_in_flight < WindowBudget::per_batch(system)
     }
 
     /// Whether the checks of waiting commands must be refreshed now.

@@ -25,6 +25,7 @@ impl Chains {
     pub(crate) fn record(&mut self, system: &SystemState) {
         let point = ChainPoint { slot: system.applied(), chain: system.chain().head };
         if self.recent.back().is_some_and(|(last, _)| last.slot.next() != point.slot) {
+            // A snapshot has skipped slots, and lookups rely on consecutive ones.
             self.recent.clear();
         }
         if self.recent.len() == MAX_RECENT_SLOTS {
@@ -38,8 +39,11 @@ impl Chains {
     }
 
     fn get(&self, slot: Slot) -> Option<&(ChainPoint, Index)> {
-        let offset = slot.0.checked_sub(self.recent.front()?.0.slot.0)?;
-        self.recent.get(usize::try_from(offset).ok()?)
+        let (first, _) = self.recent.front()?;
+        let offset = slot.0.checked_sub(first.slot.0)?;
+        let found = self.recent.get(usize::try_from(offset).ok()?)?;
+        debug_assert_eq!(found.0.slot, slot, "the recent slots are consecutive");
+        Some(found)
     }
 
     /// The chain at a recent slot.
@@ -52,7 +56,9 @@ impl Chains {
     pub(crate) fn expect(&mut self, leader: ChainPoint) -> bool {
         match self.at(leader.slot) {
             Some(own) if own != leader => self.differs_at = self.differs_at.max(Some(leader.slot)),
+            // A chain covers all earlier slots, so a match refutes an earlier difference.
             Some(_) => self.differs_at = self.differs_at.filter(|slot| *slot > leader.slot),
+            // The slot was applied too long ago.
             None if self.recent.back().is_some_and(|(last, _)| last.slot >= leader.slot) => return false,
             None if self.expected.len() >= MAX_RECENT_SLOTS => return false,
             None => drop(self.expected.insert(leader.slot, leader.chain)),

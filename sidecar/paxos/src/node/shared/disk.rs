@@ -247,26 +247,26 @@ impl Disk {
         system: Option<&SystemState>,
         counts: bool,
     ) -> Option<WriteBatch> {
-        let lagging = chosen_through > self.chosen_issued || self.system_changed;
-        let idle = (lagging || !self.dirty_peers.is_empty())
-            && (self.closing || self.idle_beats >= 2 && self.is_idle());
-        let waiting = !self.writes.is_empty() || !self.gated.is_empty() || !self.accepted.is_empty();
-        if !waiting && !idle {
+        let is_state_stale = chosen_through > self.chosen_issued || self.system_changed;
+        let has_metadata = is_state_stale || !self.dirty_peers.is_empty();
+        // Two beginnings of an interval enclose a whole one.
+        let has_been_idle = self.idle_beats >= 2 && self.is_idle();
+        let is_metadata_due = has_metadata && (self.closing || has_been_idle);
+        let has_writes = !self.writes.is_empty() || is_metadata_due;
+        // A message without a write of its own still needs a batch, which completes after all earlier ones.
+        if !has_writes && self.gated.is_empty() && self.accepted.is_empty() {
             return None;
         }
         self.coalesce_accepted();
-        let has_writes = !self.writes.is_empty() || idle;
         if has_writes {
             // Peers' counters alone do not raise this member's, or idle members would keep each other writing.
-            let is_own = lagging || !self.writes.is_empty();
+            let is_own = is_state_stale || !self.writes.is_empty();
             self.piggyback_metadata(chosen_through, system);
-            if is_own && (counts || mutant!(RecoveryCounts)) {
-                // A member that is not active yet must show the counter with which its disk started. Its
-                // writes in the meantime must not hide that the disk was restored from an old copy.
-                if core::mem::take(&mut self.begins_generation) {
-                    self.written = self.written.ceiling();
-                }
-                self.written = self.written.next();
+            // A member that is not active yet must show the counter with which its disk started. Its
+            // writes in the meantime must not hide that the disk was restored from an old copy.
+            inject!(RecoveryCounts, counts = true);
+            if is_own && counts {
+                self.raise_write_counter();
             }
             self.idle_beats = 0;
         }
@@ -286,6 +286,14 @@ impl Disk {
         })
     }
 
+    fn raise_write_counter(&mut self) {
+        if core::mem::take(&mut self.begins_generation) {
+            self.written = self.written.ceiling();
+        }
+        self.written = self.written.next();
+    }
+
+    /// Turns the pending votes into one Accepted for each leader and ballot.
     fn coalesce_accepted(&mut self) {
         let mut accepted = core::mem::take(&mut self.accepted);
         accepted.sort_unstable();
@@ -295,6 +303,7 @@ impl Disk {
             let slots = run.iter().map(|(_, _, slot)| *slot).collect();
             self.gated.push(Gated::Send(leader, Accepted { ballot, slots, wants_watermark: false }.into()));
         }
+        // Keep the allocation for the next write.
         accepted.clear();
         self.accepted = accepted;
     }
@@ -338,6 +347,11 @@ impl Disk {
             self.backlog.states -= done.states;
             self.backlog.items -= done.items;
         }
+        debug_assert_eq!(self.in_flight.is_empty(), self.is_idle());
+        debug_assert!(
+            !self.is_idle() || self.backlog.values == self.unissued.values,
+            "the backlog has leaked"
+        );
         self.durable_written = written;
         let took = self.write_pending(now).min(MAX_WRITE_TIME);
         self.waiting_since = (!self.is_idle()).then_some(now);

@@ -166,8 +166,11 @@ impl Shared {
         let configuration = self.system.as_ref()?.configurations().at(self.chosen_through.next());
         let mut round_trips = Vec::new();
         for voter in configuration.voters() {
-            let own = (voter == self.me).then_some(Duration::ZERO);
-            round_trips.extend(own.or(self.latency.measured_round_trip(voter)));
+            if voter == self.me {
+                round_trips.push(Duration::ZERO);
+            } else if let Some(measured) = self.latency.measured_round_trip(voter) {
+                round_trips.push(measured);
+            }
         }
         round_trips.sort_unstable();
         round_trips.get(configuration.quorum().checked_sub(1)?).copied()

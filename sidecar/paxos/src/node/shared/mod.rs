@@ -11,7 +11,7 @@ use crate::bounds::Bounds;
 use crate::io::{Notice, Output};
 use crate::messages::{Counters, Message, Outgoing};
 use crate::storage::DurableState;
-use crate::types::{ClusterId, Incarnation, MemberId, Slot};
+use crate::types::{ClusterId, Incarnation, Index, MemberId, Slot};
 use alloc::collections::{BTreeSet, VecDeque};
 use chains::Chains;
 use disk::Disk;
@@ -19,6 +19,7 @@ use latency::Latency;
 use random::Random;
 use space::Space;
 use synod_log::codec::DecodeError;
+use synod_log::configuration::Configuration;
 use synod_log::settings::ElectionSettings;
 use synod_log::state_machine::SystemState;
 
@@ -65,7 +66,7 @@ impl Shared {
             cluster: from_genesis.or(disk.joined.map(|(cluster, _)| cluster)),
             connected: BTreeSet::new(),
             space: Space::default(),
-            chosen_through: system.as_ref().map_or(Slot(0), |s| s.applied()),
+            chosen_through: system.as_ref().map_or(Slot(0), |system| system.applied()),
             trim_through: disk.trim_through,
             chains: Chains::default(),
             system,
@@ -79,12 +80,37 @@ impl Shared {
     }
 
     pub(crate) fn settings(&self) -> ElectionSettings {
-        self.system.as_ref().map(|system| system.settings().election).unwrap_or_default()
+        match &self.system {
+            Some(system) => system.settings().election,
+            None => ElectionSettings::default(),
+        }
     }
 
     /// The replicated state of a member that has a genesis; callers run only then.
     pub(crate) fn state(&self) -> &SystemState {
         self.system.as_ref().expect("a message passes the envelope check only with a genesis")
+    }
+
+    /// The index of the last applied entry; 0 before a genesis is known.
+    pub(crate) fn last_index(&self) -> Index {
+        self.system.as_ref().map_or(Index(0), SystemState::last_index)
+    }
+
+    /// The configuration in force: that of the first slot after the chosen prefix.
+    pub(crate) fn current_configuration(&self) -> &Configuration {
+        self.state().configurations().at(self.chosen_through.next())
+    }
+
+    /// Whether `members` are a quorum of the configuration in force, and of every pending one.
+    pub(crate) fn has_all_quorums(&self, members: &BTreeSet<MemberId>) -> bool {
+        let mut configurations = self.state().configurations().from(self.chosen_through.next());
+        configurations.all(|configuration| configuration.has_quorum(members))
+    }
+
+    /// Whether `member` votes in the configuration in force, or in a pending one.
+    pub(crate) fn is_current_or_future_voter(&self, member: MemberId) -> bool {
+        let mut configurations = self.state().configurations().from(self.chosen_through.next());
+        configurations.any(|configuration| configuration.is_voter(member))
     }
 
     /// Records the chain of the replicated state, after each change of its applied slot.

@@ -59,9 +59,12 @@ impl Space {
 
     /// Takes the space for a learnt record from the budget. Returns false if too little is left.
     fn try_consume_budget(&mut self, record: &SlotRecord, bounds: &Bounds) -> bool {
-        let left = self.budget.checked_sub((record.value.len() + RECORD_ITEMS * bounds.item) as u64);
-        self.budget = left.unwrap_or(self.budget);
-        left.is_some()
+        let cost = (record.value.len() + RECORD_ITEMS * bounds.item) as u64;
+        if cost > self.budget {
+            return false;
+        }
+        self.budget -= cost;
+        true
     }
 }
 
@@ -115,17 +118,22 @@ impl Node {
         if !self.is_out_of_space() {
             return in_window || self.records.has_room_for(record, &self.shared.bounds);
         }
-        let held = self.records.get(record.slot).is_some_and(|held| held.ballot == record.ballot);
-        if held || in_window && !has_entries(record) {
+        // A repeated vote takes no space, and a slot without entries may be the one that frees some.
+        if self.records.has_vote_for(record) || (in_window && !has_entries(record)) {
             return true;
         }
         let timeout = self.shared.settings().timeout;
         let space = &mut self.shared.space;
         // The leader cannot see every reason why a voter does not vote. So a
         // proposal that is not chosen within an election timeout also shows that this member is needed.
-        let (slot, since) = space.dropped.filter(|(slot, _)| *slot > chosen).unwrap_or((record.slot, now));
-        space.dropped = Some((slot.min(record.slot), since));
-        space.quorum_full || now.since(since) >= timeout && !mutant!(AbsentVoterHasSpace)
+        let (oldest_dropped, since) = match space.dropped {
+            Some((slot, since)) if slot > chosen => (slot.min(record.slot), since),
+            _ => (record.slot, now),
+        };
+        space.dropped = Some((oldest_dropped, since));
+        let is_overdue = now.since(since) >= timeout;
+        inject!(AbsentVoterHasSpace, is_overdue = false);
+        space.quorum_full || is_overdue
     }
 
     /// Whether this member stores a learnt record, as far as its free space decides. A member that is out of
@@ -141,7 +149,8 @@ impl Node {
     /// A peer's log begins after `through`, so a trim to that snapshot point is chosen. A member that is out
     /// of space carries it out at once: it has no space for the entries that precede the trim in the log.
     pub(crate) fn note_peer_trimmed(&mut self, through: Slot) {
-        if !self.is_out_of_space() || mutant!(SpentMemberIgnoresTrims) {
+        inject!(SpentMemberIgnoresTrims, return);
+        if !self.is_out_of_space() {
             return;
         }
         let point = self.shared.state().trimming().point_at(through);
@@ -167,7 +176,9 @@ impl Node {
         let (shared, space) = (&self.shared, &self.shared.space);
         let Some(proposer) = &self.proposer else { return false };
         let mut full: BTreeSet<MemberId> = space.full_peers.clone();
-        full.extend((space.level >= SpaceLevel::Full).then_some(shared.me));
+        if space.level >= SpaceLevel::Full {
+            full.insert(shared.me);
+        }
         if full.is_empty() {
             return false;
         }
@@ -175,18 +186,21 @@ impl Node {
         // A new leader does not know yet who keeps up.
         let is_new = now.since(proposer.since) < timeout + 2 * shared.latency.commit;
         let is_up = |member: &MemberId| {
-            let progress = proposer.progress.get(member);
-            let responds =
-                progress.and_then(|p| p.time_since_response(now)).is_some_and(|silent| silent < timeout);
-            let keeps_up = responds && progress.is_some_and(|p| p.caught_up);
-            *member == shared.me
-                || shared.connected.contains(member) && (is_new || keeps_up)
-                || mutant!(AbsentVoterHasSpace)
+            inject!(AbsentVoterHasSpace, return true);
+            if *member == shared.me {
+                return true;
+            }
+            let keeps_up = proposer
+                .progress
+                .get(member)
+                .is_some_and(|peer| peer.caught_up && peer.responded_within(now, timeout));
+            shared.connected.contains(member) && (is_new || keeps_up)
         };
         shared.state().configurations().from(shared.chosen_through.next()).any(|configuration| {
             let mut up: BTreeSet<MemberId> =
-                configuration.voters().filter(|voter| !full.contains(voter)).filter(is_up).collect();
+                configuration.voters().filter(|voter| !full.contains(voter) && is_up(voter)).collect();
             let has_space = configuration.has_quorum(&up);
+            // If the full disks do not complete a quorum either, the log lacks members and not space.
             up.extend(&full);
             !has_space && configuration.has_quorum(&up)
         })
@@ -194,15 +208,14 @@ impl Node {
 
     /// Transfers leadership to a voter that has space and keeps up; after a failed attempt, to another one if there is one.
     fn transfer_from_full_disk(&mut self, now: Instant) {
-        let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_serving()) else { return };
+        let Some(proposer) = self.serving_proposer() else { return };
         let space = &self.shared.space;
         let interval = self.shared.settings().timeout * TRANSFER_INTERVAL;
         if self.is_transferring() || space.transfer.is_some_and(|(at, _)| now.since(at) < interval) {
             return;
         }
-        let can_lead = |member: MemberId| {
-            !space.full_peers.contains(&member) && proposer.progress.get(&member).is_some_and(|p| p.caught_up)
-        };
+        let can_lead =
+            |member: MemberId| !space.full_peers.contains(&member) && proposer.is_caught_up(member);
         let last = space.transfer.map(|(_, to)| to);
         let other = self.best_successor(|member| can_lead(member) && Some(member) != last);
         let Some(to) = other.or_else(|| self.best_successor(can_lead)) else { return };

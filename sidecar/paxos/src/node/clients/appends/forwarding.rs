@@ -34,13 +34,16 @@ impl Default for ResendTimer {
 impl Appends {
     /// Sends a command to the leader.
     pub(crate) fn forward(&mut self, shared: &mut Shared, now: Instant, request: RequestId, leader: Ballot) {
-        if self.forwarded.is_none_or(|(ballot, _)| ballot != leader) {
+        debug_assert_ne!(leader.member, shared.me, "a leader queues its own commands");
+        if !self.is_forwarding_under(leader) {
             // Commands that were forwarded under another ballot are settled by its successor's LeaderStart.
             (self.abandoned, self.abandoned_bytes) = (BTreeMap::new(), 0);
             self.abandoned_sequences.clear();
             (self.in_flight, self.in_flight_bytes) = (VecDeque::new(), 0);
         }
-        if self.abandoned_bytes + self.abandoned.len() * REQUEST_ITEMS * ITEM_BYTES > MAX_ABANDONED_BYTES {
+        // No client waits for an abandoned command, so only this limit bounds their memory.
+        let abandoned_memory = self.abandoned_bytes + self.abandoned.len() * REQUEST_ITEMS * ITEM_BYTES;
+        if abandoned_memory > MAX_ABANDONED_BYTES {
             return self.complete(shared, request, Err(Rejection::Backpressure));
         }
         let Some(own) = self.commands.get_mut(&request) else { return };
@@ -81,8 +84,9 @@ impl Appends {
     /// that it is not known to have taken. Their sequence numbers ensure that the leader takes each only
     /// once.
     fn resend(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>, timeout: Duration) {
-        let Some(leader) = leader.filter(|b| b.member != shared.me) else { return };
-        if self.forwarded.is_none_or(|(ballot, _)| ballot != leader) {
+        let Some(leader) = leader else { return };
+        // A command is never sent to a second leader: both might propose it.
+        if leader.member == shared.me || !self.is_forwarding_under(leader) {
             return;
         }
         let mut late = BTreeSet::new();
@@ -94,11 +98,13 @@ impl Appends {
             return;
         }
         let mut again: Vec<(u64, RequestId, Bytes)> = Vec::new();
-        let abandoned = self.abandoned.iter().filter(|(sequence, _)| late.contains(sequence));
-        again.extend(abandoned.map(|(sequence, (request, command))| (*sequence, *request, command.clone())));
+        for (sequence, (request, command)) in &self.abandoned {
+            if late.contains(sequence) {
+                again.push((*sequence, *request, command.clone()));
+            }
+        }
         for (request, own) in &self.commands {
-            if let Stage::Forwarded { ballot, sequence } = own.stage
-                && ballot == leader
+            if let Some(sequence) = self.sequence_of(own)
                 && late.contains(&sequence)
             {
                 again.push((sequence, *request, own.command.encode()));
@@ -117,10 +123,9 @@ impl Appends {
         ballot: Ballot,
         taken: Option<ForwardsTaken>,
     ) {
-        let own = taken.filter(|taken| taken.incarnation == shared.incarnation);
-        if let Some(ForwardsTaken { through, .. }) = own
-            && self.forwarded.is_some_and(|(under, _)| under == ballot)
-        {
+        let Some(ForwardsTaken { incarnation, through }) = taken else { return };
+        // Sequence numbers start over with each process and with each ballot.
+        if incarnation == shared.incarnation && self.is_forwarding_under(ballot) {
             self.note_accepted_through(through);
         }
     }
@@ -136,7 +141,7 @@ impl Appends {
         if incarnation != shared.incarnation {
             return;
         }
-        if self.forwarded.is_some_and(|(ballot, _)| ballot == under) {
+        if self.is_forwarding_under(under) {
             self.note_request_accepted(request);
         }
         let Some(Stage::Forwarded { ballot, .. }) = self.commands.get(&request).map(|own| own.stage) else {
@@ -147,6 +152,7 @@ impl Appends {
                 Ok(Reply::Appended { first, last, duplicate })
             }
             ForwardOutcome::SessionOpened(session) => Ok(Reply::SessionOpened(session)),
+            // A late rejection by an earlier leader says nothing about the attempt in progress.
             ForwardOutcome::Rejected(_) if ballot != under => return,
             ForwardOutcome::Rejected(_) if leader == Some(ballot) && shared.space.quorum_full => {
                 Err(Rejection::QuorumFull)
