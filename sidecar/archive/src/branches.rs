@@ -24,6 +24,7 @@ pub struct Branch {
 pub(crate) async fn split(archive: &Archive, catalog: &Catalog) -> Result<Vec<(Branch, Catalog)>> {
     let objects: Vec<SlotsName> = catalog.slots().rev().collect();
     let mut traces: Vec<BTreeSet<SlotsName>> = Vec::new();
+    // From the highest slot down, each object that no branch so far contains is the tip of another one.
     for tip in &objects {
         if traces.len() < MAX_BRANCHES && !traces.iter().any(|trace| trace.contains(tip)) {
             traces.push(trace(archive, &objects, *tip).await?);
@@ -33,25 +34,30 @@ pub(crate) async fn split(archive: &Archive, catalog: &Catalog) -> Result<Vec<(B
         return Ok(Vec::new());
     }
     let is_exclusive = |name: &&SlotsName| traces.iter().filter(|trace| trace.contains(name)).count() == 1;
-    let branch = |trace: &BTreeSet<SlotsName>| {
-        let tip = *trace.last()?;
-        let own = catalog.filter(|name| match name {
+    let mut branches = Vec::new();
+    for trace in &traces {
+        let Some(&tip) = trace.last() else { continue };
+        // The first object after the fork names the branch, so the id does not change as the branch grows.
+        let first_own = trace.iter().find(is_exclusive).unwrap_or(&tip);
+        let objects = catalog.filter(|name| match name {
             Name::Slots(name) => trace.contains(name),
             Name::Snapshot(snapshot) => snapshot.slot <= tip.last,
             _ => true,
         });
-        Some((Branch { id: BranchId(trace.iter().find(is_exclusive).unwrap_or(&tip).digest), tip }, own))
-    };
-    Ok(traces.iter().filter_map(branch).collect())
+        branches.push((Branch { id: BranchId(first_own.digest), tip }, objects));
+    }
+    Ok(branches)
 }
 
 /// The objects of the branch that ends with `tip`. `objects` descend by their last slot.
 async fn trace(archive: &Archive, objects: &[SlotsName], tip: SlotsName) -> Result<BTreeSet<SlotsName>> {
+    debug_assert!(objects.is_sorted_by(|higher, lower| higher.last >= lower.last));
     // `evidence` also has objects of other branches that are shared with this one up to the slots that are left to place.
     let (mut members, mut evidence, mut lowest) = (BTreeSet::new(), Vec::new(), tip);
     let mut digests = BTreeMap::from([(tip.last, tip.digest)]);
     let (mut foreign_starts, mut searched) = (BTreeSet::new(), None);
     for name in objects {
+        // The branch has a gap above this object. An object of another branch may span it, which is searched for once per gap.
         while name.last.next() < lowest.first
             && searched.replace(lowest) != Some(lowest)
             && let Some(bridge) = find_containing(archive, objects, lowest.start()).await?

@@ -74,6 +74,7 @@ impl Catalog {
 
     /// The snapshots, ascending. Their names do not tell which branch they belong to.
     pub(crate) fn snapshots(&self) -> impl DoubleEndedIterator<Item = Prefix> {
+        // The ranges here and below rely on the order of the variants of `Name`.
         let all = self.objects.range(Name::Snapshot(Prefix::default())..);
         all.filter_map(|(name, _)| if let Name::Snapshot(prefix) = name { Some(*prefix) } else { None })
     }
@@ -108,6 +109,7 @@ impl Catalog {
     }
 
     pub(crate) fn checkpoint_parts(&self) -> impl Iterator<Item = CheckpointPart> {
+        // Checkpoints sort before all other names.
         self.objects
             .keys()
             .map_while(|name| if let Name::Checkpoint(part) = name { Some(*part) } else { None })
@@ -116,6 +118,18 @@ impl Catalog {
     /// The first part of a checkpoint that is missing; `None` if it is complete.
     pub(crate) fn missing_part(&self, checkpoint: Checkpoint) -> Option<CheckpointPart> {
         CheckpointPart::all(checkpoint).find(|part| !self.contains(Name::Checkpoint(*part)))
+    }
+
+    /// The part that would complete the newest of the `listed` checkpoints from `first_usable` on; `None` if there is no such
+    /// checkpoint, or if one of them is complete. An application needs only one to start from.
+    pub(crate) fn required_part(&self, listed: &[Checkpoint], first_usable: Index) -> Option<CheckpointPart> {
+        let mut required = None;
+        for checkpoint in listed {
+            if checkpoint.index >= first_usable {
+                required = Some(self.missing_part(*checkpoint)?);
+            }
+        }
+        required
     }
 
     /// The parts of history files, each with the version of its file, ascending.
@@ -143,14 +157,13 @@ impl Catalog {
         objects.sort_by_key(|name| name.first);
         let mut runs: Vec<Run> = Vec::new();
         for name in objects {
-            match runs.last_mut().filter(|run| name.first <= run.end.last.next()) {
-                Some(run) => {
+            match runs.last_mut() {
+                // Objects may overlap: several members upload, and a merged object appears before its inputs are deleted.
+                Some(run) if name.first <= run.end.last.next() => {
                     run.end = run.end.max(name);
                     run.objects.push(name);
                 }
-                None => {
-                    runs.push(Run { first: name.first, end: name, objects: vec![name], starts: Vec::new() })
-                }
+                _ => runs.push(Run { first: name.first, end: name, objects: vec![name], starts: Vec::new() }),
             }
         }
         for run in &mut runs {
@@ -167,8 +180,12 @@ impl Catalog {
         objects.sort_by_key(|name| name.first);
         let (mut objects, mut cover) = (objects.into_iter().peekable(), Vec::new());
         loop {
+            // Greedy interval cover: of the objects that begin early enough, take the one that reaches furthest.
             let usable = std::iter::from_fn(|| objects.next_if(|name| name.first <= applied.next()));
-            let Some(best) = usable.max().filter(|best| best.last > applied) else { return cover };
+            let Some(best) = usable.max() else { return cover };
+            if best.last <= applied {
+                return cover;
+            }
             applied = best.last;
             cover.push(best);
         }
@@ -179,16 +196,28 @@ impl Catalog {
     /// A snapshot holds no entries, so a point is restorable only if the log was trimmed at least to the run's first
     /// state by then. An application that saves checkpoints then also needs one.
     pub(crate) fn range(&self, run: &Run) -> Option<Range> {
-        let start = *self.recoveries().and(run.starts.first())?;
-        let checkpoint = self.checkpoints().next().filter(|_| start > Slot(0)).map(|oldest| oldest.index);
-        let lowest = checkpoint.unwrap_or(Index(1)).min(run.end.index);
+        // Every restore needs the origin, which has the genesis.
+        self.recoveries()?;
+        let start = *run.starts.first()?;
+        let is_from_genesis = start == Slot(0);
+        let lowest = match self.checkpoints().next() {
+            Some(oldest) if !is_from_genesis => oldest.index,
+            _ => Index(1),
+        };
+        let lowest = lowest.min(run.end.index);
         let first = run.objects.iter().filter(|name| name.base >= start && name.index >= lowest).min()?;
-        // The trim may have come after the object's last request, so only the next request is certain to follow it.
-        let next_time = run.objects.iter().map(|name| name.time).filter(|time| *time > first.time).min();
+        let (first_index, first_time) = if is_from_genesis {
+            (lowest, first.time)
+        } else {
+            // The trim may have come after the object's last request, so only the next request is certain to follow it.
+            let times = run.objects.iter().map(|name| name.time);
+            let next_time = times.filter(|time| *time > first.time).min();
+            (first.index.next().min(run.end.index), next_time.unwrap_or_default())
+        };
         Some(Range {
-            first_index: if start == Slot(0) { lowest } else { first.index.next().min(run.end.index) },
+            first_index,
             last_index: run.end.index,
-            first_time: if start == Slot(0) { first.time } else { next_time.unwrap_or_default() },
+            first_time,
             // A later entry may have the same time as the last one.
             last_time: Time(run.end.time.0.saturating_sub(1)),
         })

@@ -66,10 +66,10 @@ impl FoundDeletions {
             replay
                 .apply(&reader, name, slots, Target::End, &mut |_, effect, state| observe(effect, state))?;
         }
+        // The reader stops silently at a gap.
         if catalog.last().is_some_and(|last| last.last > replay.state.applied()) {
-            Err(gap())
-        } else {
-            Ok(())
+            return Err(gap());
         }
+        Ok(())
     }
 }

@@ -66,19 +66,20 @@ impl Walk {
         for entry in entries {
             let entry = entry?;
             let name = entry.file_name();
-            match name.to_str().and_then(|name| PathPart::parse(name).ok()) {
-                // An upload in progress.
-                Some(name) if name.as_ref().contains('#') => {}
-                Some(name) => match self.add(&entry, dir.clone().join(name.clone()), depth) {
-                    Err(_) if is_foreign(&entry, name.as_ref()) => {
-                        foreign::warn(&entry.path().to_string_lossy())
-                    }
-                    added => {
-                        added.map_err(|error| io::Error::other(format!("{}: {error}", name.as_ref())))?
-                    }
-                },
-                None => foreign::warn(&entry.path().to_string_lossy()),
+            let Some(Ok(name)) = name.to_str().map(PathPart::parse) else {
+                foreign::warn(&entry.path().to_string_lossy());
+                continue;
+            };
+            // An upload in progress.
+            if name.as_ref().contains('#') {
+                continue;
             }
+            let Err(error) = self.add(&entry, dir.clone().join(name.clone()), depth) else { continue };
+            // A listing without an unreadable object would pass for a shorter archive, so only foreign entries are skipped.
+            if !is_foreign(&entry, name.as_ref()) {
+                return Err(io::Error::other(format!("{}: {error}", name.as_ref())));
+            }
+            foreign::warn(&entry.path().to_string_lossy());
         }
         Ok(())
     }
@@ -109,8 +110,8 @@ impl Walk {
 /// a whole archive.
 fn is_foreign(entry: &DirEntry, name: &str) -> bool {
     let is_broken_link = entry.path().is_symlink() && !entry.path().exists();
-    !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-        || is_broken_link && name.parse::<ClusterId>().is_err()
+    let has_foreign_name = !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    has_foreign_name || (is_broken_link && name.parse::<ClusterId>().is_err())
 }
 
 #[async_trait::async_trait]

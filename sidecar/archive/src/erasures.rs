@@ -107,15 +107,20 @@ impl ErasureSearch<'_> {
     pub(crate) async fn run(&self, sink: &mut impl Sink, finder: &HistoryFinder) -> Result<ErasurePlan> {
         let mut evidence = Evidence::default();
         let listing = self.read_source(&mut evidence).await?;
-        if self.policy == ErasurePolicy::Undo {
+        let repeats_erasures = self.policy != ErasurePolicy::Undo;
+        if !repeats_erasures {
             evidence.unapplied.clear();
-        } else if !mutant!(SuccessorsLedgerIgnored) {
+        }
+        inject!(SuccessorsLedgerIgnored, repeats_erasures = false);
+        if repeats_erasures {
             self.read_successors(&listing, &mut evidence).await?;
         }
-        if self.is_lossless_switchover() {
+        if self.is_lossless_switchover()
+            && let Some(problem) = evidence.problems.first()
+        {
             // The source has stopped serving, and the restored entries reflect all of its erasures.
-            let describe = |problem: String| format!("the new log inherits an incomplete ledger: {problem}");
-            evidence.warnings.extend(evidence.problems.drain(..).take(1).map(describe));
+            evidence.warnings.push(format!("the new log inherits an incomplete ledger: {problem}"));
+            evidence.problems.clear();
         }
         let mut tags = Vec::new();
         if !evidence.unapplied.is_empty() {
@@ -160,6 +165,8 @@ impl ErasureSearch<'_> {
         ledger.logs.sort_unstable();
         ledger.logs.dedup();
 
+        debug_assert!(tags.is_sorted());
+        // A stream that is erased again does not come back.
         undone.retain(|deletion| tags.binary_search(&deletion.stream).is_err());
         if !undone.is_empty() {
             warnings.push(format!(
@@ -189,9 +196,10 @@ impl ErasureSearch<'_> {
             add_found(found, &mut ledger, &mut evidence.names);
         }
         let is_unapplied = |record: &mut LedgerRecord| {
-            synod_log::inject!(AppliedErasureRepeated, record.index = last_index.next());
+            inject!(AppliedErasureRepeated, record.index = last_index.next());
+            // A lost tombstone matters only until its purge has removed the entries that it hides.
             let is_tombstone_lost = self.lost_history.iter().any(|lost| lost.contains(record.index));
-            record.index > last_index || is_tombstone_lost && record.index > purged
+            record.index > last_index || (is_tombstone_lost && record.index > purged)
         };
         evidence.unapplied = ledger.records.extract_if(.., is_unapplied).collect();
         evidence.applied = ledger;
@@ -228,6 +236,7 @@ impl ErasureSearch<'_> {
             later.append(ledger);
             pending.extend(successors_of(&listing));
         }
+        // A ledger that is elsewhere is not missed if a later log has inherited it.
         for (cluster, location) in elsewhere.iter().filter(|(cluster, _)| !later.logs.contains(cluster)) {
             let whereabouts = match location {
                 Some(location) => format!("keeps its ledger in {}:", location.escape_debug()),
@@ -240,7 +249,9 @@ impl ErasureSearch<'_> {
         }
         let mut seen = HashSet::new();
         for record in later.records {
-            let is_later = record.generation > generation || mutant!(AncestorsErasureRepeated);
+            // A successor has also inherited the source's records, which `read_source` has decided by their indexes.
+            let is_later = record.generation > generation;
+            inject!(AncestorsErasureRepeated, is_later = true);
             if is_later && seen.insert((record.id, record.stream)) {
                 evidence.unapplied.push(LedgerRecord { index: self.restored.last_index().next(), ..record });
             }
@@ -306,8 +317,11 @@ pub async fn explain_undone_erasures(
     let is_displaced = |record: &&LedgerRecord| {
         record.generation == recovered.recoveries() && record.index > recovered.history().deletions.last
     };
-    let undone = evidence.unapplied.iter().chain(evidence.applied.records.iter().filter(is_displaced));
-    match undone.map(|record| record.id).collect::<HashSet<_>>().len() {
+    let mut undone: HashSet<u64> = evidence.unapplied.iter().map(|record| record.id).collect();
+    for record in evidence.applied.records.iter().filter(is_displaced) {
+        undone.insert(record.id);
+    }
+    match undone.len() {
         0 => Ok(evidence.problems.into_iter().next()),
         count => Ok(Some(format!("the backup has {count} erasures that these volumes lack"))),
     }
@@ -347,15 +361,22 @@ fn add_found(found: FoundDeletions, ledger: &mut Ledger, names: &mut Vec<String>
         missing.remove(&record.id);
     }
     ledger.records.extend(found.ledger.records.into_iter().filter(|record| missing.contains(&record.id)));
-    names.extend(found.deletions.into_iter().filter(|found| found.is_erasure).map(|found| found.stream));
+    for deletion in found.deletions {
+        if deletion.is_erasure {
+            names.push(deletion.stream);
+        }
+    }
 }
 
 /// The logs that have taken over from an archive, each with the URL of its backup if that is another directory.
 fn successors_of(listing: &Listing) -> Vec<(ClusterId, Option<String>)> {
     let mut successors = Vec::new();
     for (cluster, marker) in listing.undismissed_markers() {
-        let elsewhere = marker.as_ref().ok().filter(|marker| !marker.is_local && !marker.location.is_empty());
-        successors.push((*cluster, elsewhere.map(|marker| marker.location.clone())));
+        let elsewhere = match marker {
+            Ok(marker) if !marker.is_local && !marker.location.is_empty() => Some(marker.location.clone()),
+            _ => None,
+        };
+        successors.push((*cluster, elsewhere));
     }
     successors
 }
@@ -366,14 +387,20 @@ fn visit_file(
     file: &HistoryFile,
     matcher: &mut Matcher,
 ) -> std::result::Result<(), synod_history::Error> {
-    if file.expiry.has_former_tags && !mutant!(FormerTagsNotErased) {
+    let has_former_tags = file.expiry.has_former_tags;
+    inject!(FormerTagsNotErased, has_former_tags = false);
+    if has_former_tags {
         for read in reader.entries(file.after.next()..=file.through, Direction::Forward) {
             let (index, logged) = read?;
             matcher.visit_entry(index, &logged.entry);
         }
         return Ok(());
     }
-    reader.streams("").try_for_each(|read| read.map(|stream| matcher.visit_tag(stream.last, &stream.tag)))
+    for read in reader.streams("") {
+        let stream = read?;
+        matcher.visit_tag(stream.last, &stream.tag);
+    }
+    Ok(())
 }
 
 /// Finds the streams that records stand for, by hashing the names in the restored log.
@@ -409,7 +436,9 @@ impl Matcher {
     /// The tags of the tombstones to append, ascending.
     fn finish(mut self, problems: &mut Vec<String>) -> Vec<String> {
         // A new tombstone would erase the later entries too.
-        let conflicts = self.continued.iter().filter_map(|digest| self.found.remove(digest)).count();
+        let found_before = self.found.len();
+        self.found.retain(|digest, _| !self.continued.contains(digest));
+        let conflicts = found_before - self.found.len();
         if conflicts > 0 {
             problems.push(format!(
                 "an abandoned file has the erasures of {conflicts} streams that were used again since"

@@ -11,7 +11,7 @@ use crate::store::Archive;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use synod_log::history::Manifest;
-use synod_log::{Index, Slot};
+use synod_log::{Index, Slot, SystemState};
 
 /// Returns the objects that no restore to the last `keep` of the log needs, in the order in which to delete them.
 ///
@@ -27,52 +27,76 @@ pub async fn expired_objects(archive: &Archive, keep: Duration) -> Result<Vec<Na
     if !branches.is_empty() {
         return Ok(Vec::new());
     }
-    let age_of =
-        |name: &SlotsName| if mutant!(ExpiryByClock) { name.time.0 / 1_000 } else { name.log_millis };
-    let keep = u64::try_from(keep.as_millis()).unwrap_or(u64::MAX);
-    let Some(horizon) = catalog.last().and_then(|last| age_of(&last).checked_sub(keep)) else {
-        return Ok(Vec::new());
-    };
-    // Strictly older: several slots share a log time, and the first of those at the horizon is kept, too.
-    let Some(oldest) = catalog.slots().rfind(|name| age_of(name) < horizon) else { return Ok(Vec::new()) };
-    // A restore to the horizon may end with the last request of that object, before the trims that follow it.
-    let Some(oldest) = catalog.slots().rfind(|name| name.time < oldest.time) else { return Ok(Vec::new()) };
-    let run = catalog.runs().into_iter().find(|run| run.continues(oldest.last));
-    let start = run.and_then(|run| run.starts.into_iter().rfind(|start| *start <= oldest.base));
-    let Some(start) = start.filter(|start| start.0 > 0) else { return Ok(Vec::new()) };
+    let Some(start) = oldest_needed_start(&catalog, keep) else { return Ok(Vec::new()) };
+    // Nothing is deleted unless the snapshot that takes its place can be read.
     let Some(snapshot) = archive.find_snapshot(&catalog, start).await? else { return Ok(Vec::new()) };
     let state = archive.get_snapshot(snapshot).await?;
-    let (manifest, listed) = (&state.history().manifest, state.checkpoints().states());
+    let manifest = &state.history().manifest;
     let is_purged = manifest.purged_through > Index(0);
     if is_purged {
         split_at(archive, &catalog, start).await?;
     }
     // Snapshots go first, so that an interrupted expiry advertises no range whose slots are being deleted.
-    let snapshots = catalog
-        .snapshots()
-        .filter(|old| old.slot < start || old.slot == start && mutant!(BaseSnapshotExpired));
-    let slots = catalog
-        .slots()
-        .filter(|name| name.last <= start || is_purged && name.first <= start)
-        .map(Name::Slots);
+    let mut expired = Vec::new();
+    for snapshot in catalog.snapshots() {
+        let is_expired = snapshot.slot < start;
+        inject!(BaseSnapshotExpired, is_expired = snapshot.slot <= start);
+        if is_expired {
+            expired.push(Name::Snapshot(snapshot));
+        }
+    }
+    for slots in catalog.slots() {
+        // An object across the start may have erased bytes. The split above has saved its retained end.
+        if slots.last <= start || (is_purged && slots.first <= start) {
+            expired.push(Name::Slots(slots));
+        }
+    }
+    let first_useful = first_useful_checkpoint(&catalog, &state);
+    for part in catalog.checkpoint_parts() {
+        if part.index < first_useful {
+            expired.push(Name::Checkpoint(part));
+        }
+    }
+    expired.extend(replaced_history(&catalog, manifest));
+    Ok(expired)
+}
+
+/// The slot of the newest snapshot from which every point in the last `keep` of the log can be restored.
+fn oldest_needed_start(catalog: &Catalog, keep: Duration) -> Option<Slot> {
+    let millis_of = |name: &SlotsName| {
+        inject!(ExpiryByClock, return name.time.0 / 1_000);
+        name.log_millis
+    };
+    let keep_millis = u64::try_from(keep.as_millis()).unwrap_or(u64::MAX);
+    let horizon = millis_of(&catalog.last()?).checked_sub(keep_millis)?;
+    // Strictly older: several slots share a log time, and the first of those at the horizon is kept, too.
+    let before_horizon = catalog.slots().rfind(|name| millis_of(name) < horizon)?;
+    // A restore to the horizon may end with the last request of that object, before the trims that follow it.
+    let oldest = catalog.slots().rfind(|name| name.time < before_horizon.time)?;
+    let run = catalog.runs().into_iter().find(|run| run.continues(oldest.last))?;
+    let start = run.starts.into_iter().rfind(|start| *start <= oldest.base)?;
+    // A replay from the genesis needs every object.
+    (start > Slot(0)).then_some(start)
+}
+
+/// The lowest index of a checkpoint that is of use once the archive begins with the state `oldest`.
+fn first_useful_checkpoint(catalog: &Catalog, oldest: &SystemState) -> Index {
     // A checkpoint before the trim point is of use only if the entries after it are in history files.
-    let has_history = catalog.history_parts().next().is_some();
-    let oldest =
-        listed.first().map_or(manifest.last_changed, |oldest| oldest.index.max(manifest.last_changed));
-    let first_index = if has_history { oldest } else { state.last_index() };
-    let parts = catalog.checkpoint_parts().filter(|part| part.index < first_index).map(Name::Checkpoint);
-    Ok(snapshots
-        .map(Name::Snapshot)
-        .chain(slots)
-        .chain(parts)
-        .chain(replaced_history(&catalog, manifest))
-        .collect())
+    if catalog.history_parts().next().is_none() {
+        return oldest.last_index();
+    }
+    let last_changed = oldest.history().manifest.last_changed;
+    match oldest.checkpoints().states().first() {
+        Some(first_listed) => first_listed.index.max(last_changed),
+        None => last_changed,
+    }
 }
 
 /// The parts of the history files that had been replaced by the time of `manifest`.
 fn replaced_history(catalog: &Catalog, manifest: &Manifest) -> impl Iterator<Item = Name> {
-    let files = manifest.files.iter().filter(|_| !mutant!(ListedHistoryExpired));
-    let listed: BTreeSet<Name> = files.flat_map(Name::parts_of).collect();
+    let listed: BTreeSet<Name> = manifest.files.iter().flat_map(Name::parts_of).collect();
+    inject!(ListedHistoryExpired, listed = BTreeSet::new());
+    // A file of a later version is unlisted only because it did not exist yet.
     let older = catalog.history_parts().filter(|(version, _)| *version <= manifest.version);
     older.map(|(_, name)| name).filter(move |name| !listed.contains(name))
 }
@@ -86,6 +110,7 @@ async fn split_at(archive: &Archive, catalog: &Catalog, start: Slot) -> Result<(
     slots.values.drain(..usize::try_from(start.next().0 - across.first.0).map_err(Error::local)?);
     let name = SlotsName::of(&slots, across.is_final);
     archive.put_blocks(Name::Slots(name), slots.into_blocks()).await?;
+    // The caller deletes the original, so the copy is read back first.
     archive.get_slots(name).await.map(drop)
 }
 
@@ -95,15 +120,18 @@ async fn split_at(archive: &Archive, catalog: &Catalog, start: Slot) -> Result<(
 /// If the store fails, or the oldest snapshot cannot be read.
 pub async fn purged_through(archive: &Archive) -> Result<Index> {
     let Listing { catalog, branches, .. } = Listing::load(archive).await?;
-    let is_start =
-        |oldest: &Prefix| branches.is_empty() && catalog.slots().all(|name| name.first > oldest.slot);
-    let Some(oldest) = catalog.snapshots().next().filter(is_start) else { return Ok(Index(0)) };
+    let Some(oldest) = catalog.snapshots().next() else { return Ok(Index(0)) };
+    // The oldest snapshot vouches only for its own branch, and only for the slots after it.
+    let has_earlier_slots = catalog.slots().any(|name| name.first <= oldest.slot);
+    if has_earlier_slots || !branches.is_empty() {
+        return Ok(Index(0));
+    }
     let manifest = archive.get_snapshot(oldest).await?.history().manifest.clone();
-    Ok(if replaced_history(&catalog, &manifest).next().is_none() {
-        manifest.purged_through
-    } else {
-        Index(0)
-    })
+    // A file that the purge has replaced still has the deleted entries.
+    if replaced_history(&catalog, &manifest).next().is_some() {
+        return Ok(Index(0));
+    }
+    Ok(manifest.purged_through)
 }
 
 /// Returns the archives of the logs that this one took over from more than `keep` of log time ago, each with its objects in
@@ -115,46 +143,47 @@ pub async fn purged_through(archive: &Archive) -> Result<Index> {
 /// If the store fails.
 pub async fn expired_predecessors(archive: &Archive, keep: Duration) -> Result<Vec<(Archive, Vec<Name>)>> {
     let (cluster, directory) = (archive.cluster(), Directory::load(archive.repository()).await?);
-    let is_restorable =
-        |own: &&Listing| own.branches.is_empty() && !own.summary(cluster, None).ranges.is_empty();
-    let Some(end) = directory.archives.get(&cluster).filter(is_restorable).and_then(|own| own.catalog.last())
-    else {
+    let Some(own) = directory.archives.get(&cluster) else { return Ok(Vec::new()) };
+    // Until this archive can be restored, a former one may be the only usable backup.
+    if !own.branches.is_empty() || own.summary(cluster, None).ranges.is_empty() {
         return Ok(Vec::new());
-    };
+    }
+    let Some(end) = own.catalog.last() else { return Ok(Vec::new()) };
     let mut expired = Vec::new();
-    for (former, listing) in
-        directory.archives.iter().filter(|(id, listing)| **id != cluster && !listing.is_empty())
-    {
+    for (former, listing) in &directory.archives {
+        if *former == cluster || listing.is_empty() {
+            continue;
+        }
         let Some((_, Ok(marker))) = listing.undismissed_markers().find(|(id, _)| **id == cluster) else {
             continue;
         };
-        if covers(marker, listing)
-            && !directory
-                .archives
-                .get(&cluster)
-                .is_some_and(|own| may_serve_history(&listing.catalog, &own.catalog, keep))
-            && Duration::from_millis(end.log_millis.saturating_sub(marker.log_millis)) > keep
+        let since_takeover = Duration::from_millis(end.log_millis.saturating_sub(marker.log_millis));
+        if since_takeover <= keep
+            || !covers(marker, listing)
+            || may_serve_history(&listing.catalog, &own.catalog, keep)
         {
-            // The last slots go last, so that the marker still covers the archive after an interruption.
-            let others =
-                listing.catalog.filter(|name| !matches!(name, Name::Slots(_)) && !name.is_permanent());
-            let names = others.objects.into_keys().chain(listing.catalog.slots().map(Name::Slots));
-            expired.push((archive.repository().archive(*former), names.collect()));
+            continue;
         }
+        // The last slots go last, so that the marker still covers the archive after an interruption.
+        let others = listing.catalog.filter(|name| !matches!(name, Name::Slots(_)) && !name.is_permanent());
+        let mut names = Vec::from_iter(others.objects.into_keys());
+        names.extend(listing.catalog.slots().map(Name::Slots));
+        expired.push((archive.repository().archive(*former), names));
     }
     Ok(expired)
 }
 
 /// Whether a former log has history files, and has run within `keep` by the store's clock. It may have evicted them.
 fn may_serve_history(former: &Catalog, own: &Catalog, keep: Duration) -> bool {
+    inject!(RunningPredecessorExpires, return false);
+    if former.history_parts().next().is_none() {
+        return false;
+    }
+    let Some(heartbeat) = former.objects.get(&Name::Heartbeat) else { return false };
+    // This log's newest object tells the store's time, so no member's clock is involved.
     let now = own.objects.values().map(|object| object.modified.0).max().unwrap_or(0);
-    let silence = former
-        .objects
-        .get(&Name::Heartbeat)
-        .map(|last| Duration::from_micros(now.saturating_sub(last.modified.0)));
-    former.history_parts().next().is_some()
-        && silence.is_some_and(|silence| silence <= keep.max(SOURCE_TIMEOUT))
-        && !mutant!(RunningPredecessorExpires)
+    let silence = Duration::from_micros(now.saturating_sub(heartbeat.modified.0));
+    silence <= keep.max(SOURCE_TIMEOUT)
 }
 
 /// Returns the objects that only the branch which `archive` names needs, in the order in which to delete them.
@@ -175,21 +204,33 @@ pub async fn branch_objects(archive: &Archive) -> Result<Vec<Name>> {
     others.retain(|other| other.last() != unwanted.last());
     let mut slots: Vec<SlotsName> = unwanted.slots().rev().collect();
     slots.retain(|name| !others.iter().any(|other| other.contains(Name::Slots(*name))));
-    let shared = slots.iter().map(|name| name.first.previous()).min().unwrap_or_default();
-    let snapshots = unwanted.snapshots().map(|snapshot| (Name::Snapshot(snapshot), snapshot));
-    let ledger = unwanted.ledger_parts().map(|part| (Name::Ledger(part), part.end));
-    let mut names = Vec::new();
+    let last_shared = slots.iter().map(|name| name.first.previous()).min().unwrap_or_default();
     // What the branch has stated about its end would otherwise count as evidence of missing objects.
-    for (name, Prefix { slot, digest }) in listing.liveness.ends().into_iter().chain(snapshots).chain(ledger)
-    {
-        let mut is_needed = slot < shared;
-        for other in &others {
-            let objects: Vec<SlotsName> = other.slots().collect();
-            is_needed = is_needed
-                || other.last().is_some_and(|tip| slot <= tip.last)
-                    && archive.digest_at(&objects, slot).await?.is_none_or(|own| own == digest);
+    let mut candidates = listing.liveness.ends();
+    candidates.extend(unwanted.snapshots().map(|snapshot| (Name::Snapshot(snapshot), snapshot)));
+    candidates.extend(unwanted.ledger_parts().map(|part| (Name::Ledger(part), part.end)));
+    let mut names = Vec::new();
+    for (name, prefix) in candidates {
+        if prefix.slot >= last_shared && !may_be_in_any_branch(archive, &others, prefix).await? {
+            names.push(name);
         }
-        names.extend((!is_needed).then_some(name));
     }
-    Ok(names.into_iter().chain(slots.into_iter().map(Name::Slots)).collect())
+    // The slots go last. While one is left, the branch can still be named, and the deletion repeated.
+    names.extend(slots.into_iter().map(Name::Slots));
+    Ok(names)
+}
+
+/// Whether one of the branches begins with `prefix`, or lacks the intact object that would tell.
+async fn may_be_in_any_branch(archive: &Archive, branches: &[&Catalog], prefix: Prefix) -> Result<bool> {
+    for branch in branches {
+        if branch.last().is_none_or(|tip| tip.last < prefix.slot) {
+            continue;
+        }
+        let objects: Vec<SlotsName> = branch.slots().collect();
+        let digest = archive.digest_at(&objects, prefix.slot).await?;
+        if digest.is_none_or(|digest| digest == prefix.digest) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

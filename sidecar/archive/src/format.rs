@@ -37,6 +37,7 @@ struct Sealer {
 impl Sealer {
     /// The nonce and the associated data of the next block.
     fn next(&mut self, is_last: bool, plain_bytes: usize) -> (Nonce, Vec<u8>) {
+        // A counter is a safe nonce, because each object has its own key.
         let mut nonce = [0; 12];
         nonce[..8].copy_from_slice(&self.number.to_le_bytes());
         self.number += 1;
@@ -131,8 +132,11 @@ pub(crate) fn open(keys: &Keys, path: &str, object: Bytes, limit: usize) -> Resu
         return Err(damaged("its header fails its checksum, or a newer version wrote it".to_owned()));
     }
     let unusable = |why| Err(Error::Key { object: path.to_owned(), id: id.clone(), why });
+    // With encryption on, a plaintext object may be a forgery by anybody who can write to the bucket.
+    let requires_encryption = keys.current().is_some();
+    inject!(PlaintextAccepted, requires_encryption = false);
     let key = match keys.find(&salt, check) {
-        _ if id.is_empty() && keys.current().is_some() && !mutant!(PlaintextAccepted) => {
+        _ if id.is_empty() && requires_encryption => {
             return Err(Error::Unencrypted(path.to_owned()));
         }
         _ if id.is_empty() => None,

@@ -103,6 +103,7 @@ impl FrameCodec {
             content.extend_from_slice(stored);
             let mut ciphertext = &mut content[start..];
             if *nonce == [0; NONCE_LEN] {
+                // A plaintext frame: its content is authenticated as associated data, and nothing is decrypted.
                 associated.extend_from_slice(stored);
                 ciphertext = &mut [];
             }

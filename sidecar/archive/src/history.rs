@@ -82,8 +82,13 @@ impl Archive {
         bytes: Range<u64>,
     ) -> Result<Bytes> {
         let (name, whole) = (Name::History(file.version, part), part.bytes());
-        let (start, end) =
-            (bytes.start - bytes.start % FRAME_BYTES, bytes.end.next_multiple_of(FRAME_BYTES).min(whole.end));
+        debug_assert!(
+            whole.start <= bytes.start && bytes.end <= whole.end,
+            "{bytes:?} is not within {whole:?}"
+        );
+        // Only whole frames can be authenticated.
+        let start = bytes.start - bytes.start % FRAME_BYTES;
+        let end = bytes.end.next_multiple_of(FRAME_BYTES).min(whole.end);
         let fetched = self.fetch_range(name, stored_range(start - whole.start..end - whole.start)).await;
         // The library has no kind of error for a range beyond the end of a truncated object.
         if matches!(&fetched, Err(Error::Store(why)) if why.to_lowercase().contains("range")) {
@@ -145,14 +150,15 @@ impl Archive {
                 found => return found.map(|_| true),
             }
         }
-        for cluster in
-            self.repository().clusters().await?.into_iter().filter(|other| *other != self.cluster())
-        {
+        for cluster in self.repository().clusters().await? {
+            if cluster == self.cluster() {
+                continue;
+            }
             let other = self.repository().archive(cluster);
-            if other
-                .get_genesis(&other.list().await?)
-                .await
-                .is_ok_and(|found| found.members == genesis.members)
+            let catalog = other.list().await?;
+            // A restore or recovery changes the cluster id in the genesis, but keeps the random ids of its members.
+            if let Ok(found) = other.get_genesis(&catalog).await
+                && found.members == genesis.members
             {
                 return Ok(true);
             }
@@ -193,12 +199,16 @@ impl Archive {
     pub async fn repair_history_from_others(&self, file: &HistoryFile) -> Result<()> {
         for part in parts(file) {
             match self.get_history_part(file, part).await {
-                Err(error) if error.is_of_one_object() => match self.find_history(file, part.bytes()).await {
-                    Err(error) if error.is_of_one_object() => {}
-                    found => drop(self.put_history_part(file, part, found?).await?),
-                },
-                read => drop(read?),
+                Ok(_) => continue,
+                Err(error) if error.is_of_one_object() => {}
+                Err(error) => return Err(error),
             }
+            let content = match self.find_history(file, part.bytes()).await {
+                // No archive has this part. The others are still worth repairing.
+                Err(error) if error.is_of_one_object() => continue,
+                found => found?,
+            };
+            self.put_history_part(file, part, content).await?;
         }
         Ok(())
     }

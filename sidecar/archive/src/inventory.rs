@@ -70,8 +70,13 @@ pub async fn take_inventory(
         if catalog.objects.keys().any(|name| !name.is_permanent()) {
             copies.insert(format!("{location}/{cluster}"), KnownCopy::archive(&location));
         }
+        // A restore copies history files before its log exists, and writes nothing else.
         let has_run = catalog.objects.len() > catalog.history_parts().count();
-        if has_run { &mut logs } else { &mut drafts }.push(cluster);
+        if has_run {
+            logs.push(cluster);
+        } else {
+            drafts.push(cluster);
+        }
         for name in catalog.objects.into_keys() {
             let Name::Standby(standby) = name else { continue };
             if destroyed.contains(&standby.to_string()) {

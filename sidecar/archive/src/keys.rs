@@ -32,6 +32,14 @@ pub(crate) struct ObjectKey {
     pub(crate) check: [u8; 8],
 }
 
+fn decode_key(text: &str) -> Option<[u8; 32]> {
+    let bytes = match hex::decode(text) {
+        Ok(bytes) => bytes,
+        Err(_) => base64::engine::general_purpose::STANDARD.decode(text).ok()?,
+    };
+    bytes.try_into().ok()
+}
+
 impl Keys {
     /// Parses files by name. Each is a key, 32 bytes as hex or base64, except `current`, which holds the name of the key
     /// that encrypts. A single key needs no `current`.
@@ -43,21 +51,29 @@ impl Keys {
         let current = files.remove(CURRENT).map(|id| id.trim().to_owned());
         let mut all = BTreeMap::new();
         for (id, text) in files {
-            let text = text.trim();
-            let bytes = hex::decode(text).or_else(|_| base64::engine::general_purpose::STANDARD.decode(text));
-            let key = bytes.ok().and_then(|bytes| bytes.try_into().ok()).filter(|_| id.len() <= MAX_ID_BYTES);
-            let advice = "is not 32 bytes as hex or base64: create one with `openssl rand -hex 32`";
-            all.insert(id.clone(), key.ok_or_else(|| invalid(format!("key {id:?} {advice}")))?);
+            match decode_key(text.trim()) {
+                Some(key) if id.len() <= MAX_ID_BYTES => all.insert(id, key),
+                _ => {
+                    let advice = "is not 32 bytes as hex or base64: create one with `openssl rand -hex 32`";
+                    return Err(invalid(format!("key {id:?} {advice}")));
+                }
+            };
         }
-        let only = all.keys().next().filter(|_| all.len() == 1).cloned();
-        match current.or(only).filter(|id| all.contains_key(id)) {
-            Some(id) => Ok(Keys { all, current: Some(id) }),
-            None if mutant!(MissingKeyIsPlaintext) => Ok(Keys::default()),
-            None if all.is_empty() => {
-                Err(invalid("there is no key: add one, or turn encryption off".to_owned()))
-            }
-            None => Err(invalid(format!("{CURRENT:?} must hold the id of one of the keys {:?}", all.keys()))),
+        let current = match current {
+            None if all.len() == 1 => all.keys().next().cloned(),
+            named => named,
+        };
+        if let Some(id) = current
+            && all.contains_key(&id)
+        {
+            return Ok(Keys { all, current: Some(id) });
         }
+        // The user has asked for encryption, so a missing key must never lead to plaintext uploads.
+        inject!(MissingKeyIsPlaintext, return Ok(Keys::default()));
+        if all.is_empty() {
+            return Err(invalid("there is no key: add one, or turn encryption off".to_owned()));
+        }
+        Err(invalid(format!("{CURRENT:?} must hold the id of one of the keys {:?}", all.keys())))
     }
 
     /// The id of the key that encrypts; `None` without encryption.

@@ -72,14 +72,21 @@ impl Salt {
 /// The index and the tag of each erasure that a slot has appended.
 pub(crate) fn erasures_in(effect: &Effect) -> Vec<(Index, &str)> {
     let Effect::Batch { first, entries, .. } = effect else { return Vec::new() };
-    let indexed = (first.0..).map(Index).zip(entries);
-    let erasures = indexed.filter(|(_, entry)| entry.system_kind() == Some(SystemEntryKind::Erase));
-    erasures.filter_map(|(index, entry)| Some((index, entry.tags().next()?))).collect()
+    let mut erasures = Vec::new();
+    for (index, entry) in (first.0..).zip(entries) {
+        if entry.system_kind() == Some(SystemEntryKind::Erase)
+            && let Some(tag) = entry.tags().next()
+        {
+            erasures.push((Index(index), tag));
+        }
+    }
+    erasures
 }
 
 impl Ledger {
     /// Records the erasure at `index`, which is in the last slot of `state`.
     pub(crate) fn add(&mut self, salt: &Salt, state: &SystemState, index: Index, tag: &str) {
+        // Every uploader derives the same id, and an erasure at the same index of another branch gets another one.
         let id = xxh3_64_with_seed(&index.0.to_le_bytes(), state.chain().digest);
         for digest in erased_digests(tag) {
             self.records.push(LedgerRecord {
@@ -176,13 +183,16 @@ impl Ledger {
         listing: &Listing,
         branch: &Catalog,
     ) -> Result<(Ledger, Vec<(Name, Error)>)> {
-        let mut names =
-            Vec::from_iter(branch.contains(Name::InheritedLedger).then_some(Name::InheritedLedger));
+        let mut names = Vec::new();
+        if branch.contains(Name::InheritedLedger) {
+            names.push(Name::InheritedLedger);
+        }
         let objects = Vec::from_iter(branch.slots());
         for part in branch.ledger_parts() {
-            if is_in_branch(archive, listing, &objects, part).await? == Some(true)
-                || mutant!(ClonesLedgerCounts)
-            {
+            // What a clone has erased, for example in a drill, must not be erased from this log.
+            let is_own = is_in_branch(archive, listing, &objects, part).await? == Some(true);
+            inject!(ClonesLedgerCounts, is_own = true);
+            if is_own {
                 names.push(Name::Ledger(part));
             }
         }
@@ -204,18 +214,21 @@ async fn is_in_branch(
         return Ok(Some(true));
     }
     if part.end.slot > tip.last {
+        if is_forked {
+            return Ok(None);
+        }
         // Its slots are either about to be uploaded, or lost.
-        let are_slots_lost = !is_forked && part.end.slot <= listing.liveness.known_slot();
+        let are_slots_lost = part.end.slot <= listing.liveness.known_slot();
         // Or the log has moved its backup, and a user has copied the part from there.
-        let is_copied = !is_forked
-            && listing.catalog.contains(Name::Termination)
-            && archive.explain_termination(&listing.catalog).await?.is_some();
+        let is_copied = archive.explain_termination(&listing.catalog).await?.is_some();
         return Ok((are_slots_lost || is_copied).then_some(true));
     }
-    let own = archive.digest_at(objects, part.end.slot).await?;
+    if let Some(digest) = archive.digest_at(objects, part.end.slot).await? {
+        return Ok(Some(digest == part.end.digest));
+    }
     // Without the branch's own slots to compare with, the name of another branch's object may still claim the part.
-    let is_claimed = || listing.catalog.slots().any(|name| name.end() == part.end);
-    Ok(Some(own.map_or_else(|| !is_claimed(), |digest| digest == part.end.digest)))
+    let is_claimed = listing.catalog.slots().any(|name| name.end() == part.end);
+    Ok(Some(!is_claimed))
 }
 
 /// Merges the small parts of the ledger, and deletes those whose slots were never uploaded because another branch took their
@@ -251,10 +264,15 @@ pub async fn compact_ledger(archive: &Archive) -> Result<()> {
 
 /// Replaces ascending parts by one. An unusable part stays, so that verifications and restores report it.
 async fn merge_parts(archive: &Archive, parts: &[LedgerName]) -> Result<()> {
+    debug_assert!(parts.is_sorted(), "the output is named after the last part");
     let mut inputs = Vec::from_iter(parts.iter().copied().map(Name::Ledger));
     let (ledger, failures) = Ledger::get_all(archive, inputs.clone()).await?;
-    let Some(last) = parts.last().filter(|_| !ledger.records.is_empty()) else { return Ok(()) };
+    let Some(last) = parts.last() else { return Ok(()) };
+    if ledger.records.is_empty() {
+        return Ok(());
+    }
     let (output, _) = ledger.put(archive, last.end, true).await?;
+    // The inputs are deleted only after the output has been read back.
     Ledger::get(archive, output).await?;
     inputs.retain(|name| *name != output && failures.iter().all(|(failed, _)| failed != name));
     archive.delete(inputs).await

@@ -12,12 +12,8 @@
 //! The futures of this crate compress, encrypt and replay without yielding. Poll them on a thread that may block.
 #![forbid(unsafe_code)]
 
-/// Whether a mutant is enabled, as in the core.
-macro_rules! mutant {
-    ($bug:ident) => {
-        synod_log::mutant!($bug)
-    };
-}
+#[macro_use(inject)]
+extern crate synod_log;
 
 mod branches;
 mod catalog;

@@ -11,7 +11,7 @@ use crate::store::{Archive, Repository};
 use crate::summary::{Lineage, Summary, format_time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use synod_log::ClusterId;
+use synod_log::{ClusterId, Slot};
 
 /// The archives in a directory, as they were last listed.
 #[derive(Debug, Default)]
@@ -24,23 +24,26 @@ pub(crate) struct Directory {
 
 /// Whether the successor knew everything that the archive has now.
 pub(crate) fn covers(marker: &TakeoverMarker, listing: &Listing) -> bool {
+    inject!(OutdatedMarkerSupersedes, return true);
+    if listing.ends().iter().all(|end| marker.ends.contains(end)) {
+        return true;
+    }
+    if marker.kind == MarkerKind::Unconfirmed || !listing.branches.is_empty() {
+        return false;
+    }
     // A demoted log continues to elect leaders, which takes slots, but its log time stands still.
-    let is_demoted = marker.kind != MarkerKind::Unconfirmed
-        && listing.branches.is_empty()
-        && listing
-            .catalog
-            .last()
-            .is_some_and(|last| last.index == marker.index && last.log_millis == marker.log_millis);
-    is_demoted
-        || listing.ends().iter().all(|end| marker.ends.contains(end))
-        || mutant!(OutdatedMarkerSupersedes)
+    listing
+        .catalog
+        .last()
+        .is_some_and(|last| last.index == marker.index && last.log_millis == marker.log_millis)
 }
 
 impl Directory {
     /// Lists all archives in full.
     pub(crate) async fn load(repository: &Repository) -> Result<Directory> {
         let mut directory = Directory::default();
-        directory.refresh(repository).await.map(|()| directory)
+        directory.refresh(repository).await?;
+        Ok(directory)
     }
 
     /// Lists what is new. After an error, the directory is empty or unchanged.
@@ -58,7 +61,12 @@ impl Directory {
                 continue;
             }
             for (successor, marker) in &listing.markers {
-                pending.extend(marker.as_ref().is_ok_and(|marker| marker.is_local).then_some(*successor));
+                // A successor that has archived nothing has no folder yet, so only its marker shows it.
+                if let Ok(marker) = marker
+                    && marker.is_local
+                {
+                    pending.push(*successor);
+                }
             }
             next.archives.insert(cluster, listing);
         }
@@ -69,23 +77,39 @@ impl Directory {
     /// Forgets a log and its markers: those of an interrupted attempt must not mislead the next one.
     pub(crate) fn forget(&mut self, cluster: ClusterId) {
         self.archives.remove(&cluster);
-        self.archives.values_mut().for_each(|listing| drop(listing.markers.remove(&cluster)));
+        for listing in self.archives.values_mut() {
+            listing.markers.remove(&cluster);
+        }
     }
 
     /// Whether a log has archived anything beyond what it began with. Until then, its parent's archive is the better one.
     fn is_established(&self, cluster: ClusterId) -> bool {
-        let Some(listing) = self.archives.get(&cluster).filter(|listing| !listing.is_empty()) else {
+        let Some(listing) = self.archives.get(&cluster) else { return false };
+        if listing.is_empty() {
             return false;
-        };
-        let end = listing
-            .catalog
-            .last()
-            .map(|name| name.last)
-            .unwrap_or_default()
-            .max(listing.liveness.known_slot());
-        let mut own_markers =
-            self.archives.values().filter_map(|other| other.markers.get(&cluster)?.as_ref().ok());
-        listing.liveness.unreadable.is_some() || own_markers.all(|marker| end > marker.slot)
+        }
+        // A heartbeat that cannot be read may name any slot.
+        if listing.liveness.unreadable.is_some() {
+            return true;
+        }
+        let last_listed = listing.catalog.last().map_or(Slot(0), |name| name.last);
+        let end = last_listed.max(listing.liveness.known_slot());
+        // The markers that this log has left in other archives say where it began.
+        self.archives.values().all(|other| match other.markers.get(&cluster) {
+            Some(Ok(marker)) => end > marker.slot,
+            Some(Err(_)) | None => true,
+        })
+    }
+
+    /// Whether a log's archive has expired: only markers are left, and one of them shows that it had slots.
+    fn has_expired(&self, cluster: ClusterId) -> bool {
+        let Some(listing) = self.archives.get(&cluster) else { return false };
+        listing.is_empty() && listing.markers.values().flatten().any(|marker| !marker.ends.is_empty())
+    }
+
+    /// Whether another log has taken over from all of a log's archive.
+    fn is_superseded(&self, cluster: ClusterId) -> bool {
+        self.archives.get(&cluster).is_some_and(|listing| self.successor_of(listing).is_some())
     }
 
     /// The markers in an archive whose logs have an archive of their own here, or may have one elsewhere.
@@ -93,14 +117,12 @@ impl Directory {
         &'a self,
         listing: &'a Listing,
     ) -> impl Iterator<Item = (ClusterId, &'a TakeoverMarker)> {
-        let readable =
-            listing.undismissed_markers().filter_map(|(id, marker)| Some((*id, marker.as_ref().ok()?)));
-        // Only markers are left of an archive that has expired.
-        let has_expired = |id: &ClusterId| {
-            let markers = self.archives.get(id).filter(|own| own.is_empty()).map(|own| own.markers.values());
-            markers.into_iter().flatten().flatten().any(|marker| !marker.ends.is_empty())
-        };
-        readable.filter(move |(id, marker)| !marker.is_local || self.is_established(*id) || has_expired(id))
+        listing.undismissed_markers().filter_map(move |(&successor, marker)| {
+            let Ok(marker) = marker else { return None };
+            let may_have_archived =
+                !marker.is_local || self.is_established(successor) || self.has_expired(successor);
+            may_have_archived.then_some((successor, marker))
+        })
     }
 
     /// A log that has taken over from all of this archive, with its marker.
@@ -116,10 +138,10 @@ impl Directory {
         let Some(listing) = self.archives.get(&source) else { return Vec::new() };
         let mut current = Vec::new();
         for (successor, marker) in listing.undismissed_markers() {
-            let is_local = marker.as_ref().is_ok_and(|marker| marker.is_local);
-            let is_superseded =
-                self.archives.get(successor).is_some_and(|own| self.successor_of(own).is_some());
-            if is_local && !is_superseded {
+            if let Ok(marker) = marker
+                && marker.is_local
+                && !self.is_superseded(*successor)
+            {
                 current.push(*successor);
             }
         }
@@ -128,8 +150,9 @@ impl Directory {
 
     /// Whether a log is a copy that archives beside its source. In a directory of its own, a copy is a log like any other.
     pub(crate) fn is_copy(&self, cluster: ClusterId) -> bool {
-        let source = self.archives.get(&cluster).and_then(|listing| listing.copy_of);
-        source.is_some_and(|source| self.archives.contains_key(&source)) && !mutant!(CopyIsHead)
+        inject!(CopyIsHead, return false);
+        let Some(listing) = self.archives.get(&cluster) else { return false };
+        listing.copy_of.is_some_and(|source| self.archives.contains_key(&source))
     }
 
     /// The copies that have archived something, and that no log has taken over from.
@@ -144,14 +167,16 @@ impl Directory {
     /// long enough to tell. Somebody has then recovered from a disaster without a takeover.
     pub(crate) fn check_no_copy_has_replaced(&self, head: ClusterId) -> Result<()> {
         let last_write = |listing: &Listing| {
+            // Other logs write markers and reports into an archive, so permanent objects are no sign of life.
             let own = listing.catalog.objects.iter().filter(|(name, _)| !name.is_permanent());
             Duration::from_micros(own.map(|(_, object)| object.modified.0).max().unwrap_or(0))
         };
         let head_ended = self.archives.get(&head).map(last_write).unwrap_or_default();
         for (copy, listing) in self.copies() {
             let began = listing.catalog.objects.get(&Name::CopyOf).map_or(0, |object| object.modified.0);
-            if head_ended <= Duration::from_micros(began) && head_ended + SOURCE_TIMEOUT < last_write(listing)
-            {
+            let began_after_head = head_ended <= Duration::from_micros(began);
+            let has_outlived_head = head_ended + SOURCE_TIMEOUT < last_write(listing);
+            if began_after_head && has_outlived_head {
                 return Err(Error::SeveralArchives(format!(
                     "{head}; its copy {copy}, which has run only after that ended"
                 )));
@@ -162,9 +187,7 @@ impl Directory {
 
     /// Whether a log that is no copy has archived something that no other has taken over from.
     pub(crate) fn is_head(&self, cluster: ClusterId) -> bool {
-        self.is_established(cluster)
-            && !self.is_copy(cluster)
-            && self.archives.get(&cluster).and_then(|own| self.successor_of(own)).is_none()
+        self.is_established(cluster) && !self.is_copy(cluster) && !self.is_superseded(cluster)
     }
 
     fn heads(&self) -> Vec<(ClusterId, &Listing)> {
@@ -172,11 +195,18 @@ impl Directory {
         all.filter(|(cluster, _)| self.is_head(*cluster)).collect()
     }
 
+    /// The log that a restore may choose without asking the user.
     fn newest(&self) -> Option<ClusterId> {
         let [(only, listing)] = self.heads()[..] else { return None };
-        (self.successors(listing).next().is_none()
-            && listing.undismissed_markers().all(|(_, marker)| marker.is_ok()))
-        .then_some(only)
+        // A head with a successor has continued after the takeover, so each of the two may have entries that the other lacks.
+        if self.successors(listing).next().is_some() {
+            return None;
+        }
+        // A marker that cannot be read may be that of such a successor.
+        if listing.undismissed_markers().any(|(_, marker)| marker.is_err()) {
+            return None;
+        }
+        Some(only)
     }
 
     /// Ascending by recovery count.
@@ -188,15 +218,20 @@ impl Directory {
             false if self.is_copy(cluster) => Lineage::Copy,
             false => Lineage::Superseded,
         };
-        let archives = self.archives.iter().filter(|(_, listing)| !listing.is_empty());
-        let mut summaries: Vec<Summary> = archives
-            .map(|(id, listing)| Summary { lineage: Some(lineage(*id)), ..listing.summary(*id, None) })
-            .collect();
-        summaries.sort_by_key(|summary| (summary.recoveries, summary.heartbeat));
-        match self.unsupported.values().next().filter(|_| summaries.is_empty()) {
-            Some(error) => Err(error.clone()),
-            None => Ok(summaries),
+        let mut summaries = Vec::new();
+        for (&cluster, listing) in &self.archives {
+            if !listing.is_empty() {
+                summaries.push(Summary { lineage: Some(lineage(cluster)), ..listing.summary(cluster, None) });
+            }
         }
+        // A directory that has only unsupported archives must not pass for an empty one.
+        if summaries.is_empty()
+            && let Some(error) = self.unsupported.values().next()
+        {
+            return Err(error.clone());
+        }
+        summaries.sort_by_key(|summary| (summary.recoveries, summary.heartbeat));
+        Ok(summaries)
     }
 
     /// The error that says where a log continues, if another has taken over from all of it.
@@ -212,9 +247,10 @@ impl Directory {
 
     /// The log `wanted`, or else the newest one. `label` is the directory's URL.
     pub(crate) fn select(&self, label: &str, wanted: Option<ClusterId>) -> Result<ClusterId> {
-        let exists =
-            |cluster: &ClusterId| self.archives.get(cluster).is_some_and(|listing| !listing.is_empty());
-        if let Some(cluster) = wanted.or_else(|| self.newest()).filter(exists) {
+        if let Some(cluster) = wanted.or_else(|| self.newest())
+            && let Some(listing) = self.archives.get(&cluster)
+            && !listing.is_empty()
+        {
             return Ok(cluster);
         }
         let summaries = self.summaries()?;
@@ -225,22 +261,26 @@ impl Directory {
             )));
         }
         if let Some(wanted) = wanted {
-            let unknown =
-                || Error::config("clusterId", format!("{label} has no archive of {wanted}, but {list}"));
-            return Err(self.unsupported.get(&wanted).cloned().unwrap_or_else(unknown));
+            return Err(match self.unsupported.get(&wanted) {
+                Some(error) => error.clone(),
+                None => Error::config("clusterId", format!("{label} has no archive of {wanted}, but {list}")),
+            });
         }
-        let moved = summaries.iter().rev().find_map(|summary| self.superseded(summary.cluster));
-        Err(moved.filter(|_| self.heads().is_empty()).unwrap_or(Error::SeveralArchives(list)))
+        // Without a head, the log continues outside this directory. The newest marker says where.
+        if self.heads().is_empty()
+            && let Some(moved) = summaries.iter().rev().find_map(|summary| self.superseded(summary.cluster))
+        {
+            return Err(moved);
+        }
+        Err(Error::SeveralArchives(list))
     }
 
     /// The highest recovery count of all archives; 0 if there is none.
     pub(crate) fn highest_recovery_count(&self) -> u32 {
-        self.archives
-            .values()
-            .flat_map(|listing| listing.catalog.origins())
-            .filter(|count| *count <= MAX_RECOVERIES)
-            .max()
-            .unwrap_or(0)
+        let counts = self.archives.values().flat_map(|listing| listing.catalog.origins());
+        // Names are not authenticated, and a restore adds a slot for each count that it must exceed.
+        let plausible = counts.filter(|count| *count <= MAX_RECOVERIES);
+        plausible.max().unwrap_or(0)
     }
 }
 

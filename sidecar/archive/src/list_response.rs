@@ -107,10 +107,13 @@ impl ListRequest {
             // The marker of the last page is empty.
             Dialect::Azure => (false, root.text_of("NextMarker").ok_or(BadListing::NoEnd)?),
         };
-        match is_truncated && token.trim().is_empty() || self.token.as_deref() == Some(token.trim()) {
-            true => Err(BadListing::NoToken),
-            false => Ok(()),
+        let lacks_token = is_truncated && token.trim().is_empty();
+        // With the token of the request, the client would ask for the same page forever.
+        let repeats_token = self.token.as_deref() == Some(token.trim());
+        if lacks_token || repeats_token {
+            return Err(BadListing::NoToken);
         }
+        Ok(())
     }
 
     fn is_skipped(&self, item: &Element<'_>) -> Result<bool, BadListing> {
@@ -156,7 +159,10 @@ struct Element<'a> {
 impl<'a> Element<'a> {
     /// Returns the root; `None` if the document is malformed, cut off, too large, or continues after the root.
     fn parse(text: &'a str) -> Option<Element<'a>> {
-        let mut reader = (text.len() <= MAX_PAGE_BYTES).then(|| Reader::from_str(text))?;
+        if text.len() > MAX_PAGE_BYTES {
+            return None;
+        }
+        let mut reader = Reader::from_str(text);
         reader.config_mut().expand_empty_elements = true;
         let mut open: Vec<Element<'a>> = Vec::new();
         while open.len() < MAX_DEPTH {
@@ -195,7 +201,10 @@ impl<'a> Element<'a> {
     }
 
     fn text(&self) -> Option<Cow<'a, str>> {
-        quick_xml::escape::unescape(self.content).ok().filter(|_| !self.is_encoded)
+        if self.is_encoded {
+            return None;
+        }
+        quick_xml::escape::unescape(self.content).ok()
     }
 
     fn text_of(&self, child: &str) -> Option<Cow<'a, str>> {

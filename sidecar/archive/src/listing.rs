@@ -43,11 +43,29 @@ async fn read_role(archive: &Archive) -> Result<Option<ClusterId>> {
     }
 }
 
+/// Reads the listed markers. One that is unusable is kept with its error, since it still shows that a successor may exist.
+async fn read_markers(
+    archive: &Archive,
+    catalog: &Catalog,
+) -> Result<BTreeMap<ClusterId, Result<TakeoverMarker>>> {
+    let successors: Vec<ClusterId> = catalog.successors().take(MAX_MARKERS).collect();
+    let mut markers = BTreeMap::new();
+    for successor in successors {
+        match archive.get_marker(successor).await {
+            Err(Error::Missing(_)) => {}
+            Err(error) if error.is_outage() => return Err(error),
+            marker => drop(markers.insert(successor, marker)),
+        }
+    }
+    Ok(markers)
+}
+
 impl Listing {
     /// Lists the whole archive.
     pub(crate) async fn load(archive: &Archive) -> Result<Listing> {
         let mut listing = Listing::default();
-        listing.refresh(archive).await.map(|()| listing)
+        listing.refresh(archive).await?;
+        Ok(listing)
     }
 
     /// Lists what is new. After an error, the listing is unchanged.
@@ -59,6 +77,7 @@ impl Listing {
             if self.branches.is_empty() && !is_stale { self.catalog.clone() } else { Catalog::default() };
         let is_partial = catalog.last().is_some();
         let liveness = Liveness::load(archive, &mut catalog).await?;
+        // A new heartbeat that matches the end of no listed object may be the first sign of such a branch.
         let known = self.liveness.ends();
         let is_unexplained = |record: &(Name, Prefix)| {
             !known.contains(record) && !catalog.slots().rev().any(|name| name.end() == record.1)
@@ -66,18 +85,13 @@ impl Listing {
         if is_partial && liveness.ends().iter().any(is_unexplained) {
             catalog = archive.list().await?;
         }
-        let mut markers = BTreeMap::new();
-        for successor in catalog.successors().take(MAX_MARKERS).collect::<Vec<_>>() {
-            match archive.get_marker(successor).await {
-                Err(Error::Missing(_)) => {}
-                Err(error) if error.is_outage() => return Err(error),
-                marker => drop(markers.insert(successor, marker)),
-            }
-        }
+        let markers = read_markers(archive, &catalog).await?;
         let branches = branches::split(archive, &catalog).await?;
         let copy_of = match self.copy_of {
-            None if catalog.contains(Name::CopyOf) => read_role(archive).await?,
-            known => known.filter(|_| catalog.contains(Name::CopyOf)),
+            _ if !catalog.contains(Name::CopyOf) => None,
+            // The object never changes, so it is read once.
+            Some(source) => Some(source),
+            None => read_role(archive).await?,
         };
         let (fully_listed, partial_listings) = if is_partial {
             (self.fully_listed, self.partial_listings + 1)
@@ -91,11 +105,9 @@ impl Listing {
     /// Whether the log itself has left nothing here. Markers outlive an expired archive, and a restore copies history files
     /// before its log exists.
     pub(crate) fn is_empty(&self) -> bool {
-        self.catalog
-            .objects
-            .keys()
-            .all(|name| name.is_permanent() || matches!(name, Name::History(..) | Name::CopyOf))
-            && self.liveness == Liveness::default()
+        let may_exist_without_log =
+            |name: &Name| name.is_permanent() || matches!(name, Name::History(..) | Name::CopyOf);
+        self.catalog.objects.keys().all(may_exist_without_log) && self.liveness == Liveness::default()
     }
 
     /// The markers that the log has not dismissed, as of its last heartbeat.
@@ -119,9 +131,11 @@ impl Listing {
 
     /// The objects of the branch that `archive` names, or of the only branch.
     pub(crate) fn select(&self, archive: &Archive) -> Result<&Catalog> {
-        let has = |catalog: &Catalog, id: BranchId| catalog.slots().any(|name| name.digest == id.0);
         let mut candidates = self.catalogs();
-        candidates.retain(|catalog| archive.branch.is_none_or(|id| has(catalog, id)));
+        if let Some(BranchId(digest)) = archive.branch {
+            // The digest of an object before the fork matches several branches, and so selects none.
+            candidates.retain(|catalog| catalog.slots().any(|name| name.digest == digest));
+        }
         if let [only] = candidates[..] {
             return Ok(only);
         }
@@ -140,22 +154,27 @@ impl Listing {
 
     /// Describes the fork, if there is one.
     pub(crate) fn fork(&self, cluster: ClusterId) -> Option<Error> {
+        if self.branches.is_empty() {
+            return None;
+        }
         let describe = |Branch { id, tip }: &Branch| {
             format!("{id} (up to index {}, last request at {})", tip.index, format_time(tip.time))
         };
         let branches: Vec<String> = self.branches.iter().map(|(branch, _)| describe(branch)).collect();
-        (!branches.is_empty()).then(|| {
-            Error::Forked(format!(
-                "archive {cluster} has forked, because the log was rolled back or a copy has written to it; a restore \
-                 must choose a branch: {}",
-                branches.join("; ")
-            ))
-        })
+        Some(Error::Forked(format!(
+            "archive {cluster} has forked, because the log was rolled back or a copy has written to it; a restore \
+             must choose a branch: {}",
+            branches.join("; ")
+        )))
     }
 
     /// Summarizes the archive with the ranges of `branch`, or else of the longest one.
     pub(crate) fn summary(&self, cluster: ClusterId, branch: Option<&Catalog>) -> Summary {
-        let branch = branch.or(self.catalogs().first().copied()).unwrap_or(&self.catalog);
+        let branch = match (branch, self.branches.first()) {
+            (Some(chosen), _) => chosen,
+            (None, Some((_, longest))) => longest,
+            (None, None) => &self.catalog,
+        };
         Summary {
             objects: self.catalog.objects.len() as u64,
             bytes: self.catalog.objects.values().map(|object| object.bytes).sum(),

@@ -67,10 +67,11 @@ struct Secrets {
 }
 
 fn read_file(field: &'static str, path: &Path) -> Result<String> {
+    let unreadable = |error| Error::config(field, format!("{} cannot be read: {error}", path.display()));
+    let file = std::fs::File::open(path).map_err(unreadable)?;
     let mut text = String::new();
-    let read = std::fs::File::open(path).and_then(|file| file.take(MAX_FILE_BYTES).read_to_string(&mut text));
-    read.map(|_| text)
-        .map_err(|error| Error::config(field, format!("{} cannot be read: {error}", path.display())))
+    file.take(MAX_FILE_BYTES).read_to_string(&mut text).map_err(unreadable)?;
+    Ok(text)
 }
 
 /// Reads the files of a directory by name, without the hidden ones, which a Secret's volume has.
@@ -106,9 +107,15 @@ impl Location {
                 return Err(Error::config("credentials", message));
             }
         }
-        let keys = self.keys_dir.as_deref().map(|dir| Keys::parse(read_dir("encryption", dir, |_| true)?));
-        let ca = self.ca_file.as_deref().map(|path| read_file("ca", path)).transpose()?;
-        Ok(Secrets { credentials, ca, keys: keys.transpose()?.unwrap_or_default() })
+        let ca = match &self.ca_file {
+            Some(path) => Some(read_file("ca", path)?),
+            None => None,
+        };
+        let keys = match &self.keys_dir {
+            Some(dir) => Keys::parse(read_dir("encryption", dir, |_| true)?)?,
+            None => Keys::default(),
+        };
+        Ok(Secrets { credentials, ca, keys })
     }
 
     /// Reads the location's files and prepares a client. Sends no request.
@@ -139,19 +146,21 @@ impl Location {
     /// Rejects a mistyped URL, which would put the archive on this machine's own disk.
     fn check_directory(&self, path: &str) -> Result<()> {
         let first = path.split('/').next().unwrap_or_default();
-        if first.contains(':') || first.starts_with('~') || self.url.contains("://") && !first.is_empty() {
+        // For example `s3:/bucket`, `~/backups` and `file://backups`.
+        let has_host = self.url.contains("://") && !first.is_empty();
+        if first.contains(':') || first.starts_with('~') || has_host {
             return Err(Error::config(
                 "url",
                 "write it as s3://BUCKET/PATH, file:///PATH or the path of a directory",
             ));
         }
-        match self.endpoint.is_some() || self.region.is_some() {
-            true => Err(Error::config(
+        if self.endpoint.is_some() || self.region.is_some() {
+            return Err(Error::config(
                 "url",
                 "it names a directory, which has no endpoint or region: begin it with s3://",
-            )),
-            false => Ok(()),
+            ));
         }
+        Ok(())
     }
 
     /// Returns the store, and the path within it.
@@ -173,7 +182,9 @@ impl Location {
         if bucket.is_empty() || !bucket.bytes().all(is_name) || path.contains(['?', '#']) {
             return Err(Error::config("url", "write it as s3://BUCKET/PATH, without credentials or a query"));
         }
-        self.endpoint.as_deref().map_or(Ok(()), check_endpoint)?;
+        if let Some(endpoint) = &self.endpoint {
+            check_endpoint(endpoint)?;
+        }
         let http = Connector::new(secrets.ca.as_deref())?;
         // Callers retry, and report the error meanwhile.
         let retry =
@@ -183,14 +194,14 @@ impl Location {
             secrets.credentials.keys().all(|name| scheme == "az" && name == "AZURE_STORAGE_ACCOUNT_NAME");
         macro_rules! builder {
             ($builder:ident) => {{
-                let base = if uses_environment { $builder::from_env() } else { $builder::new() };
-                let credentials = secrets.credentials.iter();
-                let known =
-                    credentials.filter_map(|(name, value)| Some((name.to_lowercase().parse().ok()?, value)));
-                known
-                    .fold(base, |builder, (key, value)| builder.with_config(key, value))
-                    .with_http_connector(http)
-                    .with_retry(retry)
+                let mut builder = if uses_environment { $builder::from_env() } else { $builder::new() };
+                for (name, value) in &secrets.credentials {
+                    // The credentials of other providers do not parse.
+                    if let Ok(key) = name.to_lowercase().parse() {
+                        builder = builder.with_config(key, value);
+                    }
+                }
+                builder.with_http_connector(http).with_retry(retry)
             }};
         }
         // The library's message may quote a malformed credential.
@@ -205,11 +216,11 @@ impl Location {
                 builder!(GoogleCloudStorageBuilder).with_bucket_name(bucket).build().map_err(invalid)?,
             ),
             "az" => {
-                let builder = builder!(MicrosoftAzureBuilder).with_container_name(bucket);
-                let endpoint = self.endpoint.iter().cloned();
-                Arc::new(
-                    endpoint.fold(builder, MicrosoftAzureBuilder::with_endpoint).build().map_err(invalid)?,
-                )
+                let mut builder = builder!(MicrosoftAzureBuilder).with_container_name(bucket);
+                if let Some(endpoint) = &self.endpoint {
+                    builder = builder.with_endpoint(endpoint.clone());
+                }
+                Arc::new(builder.build().map_err(invalid)?)
             }
             _ => return Err(Error::config("url", "it must begin with s3://, gs://, az:// or file://")),
         };
@@ -218,8 +229,12 @@ impl Location {
 
     fn configure_s3(&self, builder: AmazonS3Builder, bucket: &str) -> Result<AmazonS3Builder> {
         let mut builder = builder.with_bucket_name(bucket).with_disable_bulk_delete(true);
-        builder = self.endpoint.iter().fold(builder, AmazonS3Builder::with_endpoint);
-        builder = self.region.iter().fold(builder, AmazonS3Builder::with_region);
+        if let Some(endpoint) = &self.endpoint {
+            builder = builder.with_endpoint(endpoint);
+        }
+        if let Some(region) = &self.region {
+            builder = builder.with_region(region);
+        }
         check_s3(&builder)?;
         if !self.disable_checksums {
             builder = builder.with_checksum_algorithm(Checksum::SHA256);
@@ -258,38 +273,41 @@ fn virtual_host(endpoint: &str, bucket: &str) -> Result<String> {
 /// Rejects an endpoint that object_store would panic on when it signs a request, which would end the member.
 fn check_endpoint(endpoint: &str) -> Result<()> {
     let is_http = url::Url::parse(endpoint).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
-    match is_http
-        && endpoint.contains("://")
-        && endpoint.parse::<http::Uri>().is_ok()
-        && !endpoint.contains(['@', '?', '#'])
-    {
-        true => Ok(()),
-        false => Err(Error::config("endpoint", "write it as https://HOST:PORT, without credentials")),
+    // The library parses the endpoint both as a URL and as a URI, and the two accept different texts.
+    let is_uri = endpoint.contains("://") && endpoint.parse::<http::Uri>().is_ok();
+    if !is_http || !is_uri || endpoint.contains(['@', '?', '#']) {
+        return Err(Error::config("endpoint", "write it as https://HOST:PORT, without credentials"));
     }
+    Ok(())
 }
 
 /// Like [`check_endpoint`], for everything that goes into a request to S3, wherever it came from.
 fn check_s3(builder: &AmazonS3Builder) -> Result<()> {
-    let values = |keys: &[AmazonS3ConfigKey]| {
-        keys.iter().filter_map(|key| builder.get_config_value(key)).collect::<Vec<_>>()
-    };
-    values(&[AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::S3Endpoint])
-        .iter()
-        .try_for_each(|url| check_endpoint(url))?;
+    for key in [AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::S3Endpoint] {
+        if let Some(endpoint) = builder.get_config_value(&key) {
+            check_endpoint(&endpoint)?;
+        }
+    }
     let is_region = |region: &String| {
         !region.is_empty() && region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
     };
-    if !values(&[AmazonS3ConfigKey::Region]).iter().all(is_region) {
+    if let Some(region) = builder.get_config_value(&AmazonS3ConfigKey::Region)
+        && !is_region(&region)
+    {
         return Err(Error::config("region", "write it like eu-west-1"));
     }
-    let headers = values(&[AmazonS3ConfigKey::AccessKeyId, AmazonS3ConfigKey::Token]);
-    match headers.iter().all(|value| value.bytes().all(|byte| byte.is_ascii_graphic())) {
-        true => Ok(()),
-        false => Err(Error::config(
-            "credentials",
-            "the access key or the token contains spaces or control characters",
-        )),
+    // These two are sent in HTTP headers.
+    for key in [AmazonS3ConfigKey::AccessKeyId, AmazonS3ConfigKey::Token] {
+        if let Some(value) = builder.get_config_value(&key)
+            && !value.bytes().all(|byte| byte.is_ascii_graphic())
+        {
+            return Err(Error::config(
+                "credentials",
+                "the access key or the token contains spaces or control characters",
+            ));
+        }
     }
+    Ok(())
 }
 
 impl Secrets {
@@ -301,10 +319,15 @@ impl Secrets {
 
 /// An absolute path without `..`, which the paths of objects may not contain.
 fn resolve_dots(path: &Path) -> String {
-    let resolved = path
-        .ancestors()
-        .find_map(|ancestor| Some(ancestor.canonicalize().ok()?.join(path.strip_prefix(ancestor).ok()?)));
-    resolved.as_deref().unwrap_or(path).to_string_lossy().into_owned()
+    // Only an existing path can be resolved, and the first upload may still have to create the directory.
+    for ancestor in path.ancestors() {
+        if let Ok(existing) = ancestor.canonicalize()
+            && let Ok(rest) = path.strip_prefix(ancestor)
+        {
+            return existing.join(rest).to_string_lossy().into_owned();
+        }
+    }
+    path.to_string_lossy().into_owned()
 }
 
 #[cfg(test)]

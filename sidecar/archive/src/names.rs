@@ -84,6 +84,7 @@ impl SlotsName {
     /// The name of an object with this content, which has at least one value and at most one for each slot of the log.
     pub(crate) fn of(slots: &Slots, is_final: bool) -> SlotsName {
         let slot = Slot(slots.end.slot.0.saturating_sub(slots.values.len() as u64));
+        // The log digest is a sum over the slots, so the digest before the object follows by subtraction.
         let added = Prefix { slot, digest: 0 }.extend(&slots.values).digest;
         SlotsName::new(Prefix { slot, digest: slots.end.digest.wrapping_sub(added) }, &slots.end, is_final)
     }
@@ -280,6 +281,7 @@ impl Name {
             ["volumes", member, fingerprint] => Name::Volume(member.parse().ok()?, digest(fingerprint)?),
             _ => return None,
         };
+        // Only the canonical spelling counts. Otherwise two objects could have one name, and a read would get the wrong one.
         (name.to_string() == text).then_some(name)
     }
 }

@@ -48,7 +48,8 @@ impl HistoryFinder {
         let parent = self.scratch.as_ref().ok_or_else(|| Error::local("there is no directory to work in"))?;
         let mut scratch = Scratch::create(parent)?;
         match scratch.download(archive, file, LocalCopy::Whole).await {
-            Err(error) if error.is_of_one_object() && !mutant!(LostFileNotRebuilt) => {
+            Err(error) if error.is_of_one_object() => {
+                inject!(LostFileNotRebuilt, return Err(error));
                 if !rebuild(archive, file, &mut scratch).await? {
                     return Err(error);
                 }
@@ -138,7 +139,9 @@ impl Recipe {
                     tombstones.add(index, &entry);
                 }
             }
-            scratch.unsealed.iter().for_each(|(index, logged)| tombstones.add(*index, &logged.entry));
+            for (index, logged) in &scratch.unsealed {
+                tombstones.add(*index, &logged.entry);
+            }
         }
         self.task.run(&self.manifest, &tombstones, self.hasher, scratch).map(drop)
     }
@@ -151,8 +154,10 @@ async fn rebuild(archive: &Archive, file: &HistoryFile, scratch: &mut Scratch) -
     while let Some(next) = lost.last().cloned() {
         let Some(recipe) = find_recipe(archive, &next, scratch).await? else { return Ok(false) };
         match run_with_downloads(archive, &recipe, scratch).await? {
+            // That input is lost too, and is rebuilt first.
             Some(input) => lost.push(input),
             None if scratch.open(&next, LocalCopy::Whole).is_ok() => drop(lost.pop()),
+            // The output has another digest.
             None => return Ok(false),
         }
     }
@@ -244,16 +249,20 @@ async fn replay_to_commit(
             if manifest.version < file.version {
                 recipe = Recipe::of(state);
                 track_unsealed(&mut scratch.unsealed, effect, state);
-            } else if !std::mem::replace(&mut is_committed, true) {
+            } else if !is_committed {
+                is_committed = true;
                 // Another branch gives the same version to another file.
-                recipe.take_if(|_| manifest.files.iter().all(|listed| listed.digest != file.digest));
+                if manifest.files.iter().all(|listed| listed.digest != file.digest) {
+                    recipe = None;
+                }
             }
             Ok(())
         })?;
     }
-    let has_entries = |Recipe { task, manifest, .. }: &Recipe| {
-        let reads_slots = task.range.through.max(task.purge) > manifest.sealed_through;
-        !reads_slots || first_seen <= manifest.sealed_through
-    };
-    Ok(recipe.filter(|recipe| is_committed && has_entries(recipe)))
+    let Some(recipe) = recipe else { return Ok(None) };
+    // A task that reads slots needs every unsealed entry, so the replay must have begun before the first of them.
+    let sealed_through = recipe.manifest.sealed_through;
+    let reads_slots = recipe.task.range.through.max(recipe.task.purge) > sealed_through;
+    let has_entries = !reads_slots || first_seen <= sealed_through;
+    Ok((is_committed && has_entries).then_some(recipe))
 }

@@ -27,11 +27,12 @@ impl Prefix {
     }
 
     /// This prefix with the values of the next slots.
-    pub(crate) fn extend(self, values: &[Bytes]) -> Prefix {
-        values.iter().fold(self, |Prefix { slot, digest }, value| Prefix {
-            slot: slot.next(),
-            digest: digest.wrapping_add(Chain::summand(slot.next(), value)),
-        })
+    pub(crate) fn extend(mut self, values: &[Bytes]) -> Prefix {
+        for value in values {
+            self.slot = self.slot.next();
+            self.digest = self.digest.wrapping_add(Chain::summand(self.slot, value));
+        }
+        self
     }
 
     pub(crate) fn write(&self, w: &mut Writer) {
@@ -83,9 +84,11 @@ impl Position {
     }
 
     fn write(&self, w: &mut Writer) {
-        [self.slot.0, self.index.0, self.time.0, self.log_millis, self.base.0]
-            .into_iter()
-            .for_each(|n| w.u64(n));
+        w.u64(self.slot.0);
+        w.u64(self.index.0);
+        w.u64(self.time.0);
+        w.u64(self.log_millis);
+        w.u64(self.base.0);
         w.array(&self.chain.to_le_bytes());
         w.u64(self.digest);
     }
@@ -224,7 +227,10 @@ pub struct Verification {
 impl Verification {
     pub(crate) fn encode(&self) -> Bytes {
         encode(|w| {
-            [self.time.0, self.slot.0, self.index.0, self.round].into_iter().for_each(|number| w.u64(number));
+            w.u64(self.time.0);
+            w.u64(self.slot.0);
+            w.u64(self.index.0);
+            w.u64(self.round);
             w.bytes(&self.error.as_bytes()[..self.error.floor_char_boundary(MAX_ERROR_BYTES)]);
         })
     }

@@ -87,6 +87,7 @@ impl<'a> ObjectReader<'a> {
     /// The size of the objects that are still to be read for `target`, in bytes.
     pub(crate) fn bytes_to(&self, target: Target) -> u64 {
         let before = self.pending.iter().take_while(|name| !target.is_before_end_of(name)).count();
+        // The target lies inside the next object, which is read too.
         self.pending.iter().take(before + 1).map(|name| self.size(*name)).sum()
     }
 
@@ -99,6 +100,7 @@ impl<'a> ObjectReader<'a> {
             let Some((name, object)) = self.fetched.pop_front() else { return Ok(None) };
             match object.and_then(|object| self.archive.open_slots(name, object)) {
                 Err(error) if error.is_of_one_object() => {
+                    // Plan the rest again without this object. Others may have the same slots, such as the inputs of a merge.
                     self.catalog.objects.remove(&Name::Slots(name));
                     self.failures.push((Name::Slots(name), error));
                     (self.pending, self.fetched) = (self.catalog.cover(applied).into(), VecDeque::new());
@@ -109,8 +111,11 @@ impl<'a> ObjectReader<'a> {
     }
 
     async fn fetch(&mut self) {
+        debug_assert!(self.fetched.is_empty(), "downloads would be dropped");
         let (mut names, mut bytes) = (Vec::new(), 0);
-        while let Some(name) = self.pending.front().copied().filter(|_| names.len() < FETCH_OBJECTS) {
+        while names.len() < FETCH_OBJECTS
+            && let Some(&name) = self.pending.front()
+        {
             bytes += self.size(name);
             if bytes > FETCH_BYTES && !names.is_empty() {
                 break;
@@ -168,8 +173,9 @@ impl Replay {
         let undecodable = |error| {
             Error::Local(format!("object {} has a slot that this version cannot read: {error}", label(name)))
         };
-        let known =
-            if mutant!(OverlapAppliedTwice) { 0 } else { self.state.applied().next().0 - name.first.0 };
+        // The object may begin with slots that an earlier one has supplied.
+        let known = self.state.applied().next().0 - name.first.0;
+        inject!(OverlapAppliedTwice, known = 0);
         // Objects that this one overlaps are not downloaded, but their names must agree with it.
         let lowest = Name::Slots(SlotsName { last: self.state.applied().next(), first: Slot(0), ..name });
         let mut ends = reader.catalog.objects.range(lowest..).map(|(name, _)| *name).peekable();
@@ -189,7 +195,10 @@ impl Replay {
                 }
             }
         }
-        if Position::of(&self.state) != slots.end && !mutant!(ArchiveChainUnchecked) {
+        // The chain covers the outcomes too, so this proves that the replay has reached the state that the source had.
+        let matches_source = Position::of(&self.state) == slots.end;
+        inject!(ArchiveChainUnchecked, matches_source = true);
+        if !matches_source {
             return Err(Error::Conflict(label(name)));
         }
         self.read_through = name.end();
@@ -209,10 +218,14 @@ impl Replay {
     ) -> Result<Option<SystemState>> {
         let slot = self.state.applied().next();
         if target.includes(&self.state, &value) {
-            self.pending.take().map(|pending| pending.release(observer)).transpose()?;
+            // This slot is within the target, and so are those that were withheld before it.
+            if let Some(pending) = self.pending.take() {
+                pending.release(observer)?;
+            }
             let effect = self.state.apply_decoded(slot, bytes, value);
             return observer(bytes, &effect, &self.state).map(|()| None);
         }
+        // Only the apply shows on which side of the target this slot is, so the state before it is kept.
         let fresh = || PendingSlots { before: self.state.clone(), values: Vec::new() };
         let mut pending = self.pending.take().unwrap_or_else(fresh);
         let effect = self.state.apply_decoded(slot, bytes, value.clone());
@@ -226,6 +239,7 @@ impl Replay {
             Target::Index(_) => observer(bytes, &effect, &self.state).map(|()| None),
             _ if target.is_before_state(&self.state) => Ok(Some(pending.before)),
             _ => {
+                // A trim or an election has no time. The next request decides whether it is restored.
                 pending.values.push(bytes.clone());
                 self.pending = Some(pending);
                 Ok(None)
@@ -242,8 +256,10 @@ impl Replay {
         for (name, old) in before.by_name() {
             let is_substitute =
                 |old: &&Checkpoint| !listed.get(name).contains(old) && catalog.missing_part(**old).is_none();
-            let newest = old.iter().filter(is_substitute).chain(self.substitutes.get(name)).max().copied();
-            self.substitutes.extend(newest.map(|newest| (name.to_owned(), newest)));
+            let dropped = old.iter().filter(is_substitute).max();
+            if let Some(&newest) = dropped.max(self.substitutes.get(name)) {
+                self.substitutes.insert(name.to_owned(), newest);
+            }
         }
         self.substitutes.retain(|name, _| !listed.get(name).is_empty());
     }

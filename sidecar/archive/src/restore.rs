@@ -157,12 +157,14 @@ impl<S: Sink> Restore<S> {
 
     /// The source's state at the target, if the last [`Restore::advance`] reached it.
     pub(crate) fn state(&self) -> Option<&SystemState> {
-        self.replay.as_ref().filter(|_| self.has_reached).map(|replay| &replay.state)
+        let replay = self.replay.as_ref()?;
+        self.has_reached.then_some(&replay.state)
     }
 
     /// Lets a later process continue from here. The last target must have been the end.
     pub(crate) fn persist(&mut self) -> Result<()> {
-        self.replay.as_ref().map_or(Ok(()), |replay| self.sink.persist(&replay.state))
+        let Some(replay) = &self.replay else { return Ok(()) };
+        self.sink.persist(&replay.state)
     }
 
     /// Whether what was read so far is still of use. Otherwise the next [`Restore::advance`] starts over.
@@ -217,13 +219,17 @@ impl<S: Sink> Restore<S> {
         self.listing.refresh(&self.archive).await?;
         self.catalog = self.listing.select(&self.archive)?.clone();
         let (liveness, summary) = (self.listing.liveness_of(&self.catalog), self.summary());
-        if let Some(error) = liveness.unreadable.clone().filter(|_| target == Target::End) {
-            return Err(error);
+        // Without the heartbeat, nothing shows whether the last listed object is really the end.
+        if target == Target::End
+            && let Some(error) = &liveness.unreadable
+        {
+            return Err(error.clone());
         }
         let plan = target.plan(&self.catalog, &liveness, &summary)?;
         let continues = !self.is_purge_due(&plan) && self.continues(&plan, target).await?;
         self.target = target;
-        let mut replay = match self.replay.take().filter(|_| continues) {
+        let reusable = self.replay.take().filter(|_| continues);
+        let mut replay = match reusable {
             Some(replay) => replay,
             None => self.begin(&plan).await?,
         };
@@ -231,37 +237,23 @@ impl<S: Sink> Restore<S> {
             return Err(target.out_of_range(&summary));
         }
         let stalled = self.read_slots(&mut replay, &plan, target, report).await?;
-        let state = &replay.state;
-        let is_trimmed = state.trimming().base.slot >= replay.start || mutant!(RestoreAfterTrimPoint);
-        // A target before the first entry is a mistake, not a wish for an empty log.
-        let is_valid = is_trimmed && (target == Target::End || state.last_index() > Index(0));
-        let (listed, base) = (state.checkpoints().clone(), state.trimming().base);
-        let mut manifest = Manifest::clone(&state.history().manifest);
+        let validation = check_restorable(&replay, target, &summary);
+        let listed = replay.state.checkpoints().clone();
+        let mut manifest = Manifest::clone(&replay.state.history().manifest);
         let substitutes = self.needed_substitutes(&replay);
+        // The replay stays usable after the errors below, so the next call continues it.
         self.replay = Some(replay);
-        stalled.map_or(Ok(()), Err)?;
-        if !is_valid && target == Target::End {
-            let (cluster, ranges) = (summary.cluster, summary.describe_ranges());
-            return Err(Error::Gap(format!(
-                "archive {cluster} lacks an object in snapshots/ at or before slot {}, where the log begins; {ranges}",
-                base.slot
-            )));
+        if let Some(error) = stalled {
+            return Err(error);
         }
-        if !is_trimmed {
-            return Err(Error::Target(format!(
-                "{target} cannot be restored: the log then had entries that the archive lacks. Choose a later target, or \
-                 none for the end; {}",
-                summary.describe_ranges()
-            )));
-        }
-        if !is_valid {
-            return Err(target.out_of_range(&summary));
-        }
+        validation?;
         self.give_up_lost_history(&mut manifest).await?;
         self.read_history(&manifest, open, report).await?;
         let read = self.read_checkpoints(&listed, &substitutes, manifest.last_changed, report).await;
         // Only a replay from the start knows the older checkpoints that can replace a missing one.
-        self.replay.take_if(|_| self.is_resumed && matches!(read, Err(Error::Missing(_))));
+        if self.is_resumed && matches!(read, Err(Error::Missing(_))) {
+            self.replay = None;
+        }
         read
     }
 
@@ -290,17 +282,21 @@ impl<S: Sink> Restore<S> {
         {
             destination.insert(Destination::open(archive, previous).await?).retain(manifest).await?;
         }
-        let wanted = manifest
-            .files
-            .iter()
-            .map(|file| (file, if destination.is_some() { file.minimum() } else { LocalCopy::Whole }));
-        let (mut missing, others): (Vec<_>, _) = wanted.partition(|(file, _)| {
-            file.is_remote() && destination.as_ref().is_some_and(|own| !own.has(file))
-        });
-        missing.extend(self.sink.retain_history(others)?);
-        let downloads =
-            |(file, copy): &(&HistoryFile, _)| file.length * if *copy == LocalCopy::Tables { 2 } else { 1 };
-        self.progress.bytes_total += missing.iter().map(downloads).sum::<u64>();
+        let (mut missing, mut wanted) = (Vec::new(), Vec::new());
+        for file in &manifest.files {
+            match &destination {
+                // Whatever the sink has of a remote file, the new log's archive needs its own copy.
+                Some(own) if file.is_remote() && !own.has(file) => missing.push((file, file.minimum())),
+                Some(_) => wanted.push((file, file.minimum())),
+                None => wanted.push((file, LocalCopy::Whole)),
+            }
+        }
+        missing.extend(self.sink.retain_history(wanted)?);
+        for (file, copy) in &missing {
+            // A remote file is downloaded from the source, and again when its copy is read back.
+            let downloads = if *copy == LocalCopy::Tables { 2 } else { 1 };
+            self.progress.bytes_total += downloads * file.length;
+        }
         for (file, copy) in missing {
             let mut count = |bytes| {
                 self.progress.bytes_done += bytes;
@@ -351,7 +347,7 @@ impl<S: Sink> Restore<S> {
     /// Whether a standby starts over to purge its volume. The sink has the bytes of every slot since the start of the replay,
     /// and so the replay must begin after the source's purge. History files and checkpoints are not downloaded again.
     fn is_purge_due(&self, plan: &Plan) -> bool {
-        synod_log::inject!(StandbyKeepsErasedSlots, return false);
+        inject!(StandbyKeepsErasedSlots, return false);
         let Some(Replay { state, .. }) = &self.replay else { return false };
         // A switchover must not wait for it.
         let may_start_over = self.is_standby && !state.is_demoted();
@@ -363,35 +359,40 @@ impl<S: Sink> Restore<S> {
     async fn continues(&self, plan: &Plan, target: Target) -> Result<bool> {
         let Some(Replay { state, read_through, has_ended, .. }) = &self.replay else { return Ok(false) };
         // A replay that ended with the archive has not seen the first request beyond its time.
-        let is_outdated = *has_ended && matches!(target, Target::Time(_)) && {
-            let is_new = |name: &&SlotsName| name.last > read_through.slot;
-            plan.run
-                .objects
-                .iter()
-                .filter(is_new)
-                .any(|name| name.time > state.entry_time() && !target.is_before_end_of(name))
+        let has_later_request = |name: &SlotsName| {
+            name.last > read_through.slot && name.time > state.entry_time() && !target.is_before_end_of(name)
         };
-        let is_within = self.target == target && !is_outdated
-            || self.target == Target::End
-                && target.includes_position(&plan.run)(state.last_index(), state.entry_time());
-        Ok(is_within
-            && self.archive.digest_at(&plan.run.objects, read_through.slot).await?
-                == Some(read_through.digest))
+        let is_outdated =
+            *has_ended && matches!(target, Target::Time(_)) && plan.run.objects.iter().any(has_later_request);
+        let is_within_target = if self.target == target {
+            !is_outdated
+        } else {
+            // A replay to any other target may have cut its last batch.
+            self.target == Target::End
+                && target.includes_position(&plan.run)(state.last_index(), state.entry_time())
+        };
+        if !is_within_target {
+            return Ok(false);
+        }
+        let digest = self.archive.digest_at(&plan.run.objects, read_through.slot).await?;
+        Ok(digest == Some(read_through.digest))
     }
 
     /// For each name whose checkpoints were all replaced before an upload, an older one that the archive has and the
     /// application can start from.
     fn needed_substitutes(&self, replay: &Replay) -> BTreeMap<String, Checkpoint> {
         let (state, trimmed) = (&replay.state, replay.state.history().manifest.last_changed);
+        // While no entry has been removed, an application can start from the beginning of the log.
+        if trimmed == Index(0) {
+            return BTreeMap::new();
+        }
         let is_usable = |checkpoint: &Checkpoint| {
             (trimmed..=state.last_index()).contains(&checkpoint.index)
                 && self.catalog.missing_part(*checkpoint).is_none()
         };
         let mut needed = replay.substitutes.clone();
         needed.retain(|name, substitute| {
-            trimmed > Index(0)
-                && is_usable(substitute)
-                && !state.checkpoints().get(name).iter().any(is_usable)
+            is_usable(substitute) && !state.checkpoints().get(name).iter().any(is_usable)
         });
         needed
     }
@@ -408,17 +409,19 @@ impl<S: Sink> Restore<S> {
                     None => continue,
                 },
             };
-            match state {
-                Err(error) if error.is_of_one_object() => first_error = first_error.or(Some(error)),
-                state => {
-                    let state = state?;
-                    self.sink.begin(&genesis, &state)?;
-                    (self.progress, self.is_resumed) = (Progress::default(), false);
-                    self.purged_through = state.history().manifest.purged_through;
-                    self.newest_start = plan.starts[0];
-                    return Ok(Replay::new(state));
+            let state = match state {
+                // An older snapshot leads to the same result, by a longer replay.
+                Err(error) if error.is_of_one_object() => {
+                    first_error.get_or_insert(error);
+                    continue;
                 }
-            }
+                state => state?,
+            };
+            self.sink.begin(&genesis, &state)?;
+            (self.progress, self.is_resumed) = (Progress::default(), false);
+            self.purged_through = state.history().manifest.purged_through;
+            self.newest_start = plan.starts[0];
+            return Ok(Replay::new(state));
         }
         Err(first_error.unwrap_or_else(|| Error::Gap("this branch lacks an object in snapshots/".to_owned())))
     }
@@ -498,12 +501,13 @@ impl<S: Sink> Restore<S> {
             }
         }
         for (name, own) in listed.required(trimmed) {
-            let own = own.iter().chain(substitutes.get(name));
-            if !own
-                .clone()
-                .any(|checkpoint| checkpoint.index >= trimmed && self.checkpoints.contains(checkpoint))
+            let candidates = || own.iter().chain(substitutes.get(name));
+            let can_start = candidates()
+                .any(|checkpoint| checkpoint.index >= trimmed && self.checkpoints.contains(checkpoint));
+            if !can_start
+                && let Some(error) = candidates().rev().find_map(|checkpoint| errors.remove(checkpoint))
             {
-                own.rev().find_map(|checkpoint| errors.remove(checkpoint)).map_or(Ok(()), Err)?;
+                return Err(error);
             }
         }
         Ok(())
@@ -513,13 +517,78 @@ impl<S: Sink> Restore<S> {
     fn checkpoint_corrections(&self, replay: &Replay) -> Vec<Operation> {
         let substitutes = self.needed_substitutes(replay);
         let is_held = |checkpoint: &Checkpoint| self.checkpoints.contains(checkpoint);
-        let incomplete =
-            replay.state.checkpoints().by_name().filter(|(_, listed)| !listed.iter().all(is_held));
-        let corrections = incomplete.map(|(name, listed)| {
-            let checkpoints = listed.iter().chain(substitutes.get(name)).copied().filter(is_held).collect();
-            Operation::Checkpoint(CheckpointOperation::Replace { name: name.to_owned(), checkpoints })
-        });
-        corrections.collect()
+        let mut corrections = Vec::new();
+        for (name, listed) in replay.state.checkpoints().by_name() {
+            if listed.iter().all(is_held) {
+                continue;
+            }
+            let candidates = listed.iter().chain(substitutes.get(name));
+            let checkpoints = candidates.copied().filter(is_held).collect();
+            corrections.push(Operation::Checkpoint(CheckpointOperation::Replace {
+                name: name.to_owned(),
+                checkpoints,
+            }));
+        }
+        corrections
+    }
+
+    /// Whether the new log must forget which of the source's files are remote, because its own archive does not have them.
+    fn must_reset_tiering(&self, source: &SystemState) -> bool {
+        inject!(RestoreKeepsTiering, return false);
+        let has_downloaded = source.history().has_remote_files() && self.destination.is_none();
+        let is_turned_off = source.history().tiering.is_enabled && !self.history.keeps_tiering;
+        has_downloaded || is_turned_off
+    }
+
+    /// The slots that follow the restored ones. Every change to the source's state is a slot, so that a replay repeats it.
+    fn closing_values(&self, replay: &Replay, recoveries: u32) -> Result<Vec<Value>> {
+        let source = &replay.state;
+        let batch = |operations: Vec<Operation>| Value::internal_batch(source.highest_ballot(), operations);
+        let mut values = Vec::new();
+        // The source's demotion ends first, since a demoted log rejects writes.
+        if *source.demotions() != Demotions::default() || self.is_copy {
+            let mut operations = vec![Operation::Demotion(DemotionOperation::Reset)];
+            if self.is_copy {
+                operations.push(Operation::Demotion(DemotionOperation::Resume(self.archive.cluster())));
+            }
+            values.push(batch(operations));
+        }
+        // The state must not list what the sink lacks.
+        let mut corrections = self.checkpoint_corrections(replay);
+        for range in &self.lost_history {
+            corrections.push(HistoryOperation::Abandon(*range).into());
+        }
+        if self.must_reset_tiering(source) {
+            corrections.push(HistoryOperation::ResetTiering.into());
+        }
+        if !corrections.is_empty() {
+            values.push(batch(corrections));
+        }
+        // Before the recoveries, so that these tombstones do not pass for erasures of a new generation.
+        values.extend(self.erasures.values(source)?);
+        // After a switchover the new log has every entry of its source, and records that it continues that log.
+        if let Some(demotion) = source.demotions().current
+            && demotion.phase == DemotionPhase::Committed
+            && Some(demotion.successor) == self.new_cluster
+        {
+            let operation = ProvenanceOperation::Continue {
+                source: self.archive.cluster(),
+                successor: demotion.successor,
+            };
+            values.push(batch(vec![Operation::Provenance(operation)]));
+        }
+        // Each recovery counts one, so a higher count takes several, which leave the members as they are.
+        let members = source.configurations().latest().members.iter();
+        let members: BTreeMap<MemberId, String> =
+            members.map(|(id, member)| (*id, member.name.clone())).collect();
+        inject!(EpochFalls, recoveries = 0);
+        for _ in source.recoveries()..recoveries {
+            values.push(Value::Recovered { members: members.clone() });
+        }
+        if !self.last_operations.is_empty() {
+            values.push(batch(self.last_operations.clone()));
+        }
+        Ok(values)
     }
 
     /// Ends the log in the sink, so that one more recovery exceeds the count `recoveries`, and returns the sink.
@@ -527,51 +596,15 @@ impl<S: Sink> Restore<S> {
     /// # Errors
     /// If the last [`Restore::advance`] did not succeed, or the sink fails.
     pub fn complete(mut self, recoveries: u32) -> Result<(Completion, S)> {
-        let replay = self.replay.take().filter(|_| self.has_reached);
-        let replay = replay.ok_or_else(|| Error::local("the restore has not reached its target"))?;
-        let (mut corrections, source) = (self.checkpoint_corrections(&replay), replay.state);
-        corrections
-            .extend(self.lost_history.iter().map(|range| Operation::from(HistoryOperation::Abandon(*range))));
-        let has_downloaded = source.history().has_remote_files() && self.destination.is_none();
-        if (has_downloaded || source.history().tiering.is_enabled && !self.history.keeps_tiering)
-            && !mutant!(RestoreKeepsTiering)
-        {
-            corrections.push(HistoryOperation::ResetTiering.into());
-        }
+        let replay = match self.replay.take() {
+            Some(replay) if self.has_reached => replay,
+            _ => return Err(Error::local("the restore has not reached its target")),
+        };
+        let values = self.closing_values(&replay, recoveries)?;
+        let source = replay.state;
         let lost =
             source.checkpoints().states().into_iter().filter(|listed| !self.checkpoints.contains(listed));
         let lost_checkpoints: Vec<Index> = lost.map(|checkpoint| checkpoint.index).collect();
-        let mut values = Vec::new();
-        if !corrections.is_empty() {
-            values.push(Value::internal_batch(source.highest_ballot(), corrections));
-        }
-        if *source.demotions() != Demotions::default() || self.is_copy {
-            let dismissal = self.is_copy.then_some(DemotionOperation::Resume(self.archive.cluster()));
-            let operations =
-                std::iter::once(DemotionOperation::Reset).chain(dismissal).map(Operation::Demotion);
-            values.insert(0, Value::internal_batch(source.highest_ballot(), operations));
-        }
-        // Before the recoveries, so that these tombstones do not pass for erasures of a new generation.
-        values.extend(self.erasures.values(&source)?);
-        let switchover = source.demotions().current.filter(|demotion| {
-            demotion.phase == DemotionPhase::Committed && Some(demotion.successor) == self.new_cluster
-        });
-        if let Some(demotion) = switchover {
-            let operation = ProvenanceOperation::Continue {
-                source: self.archive.cluster(),
-                successor: demotion.successor,
-            };
-            values.push(Value::internal_batch(source.highest_ballot(), [Operation::Provenance(operation)]));
-        }
-        // Each recovery counts one, so a higher count takes several, which leave the members as they are.
-        let members = source.configurations().latest().members.iter();
-        let members: BTreeMap<MemberId, String> =
-            members.map(|(id, member)| (*id, member.name.clone())).collect();
-        let missing = if mutant!(EpochFalls) { 0 } else { recoveries.saturating_sub(source.recoveries()) };
-        values.extend((0..missing).map(|_| Value::Recovered { members: members.clone() }));
-        if !self.last_operations.is_empty() {
-            values.push(Value::internal_batch(source.highest_ballot(), self.last_operations));
-        }
         let mut state = source.clone();
         for value in values.iter().map(Value::encode) {
             let effect = state.apply(state.applied().next(), &value).map_err(Error::local)?;
@@ -594,4 +627,29 @@ impl<S: Sink> Restore<S> {
             self.sink,
         ))
     }
+}
+
+/// Checks that a replay which has reached `target` has every entry that the source had then.
+fn check_restorable(replay: &Replay, target: Target, summary: &Summary) -> Result<()> {
+    // A snapshot holds no entries, so the source must have trimmed its log at least to where the replay began.
+    let base = replay.state.trimming().base.slot;
+    let has_all_slots = base >= replay.start;
+    inject!(RestoreAfterTrimPoint, has_all_slots = true);
+    if !has_all_slots {
+        let (cluster, ranges) = (summary.cluster, summary.describe_ranges());
+        return Err(match target {
+            Target::End => Error::Gap(format!(
+                "archive {cluster} lacks an object in snapshots/ at or before slot {base}, where the log begins; {ranges}"
+            )),
+            Target::Index(_) | Target::Time(_) => Error::Target(format!(
+                "{target} cannot be restored: the log then had entries that the archive lacks. Choose a later target, or \
+                 none for the end; {ranges}"
+            )),
+        });
+    }
+    // A target before the first entry is a mistake, not a wish for an empty log.
+    if target != Target::End && replay.state.last_index() == Index(0) {
+        return Err(target.out_of_range(summary));
+    }
+    Ok(())
 }

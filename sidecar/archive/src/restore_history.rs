@@ -32,16 +32,16 @@ fn own_error(error: Error) -> Error {
 impl Destination {
     /// Lists the archive, unless it is that of `previous`.
     pub(crate) async fn open(archive: Archive, previous: Option<Destination>) -> Result<Destination> {
-        let catalog =
-            match previous.filter(|old| old.archive.repository().is_same_directory(archive.repository())) {
-                Some(same) => same.catalog,
-                None => archive.list().await.map_err(own_error)?,
-            };
+        let catalog = match previous {
+            Some(old) if old.archive.repository().is_same_directory(archive.repository()) => old.catalog,
+            _ => archive.list().await.map_err(own_error)?,
+        };
         Ok(Destination { archive, catalog })
     }
 
     pub(crate) fn has(&self, file: &HistoryFile) -> bool {
-        self.catalog.missing_history(file).is_none() || mutant!(RestoreTrustsOldCopies)
+        inject!(RestoreTrustsOldCopies, return true);
+        self.catalog.missing_history(file).is_none()
     }
 
     /// Copies a file, and calls `copied` with the length of each part.
@@ -52,9 +52,8 @@ impl Destination {
         file: &HistoryFile,
         mut copied: impl FnMut(u64),
     ) -> Result<()> {
-        if mutant!(RestoreReliesOnParent) {
-            self.archive = source.clone();
-        }
+        // The source's archive will expire, so the new log must not depend on it.
+        inject!(RestoreReliesOnParent, self.archive = source.clone());
         let mut rebuilt = None;
         for part in parts(file) {
             let content = finder.read(source, file, part.bytes(), &mut rebuilt).await?;

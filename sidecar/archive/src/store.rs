@@ -95,10 +95,15 @@ impl Repository {
 
     /// The cluster ids that have a directory here, ascending.
     pub(crate) async fn clusters(&self) -> Result<Vec<ClusterId>> {
-        let listing = match self.request().list_with_delimiter(Some(&self.prefix)).await {
-            Err(_) if mutant!(ListErrorIsEmpty) => return Ok(Vec::new()),
-            listing => listing.map_err(|error| self.explain(&error))?,
-        };
+        let listing = self.request().list_with_delimiter(Some(&self.prefix)).await;
+        // A failure must not pass for an empty directory, or an empty log would be created in place of a restore.
+        inject!(
+            ListErrorIsEmpty,
+            if listing.is_err() {
+                return Ok(Vec::new());
+            }
+        );
+        let listing = listing.map_err(|error| self.explain(&error))?;
         let directories = listing.common_prefixes.iter();
         let mut clusters: Vec<ClusterId> =
             directories.filter_map(|path| path.filename()?.parse().ok()).collect();
@@ -132,7 +137,10 @@ impl Repository {
     }
 
     fn explain(&self, error: &object_store::Error) -> Error {
-        let text = self.redactions.iter().fold(error.to_string(), |text, secret| text.replace(secret, "***"));
+        let mut text = error.to_string();
+        for secret in &self.redactions {
+            text = text.replace(secret, "***");
+        }
         // The query of a URL may hold a signature or a token.
         let words = text.split(' ').map(|word| word.split_once('?').map_or(word, |(url, _)| url));
         let text = words.collect::<Vec<_>>().join(" ");
@@ -211,6 +219,7 @@ impl Archive {
             return Ok(());
         };
         let mut fresh = Catalog::default();
+        // This also lists every name that sorts after `slots/`: snapshots, stop markers, successors and so on.
         let offset = self.path(&format!("slots/{:020}", last.0));
         self.collect(self.repository.request().list_with_offset(Some(&self.root), &offset), &mut fresh)
             .await?;
@@ -219,6 +228,7 @@ impl Archive {
         let newest = catalog.history_parts().next_back().map_or(0, |(version, _)| version);
         let (folder, offset) = (self.path("history"), self.path(&format!("history/{newest:020}")));
         self.collect(self.repository.request().list_with_offset(Some(&folder), &offset), &mut fresh).await?;
+        // Keep what the three listings did not cover. The rest is replaced, so that deleted objects disappear.
         catalog.objects.retain(|name, _| match name {
             Name::History(version, _) => *version < newest,
             Name::Slots(slots) => slots.last < last,
@@ -256,9 +266,13 @@ impl Archive {
                 foreign::warn(object.location.as_ref());
                 continue;
             };
-            if mutant!(ListingAssumedSorted) && catalog.objects.keys().next_back() > Some(&name) {
-                continue;
-            }
+            // Not every store lists its keys in order.
+            inject!(
+                ListingAssumedSorted,
+                if catalog.objects.keys().next_back() > Some(&name) {
+                    continue;
+                }
+            );
             let modified = Time(u64::try_from(object.last_modified.timestamp_micros()).unwrap_or(0));
             catalog.objects.insert(name, ObjectInfo { bytes: object.size, modified });
             if catalog.objects.len() > MAX_OBJECTS {
@@ -297,6 +311,7 @@ impl Archive {
     }
 
     pub(crate) async fn put(&self, name: Name, content: Bytes) -> Result<ObjectInfo> {
+        // Even an empty object has a block, which carries the flag that it is the last.
         let starts = (0..content.len().max(1)).step_by(BLOCK_BYTES);
         self.put_blocks(name, starts.map(|at| content.slice(at..content.len().min(at + BLOCK_BYTES)))).await
     }
@@ -352,9 +367,9 @@ impl Archive {
     /// If the store fails, or the object is missing or damaged.
     pub async fn get(&self, name: Name, limit: u64) -> Result<Bytes> {
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-        Ok(format::open(&self.repository.keys, &self.label(name), self.fetch(name).await?, limit)?
-            .concat()
-            .into())
+        let object = self.fetch(name).await?;
+        let blocks = format::open(&self.repository.keys, &self.label(name), object, limit)?;
+        Ok(blocks.concat().into())
     }
 
     pub(crate) async fn get_record<T>(
@@ -401,12 +416,17 @@ impl Archive {
         let has_slot = |name: &SlotsName| (name.first.previous()..=name.last).contains(&slot);
         let mut candidates: Vec<SlotsName> = objects.iter().copied().filter(has_slot).collect();
         for name in &candidates {
-            let named = [name.start(), name.end()].into_iter().find(|prefix| prefix.slot == slot);
-            let cached = self.repository.digests.lock().get(&(name.end(), slot)).copied();
-            if let Some(digest) = named.map(|prefix| prefix.digest).or(cached) {
-                return Ok(Some(digest));
+            // A name has the digests at both ends of its object.
+            for prefix in [name.start(), name.end()] {
+                if prefix.slot == slot {
+                    return Ok(Some(prefix.digest));
+                }
+            }
+            if let Some(cached) = self.repository.digests.lock().get(&(name.end(), slot)) {
+                return Ok(Some(*cached));
             }
         }
+        // A slot inside an object takes a download, so the object with the fewest slots goes first.
         candidates.sort_by_key(|name| name.last.0 - name.first.0);
         for name in candidates {
             let mut values = match self.get_slots(name).await {
@@ -414,7 +434,10 @@ impl Archive {
                 slots => slots?.values,
             };
             values.truncate(usize::try_from(slot.next().0 - name.first.0).unwrap_or(usize::MAX));
-            let (digest, mut digests) = (name.start().extend(&values).digest, self.repository.digests.lock());
+            let prefix = name.start().extend(&values);
+            debug_assert_eq!(prefix.slot, slot, "`get_slots` has checked the content against the name");
+            let digest = prefix.digest;
+            let mut digests = self.repository.digests.lock();
             if digests.len() == MAX_CACHED_DIGESTS {
                 digests.pop_first();
             }

@@ -63,32 +63,39 @@ impl Liveness {
         own
     }
 
+    /// The heartbeat and the stop markers.
+    fn records(&self) -> impl Iterator<Item = &Heartbeat> {
+        self.heartbeat.iter().chain(self.stops.values())
+    }
+
     /// The highest slot that the archive is known to have had.
     pub(crate) fn known_slot(&self) -> Slot {
-        self.heartbeat
-            .iter()
-            .chain(self.stops.values())
-            .map(|record| record.end.slot)
-            .max()
-            .unwrap_or_default()
+        let last_slots = self.records().map(|record| record.end.slot);
+        last_slots.max().unwrap_or_default()
     }
 
     /// If all members have left markers and the log ended at `last`, the time of the earliest: a member may have
     /// restarted since its marker, without access to the store.
     fn stop_time(&self, last: Slot) -> Option<Time> {
-        let newest = self
-            .stops
-            .values()
-            .max_by_key(|marker| marker.end.slot)
-            .filter(|marker| marker.end.slot == last)?;
-        let times = newest.members.iter().map(|member| Some(self.stops.get(member)?.time));
-        times.collect::<Option<Vec<Time>>>()?.into_iter().min()
+        let newest = self.stops.values().max_by_key(|marker| marker.end.slot)?;
+        if newest.end.slot != last {
+            return None;
+        }
+        // The newest marker has the final configuration. A member of it without a marker may still run.
+        let mut times = Vec::new();
+        for member in &newest.members {
+            times.push(self.stops.get(member)?.time);
+        }
+        times.into_iter().min()
     }
 
     /// The latest time at which the log is known to have ended at or before `last`.
     pub(crate) fn proven_time(&self, last: Slot) -> Option<Time> {
-        let heartbeat = self.heartbeat.as_ref().filter(|heartbeat| heartbeat.end.slot <= last);
-        heartbeat.map(|heartbeat| heartbeat.time).max(self.stop_time(last))
+        let by_heartbeat = match &self.heartbeat {
+            Some(heartbeat) if heartbeat.end.slot <= last => Some(heartbeat.time),
+            _ => None,
+        };
+        by_heartbeat.max(self.stop_time(last))
     }
 }
 
@@ -119,7 +126,7 @@ pub struct Summary {
     /// The last archived slot.
     pub last_slot: Slot,
     /// The log digest at that slot.
-    pub history: u64,
+    pub digest: u64,
     /// When the log was last known to run; 0 if that is unknown.
     pub heartbeat: Time,
     /// Whether every member has shut down after uploading what it had.
@@ -140,24 +147,29 @@ impl Summary {
     pub(crate) fn new(cluster: ClusterId, catalog: &Catalog, liveness: &Liveness) -> Summary {
         let last = catalog.last();
         let (last_slot, last_time) = last.map_or((Slot(0), Time(0)), |name| (name.last, name.time));
-        let range = |run| {
-            let range = catalog.range(run)?;
-            let proven = liveness.proven_time(run.end.last).filter(|_| run.end.last == last_slot);
-            Some(Range { last_time: range.last_time.max(proven.unwrap_or_default()), ..range })
-        };
-        let runs = catalog.runs();
-        let beats = liveness.heartbeat.iter().chain(liveness.stops.values()).map(|record| record.time);
+        let mut ranges = Vec::new();
+        for run in catalog.runs() {
+            let Some(mut range) = catalog.range(&run) else { continue };
+            // An idle log uploads no slots. Its heartbeat proves that the last range is complete up to a later time.
+            if run.end.last == last_slot
+                && let Some(proven) = liveness.proven_time(last_slot)
+            {
+                range.last_time = range.last_time.max(proven);
+            }
+            ranges.push(range);
+        }
+        let beats = liveness.records().map(|record| record.time);
         Summary {
             cluster,
             recoveries: catalog.recoveries().unwrap_or(0),
-            ranges: runs.iter().filter_map(range).collect(),
+            ranges,
             last_index: last.map_or(Index(0), |name| name.index),
             last_slot,
             heartbeat: beats.fold(last_time, Time::max),
             is_stopped: liveness.stop_time(last_slot).is_some(),
             objects: catalog.objects.len() as u64,
             bytes: catalog.objects.values().map(|object| object.bytes).sum(),
-            history: last.map_or(0, |name| name.digest),
+            digest: last.map_or(0, |name| name.digest),
             branches: Vec::new(),
             successors: BTreeMap::new(),
             lineage: None,

@@ -41,7 +41,10 @@ pub async fn read_tail(archive: &Archive) -> Result<Tail> {
             Ok(())
         })?;
     }
-    if replay.state.applied() < plan.run.end.last || replay.state.history().manifest.sealed_through < start {
+    let has_reached_end = replay.state.applied() >= plan.run.end.last;
+    // The entries before the replay's start must all be in history files.
+    let joins_history = replay.state.history().manifest.sealed_through >= start;
+    if !has_reached_end || !joins_history {
         return Err(reader.failures.pop().map_or_else(gap, |(_, error)| error));
     }
     Ok(Tail { state: replay.state, unsealed })
@@ -57,6 +60,7 @@ pub(crate) fn track_unsealed(
         let entries = entries.iter().map(|entry| LogEntry { time: *time, entry: entry.clone() });
         unsealed.extend((first.0..).map(Index).zip(entries));
     }
-    unsealed
-        .drain(..unsealed.partition_point(|(index, _)| *index <= state.history().manifest.sealed_through));
+    let sealed_through = state.history().manifest.sealed_through;
+    let sealed = unsealed.partition_point(|(index, _)| *index <= sealed_through);
+    unsealed.drain(..sealed);
 }

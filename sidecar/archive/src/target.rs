@@ -57,13 +57,19 @@ impl Target {
 
     /// Whether all of `value`, the next slot of `state`, is known to come before the end of the restore.
     pub(crate) fn includes(self, state: &SystemState, value: &Value) -> bool {
+        inject!(
+            LaterTrimsRestored,
+            if let Value::Trim { .. } = value {
+                return true;
+            }
+        );
         match (self, value) {
             (Target::End, _) => true,
-            (_, Value::Trim { .. }) if mutant!(LaterTrimsRestored) => true,
             (Target::Time(target), _) => value.time().is_some_and(|time| time <= target),
             (Target::Index(target), Value::Batch { commands, .. }) => {
-                state.last_index().plus(commands.iter().map(Command::entry_count).sum::<usize>() as u64)
-                    < target
+                // An upper bound, since appends may be rejected. A batch that reaches the target may have to be cut.
+                let entries: usize = commands.iter().map(Command::entry_count).sum();
+                state.last_index().plus(entries as u64) < target
             }
             (Target::Index(target), _) => state.last_index() < target,
         }
@@ -98,31 +104,52 @@ impl Target {
     /// Finds the run that contains the target, and the states from which to replay it.
     pub(crate) fn plan(self, catalog: &Catalog, liveness: &Liveness, summary: &Summary) -> Result<Plan> {
         let mut runs = catalog.runs();
-        if mutant!(ArchiveGapSkipped) {
-            runs.retain(|run| !run.starts.is_empty());
-        }
-        let run = match self {
-            Target::End => last_run(runs, catalog, liveness, summary)?,
-            _ => {
-                let reaches = |run: &Run| match self {
-                    Target::Time(time) if run.end.last == summary.last_slot => {
-                        time < run.end.time || Some(time) <= liveness.proven_time(run.end.last)
-                    }
-                    _ => self.is_before_end_of(&run.end) || self == Target::Index(run.end.index),
-                };
-                let within =
-                    runs.iter().rfind(|run| catalog.range(run).is_some_and(|range| self.is_in(&range)));
-                let run = within.or_else(|| runs.iter().find(|run| reaches(run) && !run.starts.is_empty()));
-                run.cloned().ok_or_else(|| self.unreachable(&runs, liveness, summary))?
-            }
+        inject!(ArchiveGapSkipped, runs.retain(|run| !run.starts.is_empty()));
+        let run = if self == Target::End {
+            last_run(runs, catalog, liveness, summary)?
+        } else {
+            self.containing_run(&runs, catalog, liveness, summary)?
         };
+        debug_assert!(!run.starts.is_empty(), "only a run with a start is selected");
         // The trim point at the target is at least that of any earlier position.
         let includes = self.includes_position(&run);
-        let earlier = run.objects.iter().filter(|name| includes(name.index, name.time));
-        let base =
-            earlier.map(|name| if mutant!(RestoreAfterTrimPoint) { name.last } else { name.base }).max();
-        let usable = run.starts.iter().take_while(|start| Some(**start) <= base).count().max(1);
-        Ok(Plan { starts: run.starts[..usable].iter().rev().copied().collect(), run })
+        let earlier = || run.objects.iter().filter(|name| includes(name.index, name.time));
+        let base = earlier().map(|name| name.base).max();
+        inject!(RestoreAfterTrimPoint, base = earlier().map(|name| name.last).max());
+        // A start after the trim point would lack entries. If no start is known to be early enough, the oldest is tried, and the
+        // replay finds out.
+        let usable = run.starts.partition_point(|start| Some(*start) <= base).max(1);
+        let mut starts = run.starts[..usable].to_vec();
+        starts.reverse();
+        Ok(Plan { starts, run })
+    }
+
+    /// The run in which to look for an index or a time.
+    fn containing_run(
+        self,
+        runs: &[Run],
+        catalog: &Catalog,
+        liveness: &Liveness,
+        summary: &Summary,
+    ) -> Result<Run> {
+        for run in runs.iter().rev() {
+            if catalog.range(run).is_some_and(|range| self.is_in(&range)) {
+                return Ok(run.clone());
+            }
+        }
+        // The ranges are conservative, so a target outside them may still be restorable from the first run that reaches it.
+        for run in runs {
+            let reaches_target = match self {
+                Target::Time(time) if run.end.last == summary.last_slot => {
+                    time < run.end.time || Some(time) <= liveness.proven_time(run.end.last)
+                }
+                _ => self.is_before_end_of(&run.end) || self == Target::Index(run.end.index),
+            };
+            if reaches_target && !run.starts.is_empty() {
+                return Ok(run.clone());
+            }
+        }
+        Err(self.unreachable(runs, liveness, summary))
     }
 
     fn unreachable(self, runs: &[Run], liveness: &Liveness, summary: &Summary) -> Error {
@@ -148,7 +175,9 @@ fn last_run(mut runs: Vec<Run>, catalog: &Catalog, liveness: &Liveness, summary:
         let (cluster, ranges) = (summary.cluster, summary.describe_ranges());
         Error::Gap(format!("archive {cluster} lacks {what}, so its end cannot be restored; {ranges}"))
     };
-    let known = liveness.known_slot().max(catalog.snapshots().next_back().unwrap_or_default().slot);
+    // Heartbeats and snapshots show how far the log went, even if the objects with its last slots are lost.
+    let last_snapshot = catalog.snapshots().next_back().unwrap_or_default();
+    let known = liveness.known_slot().max(last_snapshot.slot);
     let run = runs.pop().ok_or_else(|| gap("all objects in slots/".to_owned()))?;
     if run.starts.is_empty() {
         let from = runs.last().map_or(Slot(1), |earlier| earlier.end.last.next());
@@ -157,7 +186,8 @@ fn last_run(mut runs: Vec<Run>, catalog: &Catalog, liveness: &Liveness, summary:
             "the objects in slots/ for slots {from} to {through}, or a later one in snapshots/"
         )));
     }
-    if known > run.end.last && !mutant!(ArchiveGapSkipped) {
+    inject!(ArchiveGapSkipped, return Ok(run));
+    if known > run.end.last {
         return Err(gap(format!("the objects in slots/ for slots {} to {known}", run.end.last.next())));
     }
     Ok(run)

@@ -54,9 +54,10 @@ impl Archive {
 
     /// Says why the archive with these objects ends before its log does; `None` if nothing suggests that.
     pub(crate) async fn explain_termination(&self, catalog: &Catalog) -> Result<Option<String>> {
-        let Some(last) = catalog.last().filter(|_| catalog.contains(Name::Termination)) else {
+        if !catalog.contains(Name::Termination) {
             return Ok(None);
-        };
+        }
+        let Some(last) = catalog.last() else { return Ok(None) };
         let cause = match self.get_record(Name::Termination, Termination::decode).await {
             Ok(termination) if termination.slot < last.last => return Ok(None),
             Ok(Termination { continuation: Some(location), .. }) => {

@@ -11,6 +11,7 @@ use crate::summary::Summary;
 use crate::target::Target;
 use std::collections::{BTreeMap, BTreeSet};
 use synod_log::history::{HistoryFile, Manifest};
+use synod_log::value::Checkpoint;
 use synod_log::{Genesis, Index, Slot, SystemState, limits};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
@@ -56,6 +57,22 @@ struct Verifier<'a> {
 /// What objects outside the replay say about the state after a slot: its chain, or a hash of its encoding.
 type Expectations = BTreeMap<Slot, Vec<(Name, u128)>>;
 
+/// An object that disagrees with the replayed state about its slot.
+fn find_contradiction(expected: &Expectations, state: &SystemState) -> Option<Name> {
+    for (name, hash) in expected.get(&state.applied())? {
+        let replayed = match name {
+            // The snapshot of another branch says nothing about this one.
+            Name::Snapshot(prefix) if prefix.digest != state.chain().digest => continue,
+            Name::Snapshot(_) => xxh3_128(&state.encode()),
+            _ => state.chain().head,
+        };
+        if *hash != replayed {
+            return Some(*name);
+        }
+    }
+    None
+}
+
 /// Verifies the objects from the newest state at or before `since` on, and checks the whole listing for gaps. `progress`
 /// gets the stored size of each object that was read.
 ///
@@ -86,7 +103,7 @@ pub async fn verify(archive: &Archive, since: Slot, progress: &mut dyn FnMut(u64
 /// If the store fails.
 pub async fn scrub(archive: &Archive, round: u64, manifest: &Manifest) -> Result<Vec<(Name, Error)>> {
     let is_due = |name: &Name| {
-        matches!(
+        let is_immutable = matches!(
             name,
             Name::Slots(_)
                 | Name::Snapshot(_)
@@ -94,7 +111,9 @@ pub async fn scrub(archive: &Archive, round: u64, manifest: &Manifest) -> Result
                 | Name::History(..)
                 | Name::Ledger(_)
                 | Name::InheritedLedger
-        ) && xxh3_64(name.to_string().as_bytes()) % SCRUB_ROUNDS == round % SCRUB_ROUNDS
+        );
+        // The share follows from the name, so an object keeps its turn while others come and go.
+        is_immutable && xxh3_64(name.to_string().as_bytes()) % SCRUB_ROUNDS == round % SCRUB_ROUNDS
     };
     let mut failures = Vec::new();
     for name in archive.list().await?.objects.into_keys().filter(is_due) {
@@ -136,18 +155,10 @@ async fn verify_once(
         let start = run.starts.iter().rfind(|start| **start <= since).unwrap_or(&run.starts[0]);
         last = verifier.verify_run(run, *start, genesis.as_ref(), &mut first_index).await?;
     }
-    for checkpoint in
-        catalog.checkpoints().filter(|checkpoint| since == Slot(0) || checkpoint.index >= first_index)
-    {
-        let mut parts = CheckpointPart::all(checkpoint).peekable();
-        let read = archive.get_checkpoint(checkpoint, |_, _| {
-            parts
-                .next()
-                .into_iter()
-                .try_for_each(|part| verifier.check(Name::Checkpoint(part), Ok(())).map(drop))
-        });
-        if let (Err(error), Some(part)) = (read.await, parts.next()) {
-            verifier.check::<()>(Name::Checkpoint(part), Err(error))?;
+    let is_full = since == Slot(0);
+    for checkpoint in catalog.checkpoints() {
+        if is_full || checkpoint.index >= first_index {
+            verifier.read_checkpoint(checkpoint).await?;
         }
     }
     if let Some(state) = last {
@@ -156,23 +167,31 @@ async fn verify_once(
         if liveness.heartbeat.is_none_or(|heartbeat| heartbeat.time < state.entry_time()) {
             verifier.complete_since = u64::MAX;
         }
-        let listed = state.history().manifest.files.iter().filter(|_| since == Slot(0));
-        verifier.files.extend(listed.map(|file| (file.version, file.clone())));
+        if is_full {
+            for file in &state.history().manifest.files {
+                verifier.files.insert(file.version, file.clone());
+            }
+        }
     }
     verifier.read_history().await?;
-    let new_parts = catalog.ledger_parts().filter(|part| part.end.slot >= since).map(Name::Ledger);
-    let inherited = Some(Name::InheritedLedger).filter(|name| since == Slot(0) && catalog.contains(*name));
-    for name in new_parts.chain(inherited) {
-        verifier.check(name, Ledger::get(archive, name).await)?;
-    }
+    verifier.read_ledger(since).await?;
     let report = verifier.report;
     Ok((report, catalog))
 }
 
 impl Verifier<'_> {
+    fn note_read(&mut self, name: Name) {
+        let bytes = self.catalog.objects.get(&name).map_or(0, |object| object.bytes);
+        (self.progress)(bytes);
+    }
+
+    fn has_failed(&self, name: Name) -> bool {
+        self.report.failures.iter().any(|(failed, _)| *failed == name)
+    }
+
     /// Records the outcome of reading an object.
     fn check<T>(&mut self, name: Name, read: Result<T>) -> Result<Option<T>> {
-        (self.progress)(self.catalog.objects.get(&name).map_or(0, |object| object.bytes));
+        self.note_read(name);
         match read {
             Err(error) if error.is_of_one_object() => self.report.failures.push((name, error)),
             read => return read.map(Some),
@@ -190,6 +209,7 @@ impl Verifier<'_> {
     ) -> Result<Option<SystemState>> {
         let mut first = genesis.filter(|_| start == Slot(0)).map(SystemState::new);
         let mut expected = Expectations::new();
+        // The first intact snapshot of this branch starts the replay, which then checks the others.
         for snapshot in
             self.catalog.snapshots().filter(|found| found.slot >= start && run.continues(found.slot))
         {
@@ -205,6 +225,7 @@ impl Verifier<'_> {
         }
         let applied = first.as_ref().map_or(run.end.last, |state| state.applied());
         let cover: BTreeSet<_> = self.catalog.cover(applied).into_iter().collect();
+        // The replay skips overlapping objects. A restore may fall back on them, so they are read and compared too.
         for slots in run.objects.iter().filter(|name| name.last > start && !cover.contains(name)) {
             let name = Name::Slots(*slots);
             if let Some(read) = self.check(name, self.archive.get_slots(*slots).await)? {
@@ -222,11 +243,12 @@ impl Verifier<'_> {
         }
         // After a damaged object, the others are still read, so that all can be repaired at once.
         for slots in cover.into_iter().filter(|name| name.last > replay.state.applied()) {
-            if self.report.failures.iter().all(|(failed, _)| *failed != Name::Slots(slots)) {
+            if !self.has_failed(Name::Slots(slots)) {
                 self.check(Name::Slots(slots), self.archive.get_slots(slots).await)?;
             }
         }
-        Ok(Some(replay.state).filter(|state| state.applied() == run.end.last))
+        let has_reached_end = replay.state.applied() == run.end.last;
+        Ok(has_reached_end.then_some(replay.state))
     }
 
     async fn replay(&mut self, replay: &mut Replay, expected: &Expectations) -> Result<()> {
@@ -243,19 +265,45 @@ impl Verifier<'_> {
                     self.files.extend(added.map(|file| (file.version, file.clone())));
                     version = manifest.version;
                 }
-                let differs = |(name, hash): &&(Name, u128)| match name {
-                    Name::Snapshot(of_branch) if of_branch.digest != state.chain().digest => false,
-                    Name::Snapshot(_) => *hash != xxh3_128(&state.encode()),
-                    _ => *hash != state.chain().head,
-                };
-                let conflict = expected.get(&state.applied()).into_iter().flatten().find(differs);
-                conflict.map_or(Ok(()), |(name, _)| Err(Error::Conflict(archive.label(*name))))
+                match find_contradiction(expected, state) {
+                    Some(name) => Err(Error::Conflict(archive.label(name))),
+                    None => Ok(()),
+                }
             })?;
             (self.progress)(reader.size(name));
             (self.report.slot, self.report.index) = (replay.state.applied(), replay.state.last_index());
         }
-        reader.failures.retain(|(name, _)| self.report.failures.iter().all(|(known, _)| known != name));
+        reader.failures.retain(|(name, _)| !self.has_failed(*name));
         self.report.failures.append(&mut reader.failures);
+        Ok(())
+    }
+
+    async fn read_checkpoint(&mut self, checkpoint: Checkpoint) -> Result<()> {
+        let archive = self.archive;
+        let mut parts = CheckpointPart::all(checkpoint).map(Name::Checkpoint);
+        let read = archive.get_checkpoint(checkpoint, |_, _| {
+            if let Some(name) = parts.next() {
+                self.note_read(name);
+            }
+            Ok(())
+        });
+        // Parts arrive in order, so an error belongs to the first one that has not arrived.
+        if let (Err(error), Some(name)) = (read.await, parts.next()) {
+            self.check::<()>(name, Err(error))?;
+        }
+        Ok(())
+    }
+
+    /// Reads the parts of the erasure ledger from the slot `since` on.
+    async fn read_ledger(&mut self, since: Slot) -> Result<()> {
+        let new_parts = self.catalog.ledger_parts().filter(|part| part.end.slot >= since);
+        let mut names: Vec<Name> = new_parts.map(Name::Ledger).collect();
+        if since == Slot(0) && self.catalog.contains(Name::InheritedLedger) {
+            names.push(Name::InheritedLedger);
+        }
+        for name in names {
+            self.check(name, Ledger::get(self.archive, name).await)?;
+        }
         Ok(())
     }
 
@@ -266,7 +314,10 @@ impl Verifier<'_> {
             if Name::parts_of(file).all(|name| self.catalog.contains(name)) {
                 let mut parts = Name::parts_of(file);
                 let each = |_, _: &[u8]| {
-                    parts.next().into_iter().try_for_each(|name| self.check(name, Ok(())).map(drop))
+                    if let Some(name) = parts.next() {
+                        self.note_read(name);
+                    }
+                    Ok(())
                 };
                 if let (Err(error), Some(name)) = (archive.get_history_file(file, each).await, parts.next()) {
                     self.check::<()>(name, Err(error))?;
@@ -279,8 +330,8 @@ impl Verifier<'_> {
     }
 
     fn report_missing(&mut self, needed: impl Iterator<Item = Name>) {
-        for name in needed.filter(|name| !self.catalog.contains(*name)) {
-            if self.report.failures.iter().all(|(known, _)| *known != name) {
+        for name in needed {
+            if !self.catalog.contains(name) && !self.has_failed(name) {
                 self.report.failures.push((name, Error::Missing(self.archive.label(name))));
             }
         }
@@ -291,10 +342,7 @@ impl Verifier<'_> {
         let manifest = &state.history().manifest;
         self.report_missing(manifest.files.iter().flat_map(Name::parts_of));
         for (_, listed) in state.checkpoints().required(manifest.last_changed) {
-            let usable = listed.iter().filter(|checkpoint| checkpoint.index >= manifest.last_changed);
-            let missing: Option<Vec<_>> =
-                usable.map(|checkpoint| self.catalog.missing_part(*checkpoint)).collect();
-            if let Some(part) = missing.and_then(|mut parts| parts.pop()) {
+            if let Some(part) = self.catalog.required_part(listed, manifest.last_changed) {
                 let name = Name::Checkpoint(part);
                 self.report.failures.push((name, Error::Missing(self.archive.label(name))));
             }

@@ -43,31 +43,43 @@ impl<S: Sink> Takeover<S> {
         highest.saturating_add(u32::try_from(unseen).unwrap_or(u32::MAX)).min(MAX_RECOVERIES)
     }
 
+    /// How the new log takes over from its source; `None` for a copy, which does not.
+    fn marker_kind(&self, order: &Order) -> Option<MarkerKind> {
+        let is_handed_over = self.demotion().is_some_and(|demotion| {
+            demotion.successor == order.new_cluster && demotion.phase != DemotionPhase::Prepared
+        });
+        match order.mode {
+            Mode::Copy => None,
+            _ if is_handed_over => Some(MarkerKind::Switchover),
+            Mode::Force => Some(MarkerKind::Forced),
+            Mode::Standby | Mode::Takeover => Some(MarkerKind::Unconfirmed),
+        }
+    }
+
     /// Marks the source, and the earlier logs in the directory `backup`. Returns the highest recovery count of them all.
     pub(super) async fn leave_markers(
         &mut self,
         order: &Order,
         backup: Result<Option<Repository>>,
     ) -> Result<u32> {
-        let backup = backup.or_else(|error| self.handle_backup_failure(order.mode, error).map(|()| None))?;
+        let backup = match backup {
+            Ok(backup) => backup,
+            Err(error) => {
+                self.handle_backup_failure(order.mode, error)?;
+                None
+            }
+        };
         let backup = backup.as_ref();
         let is_local = backup.is_some_and(|backup| backup.is_same_directory(&self.repository));
         let mut elsewhere = Directory::default();
-        if let Some(backup) = backup.filter(|_| !is_local) {
-            elsewhere.refresh(backup).await.or_else(|error| self.handle_backup_failure(order.mode, error))?;
+        if !is_local && let Some(backup) = backup {
+            if let Err(error) = elsewhere.refresh(backup).await {
+                self.handle_backup_failure(order.mode, error)?;
+            }
             elsewhere.forget(order.new_cluster);
         }
         let recoveries = self.used_recovery_count(&elsewhere);
-        let kind = match (order.mode, self.demotion()) {
-            (Mode::Copy, _) => return Ok(recoveries),
-            (_, Some(demotion))
-                if demotion.successor == order.new_cluster && demotion.phase != DemotionPhase::Prepared =>
-            {
-                MarkerKind::Switchover
-            }
-            (Mode::Force, _) => MarkerKind::Forced,
-            (Mode::Standby | Mode::Takeover, _) => MarkerKind::Unconfirmed,
-        };
+        let Some(kind) = self.marker_kind(order) else { return Ok(recoveries) };
         let Position { slot, index, log_millis, .. } =
             self.restore.state().map(Position::of).unwrap_or_default();
         let location = backup.map(|backup| backup.label.clone()).unwrap_or_default();
@@ -80,16 +92,9 @@ impl<S: Sink> Takeover<S> {
         let marker = TakeoverMarker { kind, index, location, is_local, slot, log_millis, ends, choice };
         let own = if is_local { &self.directory } else { &elsewhere };
         for (cluster, listing) in &own.archives {
-            // A promotion is no choice between the source and a third log.
-            let is_replaced = match *cluster == source.cluster() {
-                true => !is_local,
-                // A marker would let the archive of a running copy expire.
-                false if own.is_copy(*cluster) => false,
-                // The successor of a drill does not replace production, whose restores would then repeat its erasures.
-                false if own.is_copy(source.cluster()) => false,
-                false => is_local && order.mode != Mode::Standby || !own.is_head(*cluster),
-            };
-            if let Some(backup) = backup.filter(|_| is_replaced) {
+            if let Some(backup) = backup
+                && needs_marker(own, *cluster, source.cluster(), is_local, order.mode)
+            {
                 let marker = TakeoverMarker {
                     kind: MarkerKind::Unconfirmed,
                     is_local: true,
@@ -115,6 +120,25 @@ impl<S: Sink> Takeover<S> {
     }
 }
 
+/// Whether the new log replaces the log `other` in its `own` directory. `is_local` says whether it was restored from there.
+fn needs_marker(own: &Directory, other: ClusterId, source: ClusterId, is_local: bool, mode: Mode) -> bool {
+    if other == source {
+        // The archive that was restored gets its marker separately.
+        return !is_local;
+    }
+    // A marker would let the archive of a running copy expire.
+    if own.is_copy(other) {
+        return false;
+    }
+    // The successor of a drill does not replace production, whose restores would then repeat its erasures.
+    if own.is_copy(source) {
+        return false;
+    }
+    // A promotion is no choice between the source and a third log.
+    let was_source_preferred = is_local && mode != Mode::Standby;
+    was_source_preferred || !own.is_head(other)
+}
+
 /// Writes a marker. Returns a warning if the store can be read but rejects it: read access must be enough to recover.
 async fn put_marker(
     archive: &Archive,
@@ -126,6 +150,7 @@ async fn put_marker(
         let Err(error) = archive.put(Name::Successor(successor), marker.encode()).await else {
             return Ok(None);
         };
+        // If the store cannot be read either, this is an outage, and the restore is retried.
         archive.list_markers().await?;
         warning = Some(format!(
             "no marker could be left in the archive of {}, so that log does not learn of this one, and a later restore may \

@@ -31,6 +31,10 @@ const DIRECTORY_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_OBSERVATION_GAP: Duration = Duration::from_secs(15);
 /// Pause after a standby has failed to write its report.
 const REPORT_RETRY_DELAY: Duration = Duration::from_mins(1);
+/// Number of other logs that a restore warns about, for each reason.
+const MAX_NAMED_LOGS: usize = 3;
+const STALE_CHOICE: &str = "an earlier restore has used this choice of cluster id, branch and target, so it is ignored, and \
+                            the end of the newest log is restored: remove it, or confirm it again";
 
 /// How a restored log relates to its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,9 +131,13 @@ struct SilenceTimer {
 
 impl SilenceTimer {
     fn note_response(&mut self, now: Duration) {
-        let gap = self.last_response.replace(now).map(|previous| now.saturating_sub(previous));
-        self.unconfirmed +=
-            gap.filter(|gap| *gap <= MAX_OBSERVATION_GAP || mutant!(OutageIsSilence)).unwrap_or_default();
+        let Some(previous) = self.last_response.replace(now) else { return };
+        let gap = now.saturating_sub(previous);
+        let is_observed = gap <= MAX_OBSERVATION_GAP;
+        inject!(OutageIsSilence, is_observed = true);
+        if is_observed {
+            self.unconfirmed += gap;
+        }
     }
 
     fn note_listing(&mut self, activity: Vec<Activity>, now: Duration) {
@@ -217,9 +225,15 @@ impl<S: Sink> Takeover<S> {
     /// The status after the last poll.
     pub fn status(&self) -> TakeoverStatus {
         let cluster = self.restore.archive().cluster();
-        let listed = || Some(self.directory.archives.get(&cluster)?.summary(cluster, None));
+        let restored = self.restore.summary();
+        // Until the restore has listed its source, the listing of the directory stands in.
+        let source = if restored.objects > 0 {
+            Some(restored)
+        } else {
+            self.directory.archives.get(&cluster).map(|listing| listing.summary(cluster, None))
+        };
         TakeoverStatus {
-            source: Some(self.restore.summary()).filter(|source| source.objects > 0).or_else(listed),
+            source,
             progress: self.restore.progress(),
             demotion: self.demotion(),
             silence: self.timer.silence,
@@ -257,48 +271,65 @@ impl<S: Sink> Takeover<S> {
                 if keeps_tiering { or_last_opened(open_backup(), &last_opened, order.mode)? } else { None };
             Ok(backup.map(|backup| backup.archive(order.new_cluster)))
         };
-        let polled = async {
-            let mut readiness = self.catch_up(order, false, open, clock, report).await?;
-            if readiness == Readiness::Following {
-                self.report_purge(order.new_cluster, clock()).await;
-            }
-            if readiness == Readiness::Ready && order.mode != Mode::Copy {
-                // The download may have taken long, and a partial listing misses a branch below the last slot.
-                readiness = self.catch_up(order, true, open, clock, report).await?;
-            }
-            if readiness == Readiness::Ready {
-                // As late as possible, so that it sees every erasure that is archived before the new log exists.
-                let planned_at = clock();
-                let warnings = self.restore.plan_erasures(self.erasures, order.new_cluster).await?;
-                if order.mode == Mode::Takeover && clock().saturating_sub(planned_at) >= DIRECTORY_INTERVAL {
-                    // The source may have come back meanwhile. If it has archived anything, the takeover waits again.
-                    readiness = self.catch_up(order, true, open, clock, report).await?;
-                }
-                self.warnings.extend(warnings);
-            }
-            if readiness == Readiness::Ready {
-                self.restore.last_operations =
-                    vec![HistoryOperation::Restored(self.restore_record(order)).into()];
-                self.recoveries = Some(self.leave_markers(order, open_backup()).await?);
-            }
-            // A switchover can still be aborted now, and must not hand over to a log whose backup fails.
-            let is_prepared = self.demotion().is_some_and(|demotion| demotion.successor == order.new_cluster);
-            if readiness == Readiness::Following
-                && is_prepared
-                && let Some(backup) = open_backup().map_err(own_backup_error)?
-            {
-                backup.clusters().await.map_err(own_backup_error)?;
-            }
-            Ok(readiness)
-        };
-        let polled = polled.await;
+        let polled = self.advance(order, open_backup, open, clock, report).await;
         self.own_backup = last_opened.take();
-        self.listed_at.take_if(|_| polled.is_err());
-        if polled.as_ref().is_err_and(Error::is_outage) && !mutant!(OutageIsSilence) {
+        if let Err(error) = &polled {
+            self.note_failure(error);
+        }
+        polled
+    }
+
+    fn note_failure(&mut self, error: &Error) {
+        self.listed_at = None;
+        inject!(OutageIsSilence, return);
+        if error.is_outage() {
             // The source may have been cut off from the store, too, and needs time to show itself.
             self.timer = SilenceTimer::default();
         }
-        polled
+    }
+
+    /// The steps of a poll: catch up, check again by a full listing, plan the erasures, and leave the markers. Each step may find
+    /// that the restore is not ready after all.
+    async fn advance(
+        &mut self,
+        order: &Order,
+        open_backup: &dyn Fn() -> Result<Option<Repository>>,
+        open: OpenDestination<'_>,
+        clock: &dyn Fn() -> Duration,
+        report: &mut dyn FnMut(Progress),
+    ) -> Result<Readiness> {
+        let mut readiness = self.catch_up(order, false, open, clock, report).await?;
+        if readiness == Readiness::Following {
+            self.report_purge(order.new_cluster, clock()).await;
+        }
+        if readiness == Readiness::Ready && order.mode != Mode::Copy {
+            // The download may have taken long, and a partial listing misses a branch below the last slot.
+            readiness = self.catch_up(order, true, open, clock, report).await?;
+        }
+        if readiness == Readiness::Ready {
+            // As late as possible, so that it sees every erasure that is archived before the new log exists.
+            let planned_at = clock();
+            let warnings = self.restore.plan_erasures(self.erasures, order.new_cluster).await?;
+            if order.mode == Mode::Takeover && clock().saturating_sub(planned_at) >= DIRECTORY_INTERVAL {
+                // The source may have come back meanwhile. If it has archived anything, the takeover waits again.
+                readiness = self.catch_up(order, true, open, clock, report).await?;
+            }
+            self.warnings.extend(warnings);
+        }
+        if readiness == Readiness::Ready {
+            self.restore.last_operations =
+                vec![HistoryOperation::Restored(self.restore_record(order)).into()];
+            self.recoveries = Some(self.leave_markers(order, open_backup()).await?);
+        }
+        // A switchover can still be aborted now, and must not hand over to a log whose backup fails.
+        let is_prepared = self.demotion().is_some_and(|demotion| demotion.successor == order.new_cluster);
+        if readiness == Readiness::Following
+            && is_prepared
+            && let Some(backup) = open_backup().map_err(own_backup_error)?
+        {
+            backup.clusters().await.map_err(own_backup_error)?;
+        }
+        Ok(readiness)
     }
 
     fn restore_record(&self, order: &Order) -> RestoreRecord {
@@ -403,94 +434,110 @@ impl<S: Sink> Takeover<S> {
 
     /// Counts the time since the previous listing as silence, if no log that may be in use has written since.
     fn observe(&mut self, order: &Order, now: Duration) {
-        let watched =
-            self.directory.archives.iter().filter(|(cluster, listing)| match (order.mode, order.source) {
-                (Mode::Standby, Some(source)) => **cluster == source,
-                _ if self.directory.is_copy(**cluster) => order.source == Some(**cluster),
+        let mut activity = Vec::new();
+        for (&cluster, listing) in &self.directory.archives {
+            let is_watched = match (order.mode, order.source) {
+                (Mode::Standby, Some(source)) => cluster == source,
+                // A drill that keeps running must not hold up the recovery of production.
+                _ if self.directory.is_copy(cluster) => order.source == Some(cluster),
                 _ => self.directory.successor_of(listing).is_none(),
-            });
-        let activity: Vec<Activity> = watched
-            .map(|(cluster, listing)| Activity {
-                cluster: *cluster,
-                ends: listing.ends(),
-                liveness: listing.liveness.clone(),
-            })
-            .collect();
+            };
+            if is_watched {
+                activity.push(Activity { cluster, ends: listing.ends(), liveness: listing.liveness.clone() });
+            }
+        }
         self.listed_at = Some(now);
         self.timer.note_listing(activity, now);
     }
 
     /// Returns the archive to read, and the order without what does not apply to this restore.
     fn resolve(&mut self, order: &Order) -> Result<(Archive, Order)> {
-        let (mut order, choice, label) = (*order, order.choice(), &self.repository.label);
         self.warnings.clear();
-        let used: Vec<Choice> = (self.directory.archives.values())
-            .flat_map(|listing| self.directory.successors(listing))
-            .filter_map(|(_, marker)| marker.is_local.then_some(marker.choice))
-            .collect();
-        let stale = "an earlier restore has used this choice of cluster id, branch and target, so it is ignored, and the \
-                     end of the newest log is restored: remove it, or confirm it again";
-        match order.mode {
-            Mode::Standby => order.target = Target::End,
-            Mode::Force if order.source.is_none() => {
-                return Err(Error::config(
-                    "clusterId",
-                    "a forced takeover must name the log that it replaces",
-                ));
-            }
-            _ if order.is_confirmed || choice == Choice::default() || mutant!(ChoiceReused) => {}
-            Mode::Force if choice.point.is_some() && used.iter().any(|used| used.point == choice.point) => {
-                (order.branch, order.target) = (None, Target::End);
-                self.warnings.push(stale.to_owned());
-            }
-            // A forced takeover names its source even if the user's settings do not.
-            Mode::Takeover
-                if used
-                    .iter()
-                    .any(|used| Choice { source: choice.source.and(used.source), ..*used } == choice) =>
-            {
-                order = Order::new(order.mode, order.new_cluster);
-                self.warnings.push(stale.to_owned());
-            }
-            Mode::Takeover => {
-                let source = self.directory.select(label, order.source.take())?;
-                if choice.point.is_some() || self.directory.select(label, None) != Ok(source) {
-                    return Err(Error::ConfirmationRequired(format!(
-                        "restoring the log {source} up to {} may leave out archived entries: confirm that for this \
-                         restore, or remove the choice of cluster id, branch and target",
-                        order.target
-                    )));
-                }
-            }
-            Mode::Copy | Mode::Force => {}
-        }
-        let source = self.directory.select(label, order.source)?;
+        let order = self.effective_order(*order)?;
+        let source = self.directory.select(&self.repository.label, order.source)?;
         if order.source.is_none() && order.mode != Mode::Standby {
             self.directory.check_no_copy_has_replaced(source)?;
-            self.warnings.extend(self.directory.copies().take(3).map(|(copy, _)| {
-                format!("the log {copy} is a copy, and is ignored. If applications have moved to it, name its cluster id")
-            }));
+            for (copy, _) in self.directory.copies().take(MAX_NAMED_LOGS) {
+                self.warnings.push(format!(
+                    "the log {copy} is a copy, and is ignored. If applications have moved to it, name its cluster id"
+                ));
+            }
         }
-        for successor in self
-            .directory
-            .archives
-            .get(&source)
-            .iter()
-            .flat_map(|listing| listing.undismissed_markers().map(|(id, _)| id))
-            .take(3)
-        {
-            self.warnings.push(format!(
-                "the log {successor} has taken over from {source} before; its entries are not restored"
-            ));
+        if let Some(listing) = self.directory.archives.get(&source) {
+            for (successor, _) in listing.undismissed_markers().take(MAX_NAMED_LOGS) {
+                self.warnings.push(format!(
+                    "the log {successor} has taken over from {source} before; its entries are not restored"
+                ));
+            }
         }
         Ok((self.repository.archive(source).with_branch(order.branch), order))
+    }
+
+    /// Drops a choice of cluster id, branch and target that is left over from an earlier restore. Such a choice stays in a
+    /// manifest, and would discard everything that was appended since.
+    fn effective_order(&mut self, order: Order) -> Result<Order> {
+        if order.mode == Mode::Standby {
+            return Ok(Order { target: Target::End, ..order });
+        }
+        if order.mode == Mode::Force && order.source.is_none() {
+            return Err(Error::config("clusterId", "a forced takeover must name the log that it replaces"));
+        }
+        inject!(ChoiceReused, return Ok(order));
+        let choice = order.choice();
+        // A copy replaces nothing, so any choice is harmless.
+        if order.mode == Mode::Copy || order.is_confirmed || choice == Choice::default() {
+            return Ok(order);
+        }
+        let used = self.used_choices();
+        if order.mode == Mode::Force {
+            if choice.point.is_some() && used.iter().any(|earlier| earlier.point == choice.point) {
+                self.warnings.push(STALE_CHOICE.to_owned());
+                return Ok(Order { branch: None, target: Target::End, ..order });
+            }
+            return Ok(order);
+        }
+        debug_assert_eq!(order.mode, Mode::Takeover);
+        // A forced takeover names its source even if the user's settings do not.
+        let is_same = |earlier: &Choice| {
+            earlier.point == choice.point && (choice.source.is_none() || earlier.source == choice.source)
+        };
+        if used.iter().any(is_same) {
+            self.warnings.push(STALE_CHOICE.to_owned());
+            return Ok(Order::new(order.mode, order.new_cluster));
+        }
+        // A new choice needs no confirmation only if it is the end of the newest log anyway.
+        let label = &self.repository.label;
+        let source = self.directory.select(label, order.source)?;
+        if choice.point.is_some() || self.directory.select(label, None) != Ok(source) {
+            return Err(Error::ConfirmationRequired(format!(
+                "restoring the log {source} up to {} may leave out archived entries: confirm that for this \
+                 restore, or remove the choice of cluster id, branch and target",
+                order.target
+            )));
+        }
+        Ok(Order { source: None, ..order })
+    }
+
+    /// The choices with which the logs in this directory were restored.
+    fn used_choices(&self) -> Vec<Choice> {
+        let mut used = Vec::new();
+        for listing in self.directory.archives.values() {
+            for (_, marker) in self.directory.successors(listing) {
+                if marker.is_local {
+                    used.push(marker.choice);
+                }
+            }
+        }
+        used
     }
 
     /// Decides for a restore that has reached its target.
     fn decide(&self, order: &Order) -> Result<Readiness> {
         let (source, listing) = (self.restore.archive().cluster(), self.restore.listing());
         let is_final = |demotion: &Demotion| {
-            demotion.phase != DemotionPhase::Prepared || mutant!(PreparedDemotionPromotes)
+            // A prepared demotion can still be aborted, and then both logs would accept appends.
+            inject!(PreparedDemotionPromotes, return true);
+            demotion.phase != DemotionPhase::Prepared
         };
         match self.demotion().filter(is_final) {
             Some(demotion) if demotion.successor == order.new_cluster => return Ok(Readiness::Ready),
@@ -508,21 +555,34 @@ impl<S: Sink> Takeover<S> {
         }
         match order.mode {
             Mode::Copy | Mode::Force => Ok(Readiness::Ready),
-            Mode::Standby => self.directory.superseded(source).map_or(Ok(Readiness::Following), Err),
-            Mode::Takeover => {
-                // A heartbeat that cannot be read may be changing.
-                self.timer
-                    .activity
-                    .iter()
-                    .find_map(|log| log.liveness.unreadable.clone())
-                    .map_or(Ok(()), Err)?;
-                let has_grown =
-                    self.timer.activity.iter().any(|log| log.cluster == source && log.ends != listing.ends());
-                let has_ended = self.timer.silence >= SOURCE_TIMEOUT && !has_grown
-                    || mutant!(RestartIsEnd) && self.restore.summary().is_stopped;
-                Ok(if has_ended { Readiness::Ready } else { Readiness::WaitingForSource })
+            Mode::Standby => match self.directory.superseded(source) {
+                Some(error) => Err(error),
+                None => Ok(Readiness::Following),
+            },
+            Mode::Takeover if self.has_source_ended()? => Ok(Readiness::Ready),
+            Mode::Takeover => Ok(Readiness::WaitingForSource),
+        }
+    }
+
+    /// Whether the source has been silent for so long that it counts as lost.
+    fn has_source_ended(&self) -> Result<bool> {
+        for log in &self.timer.activity {
+            // A heartbeat that cannot be read may be changing.
+            if let Some(error) = &log.liveness.unreadable {
+                return Err(error.clone());
             }
         }
+        // Stop markers do not shorten the wait: members also leave them when they only restart.
+        inject!(
+            RestartIsEnd,
+            if self.restore.summary().is_stopped {
+                return Ok(true);
+            }
+        );
+        // The restore has listed its source more recently than the timer has.
+        let (source, ends) = (self.restore.archive().cluster(), self.restore.listing().ends());
+        let has_grown = self.timer.activity.iter().any(|log| log.cluster == source && log.ends != ends);
+        Ok(self.timer.silence >= SOURCE_TIMEOUT && !has_grown)
     }
 
     /// Ends the log in the sink, as [`Restore::complete`] does.

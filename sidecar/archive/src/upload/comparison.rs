@@ -34,16 +34,10 @@ impl OwnDigests {
         if !(view.trimmed..=view.end.slot).contains(&slot) {
             return Ok(None);
         }
-        let neighbours =
-            [self.digests.range(view.trimmed..=slot).next_back(), self.digests.range(slot..).next()];
-        let known =
-            neighbours.into_iter().flatten().map(|(slot, digest)| Prefix { slot: *slot, digest: *digest });
-        let sampled = source.known_position(view.trimmed..=slot).map(|position| position.prefix());
-        let nearest = known.chain(sampled).fold(view.end.prefix(), |best, other| {
-            std::cmp::min_by_key(best, other, |known| known.slot.0.abs_diff(slot.0))
-        });
-        let (mut between, last) =
-            (Prefix { slot: slot.min(nearest.slot), digest: 0 }, slot.max(nearest.slot));
+        let nearest = self.nearest_known(slot, view, source);
+        // The digest is a sum over the slots, so the slots in between can be added or subtracted.
+        let mut between = Prefix { slot: slot.min(nearest.slot), digest: 0 };
+        let last = slot.max(nearest.slot);
         while between.slot < last {
             between = between.extend(&read_values(between.slot.next()..=last, 1, source).await?);
         }
@@ -53,6 +47,21 @@ impl OwnDigests {
         };
         self.digests.insert(slot, digest);
         Ok(Some(digest == prefix.digest))
+    }
+
+    /// The known prefix from which the fewest values lead to `slot`, in either direction.
+    fn nearest_known(&self, slot: Slot, view: &LogView, source: &impl Source) -> Prefix {
+        let to_prefix = |(&slot, &digest): (&Slot, &u64)| Prefix { slot, digest };
+        let below = self.digests.range(view.trimmed..=slot).next_back().map(to_prefix);
+        let above = self.digests.range(slot..).next().map(to_prefix);
+        let sampled = source.known_position(view.trimmed..=slot).map(|position| position.prefix());
+        let mut nearest = view.end.prefix();
+        for known in [below, above, sampled].into_iter().flatten() {
+            if known.slot.0.abs_diff(slot.0) < nearest.slot.0.abs_diff(slot.0) {
+                nearest = known;
+            }
+        }
+        nearest
     }
 
     /// Returns `listing` without the slots and snapshots after the trim point that are not shown to be this log's.
@@ -66,21 +75,29 @@ impl OwnDigests {
     ) -> Result<Catalog> {
         let is_first = self.digests.is_empty();
         self.insert(view.end.prefix());
-        let trusts_names = match is_first {
-            true => mutant!(RollbackUnnoticed),
-            false => mutant!(CopyUnnoticed),
-        };
-        if trusts_names {
-            return Ok(listing.clone());
-        }
+        // The first comparison finds out whether this log was rolled back, and later ones whether a copy uploads too.
+        inject!(
+            RollbackUnnoticed,
+            if is_first {
+                return Ok(listing.clone());
+            }
+        );
+        inject!(
+            CopyUnnoticed,
+            if !is_first {
+                return Ok(listing.clone());
+            }
+        );
         let (mut own, mut lowest) = (BTreeSet::new(), Slot(u64::MAX));
         for name in listing.slots().rev().filter(|name| name.last <= view.end.slot) {
             if name.first >= lowest && !self.digests.contains_key(&name.last) {
+                // Own objects cover these slots already, so this one is not worth a read.
                 continue;
             }
             match self.contains(name.end(), view, source).await? {
                 Some(false) => continue,
                 Some(true) => drop(self.digests.entry(name.first.previous()).or_insert(name.parent)),
+                // The member has trimmed these slots, so it could not upload them anyway.
                 None => {}
             }
             own.insert(Name::Slots(name));

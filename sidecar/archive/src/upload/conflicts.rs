@@ -1,6 +1,7 @@
 //! What a running log does about other branches and logs in its directory (docs: backup.md, "Takeover").
 
 use super::{Source, Uploader};
+use crate::branches::Branch;
 use crate::error::{Error, Result};
 use crate::lineage::Directory;
 use crate::marker::{Choice, MarkerKind, TakeoverMarker};
@@ -46,14 +47,16 @@ impl Uploader {
         for (successor, marker) in self.open_markers(view) {
             let Ok(marker) = marker else { continue };
             // Only the key tells a successor from a stranger with access to the bucket.
-            if self.archive.is_encrypted()
-                && (marker.kind != MarkerKind::Unconfirmed || mutant!(UnconfirmedMarkerStops))
-            {
+            let is_authentic = self.archive.is_encrypted();
+            let is_confirmed = marker.kind != MarkerKind::Unconfirmed;
+            inject!(UnconfirmedMarkerStops, is_confirmed = true);
+            if is_authentic && is_confirmed {
                 return Some(Operation::Demotion(DemotionOperation::Force {
                     successor: *successor,
                     index: marker.index,
                 }));
             }
+            // While the marker covers all of this log, a restore takes the log for superseded.
             seems_dead |= marker.ends.contains(&view.end.prefix());
         }
         seems_dead.then_some(SIGN_OF_LIFE)
@@ -62,14 +65,11 @@ impl Uploader {
     /// The other branch or log that competes with this one, as of the last listing and comparison.
     pub fn conflict(&self, view: &LogView) -> Option<Error> {
         if let Some(fork) = self.listing.fork(self.archive.cluster()) {
-            let own = self
-                .listing
-                .branches
-                .iter()
-                .find(|(branch, _)| self.catalog.contains(Name::Slots(branch.tip)));
-            let own = own
-                .map(|(branch, _)| format!("This log continues to upload {}. ", branch.id))
-                .unwrap_or_default();
+            let is_own = |branch: &Branch| self.catalog.contains(Name::Slots(branch.tip));
+            let own = match self.listing.branches.iter().find(|(branch, _)| is_own(branch)) {
+                Some((branch, _)) => format!("This log continues to upload {}. ", branch.id),
+                None => String::new(),
+            };
             return Some(Error::Forked(format!(
                 "{fork}. {own}Stop the copy, save what you need of its branch, and delete that with `synod backup prune --branch`"
             )));
@@ -113,13 +113,16 @@ impl Uploader {
 
     /// A log that has taken over from the parent competes with this one, too. Nobody has confirmed that for this log's id.
     async fn inherit_markers(&self, directory: &Directory, view: &LogView) -> Result<()> {
+        // A log that has left markers of its own has settled its relation to the others.
         if directory.archives.values().any(|listing| listing.markers.contains_key(&self.archive.cluster())) {
             return Ok(());
         }
-        for (parent, listing) in
-            directory.archives.iter().filter(|(id, _)| !view.demotions.dismissed.contains(id))
-        {
-            if listing.markers.is_empty() || listing.catalog.recoveries() != view.recoveries.checked_sub(1) {
+        for (parent, listing) in &directory.archives {
+            let is_previous_generation = listing.catalog.recoveries() == view.recoveries.checked_sub(1);
+            if !is_previous_generation
+                || listing.markers.is_empty()
+                || view.demotions.dismissed.contains(parent)
+            {
                 continue;
             }
             let is_related =
@@ -127,7 +130,10 @@ impl Uploader {
                     Err(error) if error.is_of_one_object() => false,
                     genesis => genesis?.members == view.genesis.members,
                 };
-            for (successor, marker) in listing.undismissed_markers().filter(|_| is_related) {
+            if !is_related {
+                continue;
+            }
+            for (successor, marker) in listing.undismissed_markers() {
                 let Ok(marker) = marker.clone() else { continue };
                 let inherited = TakeoverMarker { kind: MarkerKind::Unconfirmed, ends: Vec::new(), ..marker };
                 self.archive.put(Name::Successor(*successor), inherited.encode()).await?;
@@ -140,39 +146,50 @@ impl Uploader {
         let (cluster, repository) = (self.archive.cluster(), self.archive.repository());
         let directory = Directory::load(repository).await?;
         self.inherit_markers(&directory, view).await?;
-        for (former, listing) in directory.archives.iter().filter(|(id, _)| directory.is_head(**id)) {
-            let is_unmarked = !listing.markers.contains_key(&cluster)
-                && *former != cluster
-                && !view.demotions.dismissed.contains(former)
-                && listing.branches.is_empty()
-                && listing.catalog.recoveries() < Some(view.recoveries)
-                && directory.successors(listing).next().is_none();
-            if let Some(last) = listing.catalog.last().filter(|_| is_unmarked)
-                && self.own_digests.contains(last.end(), view, source).await? == Some(true)
+        for (former, listing) in &directory.archives {
+            if *former == cluster
+                || listing.markers.contains_key(&cluster)
+                || view.demotions.dismissed.contains(former)
             {
-                let marker = TakeoverMarker {
-                    kind: MarkerKind::Unconfirmed,
-                    index: last.index,
-                    location: repository.label.clone(),
-                    is_local: true,
-                    slot: last.last,
-                    log_millis: last.log_millis,
-                    ends: Vec::new(),
-                    choice: Choice::default(),
-                };
-                // Its own predecessors go first, which this log's expiry inherits: the last marker ends the retries.
-                let inherited = directory.archives.iter().filter_map(|(id, other)| {
-                    let earlier =
-                        other.markers.get(former).filter(|_| !other.markers.contains_key(&cluster))?;
-                    Some((*id, earlier.as_ref().ok()?.ends.clone()))
-                });
-                for (id, ends) in inherited.chain([(*former, listing.ends())]) {
+                continue;
+            }
+            // Only the user can choose between branches, or between this log and another successor.
+            let is_undisputed = directory.is_head(*former)
+                && listing.branches.is_empty()
+                && directory.successors(listing).next().is_none();
+            let is_older = listing.catalog.recoveries() < Some(view.recoveries);
+            if !is_undisputed || !is_older {
+                continue;
+            }
+            // If the recovery has lost archived slots, the former archive must remain a candidate.
+            let Some(last) = listing.catalog.last() else { continue };
+            if self.own_digests.contains(last.end(), view, source).await? != Some(true) {
+                continue;
+            }
+            let marker = TakeoverMarker {
+                kind: MarkerKind::Unconfirmed,
+                index: last.index,
+                location: repository.label.clone(),
+                is_local: true,
+                slot: last.last,
+                log_millis: last.log_millis,
+                ends: Vec::new(),
+                choice: Choice::default(),
+            };
+            // Its own predecessors go first, which this log's expiry inherits: the last marker ends the retries.
+            for (predecessor, other) in &directory.archives {
+                if let Some(Ok(earlier)) = other.markers.get(former)
+                    && !other.markers.contains_key(&cluster)
+                {
+                    let inherited = TakeoverMarker { ends: earlier.ends.clone(), ..marker.clone() };
                     repository
-                        .archive(id)
-                        .put(Name::Successor(cluster), TakeoverMarker { ends, ..marker.clone() }.encode())
+                        .archive(*predecessor)
+                        .put(Name::Successor(cluster), inherited.encode())
                         .await?;
                 }
             }
+            let marker = TakeoverMarker { ends: listing.ends(), ..marker };
+            repository.archive(*former).put(Name::Successor(cluster), marker.encode()).await?;
         }
         Ok(())
     }

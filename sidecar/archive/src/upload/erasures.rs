@@ -28,7 +28,8 @@ impl Uploader {
         view: &LogView,
         source: &impl Source,
     ) -> Result<()> {
-        synod_log::inject!(LedgerNotWritten, return Ok(()));
+        inject!(LedgerNotWritten, return Ok(()));
+        // Most uploads have no erasure, and are spared the replay.
         let index_before =
             self.catalog.slots().rfind(|name| name.last < first).map_or(Index(0), |name| name.index);
         if view.last_deletion <= index_before || !slots.values.iter().any(requests_erasure) {

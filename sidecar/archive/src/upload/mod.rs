@@ -24,10 +24,23 @@ use source::{read_part, read_values};
 use std::ops::RangeInclusive;
 use synod_log::history::{HistoryFile, RemoteCopy};
 use synod_log::value::Checkpoint;
-use synod_log::{Index, MemberId, Slot, SystemState, Time};
+use synod_log::{ClusterId, Index, MemberId, Slot, SystemState, Time};
 
 /// An object of less than one part in this many of the largest size is merged later.
 const SMALL_DIVISOR: usize = 4;
+
+/// The next object to upload.
+enum Upload {
+    /// The id of the log of which this one is a copy.
+    CopyOf(ClusterId),
+    Origin,
+    /// See [`Uploader::next_prerequisite`].
+    Prerequisite(Name),
+    Snapshot(Slot),
+    /// As many of these slots as fit into an object.
+    Slots(RangeInclusive<Slot>),
+    Checkpoint(CheckpointPart),
+}
 
 /// Brings an archive up to date with a log.
 #[derive(Debug)]
@@ -109,6 +122,7 @@ impl Uploader {
         if view.genesis.cluster != self.archive.cluster() {
             return Err(Error::local("the log was replaced during the upload"));
         }
+        // Compare again after a new listing, or when the log has reached an object that was beyond its end the last time.
         let is_undecided = |name: &SlotsName| Some(name.last) > self.compared;
         let mut undecided = self.listing.catalog.slots().rev().take_while(is_undecided);
         if self.compared.is_none() || undecided.any(|name| name.last <= view.end.slot) {
@@ -151,26 +165,41 @@ impl Uploader {
     /// The snapshot points whose slots the archive has, and a checkpoint of each name, ascending.
     fn covered_points(&self, view: &LogView) -> impl DoubleEndedIterator<Item = Slot> {
         let through = if self.has_base(view.trimmed) { self.uploaded_through(view.trimmed) } else { Slot(0) };
-        // Any other checkpoint in the archive may be that of another branch.
-        let archived = view.checkpoints.by_name().map(|(_, listed)| {
-            if listed.last().is_some_and(|newest| newest.index < view.trim_limit) {
-                return Some(view.trim_limit);
-            }
-            listed.iter().rfind(|own| self.catalog.missing_part(**own).is_none()).map(|newest| newest.index)
-        });
-        let limit =
-            archived.min().filter(|_| !mutant!(ArchivedWithoutCheckpoint)).unwrap_or(Some(Index(u64::MAX)));
+        let limit = self.checkpoint_limit(view);
         // A trim of sealed entries removes none, so it needs no checkpoint.
-        let limit = limit.max(Some(view.manifest.sealed_through).filter(|_| !view.manifest.files.is_empty()));
+        let limit = if view.manifest.files.is_empty() {
+            limit
+        } else {
+            limit.max(Some(view.manifest.sealed_through))
+        };
         let points =
             view.points.iter().filter(move |(slot, index)| *slot <= through && Some(*index) <= limit);
         points.map(|(slot, _)| *slot)
     }
 
+    /// The index up to which every application has a checkpoint in the archive; `None` if one has none.
+    fn checkpoint_limit(&self, view: &LogView) -> Option<Index> {
+        let mut limit = Index(u64::MAX);
+        inject!(ArchivedWithoutCheckpoint, return Some(limit));
+        for (_, listed) in view.checkpoints.by_name() {
+            // The log no longer waits for a name that has exceeded its retention hold, so the archive does not either.
+            if listed.last().is_some_and(|newest| newest.index < view.trim_limit) {
+                limit = limit.min(view.trim_limit);
+                continue;
+            }
+            // Only listed checkpoints count. Any other in the archive may be that of another branch.
+            let newest_archived = listed.iter().rfind(|own| self.catalog.missing_part(**own).is_none())?;
+            limit = limit.min(newest_archived.index);
+        }
+        Some(limit)
+    }
+
     /// The snapshot point to which the trim hold may be raised: the archive has its slots, snapshot and checkpoint.
     pub fn archived_point(&self, view: &LogView) -> Option<Slot> {
-        let has_snapshot = |slot: &Slot| self.has_snapshot(*slot) || mutant!(ArchivedWithoutSnapshot);
-        self.covered_points(view).rfind(has_snapshot).filter(|_| self.catalog.recoveries().is_some())
+        // Without the origin, nothing can be restored.
+        self.catalog.recoveries()?;
+        inject!(ArchivedWithoutSnapshot, return self.covered_points(view).next_back());
+        self.covered_points(view).rfind(|slot| self.has_snapshot(*slot))
     }
 
     fn was_verified(&self, file: &HistoryFile) -> bool {
@@ -198,96 +227,154 @@ impl Uploader {
     /// The next object that must precede the slots of `view`, so that the archive's end can always be restored: a part of a
     /// history file, or of a checkpoint on which a removal from history has relied.
     fn next_prerequisite(&self, view: &LogView) -> Option<Name> {
+        if let Some(part) = self.next_history_part(view) {
+            return Some(part);
+        }
+        if view.manifest.version == 0 {
+            return None;
+        }
         let removed = view.manifest.last_changed;
-        let checkpoint = view.checkpoints.required(removed).filter(|_| view.manifest.version > 0).find_map(
-            |(_, listed)| {
-                let usable = listed.iter().filter(|checkpoint| checkpoint.index >= removed);
-                usable
-                    .map(|checkpoint| self.catalog.missing_part(*checkpoint))
-                    .collect::<Option<Vec<_>>>()?
-                    .pop()
-            },
-        );
-        self.next_history_part(view).or(checkpoint.map(Name::Checkpoint))
+        for (_, listed) in view.checkpoints.required(removed) {
+            if let Some(part) = self.catalog.required_part(listed, removed) {
+                return Some(Name::Checkpoint(part));
+            }
+        }
+        None
     }
 
     /// Uploads the most urgent object that the archive lacks. Returns false if it lacks none.
     pub async fn step(&mut self, view: &LogView, source: &impl Source) -> Result<bool> {
         self.compare(view, source).await?;
-        let next = self.uploaded_through(view.trimmed).next();
-        let last = if mutant!(UnchosenUploaded) { view.end.slot.next() } else { view.end.slot };
-        if let Some(original) = view.copy_of.filter(|_| !self.catalog.contains(Name::CopyOf)) {
-            // Before anything that would make this archive compete with that of the original.
-            let object = self.archive.put(Name::CopyOf, original.0.to_vec().into()).await?;
-            self.record(Name::CopyOf, object);
-        } else if self.is_origin_lost || !self.catalog.contains(Name::Origin(view.recoveries)) {
-            self.mark_ancestors(view, source).await?;
-            self.upload(Name::Origin(view.recoveries), view, source).await?;
-            self.is_origin_lost = false;
-        } else if let Some(name) =
-            self.next_prerequisite(view).filter(|_| !mutant!(SlotsBeforeHistory) || next > last)
-        {
-            self.upload(name, view, source).await?;
-        } else if !self.has_base(view.trimmed) {
-            self.upload_snapshot(view.trimmed, source).await?;
-        } else if next <= last {
-            // A hole ends where the next object begins.
-            let following = self.catalog.slots().map(|name| name.first).filter(|first| *first > next).min();
-            self.upload_slots(
-                next..=following.map_or(last, |first| last.min(first.previous())),
-                view,
-                source,
-            )
-            .await?;
-        } else if let Some(part) = self.next_checkpoint_part(view) {
-            match self.upload(Name::Checkpoint(part), view, source).await {
-                Err(Error::Local(_)) if !view.checkpoints.is_newest(&part.checkpoint()) => {
-                    let listed = view.checkpoints.states();
-                    self.unavailable.retain(|checkpoint| listed.contains(checkpoint));
-                    self.unavailable.push(part.checkpoint());
-                }
-                uploaded => uploaded?,
+        let Some(upload) = self.next_upload(view) else {
+            // While streams are being erased, the next upload continues the replay.
+            let newest_point = view.points.last().map_or(view.trimmed, |(slot, _)| *slot);
+            self.replay
+                .take_if(|state| state.history().deletions.pending == 0 || state.applied() < newest_point);
+            return Ok(false);
+        };
+        match upload {
+            Upload::CopyOf(original) => {
+                let object = self.archive.put(Name::CopyOf, original.0.to_vec().into()).await?;
+                self.record(Name::CopyOf, object);
             }
-        } else {
-            let Some(slot) = self.missing_snapshot(view) else {
-                // While streams are being erased, the next upload continues the replay.
-                let newest_point = view.points.last().map_or(view.trimmed, |(slot, _)| *slot);
-                self.replay.take_if(|state| {
-                    state.history().deletions.pending == 0 || state.applied() < newest_point
-                });
-                return Ok(false);
-            };
-            self.upload_snapshot(slot, source).await?;
+            Upload::Origin => {
+                // The markers go first: once the origin exists, this step is not repeated.
+                self.mark_ancestors(view, source).await?;
+                self.upload(Name::Origin(view.recoveries), view, source).await?;
+                self.is_origin_lost = false;
+            }
+            Upload::Prerequisite(name) => self.upload(name, view, source).await?,
+            Upload::Snapshot(slot) => self.upload_snapshot(slot, source).await?,
+            Upload::Slots(slots) => self.upload_slots(slots, view, source).await?,
+            Upload::Checkpoint(part) => self.upload_checkpoint_part(part, view, source).await?,
         }
         Ok(true)
+    }
+
+    /// The most urgent object that the archive lacks. Each object follows those that a restore needs in order to use it.
+    fn next_upload(&self, view: &LogView) -> Option<Upload> {
+        debug_assert_eq!(self.compared, Some(view.end.slot), "only compared objects count as uploaded");
+        // Before anything that would make this archive compete with that of the original.
+        if let Some(original) = view.copy_of
+            && !self.catalog.contains(Name::CopyOf)
+        {
+            return Some(Upload::CopyOf(original));
+        }
+        if self.is_origin_lost || !self.catalog.contains(Name::Origin(view.recoveries)) {
+            return Some(Upload::Origin);
+        }
+        let slots = self.missing_slots(view);
+        let prerequisite = self.next_prerequisite(view);
+        inject!(SlotsBeforeHistory, prerequisite = prerequisite.filter(|_| slots.is_none()));
+        if let Some(name) = prerequisite {
+            return Some(Upload::Prerequisite(name));
+        }
+        // The member no longer has the slots before its trim point, so a replay must be able to begin there.
+        if !self.has_base(view.trimmed) {
+            return Some(Upload::Snapshot(view.trimmed));
+        }
+        // Slots bound what a disaster loses. Checkpoints and later snapshots only let the log be trimmed.
+        if let Some(slots) = slots {
+            return Some(Upload::Slots(slots));
+        }
+        if let Some(part) = self.next_checkpoint_part(view) {
+            return Some(Upload::Checkpoint(part));
+        }
+        self.missing_snapshot(view).map(Upload::Snapshot)
+    }
+
+    /// The first consecutive slots of `view` that the archive lacks.
+    fn missing_slots(&self, view: &LogView) -> Option<RangeInclusive<Slot>> {
+        let first = self.uploaded_through(view.trimmed).next();
+        // A later slot on the member's disk may hold a vote for a value that is never chosen.
+        let end = view.end.slot;
+        inject!(UnchosenUploaded, end = end.next());
+        if first > end {
+            return None;
+        }
+        // A hole ends where the next object begins.
+        let mut last = end;
+        for name in self.catalog.slots() {
+            if name.first > first {
+                last = last.min(name.first.previous());
+            }
+        }
+        Some(first..=last)
+    }
+
+    async fn upload_checkpoint_part(
+        &mut self,
+        part: CheckpointPart,
+        view: &LogView,
+        source: &impl Source,
+    ) -> Result<()> {
+        match self.upload(Name::Checkpoint(part), view, source).await {
+            // A restore can do without an older checkpoint, so one that the member cannot supply must not block the rest.
+            Err(Error::Local(_)) if !view.checkpoints.is_newest(&part.checkpoint()) => {
+                let listed = view.checkpoints.states();
+                self.unavailable.retain(|checkpoint| listed.contains(checkpoint));
+                self.unavailable.push(part.checkpoint());
+                Ok(())
+            }
+            uploaded => uploaded,
+        }
     }
 
     /// The newest covered point, unless its snapshot is archived. Any earlier snapshot serves a restore, so the points in
     /// between need none, except for the trim point after a purge: with it, all earlier objects can expire.
     fn missing_snapshot(&self, view: &LogView) -> Option<Slot> {
-        let base =
-            (view.manifest.purged_through > Index(0) && view.trimmed > Slot(0)).then_some(view.trimmed);
-        self.covered_points(view).next_back().into_iter().chain(base).find(|slot| !self.has_snapshot(*slot))
+        if let Some(newest) = self.covered_points(view).next_back()
+            && !self.has_snapshot(newest)
+        {
+            return Some(newest);
+        }
+        let needs_base = view.manifest.purged_through > Index(0) && view.trimmed > Slot(0);
+        (needs_base && !self.has_snapshot(view.trimmed)).then_some(view.trimmed)
     }
 
     /// The next part of a checkpoint that was begun, so that frequent checkpoints cannot starve all; else of the newest
     /// of a name, beginning with the name that holds back trims most.
     fn next_checkpoint_part(&self, view: &LogView) -> Option<CheckpointPart> {
-        let useful = |checkpoint: &&Checkpoint| {
-            checkpoint.index >= view.manifest.last_changed && !self.unavailable.contains(checkpoint)
-        };
-        let listed = view.checkpoints.states();
-        let parts =
-            listed.iter().filter(useful).filter_map(|checkpoint| self.catalog.missing_part(*checkpoint));
-        // A name that has exceeded its retention hold must not delay the trim by saving again and again.
-        let is_overdue = |part: &CheckpointPart| {
-            part.index < view.trim_limit && view.checkpoints.is_newest(&part.checkpoint())
-        };
-        parts.filter(|part| !is_overdue(part) || self.missing_snapshot(view).is_none()).max_by_key(|part| {
-            let newest =
-                view.checkpoints.is_newest(&part.checkpoint()).then_some(std::cmp::Reverse(part.index));
-            (!is_overdue(part), part.bytes().start > 0, newest, part.index)
-        })
+        let mut candidates = Vec::new();
+        for checkpoint in view.checkpoints.states() {
+            // No application can start from a checkpoint if entries after it have been removed.
+            if checkpoint.index < view.manifest.last_changed || self.unavailable.contains(&checkpoint) {
+                continue;
+            }
+            let Some(part) = self.catalog.missing_part(checkpoint) else { continue };
+            let is_newest = view.checkpoints.is_newest(&checkpoint);
+            // A name that has exceeded its retention hold must not delay the trim by saving again and again.
+            let is_overdue = is_newest && checkpoint.index < view.trim_limit;
+            if is_overdue && self.missing_snapshot(view).is_some() {
+                continue;
+            }
+            let is_begun = part.bytes().start > 0;
+            let hold_on_trim = is_newest.then_some(std::cmp::Reverse(checkpoint.index));
+            let priority = (!is_overdue, is_begun, hold_on_trim, checkpoint.index);
+            candidates.push((priority, part));
+        }
+        let (_, part) = candidates.into_iter().max_by_key(|(priority, _)| *priority)?;
+        Some(part)
     }
 
     /// Uploads the object with this name from the source, in place of any that exists.
@@ -353,13 +440,13 @@ impl Uploader {
         view: &LogView,
         source: &impl Source,
     ) -> Result<()> {
+        debug_assert!(!slots.is_empty());
         let first = *slots.start();
         let mut values = read_values(slots, self.object_bytes, source).await?;
         let last = first.plus(values.len() as u64 - 1);
-        let end = match Some(view.end)
-            .filter(|end| end.slot == last)
-            .or_else(|| source.known_position(first..=last))
-        {
+        // The name needs the position after the last slot. Ending the object early at a known one saves a replay.
+        let known = if last == view.end.slot { Some(view.end) } else { source.known_position(first..=last) };
+        let end = match known {
             Some(known) => known,
             None => self.replay_to(last, view, source).await?,
         };
@@ -372,9 +459,10 @@ impl Uploader {
 
     async fn put_slots(&mut self, name: SlotsName, slots: Slots) -> Result<()> {
         self.own_digests.insert(name.end());
-        if mutant!(ArchivedBeforePut) {
-            self.record(Name::Slots(name), ObjectInfo { bytes: 0, modified: Time::LATEST });
-        }
+        inject!(
+            ArchivedBeforePut,
+            self.record(Name::Slots(name), ObjectInfo { bytes: 0, modified: Time::LATEST })
+        );
         let object = self.archive.put_blocks(Name::Slots(name), slots.into_blocks()).await?;
         self.record(Name::Slots(name), object);
         Ok(())
@@ -418,7 +506,12 @@ impl Uploader {
         view: &LogView,
         source: &impl Source,
     ) -> Result<()> {
-        while !mutant!(NoUploadAtShutdown) && self.step(view, source).await? {}
+        loop {
+            inject!(NoUploadAtShutdown, break);
+            if !self.step(view, source).await? {
+                break;
+            }
+        }
         let marker = Heartbeat::new(time, view);
         self.archive.put(Name::Stop(member), marker.encode()).await.map(drop)
     }
