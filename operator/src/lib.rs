@@ -35,6 +35,20 @@ macro_rules! mutant {
     };
 }
 
+/// Injects a mutant's fault. A reader can skip every `inject!`: it does nothing, except in the build for the operator's simulator.
+///
+/// `inject!(Name, variable = wrong_value)` shadows a variable, and `inject!(Name, return false)` evaluates an expression.
+macro_rules! inject {
+    ($mutant:ident, $variable:ident = $wrong:expr) => {
+        let $variable = if mutant!($mutant) { $wrong } else { $variable };
+    };
+    ($mutant:ident, $fault:expr) => {
+        if mutant!($mutant) {
+            $fault;
+        }
+    };
+}
+
 pub mod apply;
 pub mod build;
 pub mod context;

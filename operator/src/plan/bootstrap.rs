@@ -15,14 +15,16 @@ use super::{Blocker, BlockerKind, Decision, Step, View, majority, restore, size}
 
 /// The next step in bootstrapping the cluster.
 pub(super) fn decide(view: &View<'_>) -> Decision {
-    let o = view.observed;
-    if o.deleting {
+    let observed = view.observed;
+    if observed.deleting {
         return Decision::Wait(
             Blocker::new(BlockerKind::Deleting, "the PaxosCluster is being deleted"),
             None,
         );
     }
-    if view.desired.spec.paused && !mutant!(PausedIgnored) {
+    let is_paused = view.desired.spec.paused;
+    inject!(PausedIgnored, is_paused = false);
+    if is_paused {
         return Decision::Wait(
             Blocker::new(BlockerKind::Paused, "spec.paused is true: set it to false to resume"),
             None,
@@ -38,45 +40,60 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     }
 }
 
+/// The logs that the PVCs' annotations or the members' reports name.
+fn clusters_on_disks(view: &View<'_>) -> BTreeSet<ClusterId> {
+    inject!(RetainedDisksNotAdopted, return BTreeSet::new());
+    // Ignore disks that are being deleted with an earlier PaxosCluster of the same name.
+    let stays = |ordinal: u32| {
+        inject!(TerminatingPvcsAdopted, return true);
+        !view.is_being_deleted(ordinal)
+    };
+    let mut clusters = BTreeSet::new();
+    for (ordinal, pvc) in &view.observed.pvcs {
+        if pvc.retired.is_none() && stays(*ordinal) {
+            clusters.extend(pvc.cluster);
+        }
+    }
+    for (ordinal, report) in &view.observed.reports {
+        if stays(*ordinal) {
+            clusters.extend(report.cluster);
+        }
+    }
+    clusters
+}
+
 /// The status names no log: adopts the one on the disks, restores one, or records the bootstrap members of a new one.
 fn adopt_or_record(view: &View<'_>) -> Decision {
-    let o = view.observed;
-    // Ignore disks that are being deleted with an earlier PaxosCluster of the same name.
-    let stays = |ordinal: &u32| !view.is_being_deleted(*ordinal) || mutant!(TerminatingPvcsAdopted);
-    let pvcs = o.pvcs.iter().filter(|(ordinal, c)| c.retired.is_none() && stays(ordinal));
-    let reports = o.reports.iter().filter(|(ordinal, _)| stays(ordinal));
-    let clusters: BTreeSet<ClusterId> = (pvcs.filter_map(|(_, c)| c.cluster))
-        .chain(reports.filter_map(|(_, r)| r.cluster))
-        .filter(|_| !mutant!(RetainedDisksNotAdopted))
-        .collect();
-    let mut ids = clusters.iter();
-    match (ids.next(), ids.next()) {
-        (Some(cluster), None) => {
-            if o.status.restore.as_ref().is_some_and(|order| order.new_cluster_id == cluster.to_string()) {
-                let step = Step::CompleteRestore { cluster: *cluster };
-                return Decision::step(step, OperationType::Restore, None);
-            }
-            return act(Step::Adopt { cluster: *cluster });
+    let observed = view.observed;
+    debug_assert!(view.cluster.is_none());
+    let clusters = clusters_on_disks(view);
+    if clusters.len() > 1 {
+        let list: Vec<String> = clusters.iter().map(ToString::to_string).collect();
+        let why = format!(
+            "the disks belong to several clusters ({}): delete or rename the PVCs of the other clusters",
+            list.join(", ")
+        );
+        return wait(BlockerKind::ForeignDisks, why);
+    }
+    if let Some(&cluster) = clusters.first() {
+        // A restore ends when its member reports the log whose id was recorded for it.
+        if let Some(order) = &observed.status.restore
+            && order.new_cluster_id == cluster.to_string()
+        {
+            return Decision::step(Step::CompleteRestore { cluster }, OperationType::Restore, None);
         }
-        (Some(_), Some(_)) => {
-            let list: Vec<String> = clusters.iter().map(ToString::to_string).collect();
-            return wait(
-                BlockerKind::ForeignDisks,
-                format!(
-                    "the disks belong to several clusters ({}): delete or rename the PVCs of the other clusters",
-                    list.join(", ")
-                ),
-            );
-        }
-        (None, _) => {}
+        return act(Step::Adopt { cluster });
     }
     // A new pod may have bound an old PVC before Kubernetes deleted it. The PVC then stays until the pod is deleted.
-    let stuck = o.pods.iter().find(|(ordinal, pod)| {
-        !pod.deleting && o.pvcs.get(ordinal).is_some_and(|c| c.inherited && c.deleting)
-    });
-    if let Some((ordinal, pod)) = stuck {
-        let step = Step::DeletePod { ordinal: *ordinal, uid: pod.uid.clone(), force: false };
-        return Decision::step(step, OperationType::Bootstrap, *ordinal);
+    for (ordinal, pod) in &observed.pods {
+        if !pod.deleting
+            && let Some(pvc) = observed.pvcs.get(ordinal)
+            && pvc.inherited
+            && pvc.deleting
+        {
+            let step = Step::DeletePod { ordinal: *ordinal, uid: pod.uid.clone(), force: false };
+            return Decision::step(step, OperationType::Bootstrap, *ordinal);
+        }
     }
     if view.desired.is_invalid(Part::Settings) {
         return Decision::Wait(
@@ -92,16 +109,13 @@ fn adopt_or_record(view: &View<'_>) -> Decision {
 
 /// Restarts an outdated bootstrap member if another one already runs the newest revision: sidecars of two versions may
 /// bootstrap with different settings, and would never agree. There is no log yet that a restart could disturb.
-fn restart_outdated(view: &View<'_>, n: u32) -> Option<Decision> {
-    let o = view.observed;
-    let is_empty = |ordinal: &u32| {
-        o.reports.get(ordinal).is_some_and(|report| report.state == MemberState::Uninitialized)
-    };
-    if !(0..n).filter(is_empty).any(|ordinal| view.is_outdated(ordinal) == Some(false)) {
+fn restart_outdated(view: &View<'_>, members: u32) -> Option<Decision> {
+    let empty = || (0..members).filter(|ordinal| view.has_empty_disk(*ordinal));
+    if !empty().any(|ordinal| view.is_outdated(ordinal) == Some(false)) {
         return None;
     }
-    let old = |ordinal: &u32| is_empty(ordinal) && view.is_outdated(*ordinal) == Some(true);
-    let (ordinal, pod) = (0..n).filter(old).find_map(|ordinal| Some((ordinal, o.pods.get(&ordinal)?)))?;
+    let ordinal = empty().find(|ordinal| view.is_outdated(*ordinal) == Some(true))?;
+    let pod = view.observed.pods.get(&ordinal)?;
     if pod.deleting {
         return None;
     }
@@ -111,16 +125,19 @@ fn restart_outdated(view: &View<'_>, n: u32) -> Option<Decision> {
 
 /// The status names a log: completes its bootstrap, if necessary.
 fn complete_bootstrap(view: &View<'_>, cluster: ClusterId) -> Decision {
-    let o = view.observed;
-    let Some(bootstrap) = &o.status.bootstrap else { return resume_adopted(view, cluster) };
+    let observed = view.observed;
+    let Some(bootstrap) = &observed.status.bootstrap else { return resume_adopted(view, cluster) };
     if bootstrap.done {
         return Decision::Idle;
     }
-    let members: Vec<(u32, MemberId)> = bootstrap
-        .members
-        .iter()
-        .filter_map(|m| Some((view.desired.name.ordinal_of_pod(&m.pod)?, m.member_id.parse().ok()?)))
-        .collect();
+    let mut members: Vec<(u32, MemberId)> = Vec::new();
+    for listed in &bootstrap.members {
+        if let Some(ordinal) = view.desired.name.ordinal_of_pod(&listed.pod)
+            && let Ok(id) = listed.member_id.parse()
+        {
+            members.push((ordinal, id));
+        }
+    }
     // A leader exists only after all bootstrap members have confirmed the list. One that is lost since is replaced like any
     // other member.
     if view.leader.is_some() {
@@ -133,16 +150,18 @@ fn complete_bootstrap(view: &View<'_>, cluster: ClusterId) -> Decision {
         Decision::Idle => {}
         other => return other,
     }
-    let report = |id: MemberId| o.reports.iter().find(|(_, r)| r.member == id);
-    let waiting: Vec<u32> = members.iter().filter(|(_, id)| report(*id).is_none()).map(|(o, _)| *o).collect();
     // Initialize the reachable members at once, without waiting for a late pod.
-    let targets: Vec<u32> = members
-        .iter()
-        .filter_map(|(_, id)| report(*id))
-        .filter(|(_, r)| r.state == MemberState::Uninitialized)
-        .map(|(ordinal, _)| *ordinal)
-        .collect();
-    let annotated = |ordinal: &u32| o.pvcs.get(ordinal).is_none_or(|c| c.cluster == Some(cluster));
+    let (mut targets, mut waiting) = (Vec::new(), Vec::new());
+    for (listed_ordinal, id) in &members {
+        // A member is found by its id, because its volume may be at another ordinal by now.
+        match observed.reports.iter().find(|(_, report)| report.member == *id) {
+            Some((ordinal, report)) if report.state == MemberState::Uninitialized => targets.push(*ordinal),
+            Some(_) => {}
+            None => waiting.push(*listed_ordinal),
+        }
+    }
+    // A PVC names its log before its disk has one, so that the log is adopted even if the status is lost.
+    let annotated = |ordinal: &u32| observed.pvcs.get(ordinal).is_none_or(|pvc| pvc.cluster == Some(cluster));
     if !targets.is_empty() && targets.iter().all(annotated) {
         return act(Step::Initialize { cluster, members, targets });
     }
@@ -169,29 +188,33 @@ fn complete_bootstrap(view: &View<'_>, cluster: ClusterId) -> Decision {
 /// list is abandoned: an empty one is recorded, and the members are reset. A lost majority, however, may have chosen entries
 /// among themselves, so the user has to decide. docs: operator-rules.md, rule 5.
 fn abandon_if_member_lost(view: &View<'_>, members: &[(u32, MemberId)]) -> Decision {
-    let o = view.observed;
-    let listed = |id: MemberId| members.iter().any(|(_, m)| *m == id);
-    let is_reachable = |id: MemberId| o.reports.values().any(|r| r.member == id);
-    let is_new = |r: &&Report| r.state == MemberState::Uninitialized && !listed(r.member);
-    let gone = members.iter().filter(|(_, id)| !is_reachable(*id)).count();
-    // Volumes may have been swapped, so every pod must be reachable, and there must be a new disk for each missing one.
-    let all_answer = members.iter().all(|(ordinal, _)| o.reports.contains_key(ordinal));
-    let has_stale_list = |r: &Report| {
-        listed(r.member)
-            && r.state == MemberState::Joining
-            && r.cluster.is_some_and(|c| Some(c) != view.cluster)
-            && !mutant!(DelayedInitializeIgnored)
+    let observed = view.observed;
+    let listed = |id: MemberId| members.iter().any(|(_, member)| *member == id);
+    let gone = members.iter().filter(|(_, id)| !view.is_reachable(*id)).count();
+    let has_stale_list = |report: &Report| {
+        inject!(DelayedInitializeIgnored, return false);
+        let has_other_cluster = report.cluster.is_some() && report.cluster != view.cluster;
+        listed(report.member) && report.state == MemberState::Joining && has_other_cluster
     };
-    let can_be_confirmed = gone == 0 && !o.reports.values().any(has_stale_list);
-    if can_be_confirmed || !all_answer || o.reports.values().filter(is_new).count() < gone {
+    let can_be_confirmed = gone == 0 && !observed.reports.values().any(has_stale_list);
+    if can_be_confirmed {
+        return Decision::Idle;
+    }
+    // Volumes may have been swapped, so every pod must be reachable, and there must be a new disk for each missing one.
+    let are_all_reachable = members.iter().all(|(ordinal, _)| observed.reports.contains_key(ordinal));
+    let is_new = |report: &&Report| report.state == MemberState::Uninitialized && !listed(report.member);
+    let new_disks = observed.reports.values().filter(is_new).count();
+    if !are_all_reachable || new_disks < gone {
         return Decision::Idle;
     }
     // This includes members that are not listed: they joined a log that was bootstrapped.
-    let confirmed = |r: &Report| {
-        let own = r.cluster == view.cluster || listed(r.member);
-        own && !matches!(r.state, MemberState::Joining | MemberState::Uninitialized)
+    let confirmed = |report: &Report| {
+        let own = report.cluster == view.cluster || listed(report.member);
+        own && !matches!(report.state, MemberState::Joining | MemberState::Uninitialized)
     };
-    if o.reports.values().any(confirmed) && !mutant!(ConfirmedBootstrapRestarted) {
+    let may_have_entries = observed.reports.values().any(confirmed);
+    inject!(ConfirmedBootstrapRestarted, may_have_entries = false);
+    if may_have_entries {
         return Decision::Idle;
     }
     if gone >= majority(members.len()) {
@@ -203,17 +226,16 @@ fn abandon_if_member_lost(view: &View<'_>, members: &[(u32, MemberId)]) -> Decis
         );
         return wait(BlockerKind::BootstrapAgreement, why);
     }
-    let cluster = ClusterId(o.fresh_id.into_bytes());
+    let cluster = ClusterId(observed.fresh_id.into_bytes());
     let step = Step::RecordBootstrap { cluster, members: Vec::new(), settings: None };
     act(step)
 }
 
 /// After a list was abandoned: resets the members that were initialized with it, then records a new list.
 fn reset_members(view: &View<'_>) -> Decision {
-    let o = view.observed;
-    let mut reported = o.reports.iter().filter(|(_, r)| r.state == MemberState::Joining);
-    if let Some((ordinal, r)) = reported.next() {
-        let step = Step::Renew { ordinal: *ordinal, member: r.member, left: None };
+    let initialized = view.observed.reports.iter().find(|(_, report)| report.state == MemberState::Joining);
+    if let Some((ordinal, report)) = initialized {
+        let step = Step::Renew { ordinal: *ordinal, member: report.member, left: None };
         return Decision::step(step, OperationType::Bootstrap, *ordinal);
     }
     record_new_list(view)
@@ -221,14 +243,14 @@ fn reset_members(view: &View<'_>) -> Decision {
 
 /// Records the bootstrap members under a new cluster id, once all of them run with empty disks.
 fn record_new_list(view: &View<'_>) -> Decision {
-    let o = view.observed;
+    let observed = view.observed;
     let first = view.desired.voters().min(view.size());
     if let Some(restart) = restart_outdated(view, first) {
         return restart;
     }
     match view.empty_members() {
         Ok(members) => {
-            let cluster = ClusterId(o.fresh_id.into_bytes());
+            let cluster = ClusterId(observed.fresh_id.into_bytes());
             let step = Step::RecordBootstrap { cluster, members, settings: None };
             act(step)
         }
@@ -240,27 +262,33 @@ fn record_new_list(view: &View<'_>) -> Decision {
 /// nothing. If the bootstrap was interrupted, the list is taken from an initialized member. If there is none and all disks
 /// are still empty and in place, it is taken from the PVCs' annotations. docs: operator-rules.md, rules 5 and 14.
 fn resume_adopted(view: &View<'_>, cluster: ClusterId) -> Decision {
-    let o = view.observed;
+    let observed = view.observed;
     if view.leader.is_some() {
         return act(Step::ConfirmBootstrap);
     }
-    if o.reports.values().any(|r| r.cluster == Some(cluster)) {
-        return match record_list_from_members(view, cluster).filter(|_| !mutant!(BootstrapListNotRecovered)) {
+    if observed.reports.values().any(|report| report.cluster == Some(cluster)) {
+        inject!(BootstrapListNotRecovered, return Decision::Idle);
+        return match record_list_from_members(view, cluster) {
             Some(step) => act(step),
             None => Decision::Idle,
         };
     }
-    if o.reports.is_empty() {
+    if observed.reports.is_empty() {
         return Decision::Idle;
     }
-    let annotated: Vec<(u32, MemberId)> = o
-        .pvcs
-        .iter()
-        .filter(|(_, c)| c.cluster == Some(cluster))
-        .filter_map(|(o, c)| Some((*o, c.member?)))
-        .collect();
+    let mut annotated = Vec::new();
+    for (ordinal, pvc) in &observed.pvcs {
+        if pvc.cluster == Some(cluster)
+            && let Some(member) = pvc.member
+        {
+            annotated.push((*ordinal, member));
+        }
+    }
     let is_empty_and_in_place = |(ordinal, id): &(u32, MemberId)| {
-        o.reports.get(ordinal).is_some_and(|r| r.member == *id && r.state == MemberState::Uninitialized)
+        observed
+            .reports
+            .get(ordinal)
+            .is_some_and(|report| report.member == *id && report.state == MemberState::Uninitialized)
     };
     if !annotated.is_empty() && annotated.iter().all(is_empty_and_in_place) {
         return act(Step::RecordBootstrap { cluster, members: annotated, settings: None });
@@ -271,15 +299,16 @@ fn resume_adopted(view: &View<'_>, cluster: ClusterId) -> Decision {
 /// Records the list and the settings of an initialized bootstrap member, if all reachable members still wait for the others.
 /// Without the list, the operator would wait forever for a lost bootstrap member.
 fn record_list_from_members(view: &View<'_>, cluster: ClusterId) -> Option<Step> {
-    let mut own = view.observed.reports.values().filter(|r| r.cluster == Some(cluster));
-    if own.clone().any(|r| r.state != MemberState::Joining) {
+    let mut own = view.observed.reports.values().filter(|report| report.cluster == Some(cluster));
+    if own.clone().any(|report| report.state != MemberState::Joining) {
         return None;
     }
     // A member that is to join a bootstrapped log knows no configuration yet.
-    let (config, settings) = own.find_map(|r| Some((r.config.as_ref()?, r.settings?)))?;
-    let ordinal = |name: &str| view.desired.name.ordinal_of_pod(name);
-    let members =
-        config.members.iter().map(|m| Some((ordinal(&m.name)?, m.member))).collect::<Option<_>>()?;
+    let (config, settings) = own.find_map(|report| Some((report.config.as_ref()?, report.settings?)))?;
+    let mut members = Vec::new();
+    for listed in &config.members {
+        members.push((view.desired.name.ordinal_of_pod(&listed.name)?, listed.member));
+    }
     Some(Step::RecordBootstrap { cluster, members, settings: Some(settings.values) })
 }
 

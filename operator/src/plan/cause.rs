@@ -24,7 +24,10 @@ pub(crate) struct Cause {
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.problem)?;
-        self.advice.as_ref().map_or(Ok(()), |advice| write!(f, "; {advice}"))
+        if let Some(advice) = &self.advice {
+            write!(f, "; {advice}")?;
+        }
+        Ok(())
     }
 }
 
@@ -62,9 +65,13 @@ impl View<'_> {
     pub(crate) fn cause(&self, ordinal: u32) -> Option<Cause> {
         let pod = self.observed.pods.get(&ordinal)?;
         // The node comes first: while it is down, the pod's status is out of date, and a deletion does not finish.
-        let on_node = self.node_cause(pod).filter(|_| ordinal < self.size() && !mutant!(NodeCauseHidden));
-        if on_node.is_some() || pod.deleting {
-            return on_node;
+        if ordinal < self.size()
+            && let Some(cause) = self.node_cause(pod)
+        {
+            return Some(cause);
+        }
+        if pod.deleting {
+            return None;
         }
         match &pod.failure {
             Some(failure) => Some(self.failure_cause(ordinal, pod, failure)),
@@ -88,8 +95,9 @@ impl View<'_> {
     /// Why the member at an ordinal is not ready, with its pod's name.
     pub(crate) fn not_ready_reason(&self, ordinal: u32) -> String {
         let report = self.observed.reports.get(&ordinal);
-        let pod = self.observed.pods.get(&ordinal).filter(|pod| !pod.deleting);
-        let (Some(report), Some(_)) = (report, pod) else { return unreachable_reason(self, ordinal) };
+        let (Some(report), Some(_)) = (report, self.staying_pod(ordinal)) else {
+            return unreachable_reason(self, ordinal);
+        };
         let name = self.desired.name.pod(ordinal);
         if report.disk_hangs {
             format!("{name}: its disk completes no writes")
@@ -125,11 +133,16 @@ impl View<'_> {
     }
 
     fn node_cause(&self, pod: &ObservedPod) -> Option<Cause> {
-        let node = pod.node.as_ref().filter(|_| !pod.ready)?;
+        inject!(NodeCauseHidden, return None);
+        if pod.ready {
+            return None;
+        }
+        let node = pod.node.as_ref()?;
         let obstacle = Obstacle { node: node.clone(), kind: ObstacleKind::NotReady };
         let (problem, advice) = match self.observed.nodes.as_ref().map(|nodes| nodes.get(node)) {
             Some(None) => (format!("node {node} no longer exists"), None),
             Some(Some(facts)) if facts.not_ready => (obstacle.to_string(), Some(obstacle.advice())),
+            // The operator may not read nodes, so the pod's own status is all that it has.
             None if pod.node_unreachable => (obstacle.to_string(), Some(obstacle.advice())),
             _ => return None,
         };
@@ -137,16 +150,20 @@ impl View<'_> {
     }
 
     fn mount_cause(&self, ordinal: u32, pod: &ObservedPod) -> Option<Cause> {
-        let is_about_volumes = |warning: &&String| {
-            warning.starts_with("FailedMount") || warning.starts_with("FailedAttachVolume")
-        };
-        let warning = pod.warning.as_ref().filter(is_about_volumes).filter(|_| !mutant!(MountCauseHidden))?;
-        // A new member does not help against a missing Secret of the application.
-        let volume = self.observed.pvcs.get(&ordinal).and_then(|pvc| pvc.volume.as_ref());
-        let replace = volume
-            .filter(|v| warning.contains(&format!("\"{v}\"")))
-            .and_then(|_| self.replace_command(ordinal));
-        let advice = replace.map(|command| format!("if the volume cannot be repaired, run {command}"));
+        inject!(MountCauseHidden, return None);
+        let warning = pod.warning.as_ref()?;
+        if !warning.starts_with("FailedMount") && !warning.starts_with("FailedAttachVolume") {
+            return None;
+        }
+        // A new member helps only if the warning is about its own volume, and not, for example, about a Secret of the application.
+        let mut advice = None;
+        if let Some(pvc) = self.observed.pvcs.get(&ordinal)
+            && let Some(volume) = &pvc.volume
+            && warning.contains(&format!("\"{volume}\""))
+            && let Some(command) = self.replace_command(ordinal)
+        {
+            advice = Some(format!("if the volume cannot be repaired, run {command}"));
+        }
         Some(Cause { reason: Reason::MountFailed, problem: warning.clone(), advice })
     }
 
@@ -159,12 +176,12 @@ impl View<'_> {
             FailureKind::Crash
                 if problem.starts_with("container synod ") && !self.members_at(ordinal).is_empty() =>
             {
-                let logs =
+                let mut advice =
                     format!("`kubectl logs {} -c synod --previous` says why", self.desired.name.pod(ordinal));
-                let replace = self.replace_command(ordinal);
-                let replace = replace
-                    .map(|command| format!("; if its disk is damaged, have the member replaced: {command}"));
-                (Reason::CrashLooping, Some(logs + &replace.unwrap_or_default()))
+                if let Some(command) = self.replace_command(ordinal) {
+                    advice += &format!("; if its disk is damaged, have the member replaced: {command}");
+                }
+                (Reason::CrashLooping, Some(advice))
             }
             FailureKind::Crash | FailureKind::Failed => (Reason::CrashLooping, None),
         };

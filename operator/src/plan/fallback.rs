@@ -16,8 +16,9 @@ const MIN_READY_SECONDS: i64 = 10;
 
 /// The step that turns the fallback on or off, which must come before the step of `decision`; `None` if it is as it should be.
 pub(super) fn pending_update(view: &View<'_>, decision: &Decision) -> Option<Step> {
-    let set = view.observed.set.as_ref().filter(|set| !set.deleting)?;
-    let enabled = should_be_enabled(view, set, decision)? && !mutant!(LostPodGetsBadRelease);
+    let set = view.staying_set()?;
+    let enabled = should_be_enabled(view, set, decision)?;
+    inject!(LostPodGetsBadRelease, enabled = false);
     let is_due = enabled != set.has_fallback && !view.is_rejected(Write::Fallback);
     is_due.then_some(Step::SetFallback { enabled })
 }
@@ -28,6 +29,7 @@ fn should_be_enabled(view: &View<'_>, set: &ObservedSet, decision: &Decision) ->
         return Some(false);
     }
     if set.observed_generation != set.generation || set.current_revision.is_empty() {
+        // The revisions in the StatefulSet's status are not those of its current template yet.
         return None;
     }
     let pods = &view.observed.pods;
@@ -56,8 +58,7 @@ fn should_be_enabled(view: &View<'_>, set: &ObservedSet, decision: &Decision) ->
 
 /// In a smaller log the canary alone takes the quorum, so there is nothing to protect.
 fn is_protected(view: &View<'_>) -> bool {
-    view.size() >= MIN_REDUNDANT_VOTERS
-        && view.observed.status.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.done)
+    view.size() >= MIN_REDUNDANT_VOTERS && view.is_bootstrapped()
 }
 
 fn is_quorum_lost(view: &View<'_>) -> bool {
@@ -66,8 +67,8 @@ fn is_quorum_lost(view: &View<'_>) -> bool {
 
 /// Whether a rollout is in progress, and there is reason to believe that the revision before it still works.
 fn can_fall_back(view: &View<'_>) -> bool {
-    let Some(set) = view.observed.set.as_ref().filter(|_| is_protected(view)) else { return false };
-    if set.current_revision == set.update_revision {
+    let Some(set) = &view.observed.set else { return false };
+    if !is_protected(view) || set.current_revision == set.update_revision {
         return false;
     }
     let mut old_pods =
@@ -86,17 +87,23 @@ fn can_fall_back(view: &View<'_>) -> bool {
 }
 
 impl View<'_> {
+    /// Whether Kubernetes recreates a missing pod from the last good revision.
+    pub(super) fn has_fallback(&self) -> bool {
+        self.observed.set.as_ref().is_some_and(|set| set.has_fallback)
+    }
+
     /// Whether a pod has the newest revision, and has yet to show that this revision works.
     pub(super) fn is_canary(&self, ordinal: u32) -> bool {
-        let Some(pod) = self.observed.pods.get(&ordinal).filter(|pod| !pod.deleting) else { return false };
+        let Some(pod) = self.staying_pod(ordinal) else { return false };
         if ordinal >= self.size() || self.is_outdated(ordinal) != Some(false) || self.is_pod_stable(pod) {
             return false;
         }
-        let votes = self.members_at(ordinal).iter().any(|member| self.voters().contains(member));
+        let votes = self.has_voter_at(ordinal);
         // A member outside the configuration is not ready, whatever its revision, nor is a lagging learner.
         let lags = |member| !self.is_configured(member) || (!votes && !self.is_caught_up(member));
         let is_joining = self.observed.reports.get(&ordinal).is_some_and(|report| lags(report.member));
-        if is_joining && pod.failure.is_none() && !mutant!(RollWaitsForUnaddedMember) {
+        inject!(RollWaitsForUnaddedMember, is_joining = false);
+        if is_joining && pod.failure.is_none() {
             return false;
         }
         // An additional pod may simply find no room.
@@ -127,8 +134,7 @@ impl View<'_> {
     /// Whether a broken canary should go back to the last good revision: the quorum needs its member, or it is not the only
     /// one. A pod that is lost while the fallback is off becomes a second canary.
     pub(super) fn should_revert_canary(&self, ordinal: u32) -> bool {
-        let has_fallback = self.observed.set.as_ref().is_some_and(|set| set.has_fallback);
-        if !has_fallback || !self.is_canary(ordinal) || !self.is_rollout_halted() {
+        if !self.has_fallback() || !self.is_canary(ordinal) || !self.is_rollout_halted() {
             return false;
         }
         is_quorum_lost(self) || (ordinal + 1..self.size()).any(|other| self.is_canary(other))

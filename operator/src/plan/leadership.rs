@@ -21,35 +21,40 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     if leader.ballot != request.ballot {
         return Decision::Idle;
     }
-    let to = match &request.to {
+    let successor = match &request.to {
         None => view.next_leader(from),
-        Some(pod) => {
-            let named = view.desired.name.ordinal_of_pod(pod).filter(|ordinal| *ordinal != from);
-            let fit = |ordinal| {
-                let mut members = view.members_at(ordinal).into_iter();
-                members.find(|m| view.can_lead(*m)).map(|m| (ordinal, m))
-            };
-            named.and_then(fit)
-        }
+        Some(pod) => named_successor(view, pod, from),
     };
-    let kind = OperationType::Configure;
-    let step = to.map(|(to, member)| Step::TransferLeader { from, to, member, cluster });
-    step.map_or(Decision::Idle, |step| Decision::step(step, kind, from))
+    let Some((to, member)) = successor else { return Decision::Idle };
+    debug_assert_ne!(from, to);
+    Decision::step(Step::TransferLeader { from, to, member, cluster }, OperationType::Configure, from)
+}
+
+/// The ordinal and the member of `pod`, if it can take over from the leader at the ordinal `from`.
+fn named_successor(view: &View<'_>, pod: &str, from: u32) -> Option<(u32, MemberId)> {
+    let ordinal = view.desired.name.ordinal_of_pod(pod)?;
+    if ordinal == from {
+        return None;
+    }
+    let member = view.members_at(ordinal).into_iter().find(|member| view.can_lead(*member))?;
+    Some((ordinal, member))
 }
 
 /// Handles a cluster in which no reachable member leads. All changes go through the leader, so one that only its followers
 /// can reach would block them forever, for instance on a node that was given up but still runs. A reachable follower then
 /// requests the leadership.
 pub(super) fn decide_without_leader(view: &View<'_>, blocker: Blocker) -> Decision {
-    let Some(leader) = view.unreachable_leader.filter(|_| blocker.kind == BlockerKind::NoLeader) else {
+    let (Some(leader), BlockerKind::NoLeader) = (view.unreachable_leader, blocker.kind) else {
         return Decision::Wait(blocker, None);
     };
     let home_ordinal = view.member_ordinals.get(&leader).copied();
     let operation = Operation { kind: OperationType::Repair, ordinal: home_ordinal };
     let pod = home_ordinal.and_then(|home_ordinal| view.observed.pods.get(&home_ordinal));
     let may_answer = pod.is_some_and(|pod| pod.ip.is_some() && !pod.deleting);
-    let waits = may_answer && !view.has_run_for(&operation, LEADER_TIMEOUT_SECONDS);
-    match (view.cluster, best_follower(view, leader).filter(|_| !waits)) {
+    if may_answer && !view.has_run_for(&operation, LEADER_TIMEOUT_SECONDS) {
+        return Decision::Wait(blocker, Some(operation));
+    }
+    match (view.cluster, best_follower(view, leader)) {
         (Some(cluster), Some((ordinal, member))) => {
             Decision::Do(Step::TakeLeadership { ordinal, member, cluster, from: leader }, operation)
         }
@@ -60,14 +65,12 @@ pub(super) fn decide_without_leader(view: &View<'_>, blocker: Blocker) -> Decisi
 /// The voter that should take over: reachable, active and with disk space. Prefers one that stays and has the newest
 /// revision, and then the most up to date.
 fn best_follower(view: &View<'_>, leader: MemberId) -> Option<(u32, MemberId)> {
-    let voters = view.voters();
-    let fit = view.observed.reports.iter().filter(|(_, r)| {
-        let follows = r.leader == Some(leader) && r.state == MemberState::Active && r.ready;
-        follows
-            && voters.contains(&r.member)
-            && view.live.contains(&r.member)
-            && r.disk_space != DiskSpace::Full
+    let candidates = view.observed.reports.iter().filter(|(_, report)| {
+        let follows = report.leader == Some(leader) && report.state == MemberState::Active && report.ready;
+        follows && view.is_live_voter(report.member) && report.disk_space != DiskSpace::Full
     });
-    let best = fit.min_by_key(|(o, r)| (view.is_leaving_or_restarting(**o), Reverse(r.chosen_through), **o));
-    best.map(|(o, r)| (*o, r.member))
+    let (ordinal, report) = candidates.min_by_key(|&(&ordinal, report)| {
+        (view.is_leaving_or_restarting(ordinal), Reverse(report.chosen_through), ordinal)
+    })?;
+    Some((*ordinal, report.member))
 }

@@ -3,7 +3,7 @@
 
 use crate::crd::Budget;
 use crate::model::names::MemberId;
-use crate::model::observation::{MemberState, Report, Write};
+use crate::model::observation::{MemberState, ObservedPod, Report, Write};
 
 use super::view::majority;
 use super::{PvcIdentity, RoleLabel, Step, View};
@@ -34,36 +34,41 @@ pub(super) fn min_available(view: &View<'_>, leaving: Option<MemberId>, rolling:
         let target = usize::try_from(view.desired.voters()).unwrap_or(usize::MAX);
         majority(voters.len().max(target))
     };
-    let quorum = if mutant!(BudgetTooLow) { quorum.saturating_sub(1) } else { quorum };
+    inject!(BudgetTooLow, quorum = quorum.saturating_sub(1));
+    let protected = if is_budget_locked(view) { quorum.max(voters.len()) } else { quorum };
+    let wanted = u32::try_from(protected + miscounted_pods(view, leaving)).ok();
     // Never lower the budget without a leader: only a leader can report that a voter is back.
-    let floor = view.observed.budget.filter(|_| view.leader.is_none()).and_then(|b| u32::try_from(b).ok());
-    let quorum = if is_budget_locked(view) { quorum.max(voters.len()) } else { quorum };
-    u32::try_from(quorum + miscounted_pods(view, leaving)).ok().max(floor)
+    if view.leader.is_none() {
+        return wanted.max(current_budget(view));
+    }
+    wanted
+}
+
+fn current_budget(view: &View<'_>) -> Option<u32> {
+    u32::try_from(view.observed.budget?).ok()
 }
 
 /// Whether the budget must cover every voter and allow no eviction, because no leader reports a healthy quorum. A partitioned
 /// leader takes all others for lost, and any voter may be the one with which a quorum returns. docs: decisions/0122.
 fn is_budget_locked(view: &View<'_>) -> bool {
-    let is_formed = view.observed.status.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.done);
+    inject!(BudgetOpenWithoutQuorum, return false);
+    // A leader that only the operator cannot reach still has its quorum.
+    if !view.is_bootstrapped() || view.unreachable_leader.is_some() {
+        return false;
+    }
     let voters = view.voters();
-    let healthy = voters.iter().filter(|member| view.is_healthy(**member)).count();
-    is_formed
-        && view.unreachable_leader.is_none()
-        && healthy < majority(voters.len())
-        && !mutant!(BudgetOpenWithoutQuorum)
+    view.count_healthy(&voters) < majority(voters.len())
 }
 
 /// The number of pods that the budget counts only because their new labels are rejected. `minAvailable` is raised by as
 /// many.
 fn miscounted_pods(view: &View<'_>, leaving: Option<MemberId>) -> usize {
-    let counts = |label: &&RoleLabel| {
-        let counted = view.observed.pods.get(&label.ordinal).is_some_and(|pod| pod.counted);
-        counted
-            && !label.counted
-            && view.is_rejected(Write::Label(label.ordinal))
-            && !mutant!(BudgetIgnoresRejectedLabel)
+    inject!(BudgetIgnoresRejectedLabel, return 0);
+    let is_miscounted = |wanted: &&RoleLabel| {
+        let is_counted = view.observed.pods.get(&wanted.ordinal).is_some_and(|pod| pod.counted);
+        is_counted && !wanted.counted && view.is_rejected(Write::Label(wanted.ordinal))
     };
-    changed_labels(view, leaving).iter().filter(counts).count()
+    changed_labels(view, leaving).iter().filter(is_miscounted).count()
 }
 
 /// The labels, annotations and budget to write before the plan's step; `None` if all are up to date or rejected.
@@ -75,8 +80,7 @@ pub(super) fn pending_update(
     let (mut labels, mut identities) = (changed_labels(view, leaving), changed_pvc_identities(view));
     labels.retain(|label| !view.is_rejected(Write::Label(label.ordinal)));
     identities.retain(|identity| !view.is_rejected(Write::Pvc(identity.ordinal)));
-    let current = view.observed.budget.and_then(|b| u32::try_from(b).ok());
-    let differs = current != budget || view.observed.budget_outdated;
+    let differs = current_budget(view) != budget || view.observed.budget_outdated;
     let budget_due = view.observed.set.is_some() && differs && !view.observed.budget_rejected;
     if labels.is_empty() && identities.is_empty() && !budget_due {
         return None;
@@ -88,22 +92,16 @@ pub(super) fn pending_update(
 /// unreachable leader, its followers are counted: one too many only blocks a drain, but one too few could cost the quorum.
 fn changed_labels(view: &View<'_>, leaving: Option<MemberId>) -> Vec<RoleLabel> {
     let mut labels = Vec::new();
-    for (ordinal, pod) in view.observed.pods.iter().filter(|(_, p)| !p.deleting) {
+    for (ordinal, pod) in &view.observed.pods {
+        if pod.deleting {
+            continue;
+        }
         let role = match (role(view, *ordinal, leaving), &pod.role) {
             (Some(role), _) => role,
             (None, None) => "none",
             (None, Some(_)) => continue,
         };
-        let mut members = view.members_at(*ordinal).into_iter();
-        let connected = match view.leader {
-            _ if mutant!(BudgetCountsPartitionedVoters) || is_budget_locked(view) => true,
-            Some(_) => members.any(|m| view.is_healthy(m)),
-            None => {
-                pod.counted || (view.unreachable_leader.is_some() && members.any(|m| view.live.contains(&m)))
-            }
-        };
-        // A voter that is Ready but cut off must not count: otherwise a drain could cost the quorum.
-        let counted = connected && role == "voter";
+        let counted = role == "voter" && counts_as_available(view, *ordinal, pod);
         if pod.role.as_deref() != Some(role) || pod.counted != counted {
             labels.push(RoleLabel { ordinal: *ordinal, uid: pod.uid.clone(), role, counted });
         }
@@ -111,20 +109,40 @@ fn changed_labels(view: &View<'_>, leaving: Option<MemberId>) -> Vec<RoleLabel> 
     labels
 }
 
+/// Whether the budget counts a voter's pod.
+fn counts_as_available(view: &View<'_>, ordinal: u32, pod: &ObservedPod) -> bool {
+    inject!(BudgetCountsPartitionedVoters, return true);
+    if is_budget_locked(view) {
+        return true;
+    }
+    if view.leader.is_some() {
+        // A voter that is Ready but cut off must not count: otherwise a drain could cost the quorum.
+        return view.members_at(ordinal).into_iter().any(|member| view.is_healthy(member));
+    }
+    // Only a leader can report that a voter is cut off, so no pod loses its label now.
+    pod.counted || (view.unreachable_leader.is_some() && view.has_live_member_at(ordinal))
+}
+
 /// The role of an ordinal's member in the configuration; `None` if no configuration is known.
 fn role(view: &View<'_>, ordinal: u32, leaving: Option<MemberId>) -> Option<&'static str> {
     let config = view.config?;
     // While a pod's member is unreachable, the pod keeps the role of the member that was there.
     let members = match view.observed.reports.get(&ordinal) {
-        Some(r) => vec![r.member],
+        Some(report) => vec![report.member],
         None => view.members_at(ordinal),
     };
-    let stays = members.iter().filter(|m| Some(**m) != leaving);
-    Some(match stays.filter_map(|m| config.get(*m)).map(|m| m.voter).max() {
-        Some(true) => "voter",
-        Some(false) => "learner",
-        None => "none",
-    })
+    let mut role = "none";
+    for member in members {
+        if Some(member) == leaving {
+            continue;
+        }
+        match config.get(member) {
+            Some(configured) if configured.voter => return Some("voter"),
+            Some(_) => role = "learner",
+            None => {}
+        }
+    }
+    Some(role)
 }
 
 /// PVCs whose identity annotations differ from what is on the disk. A PVC is annotated before its member joins a cluster, so
@@ -135,18 +153,23 @@ fn changed_pvc_identities(view: &View<'_>) -> Vec<PvcIdentity> {
         let Some(pvc) = view.observed.pvcs.get(ordinal) else { continue };
         // A removed member keeps its annotation, which names the same member as the label `retired`. Without any annotation,
         // its PVC would never be cleaned up.
-        let out = matches!(report.state, MemberState::Removed | MemberState::Quarantined(_));
-        if out && (pvc.member.is_some() || mutant!(QuarantinedDiskNotAnnotated)) {
+        let has_left = matches!(report.state, MemberState::Removed | MemberState::Quarantined(_));
+        let is_annotated = pvc.member.is_some();
+        inject!(QuarantinedDiskNotAnnotated, is_annotated = true);
+        if has_left && is_annotated {
             continue;
         }
-        // The cluster id stays as long as the disk is the same: it may be the only trace of an interrupted bootstrap.
-        let retained = pvc.cluster.filter(|_| pvc.member == Some(report.member));
-        let listed = view.cluster.filter(|_| is_bootstrap_member(view, report.member));
-        let cluster = report.cluster.or(listed).or(retained);
+        let is_same_disk = pvc.member == Some(report.member);
+        let cluster = match (report.cluster, view.cluster) {
+            (Some(reported), _) => Some(reported),
+            (None, Some(planned)) if is_bootstrap_member(view, report.member) => Some(planned),
+            // The cluster id stays as long as the disk is the same: it may be the only trace of an interrupted bootstrap.
+            (None, _) if is_same_disk => pvc.cluster,
+            (None, _) => None,
+        };
         let stays = *ordinal < view.desired.replicas;
         let returns = pvc.retired.is_some() && stays && was_never_added(view, report);
-        if pvc.member != Some(report.member) || pvc.cluster != cluster || pvc.identity_lacks_volume || returns
-        {
+        if !is_same_disk || pvc.cluster != cluster || pvc.identity_lacks_volume || returns {
             identities.push(PvcIdentity {
                 ordinal: *ordinal,
                 uid: pvc.uid.clone(),
@@ -161,15 +184,16 @@ fn changed_pvc_identities(view: &View<'_>) -> Vec<PvcIdentity> {
 /// Whether the member follows the log, but was never in a configuration. A scale-down may have retained its PVC before the
 /// member was added; it is not that of a removed member.
 fn was_never_added(view: &View<'_>, report: &Report) -> bool {
+    inject!(UnaddedMemberConsideredRemoved, return false);
     let member = report.member;
     let follows = view.leader.is_some() && report.cluster == view.cluster;
-    let unknown = report.config.as_ref().is_some_and(|c| c.get(member).is_none());
-    let removed = view.was_removed(member) || report.removed.iter().any(|r| r.member == member);
-    follows && unknown && !removed && !mutant!(UnaddedMemberConsideredRemoved)
+    let unknown = report.config.as_ref().is_some_and(|config| config.get(member).is_none());
+    let removed = view.was_removed(member) || report.removed.iter().any(|removed| removed.member == member);
+    follows && unknown && !removed
 }
 
 /// Whether an empty disk is about to become a member, because it is listed for the bootstrap.
 fn is_bootstrap_member(view: &View<'_>, member: MemberId) -> bool {
-    let listed = view.observed.status.bootstrap.iter().flat_map(|b| &b.members);
-    listed.filter_map(|m| m.member_id.parse::<MemberId>().ok()).any(|id| id == member)
+    let Some(bootstrap) = &view.observed.status.bootstrap else { return false };
+    bootstrap.members.iter().any(|listed| listed.member_id.parse().ok() == Some(member))
 }

@@ -34,13 +34,13 @@ enum Fit {
 /// Gives the StatefulSet the claim templates of the spec, and then deletes the PVCs that wait for a volume of the old kind.
 /// Neither step touches data, so neither needs a log.
 pub(super) fn update_claims(view: &View<'_>) -> Decision {
-    let o = view.observed;
-    let has_set = o.set.as_ref().is_some_and(|set| !set.deleting);
-    if !has_set || o.deleting || view.desired.spec.paused || view.desired.is_invalid(Part::Storage) {
+    let observed = view.observed;
+    let Some(set) = view.staying_set() else { return Decision::Idle };
+    if observed.deleting || view.desired.spec.paused || view.desired.is_invalid(Part::Storage) {
         return Decision::Idle;
     }
     if has_current_templates(view) {
-        let deletions = o.unbound_pvcs.iter().map(|pvc| Step::DeleteUnboundPvc(pvc.clone()));
+        let deletions = observed.unbound_pvcs.iter().map(|pvc| Step::DeleteUnboundPvc(pvc.clone()));
         return view
             .first_actionable(deletions.map(|step| Decision::step(step, OperationType::Repair, None)));
     }
@@ -50,12 +50,12 @@ pub(super) fn update_claims(view: &View<'_>) -> Decision {
     }
     // The new StatefulSet gets the pod template of the spec, and knows no last good revision. So a rollout comes first,
     // unless it may be waiting for a volume.
-    let is_rolled_out = o.pods.keys().all(|ordinal| view.is_outdated(*ordinal) == Some(false));
-    let is_frozen = o.awaits_rollout_slot || o.template_rejected;
+    let is_rolled_out = observed.pods.keys().all(|ordinal| view.is_outdated(*ordinal) == Some(false));
+    let is_frozen = observed.awaits_rollout_slot || observed.template_rejected;
     let is_safe = !is_frozen && (is_rolled_out || is_rollout_awaiting_volume(view)) && fit(view) == Fit::Fits;
     // A hibernated log cannot tell whether it fits a smaller size, which thus waits. A new claim cannot: it needs hibernation.
-    let is_hibernated = view.size() == 0 && o.pods.is_empty();
-    let live = o.set.as_ref().and_then(|set| set.pvc_template.as_ref());
+    let is_hibernated = view.size() == 0 && observed.pods.is_empty();
+    let live = set.pvc_template.as_ref();
     let has_other_claims = live.is_some_and(|live| claims::is_claim_added_or_removed(view.desired, live));
     if is_safe || (is_hibernated && (has_other_claims || fit(view) == Fit::Fits)) {
         return view.wait_if_rejected(Decision::step(Step::RecreateSet, OperationType::Configure, None));
@@ -65,12 +65,15 @@ pub(super) fn update_claims(view: &View<'_>) -> Decision {
 
 /// Whether an unbound PVC may be what holds up a rollout. That of an additional pod does not, if enough voters run.
 fn is_rollout_awaiting_volume(view: &View<'_>) -> bool {
-    let (o, voters) = (view.observed, view.voters());
-    let is_release_suspect = view.is_rollout_halted()
-        && o.pods.iter().any(|(ordinal, pod)| pod.node.is_some() && view.is_canary(*ordinal));
-    let is_redundant = view.leader.is_some() && voters.len() >= MIN_REDUNDANT_VOTERS as usize;
-    let has_voter = |ordinal| view.members_at(ordinal).iter().any(|member| voters.contains(member));
-    !is_release_suspect && o.unbound_pvcs.iter().any(|pvc| !is_redundant || has_voter(pvc.ordinal))
+    let observed = view.observed;
+    // A canary that has a node has its volume too, so the release itself is what holds up the rollout.
+    let has_scheduled_canary =
+        observed.pods.iter().any(|(ordinal, pod)| pod.node.is_some() && view.is_canary(*ordinal));
+    if has_scheduled_canary && view.is_rollout_halted() {
+        return false;
+    }
+    let is_redundant = view.leader.is_some() && view.voters().len() >= MIN_REDUNDANT_VOTERS as usize;
+    observed.unbound_pvcs.iter().any(|pvc| !is_redundant || view.has_voter_at(pvc.ordinal))
 }
 
 /// Removes the next member with an old volume. The replacement phase then deletes its PVC, and admits its successor.
@@ -78,24 +81,23 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     let wait = |why: String| {
         Decision::wait(BlockerKind::MembersNotReady, format!("storage migration: {why}"), KIND, None)
     };
-    let leader = view.leader.map(|(ordinal, _)| ordinal);
     // The leader is last, so that leadership moves only once.
-    let next = view.ordinals_to_migrate().into_iter().min_by_key(|ordinal| Some(*ordinal) == leader);
-    let Some(ordinal) = next.filter(|_| view.migration_obstacle().is_none()) else {
-        return match view.desired.has_spare {
-            true => wait("the spare member stays until all others are healthy".into()),
-            false => Decision::Idle,
-        };
+    let next = view.ordinals_to_migrate().into_iter().min_by_key(|ordinal| view.is_leader_at(*ordinal));
+    let ordinal = match next {
+        Some(ordinal) if view.migration_obstacle().is_none() => ordinal,
+        _ if view.desired.has_spare => {
+            return wait("the spare member stays until all others are healthy".into());
+        }
+        _ => return Decision::Idle,
     };
     if !has_current_templates(view) || fit(view) == Fit::Unknown {
         return wait(
             "it begins when all pods have the newest revision, and the size of the data is known".into(),
         );
     }
-    let has_all_voters =
-        u32::try_from(view.voters().len()).is_ok_and(|voters| voters >= view.desired.voters());
-    let is_spare_voting = view.desired.has_spare && has_all_voters;
-    if !is_spare_voting && !mutant!(MigrationWithoutSpare) {
+    let is_spare_voting = view.desired.has_spare && view.has_all_voters();
+    inject!(MigrationWithoutSpare, is_spare_voting = true);
+    if !is_spare_voting {
         return wait("a spare member is added first".into());
     }
     for other in (0..view.desired.replicas).filter(|other| *other != ordinal) {
@@ -103,9 +105,11 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
             return wait(why);
         }
     }
-    match view.observed.reports.get(&ordinal).filter(|report| view.is_configured(report.member)) {
-        Some(report) => scale_down::remove(view, report.member, ordinal, KIND),
-        None => wait(view.not_ready_reason(ordinal)),
+    match view.observed.reports.get(&ordinal) {
+        Some(report) if view.is_configured(report.member) => {
+            scale_down::remove(view, report.member, ordinal, KIND)
+        }
+        _ => wait(view.not_ready_reason(ordinal)),
     }
 }
 
@@ -116,20 +120,20 @@ fn why_not_a_substitute(view: &View<'_>, ordinal: u32, leaving: u32) -> Option<S
     if !has_healthy_member(view, ordinal) || !is_settled {
         return Some(view.not_ready_reason(ordinal));
     }
-    let has_files = view.has_files_of(ordinal, leaving) == Some(true);
-    (!has_files).then(|| {
-        format!("{} has yet to report all history files and checkpoints", view.desired.name.pod(ordinal))
-    })
+    if view.has_files_of(ordinal, leaving) != Some(true) {
+        let pod = view.desired.name.pod(ordinal);
+        return Some(format!("{pod} has yet to report all history files and checkpoints"));
+    }
+    None
 }
 
 fn has_healthy_member(view: &View<'_>, ordinal: u32) -> bool {
-    let report = view.observed.reports.get(&ordinal);
-    report.is_some_and(|r| view.is_configured(r.member) && view.is_healthy(r.member))
-        && !view.is_pvc_terminating(ordinal)
+    let Some(report) = view.observed.reports.get(&ordinal) else { return false };
+    view.is_configured(report.member) && view.is_healthy(report.member) && !view.is_pvc_terminating(ordinal)
 }
 
 fn has_current_templates(view: &View<'_>) -> bool {
-    let Some(set) = view.observed.set.as_ref().filter(|set| !set.deleting) else { return false };
+    let Some(set) = view.staying_set() else { return false };
     set.pvc_template.as_ref().is_none_or(|live| !claims::are_templates_outdated(view.desired, live))
 }
 
@@ -187,9 +191,9 @@ impl View<'_> {
             return is_due && self.leader.is_some() && has_current_templates(self) && fit(self) == Fit::Fits;
         }
         let permanent = self.desired.permanent_replicas();
-        let votes =
-            |ordinal: &u32| self.members_at(*ordinal).iter().any(|member| self.voters().contains(member));
-        let voters = u32::try_from((0..permanent).filter(votes).count()).unwrap_or(u32::MAX);
+        let voters = (0..permanent).filter(|ordinal| self.has_voter_at(*ordinal)).count();
+        let voters = u32::try_from(voters).unwrap_or(u32::MAX);
+        // A hibernated log cannot show that its members are healthy, so its migration stays open.
         let is_complete = permanent > 0
             && (0..permanent).all(|ordinal| has_healthy_member(self, ordinal))
             && voters + u32::from(self.desired.has_spare) >= self.desired.voters();

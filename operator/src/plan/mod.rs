@@ -132,28 +132,29 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
     let rolling = matches!(&decision, Decision::Do(Step::Evict { .. }, _));
     let budget = metadata::min_available(&view, leaving, rolling);
     let is_suspended = matches!(&decision, Decision::Wait(blocker, _) if blocker.forbids_writes());
-    let pvcs = match &decision {
-        Decision::Do(..) | Decision::Wait(..) if mutant!(WhenDeletedAppliedLast) => Vec::new(),
-        _ => pvcs::patches(&view, is_suspended),
-    };
-    let size = current_size(&view, &decision);
+    // The PVCs are patched whatever the step is: a blocked step must not delay what `whenDeleted` says about the data.
+    let pvcs = pvcs::patches(&view, is_suspended);
+    inject!(WhenDeletedAppliedLast, pvcs = if decision == Decision::Idle { pvcs } else { Vec::new() });
+    let mut size = current_size(&view, &decision);
     let finalizer = pvcs::finalizer_change(&view);
-    let plan = |step, blocker, operation| Plan { size, budget, step, blocker, operation, pvcs, finalizer };
     // Phase 5: before a membership change or a restart, labels and budget must match the state that it leaves.
-    let sync_step = fallback::pending_update(&view, &decision)
-        .or_else(|| metadata::pending_update(&view, leaving, budget))
-        .filter(|_| !is_suspended);
-    match (sync_step, decision) {
-        (Some(step), Decision::Do(_, operation)) => plan(Some(step), None, Some(operation)),
-        (Some(step), Decision::Wait(_, operation)) => plan(Some(step), None, operation),
-        (Some(step), Decision::Idle) => plan(Some(step), None, None),
-        (None, Decision::Idle) => plan(None, None, None),
-        (None, Decision::Wait(blocker, operation)) => plan(None, Some(blocker), operation),
-        (None, Decision::Do(step, operation)) => {
-            let size = if let Step::Scale { to, .. } = &step { *to } else { size };
-            Plan { size, ..plan(Some(step), None, Some(operation)) }
-        }
+    let preparation = fallback::pending_update(&view, &decision)
+        .or_else(|| metadata::pending_update(&view, leaving, budget));
+    let (mut step, mut blocker, operation) = match decision {
+        Decision::Idle => (None, None, None),
+        Decision::Do(step, operation) => (Some(step), None, Some(operation)),
+        Decision::Wait(blocker, operation) => (None, Some(blocker), operation),
+    };
+    if preparation.is_some() && !is_suspended {
+        // The operation stays recorded, and the next reconcile derives its step again.
+        (step, blocker) = (preparation, None);
     }
+    if let Some(Step::Scale { to, .. }) = &step {
+        size = *to;
+    }
+    debug_assert!(step.is_none() || blocker.is_none(), "a plan either acts or waits");
+    debug_assert!(step.is_none() || !is_suspended, "a paused or deleted cluster gets no step");
+    Plan { size, budget, step, blocker, operation, pvcs, finalizer }
 }
 
 /// The size with which the StatefulSet is written if the step does not change it. A new one is never created empty. If
@@ -161,15 +162,19 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
 /// docs: operator-rules.md, rule 4.
 fn current_size(view: &View<'_>, decision: &Decision) -> u32 {
     let own = view.size();
-    match decision {
-        _ if mutant!(SizeRevertedBelowMembers) => return own,
-        Decision::Do(Step::Scale { to, .. }, _) if own == 0 => return *to,
-        _ if own == 0 => return own,
-        _ => {}
+    inject!(SizeRevertedBelowMembers, return own);
+    if own == 0 {
+        return match decision {
+            Decision::Do(Step::Scale { to, .. }, _) => *to,
+            _ => 0,
+        };
     }
+    let needed = own.max(size::floor(view));
     let live = view.observed.set.as_ref().map_or(own, |set| set.replicas);
-    let uncertain = (own..live).filter(|ordinal| view.possible_member_at(*ordinal).is_some()).max();
-    own.max(size::floor(view)).max(uncertain.map_or(0, |ordinal| ordinal + 1))
+    match (own..live).rfind(|ordinal| view.possible_member_at(*ordinal).is_some()) {
+        Some(last_uncertain) => needed.max(last_uncertain + 1),
+        None => needed,
+    }
 }
 
 /// Evaluates the phases in their order; the first one that has something to do or to wait for decides.
@@ -197,6 +202,12 @@ fn decide(view: &View<'_>) -> Decision {
     if let Some(blocker) = view.pending_change_blocker() {
         return Decision::Wait(blocker, view.running_operation());
     }
+    decide_with_leader(view)
+}
+
+/// Evaluates the phases that change a working log.
+fn decide_with_leader(view: &View<'_>) -> Decision {
+    debug_assert!(view.leader.is_some(), "without a leader, the quorum blocker has decided");
     let phases: [fn(&View<'_>) -> Decision; 11] = [
         replace::restore_voters,
         replace::resume,
@@ -210,6 +221,7 @@ fn decide(view: &View<'_>) -> Decision {
         zones::decide,
         migration::decide,
     ];
+    // The first phase that is blocked, but lets the later ones continue.
     let mut stuck: Option<(Blocker, Option<Operation>)> = None;
     for phase in phases {
         match view.wait_if_rejected(phase(view)) {

@@ -24,19 +24,24 @@ pub(super) fn patches(view: &View<'_>, only_ownership: bool) -> Vec<PvcPatch> {
     let owned = is_obsolete && view.desired.spec.storage.when_deleted == WhenDeleted::Delete;
     let wanted = view.volume_bytes();
     let mut patches = Vec::new();
-    for (ordinal, pvc) in view.observed.pvcs.iter().filter(|(o, c)| !c.deleting && view.is_own_pvc(**o, c)) {
+    for (ordinal, pvc) in &view.observed.pvcs {
+        if pvc.deleting || !view.is_own_pvc(*ordinal, pvc) {
+            continue;
+        }
         let mut patch = |change| {
             patches.push(PvcPatch { ordinal: *ordinal, uid: pvc.uid.clone(), change });
         };
         if pvc.owned != owned {
             patch(PvcChange::Own(owned));
         }
-        if let Some(metadata) = pvc.metadata_patch.as_ref().filter(|_| !only_ownership) {
+        if only_ownership {
+            continue;
+        }
+        if let Some(metadata) = &pvc.metadata_patch {
             patch(PvcChange::Metadata(metadata.clone()));
         }
         // A retired disk grows when it is used again. One that is about to be replaced may be unable to.
-        if pvc.requested < wanted && pvc.retired.is_none() && pvc.storage_change.is_none() && !only_ownership
-        {
+        if pvc.requested < wanted && pvc.retired.is_none() && pvc.storage_change.is_none() {
             patch(PvcChange::Resize(match wanted == view.desired.storage_bytes {
                 true => view.desired.spec.storage.size.clone(),
                 false => format_size(wanted),
@@ -44,6 +49,11 @@ pub(super) fn patches(view: &View<'_>, only_ownership: bool) -> Vec<PvcPatch> {
         }
     }
     patches
+}
+
+/// Whether a PVC is labelled as this cluster's, and neither retired nor being deleted.
+fn is_in_use(pvc: &ObservedPvc) -> bool {
+    !pvc.deleting && pvc.retired.is_none() && !pvc.unlabelled
 }
 
 /// The size of a PVC need not be a whole number of MiB.
@@ -54,9 +64,9 @@ fn format_size(bytes: u64) -> String {
 impl View<'_> {
     /// The smallest size that a member's PVC requests, as a quantity.
     pub(crate) fn smallest_volume_size(&self) -> Option<String> {
-        let used =
-            self.observed.pvcs.values().filter(|c| !c.deleting && c.retired.is_none() && !c.unlabelled);
-        used.map(|pvc| pvc.requested).min().map(format_size)
+        let used = self.observed.pvcs.values().filter(|pvc| is_in_use(pvc));
+        let smallest = used.map(|pvc| pvc.requested).min()?;
+        Some(format_size(smallest))
     }
 
     /// Whether a PVC belongs to this cluster. An unlabelled one does once a pod uses it: until then it may be left from
@@ -73,39 +83,47 @@ impl View<'_> {
     pub(crate) fn volume_bytes(&self) -> u64 {
         let size = self.desired.storage_bytes;
         let Some(rule) = self.desired.auto_grow else { return size };
+        // A volume that is being replaced by a smaller one must not make its successor grow.
         let stays =
-            |c: &ObservedPvc| c.retired.is_none() && c.storage_change != Some(StorageChange::SmallerSize);
-        let used = || self.observed.pvcs.iter().filter(|(_, c)| !c.deleting && stays(c) && !c.unlabelled);
-        let grown = used().map(|(_, pvc)| pvc.requested).max().unwrap_or(0).min(rule.max);
-        let now = size.max(grown);
-        let is_full = used().any(|(ordinal, pvc)| {
-            self.observed.reports.get(ordinal).is_some_and(|report| needs_expansion(pvc, report, now, rule))
+            |pvc: &ObservedPvc| is_in_use(pvc) && pvc.storage_change != Some(StorageChange::SmallerSize);
+        let staying = || self.observed.pvcs.iter().filter(|(_, pvc)| stays(pvc));
+        // Every member stores the same log, so all volumes follow the largest.
+        let largest = staying().map(|(_, pvc)| pvc.requested).max().unwrap_or(0);
+        let current = size.max(largest.min(rule.max));
+        let is_full = staying().any(|(ordinal, pvc)| {
+            self.observed
+                .reports
+                .get(ordinal)
+                .is_some_and(|report| needs_expansion(pvc, report, current, rule))
         });
         if !is_full {
-            return now;
+            return current;
         }
-        let more = now.saturating_add(now / 2).min(rule.max);
-        now.max(more >> 20 << 20)
+        let expanded = current.saturating_add(current / 2).min(rule.max);
+        let in_whole_mib = expanded >> 20 << 20;
+        current.max(in_whole_mib)
     }
 
     /// Whether an ordinal's file system needs a restart of its pod to grow. Most are expanded online; the others can be
     /// recognised only by a timeout.
     pub(super) fn resize_needs_restart(&self, ordinal: u32) -> bool {
-        self.restarted_since_resize(ordinal).is_some_and(|restarted| !restarted)
+        self.restarted_since_resize(ordinal) == Some(false)
     }
 
     /// Whether the file system of an ordinal's volume did not grow with a restart of its pod either. Another
     /// restart would not help.
     pub(crate) fn has_resize_failed(&self, ordinal: u32) -> bool {
-        self.restarted_since_resize(ordinal).is_some_and(|restarted| restarted)
+        self.restarted_since_resize(ordinal) == Some(true)
     }
 
     /// Whether the pod has been created since its file system should grow; `None` while there is still time.
     fn restarted_since_resize(&self, ordinal: u32) -> Option<bool> {
         let since = self.observed.pvcs.get(&ordinal)?.resize_pending_since?;
         let pod = self.observed.pods.get(&ordinal)?;
-        let late = self.observed.now.duration_since(since).as_secs() >= ONLINE_RESIZE_SECONDS;
-        late.then(|| pod.created.is_some_and(|created| created >= since))
+        if self.observed.now.duration_since(since).as_secs() < ONLINE_RESIZE_SECONDS {
+            return None;
+        }
+        Some(pod.created.is_some_and(|created| created >= since))
     }
 }
 

@@ -22,7 +22,8 @@ impl Step {
 impl View<'_> {
     /// Whether the API server has rejected this write recently.
     pub(super) fn is_rejected(&self, write: Write) -> bool {
-        self.observed.rejected.contains_key(&write) && !mutant!(RejectedStepRepeated)
+        inject!(RejectedStepRepeated, return false);
+        self.observed.rejected.contains_key(&write)
     }
 
     /// Turns a step into a wait if it needs a write that is rejected.
@@ -35,26 +36,26 @@ impl View<'_> {
             Write::Stop(_) | Write::Recreate => step.write() == Some(write),
             Write::Label(ordinal) => self.relies_on_label(step, ordinal),
             // The pod would come back with the revision that it has.
-            Write::Fallback => {
-                self.observed.set.as_ref().is_some_and(|set| set.has_fallback)
-                    && self.restarts_outdated_pod(step)
-            }
+            Write::Fallback => self.has_fallback() && self.restarts_outdated_pod(step),
             Write::Size => matches!(step, Step::Scale { .. }),
         };
-        match self.observed.rejected.iter().find(|(write, _)| self.is_rejected(**write) && needs(**write)) {
-            Some((_, why)) => {
-                Decision::Wait(Blocker::new(BlockerKind::Rejected, why), Some(operation.clone()))
+        for (write, why) in &self.observed.rejected {
+            if self.is_rejected(*write) && needs(*write) {
+                return Decision::Wait(Blocker::new(BlockerKind::Rejected, why), Some(operation.clone()));
             }
-            None => decision,
         }
+        decision
     }
 
     /// Whether a step would remove a voter whose pod the budget still counts, while the budget cannot be raised to
     /// compensate.
     fn relies_on_label(&self, step: &Step, ordinal: u32) -> bool {
-        let o = self.observed;
-        let counts = o.budget.is_some() && o.pods.get(&ordinal).is_some_and(|pod| pod.counted && pod.ready);
-        counts && o.budget_rejected && matches!(step, Step::RemoveMember(change) if change.ordinal == ordinal)
+        let observed = self.observed;
+        let counts = observed.budget.is_some()
+            && observed.pods.get(&ordinal).is_some_and(|pod| pod.counted && pod.ready);
+        counts
+            && observed.budget_rejected
+            && matches!(step, Step::RemoveMember(change) if change.ordinal == ordinal)
     }
 
     /// Whether a step is safe only once the PVC of an ordinal is up to date. While a pod is unreachable, the annotations on
@@ -68,7 +69,7 @@ impl View<'_> {
             // Hibernation keeps every disk.
             Step::Scale { from, to } => *to > 0 && (*to..*from).contains(&pvc),
             Step::AddLearner(change) | Step::Promote(change) | Step::RemoveMember(change) => {
-                let annotated = self.observed.pvcs.get(&pvc).and_then(|c| c.member);
+                let annotated = self.observed.pvcs.get(&pvc).and_then(|claim| claim.member);
                 change.ordinal == pvc || annotated == Some(change.member)
             }
             Step::Join { ordinal, .. }
@@ -95,10 +96,16 @@ impl View<'_> {
 
     /// The first decision that is not idle. Rejected steps come last, so one pod or PVC does not block the others.
     pub(super) fn first_actionable(&self, decisions: impl IntoIterator<Item = Decision>) -> Decision {
-        let due = decisions.into_iter().filter(|decision| *decision != Decision::Idle);
-        due.map(|decision| self.wait_if_rejected(decision))
-            .min_by_key(Decision::is_rejected)
-            .unwrap_or(Decision::Idle)
+        let mut first_rejected = None;
+        for decision in decisions {
+            let decision = self.wait_if_rejected(decision);
+            if decision.is_rejected() {
+                first_rejected.get_or_insert(decision);
+            } else if decision != Decision::Idle {
+                return decision;
+            }
+        }
+        first_rejected.unwrap_or(Decision::Idle)
     }
 }
 

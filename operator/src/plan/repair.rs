@@ -18,73 +18,96 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
         if view.is_pvc_terminating(*ordinal) {
             continue;
         }
-        let is_active_member = is_participating(view, *ordinal) && !mutant!(ActiveMembersPodDeleted);
-        // A pod may never start, for instance if a Secret in its template is missing.
-        let old = |since| view.observed.now.duration_since(since).as_secs() > START_TIMEOUT_SECONDS;
-        let never_started = pod.node.is_some() && !pod.has_started && pod.created.is_some_and(old);
-        let broken = pod.failure.is_some() || never_started || view.observed.disk_full.contains(ordinal);
-        // A partition may heal by itself, which is better than a pod that cannot be scheduled again.
-        let is_cut_off = view.observed.partitioned.contains(&pod.uid) && pod.obstacle.is_none();
-        let stuck = broken && !is_active_member || is_cut_off;
-        // A roll would restart it too, but waits for this pod and for a quorum.
-        let needs_newest = view.needs_restart(*ordinal) && !view.keeps_last_good_revision(pod);
-        let needs_last_good = pod.created.is_some_and(old) && view.should_revert_canary(*ordinal);
-        let due = stuck && !pod.deleting && (needs_newest || needs_last_good);
-        let abandoned = should_force_delete(view, *ordinal, pod);
-        if due || abandoned {
-            let step = Step::DeletePod { ordinal: *ordinal, uid: pod.uid.clone(), force: abandoned };
-            let decision = view.wait_if_rejected(Decision::step(step, OperationType::Repair, *ordinal));
-            if !decision.is_rejected() {
-                return decision;
-            }
+        let force = should_force_delete(view, *ordinal, pod);
+        let should_restart =
+            !pod.deleting && is_stuck(view, *ordinal, pod) && may_restart_help(view, *ordinal, pod);
+        if !should_restart && !force {
+            continue;
+        }
+        let step = Step::DeletePod { ordinal: *ordinal, uid: pod.uid.clone(), force };
+        let decision = view.wait_if_rejected(Decision::step(step, OperationType::Repair, *ordinal));
+        if !decision.is_rejected() {
+            return decision;
         }
     }
     Decision::Idle
+}
+
+fn is_past_start_timeout(view: &View<'_>, pod: &ObservedPod) -> bool {
+    let Some(created) = pod.created else { return false };
+    view.observed.now.duration_since(created).as_secs() > START_TIMEOUT_SECONDS
+}
+
+/// Whether a pod contributes nothing to the log, so that its restart cannot cost the quorum.
+fn is_stuck(view: &View<'_>, ordinal: u32, pod: &ObservedPod) -> bool {
+    // A partition may heal by itself, which is better than a pod that cannot be scheduled again.
+    if view.observed.partitioned.contains(&pod.uid) && pod.obstacle.is_none() {
+        return true;
+    }
+    // A pod may never start, for instance if a Secret in its template is missing.
+    let has_never_started = pod.node.is_some() && !pod.has_started && is_past_start_timeout(view, pod);
+    let is_broken = pod.failure.is_some() || has_never_started || view.observed.disk_full.contains(&ordinal);
+    inject!(ActiveMembersPodDeleted, return is_broken);
+    // The failure may be that of the application, beside a member that votes.
+    is_broken && !is_participating(view, ordinal)
+}
+
+/// Whether a pod would come back with another revision, or with a larger file system.
+fn may_restart_help(view: &View<'_>, ordinal: u32, pod: &ObservedPod) -> bool {
+    // A roll would restart it too, but waits for this pod and for a quorum.
+    let needs_newest = view.needs_restart(ordinal) && !view.keeps_last_good_revision(pod);
+    let needs_last_good = is_past_start_timeout(view, pod) && view.should_revert_canary(ordinal);
+    needs_newest || needs_last_good
 }
 
 /// UIDs of the pods whose members run but follow no leader, although there is one. Their template may have partitioned them,
 /// for instance by a label that a NetworkPolicy selects. Without a leader, a restart would only delay the election; then
 /// pods count only once all have finished recovery, since they may be partitioned from each other.
 pub(crate) fn partitioned_pods(view: &View<'_>) -> BTreeSet<String> {
-    let follows_no_leader = |ordinal: &u32| {
-        let leads = view.leader.is_some();
-        let connected = leads && view.members_at(*ordinal).iter().any(|m| view.connected.contains(m));
-        !connected && view.observed.reports.get(ordinal).is_none_or(|report| report.leader.is_none())
+    let observed = view.observed;
+    let has_leader = view.leader.is_some();
+    let awaits_leader = |ordinal: u32| {
+        let is_recovering =
+            observed.reports.get(&ordinal).is_some_and(|report| report.state == MemberState::Recovering);
+        !is_recovering && observed.pods.get(&ordinal).is_some_and(|pod| pod.sidecar_unready)
     };
-    let waits = |ordinal: u32| {
-        let reads = |report: &Report| report.state == MemberState::Recovering;
-        view.observed.pods.get(&ordinal).is_some_and(|pod| pod.sidecar_unready)
-            && !view.observed.reports.get(&ordinal).is_some_and(reads)
-    };
-    let counts = view.leader.is_some() || (0..view.size()).all(waits);
-    let sidecar_unready = view.observed.pods.iter().filter(|(_, pod)| pod.sidecar_unready && counts);
-    sidecar_unready
-        .filter(|(ordinal, _)| follows_no_leader(ordinal))
-        .map(|(_, pod)| pod.uid.clone())
-        .collect()
+    if !has_leader && !(0..view.size()).all(awaits_leader) {
+        return BTreeSet::new();
+    }
+    let mut partitioned = BTreeSet::new();
+    for (ordinal, pod) in &observed.pods {
+        // Either side's word is enough to show that the link works.
+        let is_seen_by_leader =
+            has_leader && view.members_at(*ordinal).iter().any(|member| view.connected.contains(member));
+        let sees_leader = observed.reports.get(ordinal).is_some_and(|report| report.leader.is_some());
+        if pod.sidecar_unready && !is_seen_by_leader && !sees_leader {
+            partitioned.insert(pod.uid.clone());
+        }
+    }
+    partitioned
 }
 
 /// Whether the member at an ordinal is active according to itself, to the leader, or, if it is unreachable, to its kubelet.
 /// Any of these is enough to keep its pod.
 fn is_participating(view: &View<'_>, ordinal: u32) -> bool {
-    let reports_active = match view.observed.reports.get(&ordinal) {
-        Some(report) => report.state == MemberState::Active,
-        None => {
-            view.observed.pods.get(&ordinal).is_some_and(|pod| pod.sidecar_ready)
-                && !mutant!(UnreachableConsideredBroken)
-        }
-    };
-    reports_active || view.members_at(ordinal).iter().any(|m| view.live.contains(m))
+    if view.has_live_member_at(ordinal) {
+        return true;
+    }
+    if let Some(report) = view.observed.reports.get(&ordinal) {
+        return report.state == MemberState::Active;
+    }
+    inject!(UnreachableConsideredBroken, return false);
+    view.observed.pods.get(&ordinal).is_some_and(|pod| pod.sidecar_ready)
 }
 
 /// Whether a pod should be force-deleted: it is unreachable, its node is gone or out of service, and other nodes can use its
 /// volume.
 fn should_force_delete(view: &View<'_>, ordinal: u32, pod: &ObservedPod) -> bool {
     let (Some(nodes), Some(node)) = (&view.observed.nodes, &pod.node) else { return false };
-    let gone = nodes.get(node).is_none_or(|n| n.out_of_service && pod.deleting)
-        || mutant!(PodForceDeletedOnLiveNode);
-    let connected = view.observed.reports.contains_key(&ordinal)
-        || view.members_at(ordinal).iter().any(|m| view.live.contains(m));
-    let usable = view.observed.pvcs.get(&ordinal).is_some_and(|c| !c.stranded);
-    gone && !connected && usable
+    // A forced deletion does not stop the process. On a node that still runs, two processes would be the same member.
+    let is_node_gone = nodes.get(node).is_none_or(|node| node.out_of_service && pod.deleting);
+    inject!(PodForceDeletedOnLiveNode, is_node_gone = true);
+    let is_running = view.observed.reports.contains_key(&ordinal) || view.has_live_member_at(ordinal);
+    let can_volume_move = view.observed.pvcs.get(&ordinal).is_some_and(|pvc| !pvc.stranded);
+    is_node_gone && !is_running && can_volume_move
 }

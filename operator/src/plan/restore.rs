@@ -14,25 +14,26 @@ pub const RESTORE_ORDINAL: u32 = 0;
 impl<'a> View<'a> {
     /// The directories that must be listed before a log is created: the cluster's own, and the source's.
     pub(crate) fn directories_to_list(&self) -> [Option<&'a ArchiveLocation>; 2] {
-        let (desired, o) = (self.desired, self.observed);
+        let (desired, observed) = (self.desired, self.observed);
         let is_due = self.cluster.is_none()
             && self.current_restore().is_none()
             && !desired.spec.paused
-            && !o.deleting
+            && !observed.deleting
             && self.empty_members().is_ok();
+        if !is_due {
+            return [None, None];
+        }
         let source = desired.restore.as_ref().map(|source| &source.location);
-        [self.competing_directory(), source].map(|directory| directory.filter(|_| is_due))
+        [self.competing_directory(), source]
     }
 
-    /// The recorded restore, unless its volume was lost. That may have held the new log already, and two histories must not
+    /// The recorded restore, unless its volume was lost. That may have held the new log already, and two logs must not
     /// share an id, and an archive with it.
     fn current_restore(&self) -> Option<&'a RestoreStatus> {
         let member = self.observed.reports.get(&RESTORE_ORDINAL)?.member.to_string();
-        self.observed
-            .status
-            .restore
-            .as_ref()
-            .filter(|order| order.member_id == member || mutant!(RestoreIdReused))
+        let order = self.observed.status.restore.as_ref()?;
+        inject!(RestoreIdReused, return Some(order));
+        (order.member_id == member).then_some(order)
     }
 
     /// What the restoring member reports; `None` if it is unreachable, or its process was not asked to restore.
@@ -59,7 +60,9 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     let (desired, order) = (view.desired, view.observed.status.restore.as_ref());
     let request = order.and_then(|order| view.restore_request(order));
     let is_running = view.restore_state().is_some_and(|state| state.phase != RestorePhase::Done);
-    if request.is_none() && is_running && !mutant!(AbandonedRestoreContinues) {
+    inject!(AbandonedRestoreContinues, is_running = false);
+    // The member would otherwise create a log from a source that the spec no longer names.
+    if request.is_none() && is_running {
         return act(view, Step::CancelRestore);
     }
     if let Some(error) = desired.errors.iter().find(|error| error.part == Part::Restore) {
@@ -67,8 +70,9 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     }
     match order {
         None if desired.restore.is_none() && desired.backup.is_none() => return Decision::Idle,
-        Some(_) if request.is_none() && mutant!(AbandonedRestoreStartsEmpty) => return Decision::Idle,
         Some(order) if request.is_none() => {
+            // The user has asked for data once. A reverted edit must not turn that into an empty log.
+            inject!(AbandonedRestoreStartsEmpty, return Decision::Idle);
             let field = if desired.restore.is_none() { "spec.restoreFrom" } else { "spec.backup" };
             let why = format!(
                 "the restore is cancelled, because {field} no longer names {}: put it back; to start with an empty log, \
@@ -80,21 +84,25 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
         _ => {}
     }
     // An unreachable pod may have a volume with a log.
-    let member = match view.empty_members().map(|members| members.first().copied()) {
-        Ok(Some((_, member))) => member,
-        Ok(None) => return Decision::Idle,
+    let members = match view.empty_members() {
+        Ok(members) => members,
         Err(missing) => return wait(view, BlockerKind::PodsStarting, missing),
     };
+    let Some(&(ordinal, member)) = members.first() else { return Decision::Idle };
+    debug_assert_eq!(ordinal, RESTORE_ORDINAL);
     if let Some(decision) = restart_if_outdated(view, request.as_ref()) {
         return decision;
     }
     if let Some((order, request)) = view.current_restore().zip(request) {
         return proceed(view, order, request);
     }
-    await_own_listing(view).unwrap_or_else(|| match &desired.restore {
+    if let Some(waiting) = await_own_listing(view) {
+        return waiting;
+    }
+    match &desired.restore {
         Some(source) => begin(view, source, member),
         None => guard_own_archive(view).unwrap_or(Decision::Idle),
-    })
+    }
 }
 
 /// Restarts the member into the newest revision, which may mount other Secrets, unless clients wait for its log.
@@ -107,20 +115,25 @@ fn restart_if_outdated(view: &View<'_>, request: Option<&RestoreRequest>) -> Opt
     let is_completing = match view.restore_phase() {
         // The new revision may be the remedy.
         RestorePhase::Blocked => false,
-        _ if is_switching_over(view) && !mutant!(RestartDuringSwitchover) => true,
+        _ if is_switching_over(view) => true,
         RestorePhase::Pending => false,
         _ => request.is_some_and(|request| request.mode != RestoreMode::Standby),
     };
-    let step = Step::DeletePod { ordinal: RESTORE_ORDINAL, uid: pod.uid.clone(), force: false };
-    (view.is_outdated(RESTORE_ORDINAL) == Some(true) && !is_completing).then(|| act(view, step))
+    if is_completing || view.is_outdated(RESTORE_ORDINAL) != Some(true) {
+        return None;
+    }
+    Some(act(view, Step::DeletePod { ordinal: RESTORE_ORDINAL, uid: pod.uid.clone(), force: false }))
 }
 
 /// Whether the source has stopped its writes for this standby, as far as the member has last said.
 fn is_switching_over(view: &View<'_>) -> bool {
-    view.current_restore().is_some_and(|order| {
-        let demotion = view.restore_state().map_or(&order.source_demotion, |state| &state.source_demotion);
-        demotion.as_ref().is_some_and(|demotion| demotion.successor == order.new_cluster_id)
-    })
+    inject!(RestartDuringSwitchover, return false);
+    let Some(order) = view.current_restore() else { return false };
+    let demotion = match view.restore_state() {
+        Some(state) => &state.source_demotion,
+        None => &order.source_demotion,
+    };
+    demotion.as_ref().is_some_and(|demotion| demotion.successor == order.new_cluster_id)
 }
 
 /// Waits until it is known whether an earlier log of this name has an archive.
@@ -128,7 +141,8 @@ fn await_own_listing(view: &View<'_>) -> Option<Decision> {
     let own = view.competing_directory()?;
     match &view.observed.archives.own {
         None => Some(wait(view, BlockerKind::PodsStarting, format!("{own} is not listed yet"))),
-        Some(Err(problem)) if !mutant!(ListErrorMeansNoArchive) => {
+        Some(Err(problem)) => {
+            inject!(ListErrorMeansNoArchive, return None);
             let why = format!(
                 "cannot check whether {own} has the archive of an earlier log: {}; to continue without the check, run {}",
                 problem.describe("spec.backup"),
@@ -136,7 +150,7 @@ fn await_own_listing(view: &View<'_>) -> Option<Decision> {
             );
             Some(blocked(view, problem, why))
         }
-        Some(_) => None,
+        Some(Ok(_)) => None,
     }
 }
 
@@ -150,8 +164,9 @@ fn competing_archives<'a>(view: &View<'a>) -> &'a [ArchiveSummary] {
 
 /// Waits for a user before an empty log is created, if an earlier log of this name has an archive.
 fn guard_own_archive(view: &View<'_>) -> Option<Decision> {
-    let newest = competing_archives(view).iter().max_by_key(|archive| !archive.is_superseded);
-    let newest = newest.filter(|_| !mutant!(OwnArchiveIgnored))?;
+    inject!(OwnArchiveIgnored, return None);
+    // The message names the last archive that is not superseded, or else the last of all.
+    let newest = competing_archives(view).iter().max_by_key(|archive| !archive.is_superseded)?;
     let restore = match newest.is_superseded {
         true => "Another log has taken over from it: name that one in spec.restoreFrom",
         false => "To restore it, set spec.restoreFrom to {}",
@@ -169,6 +184,7 @@ fn guard_own_archive(view: &View<'_>) -> Option<Decision> {
 
 /// Whether this cluster has had a log since the spec named its source, and no other has taken over from it.
 fn has_newer_own_archive(view: &View<'_>, source: &RestoreSource) -> bool {
+    inject!(StaleSourceRestored, return false);
     let Some(own) = view.competing_directory() else { return false };
     // A standby with its source's name may see the source's archive in its own directory, by another endpoint or in a
     // replica of the bucket.
@@ -177,15 +193,20 @@ fn has_newer_own_archive(view: &View<'_>, source: &RestoreSource) -> bool {
         Some(Ok(archives)) => archives.iter().any(|other| other.cluster == archive.cluster),
         _ => true,
     };
-    competing_archives(view)
-        .iter()
-        .filter(|archive| !archive.is_superseded || mutant!(SupersededArchiveRestored))
-        .any(|archive| !(is_namesake && is_of_source(archive)))
+    competing_archives(view).iter().any(|archive| {
+        let is_superseded = archive.is_superseded;
+        inject!(SupersededArchiveRestored, is_superseded = false);
+        let is_sources_archive = is_namesake && is_of_source(archive);
+        !is_superseded && !is_sources_archive
+    })
 }
 
 /// Waits for a user before a standby restores a log of its own, if its source has continued as well.
 fn guard_standby(view: &View<'_>, source: &RestoreSource) -> Option<Decision> {
-    let archives = view.observed.archives.source.as_ref().filter(|_| source.standby)?.as_ref().ok()?;
+    if !source.standby {
+        return None;
+    }
+    let Some(Ok(archives)) = &view.observed.archives.source else { return None };
     let why = format!(
         "{} has the archive of an earlier log of this name, but that has not taken over from all of the log {} in {}. To \
          restore the earlier log, set spec.restoreFrom to {{}}. To follow the source as a standby, run {}",
@@ -201,35 +222,46 @@ fn guard_standby(view: &View<'_>, source: &RestoreSource) -> Option<Decision> {
 fn begin(view: &View<'_>, source: &RestoreSource, member: MemberId) -> Decision {
     let cluster = ClusterId(view.observed.fresh_id.into_bytes());
     let record = |own_archive| act(view, Step::RecordRestore { cluster, member, own_archive });
-    if has_newer_own_archive(view, source) && !mutant!(StaleSourceRestored) {
+    // The spec may still name the source of an earlier restore, which lacks everything that was appended since.
+    if has_newer_own_archive(view, source) {
         return guard_standby(view, source).unwrap_or_else(|| record(true));
     }
     let (at, earlier) = (&source.location, view.observed.status.restore.as_ref());
-    match (&view.observed.archives.source, source.if_empty) {
-        (None, _) => wait(view, BlockerKind::PodsStarting, format!("{at} is not listed yet")),
-        (Some(Err(problem)), _) => {
-            blocked(view, problem, format!("cannot list {at}: {}", describe(view, problem)))
+    let archives = match &view.observed.archives.source {
+        Some(Ok(archives)) => archives,
+        Some(Err(problem)) => {
+            return blocked(view, problem, format!("cannot list {at}: {}", describe(view, problem)));
         }
-        (Some(Ok(archives)), _) if !archives.is_empty() || earlier.is_some() => {
-            let is_standby = source.standby || earlier.is_some_and(|order| order.was_standby);
-            record(view.is_own_directory(source) && !is_standby && archives.iter().any(|a| !a.is_superseded))
-        }
-        (Some(Ok(_)), IfEmpty::Fail) => {
+        None => return wait(view, BlockerKind::PodsStarting, format!("{at} is not listed yet")),
+    };
+    if !archives.is_empty() || earlier.is_some() {
+        let is_standby = source.standby || earlier.is_some_and(|order| order.was_standby);
+        let has_current_archive = archives.iter().any(|archive| !archive.is_superseded);
+        return record(view.is_own_directory(source) && !is_standby && has_current_archive);
+    }
+    match source.if_empty {
+        IfEmpty::Fail => {
             let why = format!(
                 "there is no archive in {at}: correct the url, namespace or name in spec.restoreFrom, or set its ifEmpty \
                  to Create to start with an empty log"
             );
             wait(view, BlockerKind::RestoreBlocked, why)
         }
-        (Some(Ok(_)), IfEmpty::Create) => {
-            guard_own_archive(view).unwrap_or_else(|| match (view.size(), view.desired.voters()) {
-                (from, to) if from < to => {
-                    Decision::step(Step::Scale { from, to }, OperationType::Bootstrap, None)
-                }
-                _ => Decision::Idle,
-            })
-        }
+        IfEmpty::Create => prepare_empty_log(view),
     }
+}
+
+/// Falls back to a bootstrap, because the source has no archive.
+fn prepare_empty_log(view: &View<'_>) -> Decision {
+    if let Some(waiting) = guard_own_archive(view) {
+        return waiting;
+    }
+    // A restore has started one pod, and a bootstrap needs one for each voter.
+    let (from, to) = (view.size(), view.desired.voters());
+    if from < to {
+        return Decision::step(Step::Scale { from, to }, OperationType::Bootstrap, None);
+    }
+    Decision::Idle
 }
 
 /// Sends the request until the member has the current one, and then reports its progress.
@@ -242,15 +274,13 @@ fn proceed(view: &View<'_>, order: &RestoreStatus, request: RestoreRequest) -> D
         RestorePhase::WaitingForSource => request.mode == RestoreMode::Takeover,
         _ => true,
     };
-    let was_sent = order.requested_generation == Some(view.observed.generation)
-        && (order.request_hash == Some(request.digest()) || mutant!(AnnotationNotSent));
-    let Some(state) = view.restore_state().filter(|_| was_sent && is_plausible) else {
-        return match tiered_restore_obstacle(view)
-            .filter(|_| request.tiered && !mutant!(TieredRestoreBeforePin))
-        {
-            Some(why) => wait(view, BlockerKind::PodsStarting, why),
-            None => act(view, Step::Restore(Box::new(request))),
-        };
+    // An annotation changes the request, but not the generation.
+    let is_same_request = order.request_hash == Some(request.digest());
+    inject!(AnnotationNotSent, is_same_request = true);
+    let was_sent = is_same_request && order.requested_generation == Some(view.observed.generation);
+    let state = match view.restore_state() {
+        Some(state) if was_sent && is_plausible => state,
+        _ => return send_request(view, request),
     };
     let at = &request.location;
     match (phase, &state.problem) {
@@ -283,22 +313,33 @@ fn proceed(view: &View<'_>, order: &RestoreStatus, request: RestoreRequest) -> D
     }
 }
 
+fn send_request(view: &View<'_>, request: RestoreRequest) -> Decision {
+    if request.tiered
+        && let Some(why) = tiered_restore_obstacle(view)
+    {
+        return wait(view, BlockerKind::PodsStarting, why);
+    }
+    act(view, Step::Restore(Box::new(request)))
+}
+
 /// Why the member must not copy into its archive yet: that might not be the one that the new log keeps.
 fn tiered_restore_obstacle(view: &View<'_>) -> Option<String> {
+    inject!(TieredRestoreBeforePin, return None);
     if !view.is_backup_pinned() {
         return Some("spec.backup is being pinned in the status".into());
     }
     let state = view.observed.backups.get(&RESTORE_ORDINAL).and_then(|report| report.backup.as_ref());
     let version = backup_version(view.desired.backup.as_ref()?);
-    state.is_none_or(|state| state.version != version).then(|| {
-        let problem =
-            state.and_then(|state| Some(format!(": {}", state.problem.as_ref()?.describe("spec.backup"))));
-        format!(
-            "{} has not loaded spec.backup yet{}",
-            view.desired.name.pod(RESTORE_ORDINAL),
-            problem.unwrap_or_default()
-        )
-    })
+    if state.is_some_and(|state| state.version == version) {
+        return None;
+    }
+    let mut why = format!("{} has not loaded spec.backup yet", view.desired.name.pod(RESTORE_ORDINAL));
+    if let Some(state) = state
+        && let Some(problem) = &state.problem
+    {
+        why += &format!(": {}", problem.describe("spec.backup"));
+    }
+    Some(why)
 }
 
 fn confirm_command(view: &View<'_>, order: &RestoreStatus) -> String {

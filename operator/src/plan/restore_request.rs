@@ -24,19 +24,23 @@ impl<'a> View<'a> {
     /// The request for a recorded restore; `None` if the spec no longer names its source.
     pub(crate) fn restore_request(&self, order: &RestoreStatus) -> Option<RestoreRequest> {
         let mut request = self.unannotated_request(order)?;
-        request.confirmed = self
-            .observed
-            .confirm_restore
-            .as_ref()
-            .is_some_and(|value| *value == request.confirmation() || mutant!(ConfirmationReused));
-        request.erasures =
-            self.observed.erasure_override.as_ref().and_then(|value| ErasureOverride::parse(value, &request));
+        if let Some(confirmation) = &self.observed.confirm_restore {
+            // The value names this restore and its choice, so an annotation that stays in a manifest confirms no other.
+            request.confirmed = *confirmation == request.confirmation();
+            inject!(ConfirmationReused, request.confirmed = true);
+        }
+        if let Some(value) = &self.observed.erasure_override {
+            request.erasures = ErasureOverride::parse(value, &request);
+        }
         let Some(forced) = self.forced_source(order) else { return Some(request) };
         if request.source.is_some_and(|chosen| chosen != forced) {
+            // The spec's target and branch refer to another log than the one that is replaced.
             (request.until, request.branch) = (None, None);
         }
         // A member does not question a forced request, and the target may be left over from an earlier restore.
-        if request.until.is_none() || request.confirmed || mutant!(ForceConfirmsTarget) {
+        let is_target_intended = request.until.is_none() || request.confirmed;
+        inject!(ForceConfirmsTarget, is_target_intended = true);
+        if is_target_intended {
             (request.mode, request.source) = (RestoreMode::Force, Some(forced));
         }
         Some(request)
@@ -50,7 +54,12 @@ impl<'a> View<'a> {
     /// The log that the user has told this restore to replace at once.
     pub(super) fn forced_source(&self, order: &RestoreStatus) -> Option<ClusterId> {
         let (restore, source) = self.observed.force_takeover.as_ref()?.split_once('/')?;
-        source.parse().ok().filter(|_| restore == order.new_cluster_id || mutant!(ForceReused))
+        let is_for_this_restore = restore == order.new_cluster_id;
+        inject!(ForceReused, is_for_this_restore = true);
+        if !is_for_this_restore {
+            return None;
+        }
+        source.parse().ok()
     }
 
     fn unannotated_request(&self, order: &RestoreStatus) -> Option<RestoreRequest> {
@@ -74,7 +83,10 @@ impl<'a> View<'a> {
             && !self.observed.ignores_archive
             && !self.is_own_directory(from)
             && from.location.to_string() != order.source;
-        (!is_overridden).then(|| RestoreRequest {
+        if is_overridden {
+            return None;
+        }
+        Some(RestoreRequest {
             source: from.cluster,
             branch: from.branch.clone(),
             until: from.until,
@@ -88,15 +100,16 @@ impl<'a> View<'a> {
     }
 
     fn restore_mode(&self, from: &RestoreSource, order: &RestoreStatus) -> RestoreMode {
-        if from.standby || (order.was_standby && !mutant!(SpecPromotesStandby)) {
-            RestoreMode::Standby
-        } else if from.location.name == self.desired.name.log_ref().to_string()
-            && !mutant!(RunningSourceIgnored)
-        {
-            RestoreMode::Takeover
-        } else {
-            RestoreMode::Copy
+        // An edit of the spec does not promote a standby: its source would go on accepting appends.
+        let was_standby = order.was_standby;
+        inject!(SpecPromotesStandby, was_standby = false);
+        if from.standby || was_standby {
+            return RestoreMode::Standby;
         }
+        // A log with the name of its source replaces it, and so must wait until the source has stopped.
+        let replaces_source = from.location.name == self.desired.name.log_ref().to_string();
+        inject!(RunningSourceIgnored, replaces_source = false);
+        if replaces_source { RestoreMode::Takeover } else { RestoreMode::Copy }
     }
 
     /// The command that sets an annotation of the PaxosCluster, in backticks.

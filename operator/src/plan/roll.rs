@@ -1,6 +1,8 @@
 //! Phase 10: restarts pods with an older revision, one at a time, through the eviction API; the leader comes last, after it
 //! has transferred leadership. docs: operator-rules.md, rule 9.
 
+use std::cmp::Reverse;
+
 use crate::crd::OperationType;
 use crate::model::names::MemberId;
 use crate::model::observation::{ObservedPod, Obstacle, Write};
@@ -11,75 +13,106 @@ use super::{BlockerKind, Decision, Operation, Step, View, scale_up};
 
 /// The next pod to restart.
 pub(super) fn decide(view: &View<'_>) -> Decision {
-    let kind = OperationType::Roll;
     // The operator cannot write the template now, and someone else may have changed the
     // current one. docs: decisions/0045.
-    let rejected = view.observed.template_rejected;
-    let is_frozen = view.observed.awaits_rollout_slot || rejected || view.desired.is_invalid(Part::Template);
-    if is_frozen && !mutant!(ManualTemplateRolledOut) {
+    let is_frozen = view.observed.awaits_rollout_slot
+        || view.observed.template_rejected
+        || view.desired.is_invalid(Part::Template);
+    inject!(ManualTemplateRolledOut, is_frozen = false);
+    if is_frozen {
         return Decision::Idle;
     }
-    let mut outdated = Vec::new();
-    for (ordinal, pod) in &view.observed.pods {
-        // A terminating pod returns with the newest revision, if at all. An unreachable node may keep it terminating.
-        if pod.deleting && !view.members_at(*ordinal).iter().any(|m| view.voters().contains(m)) {
-            continue;
-        }
-        match view.is_outdated(*ordinal) {
-            None => {
-                let why = "the StatefulSet controller has not processed the new template yet";
-                return Decision::wait(BlockerKind::RevisionUnknown, why, kind, None);
-            }
-            Some(true) => outdated.push((*ordinal, pod)),
-            Some(false) if view.resize_needs_restart(*ordinal) => outdated.push((*ordinal, pod)),
-            Some(false) => {}
-        }
-    }
+    let Some(outdated) = pods_to_restart(view) else {
+        let why = "the StatefulSet controller has not processed the new template yet";
+        return Decision::wait(BlockerKind::RevisionUnknown, why, OperationType::Roll, None);
+    };
     if outdated.is_empty() {
         return Decision::Idle;
     }
-    // With one or two voters, appends stop during a restart. So a pending scale-up comes first.
-    let voters = view.voters().len();
-    if voters < 3 && usize::try_from(view.desired.voters()).is_ok_and(|wanted| wanted > voters) {
-        match view.wait_if_rejected(scale_up::decide(view)) {
-            Decision::Idle => {}
-            Decision::Wait(..) if view.is_rejected(Write::Size) => {}
-            // The new pods cannot start. A roll that has begun for that reason continues.
-            Decision::Wait(_, operation) if view.is_overdue(operation.as_ref()) || has_roll_started(view) => {
-            }
-            other => return other,
-        }
+    if let Some(decision) = scale_up_first(view) {
+        return decision;
     }
-    let (blocked, outdated): (Vec<_>, Vec<_>) = outdated
-        .into_iter()
-        .partition(|(_, pod)| pod.obstacle.is_some() && pod.node.is_some() && !mutant!(CordonIgnored));
+    let (blocked, restartable): (Vec<_>, Vec<_>) =
+        outdated.into_iter().partition(|(_, pod)| would_lose_its_node(pod));
     // A bad template may keep the operator from a voter that the leader reports as healthy, so that pod restarts first. It
     // may also be hung, so no other pod may restart.
-    let unreachable_voter = outdated.iter().find(|(ordinal, _)| is_healthy_but_unreachable(view, *ordinal));
-    if let Some(blocker) = wait_for_other_pods(view, unreachable_voter.map(|(ordinal, _)| *ordinal))
-        .filter(|_| !mutant!(RestartIgnoresQuorum))
-    {
-        return blocker;
+    let unreachable_voter =
+        restartable.iter().find(|(ordinal, _)| is_healthy_but_unreachable(view, *ordinal));
+    if let Some(waiting) = wait_for_other_pods(view, unreachable_voter.map(|(ordinal, _)| *ordinal)) {
+        return waiting;
     }
     if let Some((ordinal, pod)) = unreachable_voter {
         return restart(view, *ordinal, pod);
     }
-    let leader = view.leader.map(|(ordinal, _)| ordinal);
     // Pods that are not ready come first, even the leader's: the budget counts such a pod as down, and would
-    // not let any other go. Then comes the highest ordinal, as in a StatefulSet, and the leader last.
-    let follows = |(o, _): &&(u32, &ObservedPod)| Some(*o) != leader;
-    let unready = || outdated.iter().rev().filter(|(_, p)| !p.ready && !mutant!(UnreadyPodsRolledLast));
-    let next = unready().find(follows).or(unready().next());
-    let next = next.or(outdated.iter().rev().find(follows)).or(outdated.last());
-    // For the same reason, ready pods wait for a skipped one that is not ready.
-    let next = next.filter(|(_, pod)| !pod.ready || blocked.iter().all(|(_, skipped)| skipped.ready));
-    match (next, blocked.iter().min_by_key(|(_, pod)| pod.ready)) {
-        (Some((ordinal, pod)), _) => restart(view, *ordinal, pod),
-        (None, Some((ordinal, ObservedPod { obstacle: Some(obstacle), .. }))) => {
+    // not let any other go. Then come the followers, from the highest ordinal down as in a StatefulSet.
+    let next = restartable.iter().min_by_key(|(ordinal, pod)| {
+        let is_ready = pod.ready;
+        inject!(UnreadyPodsRolledLast, is_ready = true);
+        (is_ready, view.is_leader_at(*ordinal), Reverse(*ordinal))
+    });
+    // For the same reason, ready pods wait for a blocked one that is not ready.
+    let are_blocked_pods_ready = blocked.iter().all(|(_, pod)| pod.ready);
+    if let Some((ordinal, pod)) = next
+        && (!pod.ready || are_blocked_pods_ready)
+    {
+        return restart(view, *ordinal, pod);
+    }
+    match blocked.iter().min_by_key(|(_, pod)| pod.ready) {
+        Some((ordinal, ObservedPod { obstacle: Some(obstacle), .. })) => {
             wait_for_node(view, *ordinal, obstacle)
         }
-        (None, _) => Decision::Idle,
+        _ => Decision::Idle,
     }
+}
+
+/// The pods that need a restart, with their ordinals; `None` while the newest revision is not known.
+fn pods_to_restart<'a>(view: &View<'a>) -> Option<Vec<(u32, &'a ObservedPod)>> {
+    let mut pods = Vec::new();
+    for (&ordinal, pod) in &view.observed.pods {
+        // A terminating pod returns with the newest revision, if at all. An unreachable node may keep it terminating.
+        if pod.deleting && !view.has_voter_at(ordinal) {
+            continue;
+        }
+        if view.is_outdated(ordinal)? || view.resize_needs_restart(ordinal) {
+            pods.push((ordinal, pod));
+        }
+    }
+    Some(pods)
+}
+
+/// With one or two voters, appends stop during a restart. So a pending scale-up comes first, unless it is stuck.
+fn scale_up_first(view: &View<'_>) -> Option<Decision> {
+    if view.voters().len() >= 3 || view.has_all_voters() {
+        return None;
+    }
+    match view.wait_if_rejected(scale_up::decide(view)) {
+        Decision::Idle => None,
+        Decision::Wait(..) if view.is_rejected(Write::Size) => None,
+        // The new pods cannot start. A roll that has begun for that reason continues.
+        Decision::Wait(_, operation) if view.is_overdue(operation.as_ref()) || has_roll_started(view) => None,
+        other => Some(other),
+    }
+}
+
+/// Whether a pod has a node now, and would get none after a restart.
+fn would_lose_its_node(pod: &ObservedPod) -> bool {
+    inject!(CordonIgnored, return false);
+    pod.node.is_some() && pod.obstacle.is_some()
+}
+
+/// Whether a restart would stop appends, although waiting could avoid that.
+fn would_cost_quorum(view: &View<'_>, ordinal: u32) -> bool {
+    inject!(RestartIgnoresQuorum, return false);
+    // With one or two voters every restart does, so there is nothing to wait for.
+    if view.voters().len() <= 2 {
+        return false;
+    }
+    let member = match view.observed.reports.get(&ordinal) {
+        Some(report) => Some(report.member),
+        None => view.members_at(ordinal).first().copied(),
+    };
+    member.is_some_and(|member| view.is_voter(member) && !view.has_quorum_while_down(member))
 }
 
 /// Waits with a restart after which the pod could not be scheduled.
@@ -95,29 +128,25 @@ fn wait_for_node(view: &View<'_>, ordinal: u32, obstacle: &Obstacle) -> Decision
 /// Restarts a pod, after transferring leadership away from it, unless that would cost the quorum or the disk.
 fn restart(view: &View<'_>, ordinal: u32, pod: &ObservedPod) -> Decision {
     let kind = OperationType::Roll;
-    let leader = view.leader.map(|(ordinal, _)| ordinal);
-    let voters = view.voters().len();
+    debug_assert!(view.needs_restart(ordinal));
     // Only the disk of a configured member is needed.
-    let needed = !view.members_at(ordinal).is_empty() || view.possible_member_at(ordinal).is_some();
-    if view.is_pvc_terminating(ordinal) && needed && !mutant!(RestartWithTerminatingPvc) {
+    let is_disk_needed = !view.members_at(ordinal).is_empty() || view.possible_member_at(ordinal).is_some();
+    inject!(RestartWithTerminatingPvc, is_disk_needed = false);
+    if view.is_pvc_terminating(ordinal) && is_disk_needed {
         let pvc = view.desired.name.pvc(ordinal);
         let why = format!("PVC {pvc} is being deleted: a restart would destroy its data");
         return Decision::wait(BlockerKind::PvcTerminating, why, kind, ordinal);
     }
-    let member = view.observed.reports.get(&ordinal).map(|r| r.member);
-    let member = member.or_else(|| view.members_at(ordinal).first().copied());
-    let votes = member.is_some_and(|m| view.voters().contains(&m));
-    if let (Some(member), true) = (member, votes && voters > 2)
-        && !view.has_quorum_while_down(member)
-        && !mutant!(RestartIgnoresQuorum)
-    {
+    if would_cost_quorum(view, ordinal) {
         let why = format!(
             "while {} restarts the other voters would not be a quorum",
             view.desired.name.pod(ordinal)
         );
         return Decision::wait(BlockerKind::QuorumAtRisk, why, kind, ordinal);
     }
-    if Some(ordinal) == leader && voters > 1 && !mutant!(LeaderEvictedWithoutTransfer) {
+    let needs_transfer = view.is_leader_at(ordinal) && view.voters().len() > 1;
+    inject!(LeaderEvictedWithoutTransfer, needs_transfer = false);
+    if needs_transfer {
         return match (view.next_leader(ordinal), view.cluster) {
             (Some((to, member)), Some(cluster)) => {
                 Decision::step(Step::TransferLeader { from: ordinal, to, member, cluster }, kind, ordinal)
@@ -148,14 +177,13 @@ fn restart(view: &View<'_>, ordinal: u32, pod: &ObservedPod) -> Decision {
 }
 
 fn has_roll_started(view: &View<'_>) -> bool {
-    let running = view.running_operation();
-    running.is_some_and(|running| running.kind == OperationType::Roll && running.ordinal.is_some())
+    matches!(view.running_operation(), Some(Operation { kind: OperationType::Roll, ordinal: Some(_) }))
 }
 
 /// Whether a voter is unreachable for the operator, but healthy according to the leader.
 fn is_healthy_but_unreachable(view: &View<'_>, ordinal: u32) -> bool {
     let members = view.members_at(ordinal);
-    let works = |member: &MemberId| view.voters().contains(member) && view.is_healthy(*member);
+    let works = |member: &MemberId| view.is_voter(*member) && view.is_healthy(*member);
     !view.observed.reports.contains_key(&ordinal) && !members.is_empty() && members.iter().all(works)
 }
 
@@ -164,12 +192,13 @@ fn is_healthy_but_unreachable(view: &View<'_>, ordinal: u32) -> bool {
 /// without a vote do not delay this, and a pod that no node can run says nothing about its revision.
 /// docs: operator-rules.md, rule 9.
 fn wait_for_other_pods(view: &View<'_>, unreachable_voter: Option<u32>) -> Option<Decision> {
+    inject!(RestartIgnoresQuorum, return None);
     let kind = OperationType::Roll;
     let wait = |blocker, why: String, ordinal| Some(Decision::wait(blocker, why, kind, ordinal));
     for ordinal in 0..view.size() {
         let name = view.desired.name.pod(ordinal);
-        let votes = view.members_at(ordinal).iter().any(|m| view.voters().contains(m));
-        let Some(pod) = view.observed.pods.get(&ordinal).filter(|p| !p.deleting) else {
+        let votes = view.has_voter_at(ordinal);
+        let Some(pod) = view.staying_pod(ordinal) else {
             if votes {
                 return wait(BlockerKind::PodsStarting, unreachable_reason(view, ordinal), ordinal);
             }
@@ -187,7 +216,10 @@ fn wait_for_other_pods(view: &View<'_>, unreachable_voter: Option<u32>) -> Optio
             _ => {}
         }
         if view.is_canary(ordinal) {
-            let why = pod.failure.as_ref().map_or("it has not been ready for long enough", |t| &t.message);
+            let why = match &pod.failure {
+                Some(failure) => failure.message.as_str(),
+                None => "it has not been ready for long enough",
+            };
             let blocker = match view.has_failing_application(ordinal) {
                 true => BlockerKind::ApplicationNotReady,
                 false => BlockerKind::MembersNotReady,

@@ -41,25 +41,23 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     if size <= view.desired.replicas {
         return remove_excess_voter(view);
     }
+    // A StatefulSet can lose only its highest ordinal.
     let ordinal = size - 1;
-    match view.members_at(ordinal).first() {
-        Some(_) if mutant!(ScaledDownBeforeRemoval) => {
-            Decision::step(Step::Scale { from: size, to: ordinal }, OperationType::Shrink, ordinal)
-        }
-        Some(member) => remove(view, *member, ordinal, OperationType::Shrink),
-        None => match wait_for_missing_member(view, ordinal).filter(|_| !mutant!(UnidentifiedDiskScaledDown))
-        {
-            Some(blocker) => blocker,
-            None => Decision::step(Step::Scale { from: size, to: ordinal }, OperationType::Shrink, ordinal),
-        },
+    let remove_pod = Decision::step(Step::Scale { from: size, to: ordinal }, OperationType::Shrink, ordinal);
+    // The member leaves first. A voter without a pod would count against the quorum.
+    if let Some(member) = view.members_at(ordinal).first() {
+        inject!(ScaledDownBeforeRemoval, return remove_pod);
+        return remove(view, *member, ordinal, OperationType::Shrink);
     }
+    inject!(UnidentifiedDiskScaledDown, return remove_pod);
+    wait_for_missing_member(view, ordinal).unwrap_or(remove_pod)
 }
 
 /// Removes a voter beyond `maxVoters`, which then rejoins as a learner. A learner gets such a vote during a storage migration.
 fn remove_excess_voter(view: &View<'_>) -> Decision {
     let voters = view.voters();
-    let has_excess = u32::try_from(voters.len()).is_ok_and(|count| count > view.desired.max_voters);
-    if !has_excess || !voters.iter().all(|member| view.is_healthy(*member)) {
+    let has_excess = voters.len() > view.desired.max_voters as usize;
+    if !has_excess || view.count_healthy(&voters) < voters.len() {
         return Decision::Idle;
     }
     match view.observed.reports.iter().rfind(|(_, report)| voters.contains(&report.member) && !report.leads) {
@@ -93,7 +91,8 @@ pub(super) fn remove(view: &View<'_>, member: MemberId, ordinal: u32, kind: Oper
     let (Some((via, leader)), Some(cluster), Some(config)) = (view.leader, view.cluster, view.config) else {
         return Decision::wait(BlockerKind::NoLeader, "a leader is being elected", kind, ordinal);
     };
-    if config.get(member).is_some_and(|m| m.voter) && !view.has_quorum_without(member) {
+    debug_assert!(view.is_configured(member), "only a configured member can be removed");
+    if view.is_voter(member) && !view.has_quorum_without(member) {
         let hint = match config.voters().count() {
             3.. => "",
             // More voters are requested already.
@@ -108,7 +107,9 @@ pub(super) fn remove(view: &View<'_>, member: MemberId, ordinal: u32, kind: Oper
         let why = format!("the other voters are fetching history files or checkpoints that {pod} has");
         return Decision::wait(BlockerKind::CatchingUp, why, kind, ordinal);
     }
-    if leader.member == member && !mutant!(LeaderRemovedWithoutTransfer) {
+    let needs_transfer = leader.member == member;
+    inject!(LeaderRemovedWithoutTransfer, needs_transfer = false);
+    if needs_transfer {
         return match view.next_leader(ordinal) {
             Some((to, member)) => {
                 Decision::step(Step::TransferLeader { from: ordinal, to, member, cluster }, kind, ordinal)
@@ -128,8 +129,9 @@ pub(super) fn remove(view: &View<'_>, member: MemberId, ordinal: u32, kind: Oper
 
 /// Cleans up PVCs beyond the StatefulSet's size whose pods are gone and whose members are removed.
 fn clean_up_leftover_pvcs(view: &View<'_>) -> Decision {
-    let Some(config) = view.config.filter(|_| !mutant!(LeftoverPvcsIgnored)) else { return Decision::Idle };
-    for (ordinal, pvc) in view.observed.pvcs.iter().filter(|(o, _)| **o >= view.size()) {
+    inject!(LeftoverPvcsIgnored, return Decision::Idle);
+    let Some(config) = view.config else { return Decision::Idle };
+    for (ordinal, pvc) in view.observed.pvcs.range(view.size()..) {
         if let Some(pod) = view.observed.pods.get(ordinal) {
             // Kubernetes keeps the pod of an unreachable node until the node returns or is deleted. Its member is already
             // removed, so nothing has to wait for it.
@@ -156,11 +158,12 @@ fn clean_up_leftover_pvcs(view: &View<'_>) -> Decision {
         let (ordinal, uid, version) = (*ordinal, pvc.uid.clone(), pvc.version.clone());
         // After a recovery, the survivors' volumes hold the old log, and the new one may still have only one copy.
         let is_former = pvc.cluster.is_some_and(|cluster| Some(cluster) != view.cluster);
-        let retains = view.desired.spec.storage.when_scaled == WhenScaled::Retain && !mutant!(RetainIgnored);
-        let should_retain = is_former || retains;
-        let step = match should_retain {
-            true => Step::RetirePvc { ordinal, uid, version, member },
-            false => Step::DeletePvc { ordinal, uid, version },
+        let should_retain = view.desired.spec.storage.when_scaled == WhenScaled::Retain;
+        inject!(RetainIgnored, should_retain = false);
+        let step = if should_retain || is_former {
+            Step::RetirePvc { ordinal, uid, version, member }
+        } else {
+            Step::DeletePvc { ordinal, uid, version }
         };
         return Decision::step(step, OperationType::Shrink, ordinal);
     }

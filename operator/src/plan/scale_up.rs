@@ -3,8 +3,7 @@
 //! StatefulSet + 1 -> the pod runs with an empty disk and a new member id -> Join -> AddLearner -> caught up -> Promote.
 //! docs: operator-rules.md, rule 6.
 
-use crate::model::names::MemberId;
-use crate::model::observation::{ConfigMember, MemberState, Report};
+use crate::model::observation::{MemberState, Report};
 
 use super::view::unreachable_reason;
 use super::{BlockerKind, Change, Decision, Step, View, operation_id};
@@ -12,7 +11,7 @@ use super::{BlockerKind, Change, Decision, Step, View, operation_id};
 /// The next step of a scale-up: admits the members of existing pods first, then adds one pod.
 pub(super) fn decide(view: &View<'_>) -> Decision {
     let mut starting = None;
-    for ordinal in 0..view.size().min(view.desired.replicas) {
+    for ordinal in view.staying_ordinals() {
         match view.wait_if_rejected(admit(view, ordinal)) {
             Decision::Idle => {}
             // The pod does not start or its PVC is rejected, so its member cannot be admitted. That must not
@@ -33,7 +32,8 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
         return Decision::Idle;
     }
     let kind = view.add_operation_type(from);
-    if view.observed.pvcs.get(&from).is_some_and(|c| c.deleting) {
+    // A new pod would bind the old PVC, and keep it from ever being deleted.
+    if view.is_pvc_terminating(from) {
         let why = format!("the old PVC {} is still being deleted", view.desired.name.pvc(from));
         return Decision::wait(BlockerKind::PvcTerminating, why, kind, from);
     }
@@ -49,15 +49,10 @@ pub(super) fn admit(view: &View<'_>, ordinal: u32) -> Decision {
     let kind = view.add_operation_type(ordinal);
     let Some(report) = view.observed.reports.get(&ordinal) else {
         // A configured member that is unreachable is handled elsewhere, not by a scale-up.
-        if view.members_at(ordinal).is_empty() {
-            return Decision::wait(
-                BlockerKind::PodsStarting,
-                unreachable_reason(view, ordinal),
-                kind,
-                ordinal,
-            );
+        if !view.members_at(ordinal).is_empty() {
+            return Decision::Idle;
         }
-        return Decision::Idle;
+        return Decision::wait(BlockerKind::PodsStarting, unreachable_reason(view, ordinal), kind, ordinal);
     };
     let (Some(cluster), Some(config), Some((via, leader))) = (view.cluster, view.config, view.leader) else {
         return Decision::Idle;
@@ -71,15 +66,7 @@ pub(super) fn admit(view: &View<'_>, ordinal: u32) -> Decision {
         ordinal,
     };
     if let Some(member) = config.get(report.member) {
-        if member.voter {
-            return Decision::Idle;
-        }
-        // Do not count members that are about to leave: the last of them may hold the only copy.
-        let stays = |m: &&ConfigMember| {
-            view.member_ordinals.get(&m.member).is_none_or(|o| *o < view.desired.replicas)
-        };
-        let voters = u32::try_from(config.voters().filter(stays).count()).unwrap_or(u32::MAX);
-        if voters >= view.desired.voters() && !mutant!(MaxVotersExceeded) {
+        if member.voter || !needs_another_voter(view) {
             return Decision::Idle;
         }
         if !view.is_caught_up(report.member) {
@@ -88,24 +75,28 @@ pub(super) fn admit(view: &View<'_>, ordinal: u32) -> Decision {
         }
         return Decision::step(Step::Promote(change("promote")), kind, ordinal);
     }
-    if report.cluster.is_some_and(|c| c != cluster) {
+    if report.cluster.is_some_and(|other| other != cluster) {
         return handle_foreign_disk(view, ordinal, report);
     }
+    inject!(
+        RemovedMemberAddedAgain,
+        if report.state == MemberState::Removed {
+            return Decision::step(Step::AddLearner(change("add")), kind, ordinal);
+        }
+    );
     match report.state {
         MemberState::Uninitialized => {
             let digest = leader.genesis_digest.clone();
             Decision::step(Step::Join { ordinal, cluster, digest }, kind, ordinal)
         }
-        MemberState::Removed if mutant!(RemovedMemberAddedAgain) => {
-            Decision::step(Step::AddLearner(change("add")), kind, ordinal)
-        }
 
         // It makes no difference whether the member still waits for the log or already follows it.
         MemberState::Joining | MemberState::Recovering | MemberState::Active
-            if !was_removed(leader, report.member) && !is_pvc_retired(view, ordinal) =>
+            if !view.was_removed(report.member) && !is_pvc_retired(view, ordinal) =>
         {
             Decision::step(Step::AddLearner(change("add")), kind, ordinal)
         }
+        // The id of a removed member is never used again, so the disk gets a new one.
         // A member that was still joining at a scale-down was never added, so it has no removal to learn of.
         MemberState::Removed | MemberState::Joining => {
             Decision::step(Step::Renew { ordinal, member: report.member, left: None }, kind, ordinal)
@@ -125,18 +116,25 @@ pub(super) fn admit(view: &View<'_>, ordinal: u32) -> Decision {
 /// Whether the PVC is labelled as belonging to a removed member, whose disk must not be added
 /// again under that id.
 fn is_pvc_retired(view: &View<'_>, ordinal: u32) -> bool {
-    view.observed.pvcs.get(&ordinal).is_some_and(|c| c.retired.is_some())
+    view.observed.pvcs.get(&ordinal).is_some_and(|pvc| pvc.retired.is_some())
 }
 
-fn was_removed(leader: &Report, member: MemberId) -> bool {
-    leader.removed.iter().any(|r| r.member == member)
+/// Whether fewer voters stay than the spec requests.
+fn needs_another_voter(view: &View<'_>) -> bool {
+    inject!(MaxVotersExceeded, return true);
+    // Do not count members that are about to leave: the last of them may hold the only copy.
+    let mut staying = view.voters();
+    staying.retain(|voter| {
+        view.member_ordinals.get(voter).is_none_or(|ordinal| *ordinal < view.desired.replicas)
+    });
+    staying.len() < view.desired.voters() as usize
 }
 
 /// Handles a disk of another log: one that a recovery has replaced is reused, and any other is left to the user.
 fn handle_foreign_disk(view: &View<'_>, ordinal: u32, report: &Report) -> Decision {
     let kind = view.add_operation_type(ordinal);
     if let Some(left) = view.former_log(ordinal) {
-        if view.observed.reports.values().any(|r| r.cluster == Some(left) && r.leads) {
+        if view.observed.reports.values().any(|other| other.cluster == Some(left) && other.leads) {
             let why = format!(
                 "members that were declared destroyed have formed a quorum of the former log {left} again: decide which \
                  log is right, and delete the PVCs of the other one"

@@ -9,7 +9,8 @@ use super::{Decision, Step, View};
 /// Changes the settings if the leader's differ from the spec. The leader has applied the newest ones. If another change
 /// comes first, this one is rejected by its version, and planned again.
 pub(super) fn decide(view: &View<'_>) -> Decision {
-    let Some(((via, leader), cluster)) = view.leader.zip(view.cluster) else { return Decision::Idle };
+    inject!(SettingsNotUpdated, return Decision::Idle);
+    let (Some((via, leader)), Some(cluster)) = (view.leader, view.cluster) else { return Decision::Idle };
     if view.desired.is_invalid(Part::Settings) {
         return Decision::Idle;
     }
@@ -18,7 +19,7 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     // The retention has its own checks, in `changes`.
     let Settings { retention, deduplication_window_ms, .. } = now.values;
     let wanted = Settings { retention, deduplication_window_ms, ..view.desired.settings };
-    if now.values == wanted || mutant!(SettingsNotUpdated) {
+    if now.values == wanted {
         return Decision::Idle;
     }
     let step = Step::ChangeSettings { via, cluster, version: now.version, settings: wanted };

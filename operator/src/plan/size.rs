@@ -1,8 +1,11 @@
 //! Phase 2: the number of pods when the StatefulSet is missing, hibernated or scaled by someone else.
 //! docs: operator-rules.md, rule 4.
 
+use std::collections::BTreeSet;
+
 use super::{Blocker, BlockerKind, Decision, Step, View, majority};
 use crate::crd::OperationType;
+use crate::model::names::MAX_MEMBERS;
 use crate::model::observation::{MemberState, ObservedPvc};
 use crate::validate::Invalid;
 
@@ -13,35 +16,7 @@ const UPLOAD_WAIT_SECONDS: i64 = 10;
 pub(super) fn decide(view: &View<'_>) -> Decision {
     let current = view.size();
     if view.desired.replicas == 0 {
-        let running = view.observed.pods.len();
-        let terminating: Vec<String> = (view.observed.pvcs.iter())
-            .filter(|(ordinal, c)| c.deleting && view.observed.pods.contains_key(ordinal))
-            .map(|(ordinal, _)| view.desired.name.pvc(*ordinal))
-            .collect();
-        if current > 0 && !terminating.is_empty() && !mutant!(HibernationWithTerminatingPvc) {
-            let why = format!(
-                "{}: being deleted, so stopping the pods would destroy their data; raise spec.replicas to have them replaced",
-                terminating.join(", ")
-            );
-            return Decision::wait(BlockerKind::PvcTerminating, why, OperationType::Hibernate, None);
-        }
-        if current > 0 && is_upload_awaited(view) {
-            let why = "the pods stop after the next upload to the archive";
-            return Decision::wait(BlockerKind::PodsStopping, why, OperationType::Hibernate, None);
-        }
-        return match (current, running) {
-            (0, 0) => Decision::Wait(
-                Blocker::new(BlockerKind::Hibernated, "replicas is 0: every disk is kept"),
-                None,
-            ),
-            (0, n) => Decision::wait(
-                BlockerKind::PodsStopping,
-                format!("{n} pods are stopping; every disk is kept"),
-                OperationType::Hibernate,
-                None,
-            ),
-            (from, _) => Decision::step(Step::Scale { from, to: 0 }, OperationType::Hibernate, None),
-        };
+        return hibernate(view);
     }
     match &view.observed.set {
         Some(set) if set.deleting => Decision::wait(
@@ -60,7 +35,7 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
         // Do not create pods from an invalid template or a log with invalid settings. An existing StatefulSet that is
         // hibernated has a template already, and its log has settings, so it can wake with those.
         set if has_errors(view) && (set.is_none() || view.cluster.is_none()) => {
-            let why: Vec<String> = view.desired.errors.iter().map(|f| f.why.to_string()).collect();
+            let why: Vec<String> = view.desired.errors.iter().map(|error| error.why.to_string()).collect();
             Decision::Wait(Blocker::new(BlockerKind::InvalidSpec, why.join("; ")), None)
         }
         _ if is_standby_on_used_disks(view) => {
@@ -76,6 +51,42 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     }
 }
 
+/// Stops all pods, and keeps every disk. The configuration does not change.
+fn hibernate(view: &View<'_>) -> Decision {
+    let kind = OperationType::Hibernate;
+    if view.size() == 0 {
+        let running = view.observed.pods.len();
+        if running > 0 {
+            let why = format!("{running} pods are stopping; every disk is kept");
+            return Decision::wait(BlockerKind::PodsStopping, why, kind, None);
+        }
+        return Decision::Wait(
+            Blocker::new(BlockerKind::Hibernated, "replicas is 0: every disk is kept"),
+            None,
+        );
+    }
+    // Only its pod keeps a deleted PVC in existence.
+    let mut terminating = Vec::new();
+    for ordinal in view.observed.pods.keys() {
+        if view.is_pvc_terminating(*ordinal) {
+            terminating.push(view.desired.name.pvc(*ordinal));
+        }
+    }
+    inject!(HibernationWithTerminatingPvc, terminating.clear());
+    if !terminating.is_empty() {
+        let why = format!(
+            "{}: being deleted, so stopping the pods would destroy their data; raise spec.replicas to have them replaced",
+            terminating.join(", ")
+        );
+        return Decision::wait(BlockerKind::PvcTerminating, why, kind, None);
+    }
+    if is_upload_awaited(view) {
+        let why = "the pods stop after the next upload to the archive";
+        return Decision::wait(BlockerKind::PodsStopping, why, kind, None);
+    }
+    Decision::step(Step::Scale { from: view.size(), to: 0 }, kind, None)
+}
+
 /// A pinned backup is no reason to stay down: only running members can end it. A log that awaits its migration wakes with its old template.
 pub(super) fn has_errors(view: &View<'_>) -> bool {
     view.desired
@@ -88,13 +99,19 @@ pub(super) fn has_errors(view: &View<'_>) -> bool {
 /// none is left to report that for `status.backup`.
 fn is_upload_awaited(view: &View<'_>) -> bool {
     let Some((ordinal, leader)) = view.leader else { return false };
-    let backup = view.observed.backups.get(&ordinal).and_then(|report| report.backup.as_ref());
-    let Some(backup) = backup.filter(|backup| backup.problem.is_none()) else { return false };
+    let Some(report) = view.observed.backups.get(&ordinal) else { return false };
+    let Some(backup) = &report.backup else { return false };
     let archived = backup.archive.as_ref().map_or(0, |archive| archive.last_index.unsigned_abs());
-    let operation = view.observed.status.operation.as_ref().filter(|o| o.kind == OperationType::Hibernate);
-    archived < leader.last_index
-        && operation
-            .is_none_or(|o| view.observed.now.duration_since(o.started_at.0).as_secs() < UPLOAD_WAIT_SECONDS)
+    if backup.problem.is_some() || archived >= leader.last_index {
+        return false;
+    }
+    // The archive of a busy log is always a little behind, so the wait is bounded.
+    match &view.observed.status.operation {
+        Some(operation) if operation.kind == OperationType::Hibernate => {
+            view.observed.now.duration_since(operation.started_at.0).as_secs() < UPLOAD_WAIT_SECONDS
+        }
+        _ => true,
+    }
 }
 
 /// Whether a new standby has the retained volumes of an earlier log. Their members would serve it as soon as they start.
@@ -108,48 +125,63 @@ fn is_standby_on_used_disks(view: &View<'_>) -> bool {
 
 /// 1 + the highest ordinal that hosts a configured member; 0 if no member responds. docs: operator-rules.md, rule 4.
 pub(super) fn floor(view: &View<'_>) -> u32 {
-    let members = view.config.map(|c| c.members.as_slice()).unwrap_or_default();
-    members.iter().filter_map(|m| view.member_ordinals.get(&m.member)).map(|o| o + 1).max().unwrap_or(0)
+    let ordinals = view.configured_members().filter_map(|member| view.member_ordinals.get(&member));
+    ordinals.max().map_or(0, |highest| highest + 1)
 }
 
 /// The size needed to search for missing voters; 0 if there is no need to. If all pods are reachable and still hold no
 /// quorum, the other voters may be on retained disks, since volumes can be swapped. docs: operator-rules.md, rule 4.
 fn search_size(view: &View<'_>) -> u32 {
-    let (o, size) = (view.observed, view.size());
-    let all_reachable = (0..size).all(|ordinal| o.reports.contains_key(&ordinal));
-    let voters = view.voters();
-    let found = voters.iter().filter(|member| !view.is_missing(**member)).count();
-    // If all disks are empty, nobody reports the voters of a log that was bootstrapped.
-    let are_all_missing = o.status.bootstrap.as_ref().is_some_and(|b| b.done)
-        && o.reports.values().all(|r| r.state == MemberState::Uninitialized)
-        && !mutant!(NoSearchWithoutConfiguration);
-    let enough = if voters.is_empty() { !are_all_missing } else { found >= majority(voters.len()) };
-    if !all_reachable || enough || mutant!(RetainedDisksNotSearched) {
+    inject!(RetainedDisksNotSearched, return 0);
+    let (observed, size) = (view.observed, view.size());
+    let are_all_reachable = (0..size).all(|ordinal| observed.reports.contains_key(&ordinal));
+    if !are_all_reachable || !is_quorum_missing(view) {
         return 0;
     }
-    let retained =
-        o.pvcs.iter().filter(|(ordinal, c)| **ordinal >= size && c.volume.is_some() && !c.deleting);
-    retained.map(|(ordinal, _)| ordinal + 1).min().unwrap_or(0)
+    // One more disk at a time, until the quorum is found.
+    let next_retained = observed.pvcs.range(size..).find(|(_, pvc)| pvc.volume.is_some() && !pvc.deleting);
+    next_retained.map_or(0, |(ordinal, _)| ordinal + 1)
+}
+
+/// Whether the voters that the operator or the leader can reach are no quorum.
+fn is_quorum_missing(view: &View<'_>) -> bool {
+    let voters = view.voters();
+    if voters.is_empty() {
+        inject!(NoSearchWithoutConfiguration, return false);
+        // If all disks are empty, nobody reports the voters of a log that was bootstrapped.
+        let are_all_empty =
+            view.observed.reports.values().all(|report| report.state == MemberState::Uninitialized);
+        return view.is_bootstrapped() && are_all_empty;
+    }
+    let found = voters.iter().filter(|member| !view.is_missing(**member)).count();
+    found < majority(voters.len())
 }
 
 /// The size of a StatefulSet that is missing or empty: one pod for each used disk, or, if there are none, one for each
 /// bootstrap member, or the one that restores. docs: operator-rules.md, rule 4.
 fn recreated_size(view: &View<'_>) -> u32 {
-    let o = view.observed;
-    let pods = o.pods.keys().map(|ordinal| ordinal + 1);
-    let pvcs = o.pvcs.iter().filter(|(o, c)| c.retired.is_none() && !c.deleting && view.is_own_pvc(**o, c));
-    let pvcs = pvcs.map(|(o, _)| o + 1);
-    let listed = o.status.bootstrap.iter().flat_map(|b| &b.members);
-    let listed = listed.filter_map(|m| view.desired.name.ordinal_of_pod(&m.pod)).map(|o| o + 1);
-    // An unconfirmed list is binding; a confirmed one may name members that were removed long ago.
-    let is_unconfirmed = o.status.bootstrap.as_ref().is_some_and(|b| !b.done);
-    let listed = listed.filter(|_| is_unconfirmed);
-    let used = pods.chain(pvcs).chain(listed).max();
-    let fresh = if view.desired.restore.is_some() { 1 } else { view.desired.voters() };
-    match used {
-        None => fresh,
-        Some(n) if view.cluster.is_none() && o.pvcs.values().all(|c| c.cluster.is_none()) => n.max(fresh),
-        Some(n) => n,
+    let observed = view.observed;
+    let mut used: BTreeSet<u32> = observed.pods.keys().copied().collect();
+    for (ordinal, pvc) in &observed.pvcs {
+        if pvc.retired.is_none() && !pvc.deleting && view.is_own_pvc(*ordinal, pvc) {
+            used.insert(*ordinal);
+        }
     }
-    .min(crate::model::names::MAX_MEMBERS)
+    // An unconfirmed list is binding; a confirmed one may name members that were removed long ago.
+    if let Some(bootstrap) = &observed.status.bootstrap
+        && !bootstrap.done
+    {
+        for listed in &bootstrap.members {
+            used.extend(view.desired.name.ordinal_of_pod(&listed.pod));
+        }
+    }
+    let for_new_log = if view.desired.restore.is_some() { 1 } else { view.desired.voters() };
+    let has_log = view.cluster.is_some() || observed.pvcs.values().any(|pvc| pvc.cluster.is_some());
+    let size = match used.last() {
+        None => for_new_log,
+        // An existing log comes back as it was, and then scales to the spec one member at a time.
+        Some(highest) if has_log => highest + 1,
+        Some(highest) => for_new_log.max(highest + 1),
+    };
+    size.min(MAX_MEMBERS)
 }

@@ -21,13 +21,18 @@ pub(super) fn blocker(
         format!("kubectl synod switchover {} --to {name}", at.name.rsplit('/').next().unwrap_or_default());
     let force = format!("`kubectl synod promote {name} --force`");
     let stale = |why: String| Blocker::new(BlockerKind::StandbyStale, why);
-    if state.lag_seconds > MAX_LAG_SECONDS && !mutant!(LaggingStandbyReady) {
+    let is_lagging = state.lag_seconds > MAX_LAG_SECONDS;
+    inject!(LaggingStandbyReady, is_lagging = false);
+    if is_lagging {
         return stale(format!(
             "the standby has been behind {at} for over {MAX_LAG_SECONDS} s (status.restore.lagSeconds): check the store, \
              and the pod's disk and CPU"
         ));
     }
-    if state.source_silence_seconds >= MAX_SILENCE_SECONDS && !mutant!(SilentSourceIgnored) {
+    // A standby that has all of the archive is still behind if its source no longer uploads.
+    let is_source_silent = state.source_silence_seconds >= MAX_SILENCE_SECONDS;
+    inject!(SilentSourceIgnored, is_source_silent = false);
+    if is_source_silent {
         return stale(format!(
             "the source has written nothing to {at} for {MAX_SILENCE_SECONDS} s or more: it is down, or its backup fails or \
              has moved. If it is lost, run {force}"

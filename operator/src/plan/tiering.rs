@@ -17,7 +17,9 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     else {
         return Decision::Idle;
     };
-    let is_allowed = !tiering.is_enabled || view.is_backup_pinned() || mutant!(TieredBeforePin);
+    // With tiering the archive has the only copy of evicted files, so an edit of the spec must be unable to take it away.
+    let is_allowed = !tiering.is_enabled || view.is_backup_pinned();
+    inject!(TieredBeforePin, is_allowed = true);
     if !is_allowed || leader.demoted || leader.tiering.is_none_or(|now| now == tiering) {
         return Decision::Idle;
     }

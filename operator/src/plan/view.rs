@@ -4,6 +4,7 @@
 //! configuration says that it was added. Addresses and ordinals are never identities.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::str::FromStr;
 
 use k8s_openapi::jiff::Timestamp;
@@ -11,7 +12,7 @@ use k8s_openapi::jiff::Timestamp;
 use crate::crd::OperationType;
 use crate::model::names::{ClusterId, MemberId};
 use crate::model::observation::{
-    Config, DiskSpace, MemberState, Observed, ObservedPvc, Peer, Removed, Report,
+    Config, DiskSpace, MemberState, Observed, ObservedPod, ObservedPvc, ObservedSet, Peer, Removed, Report,
 };
 use crate::validate::Desired;
 
@@ -47,44 +48,29 @@ impl<'a> View<'a> {
     /// Combines the observations.
     pub fn new(desired: &'a Desired, observed: &'a Observed) -> View<'a> {
         let cluster = observed.status.cluster_id.as_deref().and_then(|id| ClusterId::from_str(id).ok());
-        let of_cluster = |r: &&Report| cluster.is_some() && r.cluster == cluster;
-        let leader = observed
-            .reports
-            .iter()
-            .filter(|(_, r)| of_cluster(r) && r.leads && r.state == MemberState::Active)
-            .max_by_key(|(_, r)| r.ballot)
-            .map(|(o, r)| (*o, r));
+        let leader = find_leader(observed, cluster);
         // The leader has the newest configuration. Without a leader, the newest known one is used.
-        let config = leader.and_then(|(_, r)| r.config.as_ref()).or_else(|| {
-            let known = observed.reports.values().filter(of_cluster).filter_map(|r| r.config.as_ref());
-            known.max_by_key(|c| c.version)
-        });
+        let config = match leader {
+            Some((_, Report { config: Some(config), .. })) => Some(config),
+            _ => newest_config(observed, cluster),
+        };
         let unreachable_leader = match leader {
             Some(_) => None,
             None => find_unreachable_leader(observed, cluster, config),
         };
         let member_ordinals = member_ordinals(desired, observed, config);
-        let terminating = |member: &MemberId| {
-            let pod = member_ordinals.get(member).and_then(|ordinal| observed.pods.get(ordinal));
-            pod.is_some_and(|p| p.deleting)
-        };
-        let connected: BTreeSet<MemberId> = match leader {
+        let connected = match leader {
             // The leader's connections count, because a member that the operator reaches may be partitioned from the leader.
-            Some((_, r)) if !mutant!(ReachableCountsAsLive) => {
-                let peers = r.peers.iter().filter(|p| p.connected).map(|p| p.member);
-                std::iter::once(r.member).chain(peers).collect()
-            }
-            _ => observed
-                .reports
-                .values()
-                .filter(|r| of_cluster(r) && r.state == MemberState::Active)
-                // One that does not follow the others' leader may be cut off from them.
-                .filter(|r| unreachable_leader.is_none() || r.leader == unreachable_leader)
-                .map(|r| r.member)
-                .chain(unreachable_leader)
-                .collect(),
+            Some((_, report)) => connected_to(report),
+            None => active_members(observed, cluster, unreachable_leader),
         };
-        let live = connected.iter().copied().filter(|m| !terminating(m)).collect();
+        inject!(ReachableCountsAsLive, connected = active_members(observed, cluster, unreachable_leader));
+        let is_terminating = |member: &MemberId| {
+            let Some(ordinal) = member_ordinals.get(member) else { return false };
+            observed.pods.get(ordinal).is_some_and(|pod| pod.deleting)
+        };
+        let mut live = connected.clone();
+        live.retain(|member| !is_terminating(member));
         View {
             desired,
             observed,
@@ -101,8 +87,29 @@ impl<'a> View<'a> {
     /// Replicas of the StatefulSet as the operator last wrote them; 0 if there is none. If someone else
     /// changes them, they are restored, never followed.
     pub fn size(&self) -> u32 {
-        let own = |_: &u32| !mutant!(ManualSizeFollowed);
-        self.observed.set.as_ref().map_or(0, |s| s.applied_size.filter(own).unwrap_or(s.replicas))
+        let Some(set) = &self.observed.set else { return 0 };
+        inject!(ManualSizeFollowed, return set.replicas);
+        set.applied_size.unwrap_or(set.replicas)
+    }
+
+    /// The ordinals of the StatefulSet that no pending scale-down removes.
+    pub(super) fn staying_ordinals(&self) -> Range<u32> {
+        0..self.size().min(self.desired.replicas)
+    }
+
+    /// The StatefulSet, unless it is being deleted.
+    pub(super) fn staying_set(&self) -> Option<&'a ObservedSet> {
+        self.observed.set.as_ref().filter(|set| !set.deleting)
+    }
+
+    /// The pod at an ordinal, unless it is terminating.
+    pub(super) fn staying_pod(&self, ordinal: u32) -> Option<&'a ObservedPod> {
+        self.observed.pods.get(&ordinal).filter(|pod| !pod.deleting)
+    }
+
+    /// Whether the status records that the log has had a leader.
+    pub(super) fn is_bootstrapped(&self) -> bool {
+        self.observed.status.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.done)
     }
 
     /// The number of ordinals of the StatefulSet that have no pod.
@@ -117,18 +124,52 @@ impl<'a> View<'a> {
 
     /// Ids of the voters.
     pub fn voters(&self) -> BTreeSet<MemberId> {
-        self.config.map(|c| c.voters().map(|m| m.member).collect()).unwrap_or_default()
+        let Some(config) = self.config else { return BTreeSet::new() };
+        config.voters().map(|voter| voter.member).collect()
+    }
+
+    /// Ids of the voters and learners.
+    pub(super) fn configured_members(&self) -> impl Iterator<Item = MemberId> {
+        let members = self.config.map_or(&[][..], |config| &config.members);
+        members.iter().map(|configured| configured.member)
+    }
+
+    pub(super) fn is_voter(&self, member: MemberId) -> bool {
+        let Some(config) = self.config else { return false };
+        config.voters().any(|voter| voter.member == member)
+    }
+
+    /// Whether the log has at least as many voters as the spec requests.
+    pub(super) fn has_all_voters(&self) -> bool {
+        self.voters().len() >= self.desired.voters() as usize
+    }
+
+    pub(super) fn has_voter_at(&self, ordinal: u32) -> bool {
+        self.members_at(ordinal).into_iter().any(|member| self.is_voter(member))
+    }
+
+    pub(super) fn has_live_member_at(&self, ordinal: u32) -> bool {
+        self.members_at(ordinal).iter().any(|member| self.live.contains(member))
+    }
+
+    pub(super) fn is_leader_at(&self, ordinal: u32) -> bool {
+        self.leader.is_some_and(|(leader, _)| leader == ordinal)
+    }
+
+    pub(super) fn count_healthy(&self, members: &BTreeSet<MemberId>) -> usize {
+        members.iter().filter(|member| self.is_healthy(**member)).count()
     }
 
     /// Whether the member is in the newest configuration.
     pub fn is_configured(&self, member: MemberId) -> bool {
-        self.config.is_some_and(|c| c.get(member).is_some())
+        self.config.is_some_and(|config| config.get(member).is_some())
     }
 
     /// The configured members at an ordinal. There are several if a lost one was there before.
     pub fn members_at(&self, ordinal: u32) -> Vec<MemberId> {
-        let all = self.config.map(|c| c.members.as_slice()).unwrap_or_default();
-        all.iter().map(|m| m.member).filter(|m| self.member_ordinals.get(m) == Some(&ordinal)).collect()
+        self.configured_members()
+            .filter(|member| self.member_ordinals.get(member) == Some(&ordinal))
+            .collect()
     }
 
     /// Whether a live quorum of the voters would remain if `without` left the configuration.
@@ -136,23 +177,25 @@ impl<'a> View<'a> {
     pub fn has_quorum_without(&self, without: MemberId) -> bool {
         let mut rest = self.voters();
         rest.remove(&without);
-        if mutant!(RemovalIgnoresQuorum) {
-            return !rest.is_empty();
-        }
-        !rest.is_empty() && rest.iter().filter(|m| self.is_healthy(**m)).count() >= majority(rest.len())
+        inject!(RemovalIgnoresQuorum, return !rest.is_empty());
+        // A majority is at least one, so the last voter is never removed.
+        self.count_healthy(&rest) >= majority(rest.len())
     }
 
     /// Whether a live quorum of the voters would remain while `down` restarts.
     pub fn has_quorum_while_down(&self, down: MemberId) -> bool {
-        let voters = self.voters();
-        let up = voters.iter().filter(|m| **m != down && self.is_healthy(**m)).count();
-        up >= majority(voters.len())
+        let mut voters = self.voters();
+        // Unlike a removal, a restart does not make the quorum smaller.
+        let quorum = majority(voters.len());
+        voters.remove(&down);
+        self.count_healthy(&voters) >= quorum
     }
 
     /// Whether the leader reports the member as connected and caught up, which includes the leader itself.
     pub fn is_caught_up(&self, member: MemberId) -> bool {
-        let is_caught_up = |p: &Peer| p.member == member && p.connected && p.caught_up;
-        self.leader.is_some_and(|(_, r)| r.member == member || r.peers.iter().any(is_caught_up))
+        let Some((_, leader)) = self.leader else { return false };
+        let is_caught_up = |peer: &Peer| peer.member == member && peer.connected && peer.caught_up;
+        leader.member == member || leader.peers.iter().any(is_caught_up)
     }
 
     /// Whether appends can rely on the member: it is live, active and caught up. Being connected is not enough, since its
@@ -169,8 +212,8 @@ impl<'a> View<'a> {
     /// Whether the member is connected and, if it is reachable, reports itself as active. One that has just started is
     /// connected before it votes.
     pub fn is_active(&self, member: MemberId) -> bool {
-        let mut own = self.observed.reports.values().filter(|r| r.member == member);
-        self.connected.contains(&member) && own.all(|r| r.state == MemberState::Active)
+        let mut own = self.observed.reports.values().filter(|report| report.member == member);
+        self.connected.contains(&member) && own.all(|report| report.state == MemberState::Active)
     }
 
     /// Whether each pod is ready with the newest revision, and its member has caught up.
@@ -180,28 +223,32 @@ impl<'a> View<'a> {
 
     /// Whether the pod at an ordinal is ready, and its member has caught up.
     pub fn is_ready(&self, ordinal: u32) -> bool {
-        let report = self.observed.reports.get(&ordinal);
-        report.is_some_and(|r| r.ready && self.is_caught_up(r.member))
-            && self.observed.pods.get(&ordinal).is_some_and(|p| p.ready && !p.deleting)
+        let (Some(report), Some(pod)) = (self.observed.reports.get(&ordinal), self.staying_pod(ordinal))
+        else {
+            return false;
+        };
+        pod.ready && report.ready && self.is_caught_up(report.member)
     }
 
     /// The log on the disk of an ordinal, if a recovery has replaced that log.
     pub fn former_log(&self, ordinal: u32) -> Option<ClusterId> {
-        let found =
-            self.observed.reports.get(&ordinal)?.cluster.filter(|found| Some(*found) != self.cluster)?;
-        self.observed.status.former_cluster_ids.contains(&found.to_string()).then_some(found)
+        let found = self.observed.reports.get(&ordinal)?.cluster?;
+        let is_former = self.observed.status.former_cluster_ids.contains(&found.to_string());
+        (is_former && Some(found) != self.cluster).then_some(found)
     }
 
     /// Whether the disk of an ordinal is deleted with its pod, because its PVC is being deleted.
     pub fn is_pvc_terminating(&self, ordinal: u32) -> bool {
-        self.observed.pvcs.get(&ordinal).is_some_and(|c| c.deleting)
+        self.observed.pvcs.get(&ordinal).is_some_and(|pvc| pvc.deleting)
     }
 
     /// Whether the member at `ordinal` lacks no more history files and checkpoints than the one at `leaving`; `None` if either
     /// has not reported. A file that every member has lost is no reason to wait.
     pub(super) fn has_files_of(&self, ordinal: u32, leaving: u32) -> Option<bool> {
-        let missing = |ordinal| self.observed.volumes.get(&ordinal).map(|volume| volume.missing_files);
-        Some(missing(ordinal)? <= missing(leaving)? || mutant!(MissingFilesIgnored))
+        let missing_here = self.observed.volumes.get(&ordinal)?.missing_files;
+        let missing_at_leaving = self.observed.volumes.get(&leaving)?.missing_files;
+        inject!(MissingFilesIgnored, return Some(true));
+        Some(missing_here <= missing_at_leaving)
     }
 
     /// Whether neither the operator nor the leader can reach a member.
@@ -213,48 +260,54 @@ impl<'a> View<'a> {
     /// leader may. Only the annotation on the PVC names the disk's member. Without it, the disk can be any member's, since
     /// volumes can be swapped.
     pub fn may_have_disk_at(&self, member: MemberId, ordinal: u32) -> bool {
-        let o = self.observed;
-        if o.reports.contains_key(&ordinal) || o.reports.values().any(|r| r.member == member) {
+        let observed = self.observed;
+        if observed.reports.contains_key(&ordinal) || self.is_reachable(member) {
             return false;
         }
-        let Some(pvc) = o.pvcs.get(&ordinal) else { return o.pods.contains_key(&ordinal) };
-        let annotated = |c: &ObservedPvc| c.member.filter(|_| !c.identity_lacks_volume);
-        match annotated(pvc) {
-            _ if pvc.volume.is_none() => false,
-            Some(annotated) => annotated == member,
-            None => !o
-                .pvcs
-                .iter()
-                .any(|(other, c)| !o.reports.contains_key(other) && annotated(c) == Some(member)),
+        let Some(pvc) = observed.pvcs.get(&ordinal) else { return observed.pods.contains_key(&ordinal) };
+        if pvc.volume.is_none() {
+            return false;
         }
+        // An annotation that does not name its volume may have been copied from another PVC.
+        let annotated_member = |pvc: &ObservedPvc| if pvc.identity_lacks_volume { None } else { pvc.member };
+        if let Some(annotated) = annotated_member(pvc) {
+            return annotated == member;
+        }
+        // The disk is unidentified, so it may be the member's unless another unreachable pod is known to have that.
+        let is_elsewhere = observed.pvcs.iter().any(|(other, pvc)| {
+            !observed.reports.contains_key(other) && annotated_member(pvc) == Some(member)
+        });
+        !is_elsewhere
     }
 
     /// A configured member whose disk may be that of an unreachable pod.
     pub fn possible_member_at(&self, ordinal: u32) -> Option<MemberId> {
-        let o = self.observed;
-        if o.pvcs.get(&ordinal).is_none_or(|c| c.stranded) {
+        let pvcs = &self.observed.pvcs;
+        // No node can use a stranded volume, whichever member's it is.
+        if pvcs.get(&ordinal)?.stranded {
             return None;
         }
-        let at_home = |m: MemberId| {
-            let home_ordinal = self.member_ordinals.get(&m).filter(|home_ordinal| **home_ordinal != ordinal);
-            home_ordinal.and_then(|home_ordinal| o.pvcs.get(home_ordinal)).is_some_and(|c| c.stranded)
+        // A stranded volume at the member's own ordinal explains why it is unreachable.
+        let is_stranded_at_home = |member: &MemberId| {
+            let Some(home) = self.member_ordinals.get(member) else { return false };
+            pvcs.get(home).is_some_and(|pvc| pvc.stranded)
         };
-        let mut members = self.config?.members.iter().map(|m| m.member);
-        members.find(|m| self.may_have_disk_at(*m, ordinal) && !at_home(*m))
+        self.configured_members()
+            .find(|member| self.may_have_disk_at(*member, ordinal) && !is_stranded_at_home(member))
     }
 
     /// Whether a volume is bound to nodes that do not exist, and its member, if known, is unreachable.
     pub fn is_stranded(&self, ordinal: u32, member: Option<MemberId>) -> bool {
-        member.is_none_or(|m| self.is_missing(m))
-            && self.observed.pvcs.get(&ordinal).is_some_and(|c| c.stranded && !c.deleting)
+        let Some(pvc) = self.observed.pvcs.get(&ordinal) else { return false };
+        pvc.stranded && !pvc.deleting && member.is_none_or(|member| self.is_missing(member))
     }
 
     /// Time since which the volume has been stranded, as recorded in the status.
     pub fn stranded_since(&self, ordinal: u32, member: Option<MemberId>) -> Option<Timestamp> {
-        let (pod, id) = (self.desired.name.pod(ordinal), member.map(|m| m.to_string()));
+        let (pod, id) = (self.desired.name.pod(ordinal), member.map(|member| member.to_string()));
         let mut members = self.observed.status.members.iter();
-        let known = members.find(|m| m.pod == pod && m.member_id == id)?;
-        known.lost_since.as_ref().map(|t| t.0)
+        let recorded = members.find(|status| status.pod == pod && status.member_id == id)?;
+        Some(recorded.lost_since.as_ref()?.0)
     }
 
     /// Whether the operator reaches no member, although the kubelets report enough of them as ready. The problem is then the
@@ -274,83 +327,94 @@ impl<'a> View<'a> {
     /// Why the membership cannot be changed now: too few voters respond, or there is no leader.
     pub fn quorum_blocker(&self) -> Option<Blocker> {
         if self.are_all_unreachable() {
-            let first = self.observed.unreachable.iter().next();
-            let why = first.map(|(o, why)| format!(" ({}: {why})", self.desired.name.pod(*o)));
-            let why = format!(
-                "the operator reaches no member, but their kubelets report them as ready: appends probably continue{}",
-                why.unwrap_or_default()
-            );
-            return Some(Blocker::new(BlockerKind::Unreachable, why));
+            return Some(Blocker::new(BlockerKind::Unreachable, self.explain_all_unreachable()));
         }
         let voters = self.voters();
-        let live = voters.intersection(&self.connected).count();
-        let needed = majority(voters.len());
         if voters.is_empty() {
-            let why = "no member that knows the configuration is reachable";
-            let advice = self
-                .archive_advice()
-                .map(|advice| format!("; if all volumes are lost, {advice}"))
-                .unwrap_or_default();
-            let cause = (0..self.size()).find(|ordinal| self.cause(*ordinal).is_some());
-            let detail =
-                cause.map(|ordinal| format!(" ({})", unreachable_reason(self, ordinal))).unwrap_or_default();
-            return Some(Blocker::new(BlockerKind::QuorumLost, format!("{why}{detail}{advice}")));
+            return Some(Blocker::new(BlockerKind::QuorumLost, self.explain_unknown_configuration()));
         }
-        let is_active = |r: &&Report| r.state == MemberState::Active && voters.contains(&r.member);
-        let active = self.observed.reports.values().filter(is_active).count();
-        if let Some((leader, _)) = self.leader.filter(|_| live < needed && active >= needed) {
-            let why = format!(
-                "a quorum is reachable, but {} leads and is not connected to it",
-                self.desired.name.pod(leader)
-            );
-            return Some(Blocker::new(BlockerKind::NoLeader, why));
-        }
-        if live < needed {
-            let unreachable = (0..self.size()).filter(|ordinal| !self.observed.reports.contains_key(ordinal));
-            let unreachable: Vec<String> =
-                unreachable.map(|ordinal| unreachable_reason(self, ordinal)).collect();
-            let detail =
-                if unreachable.is_empty() { String::new() } else { format!(" ({})", unreachable.join("; ")) };
-            return Some(Blocker::new(
-                BlockerKind::QuorumLost,
-                format!("{live} of {} voters are reachable, {needed} are needed{detail}", voters.len()),
-            ));
+        let connected = voters.intersection(&self.connected).count();
+        if connected < majority(voters.len()) {
+            return Some(self.minority_blocker(&voters, connected));
         }
         if self.leader.is_none() {
-            let why = match self.unreachable_leader {
-                Some(leader) => {
-                    let pod = self
-                        .member_ordinals
-                        .get(&leader)
-                        .map(|o| format!(" of {}", self.desired.name.pod(*o)));
-                    let pod = pod.unwrap_or_default();
-                    format!("member {leader}{pod} leads, but the operator cannot reach it")
-                }
-                None => "a quorum is reachable and is electing a leader".to_owned(),
-            };
-            return Some(Blocker::new(BlockerKind::NoLeader, why));
+            return Some(Blocker::new(BlockerKind::NoLeader, self.explain_no_leader()));
         }
         None
+    }
+
+    fn explain_all_unreachable(&self) -> String {
+        let example = match self.observed.unreachable.iter().next() {
+            Some((ordinal, why)) => format!(" ({}: {why})", self.desired.name.pod(*ordinal)),
+            None => String::new(),
+        };
+        format!(
+            "the operator reaches no member, but their kubelets report them as ready: appends probably continue{example}"
+        )
+    }
+
+    fn explain_unknown_configuration(&self) -> String {
+        let mut why = "no member that knows the configuration is reachable".to_owned();
+        if let Some(ordinal) = (0..self.size()).find(|ordinal| self.cause(*ordinal).is_some()) {
+            why += &format!(" ({})", unreachable_reason(self, ordinal));
+        }
+        if let Some(advice) = self.archive_advice() {
+            why += &format!("; if all volumes are lost, {advice}");
+        }
+        why
+    }
+
+    /// The blocker while only a minority of the voters is connected.
+    fn minority_blocker(&self, voters: &BTreeSet<MemberId>, connected: usize) -> Blocker {
+        let needed = majority(voters.len());
+        let is_active_voter =
+            |report: &&Report| report.state == MemberState::Active && voters.contains(&report.member);
+        let active = self.observed.reports.values().filter(is_active_voter).count();
+        // A partitioned leader takes the others for lost, but they can elect another one.
+        if active >= needed
+            && let Some((leader, _)) = self.leader
+        {
+            let pod = self.desired.name.pod(leader);
+            let why = format!("a quorum is reachable, but {pod} leads and is not connected to it");
+            return Blocker::new(BlockerKind::NoLeader, why);
+        }
+        let mut why = format!("{connected} of {} voters are reachable, {needed} are needed", voters.len());
+        let unreachable = (0..self.size()).filter(|ordinal| !self.observed.reports.contains_key(ordinal));
+        let reasons: Vec<String> = unreachable.map(|ordinal| unreachable_reason(self, ordinal)).collect();
+        if !reasons.is_empty() {
+            why += &format!(" ({})", reasons.join("; "));
+        }
+        Blocker::new(BlockerKind::QuorumLost, why)
+    }
+
+    fn explain_no_leader(&self) -> String {
+        let Some(leader) = self.unreachable_leader else {
+            return "a quorum is reachable and is electing a leader".to_owned();
+        };
+        let pod = match self.member_ordinals.get(&leader) {
+            Some(ordinal) => format!(" of {}", self.desired.name.pod(*ordinal)),
+            None => String::new(),
+        };
+        format!("member {leader}{pod} leads, but the operator cannot reach it")
     }
 
     /// Why the next change must wait for the previous one.
     pub fn pending_change_blocker(&self) -> Option<Blocker> {
         let (_, leader) = self.leader?;
         if !leader.in_force {
-            let version = leader.config.as_ref().map_or(0, |c| c.version);
+            let version = leader.config.as_ref().map_or(0, |config| config.version);
             return Some(Blocker::new(
                 BlockerKind::ChangePending,
                 format!("configuration {version} is not in force yet"),
             ));
         }
-        let waits = |r: &&Removed| {
-            !r.retired && !mutant!(PvcDeletedBeforeRetirement) && self.must_await_retirement(r)
+        inject!(PvcDeletedBeforeRetirement, return None);
+        let removed =
+            leader.removed.iter().find(|removed| !removed.retired && self.must_await_retirement(removed))?;
+        let who = match self.member_ordinals.get(&removed.member) {
+            Some(ordinal) => format!(" on {}", self.desired.name.pod(*ordinal)),
+            None => String::new(),
         };
-        let removed = leader.removed.iter().find(waits)?;
-        let who = self
-            .member_ordinals
-            .get(&removed.member)
-            .map_or(String::new(), |o| format!(" on {}", self.desired.name.pod(*o)));
         Some(Blocker::new(
             BlockerKind::Retiring,
             format!(
@@ -363,24 +427,29 @@ impl<'a> View<'a> {
     /// Whether to wait for a removed member that is not retired yet: the newest change removed it, or it has a disk that
     /// must not be deleted yet. The label on a retained PVC shows that its member was retired, which is permanent.
     fn must_await_retirement(&self, removed: &Removed) -> bool {
-        let o = self.observed;
-        let retained = |ordinal: &u32| o.pvcs.get(ordinal).is_some_and(|c| c.retired.is_some());
-        self.config.is_some_and(|c| c.version == removed.version)
-            || o.reports.iter().any(|(ordinal, r)| r.member == removed.member && !retained(ordinal))
-            || o.pvcs.values().any(|c| c.member == Some(removed.member) && c.retired.is_none())
+        let observed = self.observed;
+        let is_retained = |ordinal: &u32| observed.pvcs.get(ordinal).is_some_and(|pvc| pvc.retired.is_some());
+        let is_newest_change = self.config.is_some_and(|config| config.version == removed.version);
+        let is_running = observed
+            .reports
+            .iter()
+            .any(|(ordinal, report)| report.member == removed.member && !is_retained(ordinal));
+        let has_pvc =
+            observed.pvcs.values().any(|pvc| pvc.member == Some(removed.member) && pvc.retired.is_none());
+        is_newest_change || is_running || has_pvc
     }
 
     /// Whether the log records this member as removed.
     pub fn was_removed(&self, member: MemberId) -> bool {
-        self.leader.is_some_and(|(_, r)| r.removed.iter().any(|gone| gone.member == member))
+        let Some((_, leader)) = self.leader else { return false };
+        leader.removed.iter().any(|removed| removed.member == member)
     }
 
     /// Whether the log records this member as removed and retired.
     pub fn is_retired(&self, member: MemberId) -> bool {
-        self.leader.is_some_and(|(_, r)| {
-            let done = |gone: &&Removed| gone.retired || mutant!(PvcDeletedBeforeRetirement);
-            r.removed.iter().filter(done).any(|gone| gone.member == member)
-        })
+        inject!(PvcDeletedBeforeRetirement, return self.was_removed(member));
+        let Some((_, leader)) = self.leader else { return false };
+        leader.removed.iter().any(|removed| removed.member == member && removed.retired)
     }
 
     /// The operation in the status, in the form in which a plan names it.
@@ -409,12 +478,13 @@ impl<'a> View<'a> {
 
     /// Whether leadership can be transferred to a member: it is a healthy voter, and the operator can reach it.
     pub(super) fn can_lead(&self, member: MemberId) -> bool {
-        self.voters().contains(&member) && self.is_healthy(member) && self.is_reachable(member)
+        self.is_voter(member) && self.is_healthy(member) && self.is_reachable(member)
     }
 
     /// Whether the leader reports that a member recently gave up leadership. It would probably give it up again.
     pub(super) fn gave_up_leadership(&self, member: MemberId) -> bool {
-        self.leader.is_some_and(|(_, r)| r.peers.iter().any(|p| p.member == member && p.gave_up_leadership))
+        let Some((_, leader)) = self.leader else { return false };
+        leader.peers.iter().any(|peer| peer.member == member && peer.gave_up_leadership)
     }
 
     /// Whether the member at an ordinal is about to leave, or to restart: others are preferred as leaders, in this order.
@@ -426,30 +496,38 @@ impl<'a> View<'a> {
     /// preferably with space on its disk, one that did not give up leadership, with the newest revision and one that stays; then by
     /// zone and ordinal.
     pub fn next_leader(&self, from: u32) -> Option<(u32, MemberId)> {
-        let fit = self.voters().into_iter().filter(|m| self.can_lead(*m));
-        let candidates =
-            fit.filter_map(|m| self.member_ordinals.get(&m).map(|o| (*o, m))).filter(|(o, _)| *o != from);
-        let is_full = |o| self.observed.reports.get(&o).is_some_and(|r| r.disk_space == DiskSpace::Full);
-        candidates.min_by_key(|&(o, m)| {
-            (
-                is_full(o),
-                self.gave_up_leadership(m),
-                self.is_leaving_or_restarting(o),
-                self.zone_rank(o),
-                o,
-                m,
-            )
+        let mut candidates = Vec::new();
+        for member in self.voters() {
+            if let Some(&ordinal) = self.member_ordinals.get(&member)
+                && ordinal != from
+                && self.can_lead(member)
+            {
+                candidates.push((ordinal, member));
+            }
+        }
+        candidates.into_iter().min_by_key(|&(ordinal, member)| {
+            let is_full = self
+                .observed
+                .reports
+                .get(&ordinal)
+                .is_some_and(|report| report.disk_space == DiskSpace::Full);
+            // Each of these would soon cause another transfer.
+            let drawbacks =
+                (is_full, self.gave_up_leadership(member), self.is_leaving_or_restarting(ordinal));
+            (drawbacks, self.zone_rank(ordinal), ordinal, member)
         })
     }
 
     /// The zone of an ordinal. While its pod has no node, that is where its volume was last used.
     pub(crate) fn zone(&self, ordinal: u32) -> Option<&'a str> {
-        let o = self.observed;
-        if let Some(pod) = o.pods.get(&ordinal).filter(|pod| pod.node.is_some()) {
+        let observed = self.observed;
+        if let Some(pod) = observed.pods.get(&ordinal)
+            && pod.node.is_some()
+        {
             return pod.zone.as_deref();
         }
-        let pvc = &o.pvcs.get(&ordinal)?.uid;
-        o.status.members.iter().find(|member| member.pvc_uid.as_ref() == Some(pvc))?.zone.as_deref()
+        let pvc = &observed.pvcs.get(&ordinal)?.uid;
+        observed.status.members.iter().find(|member| member.pvc_uid.as_ref() == Some(pvc))?.zone.as_deref()
     }
 
     /// The position of an ordinal's zone in `spec.leader.preferredZones`. All other zones come last.
@@ -469,11 +547,14 @@ impl<'a> View<'a> {
     /// docs: operator-rules.md, rule 9.
     pub fn is_outdated(&self, ordinal: u32) -> Option<bool> {
         let set = self.observed.set.as_ref()?;
-        let seen = set.observed_generation == set.generation || mutant!(StaleRevisionTrusted);
-        if !seen || set.update_revision.is_empty() {
+        // Until the StatefulSet controller has seen the last write, its revision is that of an earlier template.
+        let is_revision_current = set.observed_generation == set.generation;
+        inject!(StaleRevisionTrusted, is_revision_current = true);
+        if !is_revision_current || set.update_revision.is_empty() {
             return None;
         }
-        self.observed.pods.get(&ordinal).map(|p| p.revision != set.update_revision)
+        let pod = self.observed.pods.get(&ordinal)?;
+        Some(pod.revision != set.update_revision)
     }
 
     /// Whether a pod must restart, for a new revision or for its file system to grow.
@@ -486,28 +567,27 @@ impl<'a> View<'a> {
         match step {
             Step::RemoveMember(change) => self.is_live_voter(change.member),
             Step::Evict { ordinal, .. } | Step::DeletePod { ordinal, .. } => {
-                self.members_at(*ordinal).into_iter().any(|m| self.is_live_voter(m))
+                self.members_at(*ordinal).into_iter().any(|member| self.is_live_voter(member))
             }
             Step::TransferLeader { .. } | Step::TakeLeadership { .. } | Step::ReturnLeadership { .. } => true,
             _ => false,
         }
     }
 
-    fn is_live_voter(&self, member: MemberId) -> bool {
-        self.live.contains(&member) && self.voters().contains(&member)
+    pub(super) fn is_live_voter(&self, member: MemberId) -> bool {
+        self.live.contains(&member) && self.is_voter(member)
     }
 
     /// The operation under which a new member at an ordinal is added.
     pub fn add_operation_type(&self, ordinal: u32) -> OperationType {
-        match self.observed.status.operation.as_ref() {
-            Some(op)
-                if op.kind == OperationType::Replace
-                    && op.member.as_deref() == Some(&self.desired.name.pod(ordinal)) =>
-            {
-                OperationType::Replace
-            }
-            _ => OperationType::Grow,
+        // The second half of a replacement stays part of it, and keeps its deadline.
+        if let Some(recorded) = &self.observed.status.operation
+            && recorded.kind == OperationType::Replace
+            && recorded.member == Some(self.desired.name.pod(ordinal))
+        {
+            return OperationType::Replace;
         }
+        OperationType::Grow
     }
 }
 
@@ -517,7 +597,53 @@ pub(crate) fn majority(voters: usize) -> usize {
 }
 
 fn is_reachable(observed: &Observed, member: MemberId) -> bool {
-    observed.reports.values().any(|r| r.member == member)
+    observed.reports.values().any(|report| report.member == member)
+}
+
+/// The reports of the members of `cluster`, with their ordinals. A pod may also have an empty disk, or that of another log.
+fn reports_of(observed: &Observed, cluster: Option<ClusterId>) -> impl Iterator<Item = (&u32, &Report)> {
+    observed.reports.iter().filter(move |(_, report)| cluster.is_some() && report.cluster == cluster)
+}
+
+fn find_leader(observed: &Observed, cluster: Option<ClusterId>) -> Option<(u32, &Report)> {
+    let leaders = reports_of(observed, cluster)
+        .filter(|(_, report)| report.leads && report.state == MemberState::Active);
+    // A replaced leader may not know it yet.
+    let (ordinal, report) = leaders.max_by_key(|(_, report)| report.ballot)?;
+    Some((*ordinal, report))
+}
+
+fn newest_config(observed: &Observed, cluster: Option<ClusterId>) -> Option<&Config> {
+    let known = reports_of(observed, cluster).filter_map(|(_, report)| report.config.as_ref());
+    known.max_by_key(|config| config.version)
+}
+
+/// A leader, and the peers that it is connected to.
+fn connected_to(leader: &Report) -> BTreeSet<MemberId> {
+    let mut members = BTreeSet::from([leader.member]);
+    for peer in &leader.peers {
+        if peer.connected {
+            members.insert(peer.member);
+        }
+    }
+    members
+}
+
+/// The members that report themselves as active, and the unreachable leader that they follow.
+fn active_members(
+    observed: &Observed,
+    cluster: Option<ClusterId>,
+    unreachable_leader: Option<MemberId>,
+) -> BTreeSet<MemberId> {
+    let mut members = BTreeSet::from_iter(unreachable_leader);
+    for (_, report) in reports_of(observed, cluster) {
+        // One that does not follow the others' leader may be cut off from them.
+        let may_be_cut_off = unreachable_leader.is_some() && report.leader != unreachable_leader;
+        if report.state == MemberState::Active && !may_be_cut_off {
+            members.insert(report.member);
+        }
+    }
+    members
 }
 
 /// The unreachable leader that members follow, if they form a quorum with it.
@@ -526,16 +652,20 @@ fn find_unreachable_leader(
     cluster: Option<ClusterId>,
     config: Option<&Config>,
 ) -> Option<MemberId> {
-    let voters: BTreeSet<MemberId> = config?.voters().map(|m| m.member).collect();
-    let following = observed
-        .reports
-        .values()
-        .filter(|r| r.cluster == cluster && r.state == MemberState::Active && voters.contains(&r.member));
+    let voters: BTreeSet<MemberId> = config?.voters().map(|voter| voter.member).collect();
+    let is_active_voter = |report: &&Report| {
+        report.cluster == cluster && report.state == MemberState::Active && voters.contains(&report.member)
+    };
+    let active_voters = observed.reports.values().filter(is_active_voter);
     // One that is partitioned from the others knows no leader, whatever its ballot is.
-    let newest = following.clone().max_by_key(|r| (r.leader.is_some(), r.ballot))?;
-    let leader = newest.leader.filter(|m| voters.contains(m) && !is_reachable(observed, *m))?;
-    let count = following.filter(|r| r.leader == Some(leader)).count() + 1;
-    (count >= majority(voters.len())).then_some(leader)
+    let newest = active_voters.clone().max_by_key(|report| (report.leader.is_some(), report.ballot))?;
+    let leader = newest.leader?;
+    // A reachable member speaks for itself, and has said that it does not lead.
+    if !voters.contains(&leader) || is_reachable(observed, leader) {
+        return None;
+    }
+    let followers = active_voters.filter(|report| report.leader == Some(leader)).count();
+    (followers + 1 >= majority(voters.len())).then_some(leader)
 }
 
 /// The ordinals of members: from the reports first, then from the identity annotations on PVCs, then from the names in the
@@ -546,13 +676,16 @@ fn member_ordinals(
     config: Option<&Config>,
 ) -> BTreeMap<MemberId, u32> {
     let mut member_ordinals = BTreeMap::new();
-    for member in config.map(|c| c.members.as_slice()).unwrap_or_default() {
+    // The weakest evidence goes first, and is overwritten by better evidence.
+    for member in config.map(|config| config.members.as_slice()).unwrap_or_default() {
         if let Some(ordinal) = desired.name.ordinal_of_pod(&member.name) {
             member_ordinals.insert(member.member, ordinal);
         }
     }
     for (ordinal, pvc) in &observed.pvcs {
-        if let Some(member) = pvc.member.filter(|_| pvc.retired.is_none()) {
+        if let Some(member) = pvc.member
+            && pvc.retired.is_none()
+        {
             member_ordinals.insert(member, *ordinal);
         }
     }
@@ -576,8 +709,8 @@ pub(super) fn unreachable_reason(view: &View<'_>, ordinal: u32) -> String {
             )
         }
         (None, _) => format!("{pod} does not exist yet"),
-        (Some(p), _) if p.deleting => format!("{pod} is stopping"),
-        (Some(p), Some(why)) => format!("{pod}: {}", p.warning.as_ref().unwrap_or(why)),
+        (Some(found), _) if found.deleting => format!("{pod} is stopping"),
+        (Some(found), Some(why)) => format!("{pod}: {}", found.warning.as_ref().unwrap_or(why)),
         (Some(_), None) => format!("{pod} is starting"),
     }
 }

@@ -9,25 +9,28 @@ impl<'a> View<'a> {
     pub(crate) fn preferred_leader(&self) -> Option<(u32, &'a Report)> {
         let (leader, _) = self.leader?;
         let candidates = self.observed.reports.iter().filter(|&(&ordinal, report)| {
-            self.zone_rank(ordinal) < self.zone_rank(leader)
-                && self.can_lead(report.member)
-                && report.disk_space != DiskSpace::Full
-                && !report.disk_hangs
-                && !self.gave_up_leadership(report.member)
+            let is_in_better_zone = self.zone_rank(ordinal) < self.zone_rank(leader);
+            // Such a member would hand the leadership on, and the two rules would move it back and forth.
+            let would_give_up = report.disk_space == DiskSpace::Full
+                || report.disk_hangs
+                || self.gave_up_leadership(report.member);
+            is_in_better_zone && self.can_lead(report.member) && !would_give_up
         });
-        let best = candidates.min_by_key(|(ordinal, _)| self.zone_rank(**ordinal));
-        best.map(|(ordinal, report)| (*ordinal, report))
+        let (ordinal, report) = candidates.min_by_key(|(ordinal, _)| self.zone_rank(**ordinal))?;
+        Some((*ordinal, report))
     }
 }
 
 /// This is the last phase, so it never undoes a transfer that a restart or a removal needs.
 pub(super) fn decide(view: &View<'_>) -> Decision {
-    let is_due = view.observed.is_leader_return_due || mutant!(LeadershipReturnedAtOnce);
-    match (view.leader, view.cluster, view.preferred_leader().filter(|_| is_due)) {
-        (Some((from, _)), Some(cluster), Some((to, report))) => {
-            let step = Step::ReturnLeadership { from, to, member: report.member, cluster };
-            Decision::step(step, OperationType::Configure, from)
-        }
-        _ => Decision::Idle,
+    let is_due = view.observed.is_leader_return_due;
+    inject!(LeadershipReturnedAtOnce, is_due = true);
+    if !is_due {
+        return Decision::Idle;
     }
+    let (Some((from, _)), Some(cluster)) = (view.leader, view.cluster) else { return Decision::Idle };
+    let Some((to, report)) = view.preferred_leader() else { return Decision::Idle };
+    debug_assert_ne!(from, to, "the leader's own zone is not a better one");
+    let step = Step::ReturnLeadership { from, to, member: report.member, cluster };
+    Decision::step(step, OperationType::Configure, from)
 }

@@ -16,32 +16,37 @@ pub fn retain_last_edit(metadata: &mut ObjectMeta) {
 
 /// The time of the last edit by a manager of `spec.queues`, also after [`retain_last_edit`].
 pub fn last_edit(metadata: &ObjectMeta) -> Option<Time> {
-    let manages_queues = |entry: &&ManagedFieldsEntry| {
-        entry.fields_v1.as_ref().is_none_or(|fields| fields.0["f:spec"]["f:queues"].is_object())
-    };
-    metadata
-        .managed_fields
-        .iter()
-        .flatten()
-        .filter(manages_queues)
-        .filter_map(|entry| entry.time.clone())
-        .max()
+    let mut last = None;
+    for entry in metadata.managed_fields.as_ref()? {
+        let manages_queues = match &entry.fields_v1 {
+            Some(fields) => fields.0["f:spec"]["f:queues"].is_object(),
+            // The entry that `retain_last_edit` has left.
+            None => true,
+        };
+        if manages_queues {
+            last = last.max(entry.time.clone());
+        }
+    }
+    last
 }
 
 /// Since when the spec has had the queues that it has now, if the log does not know of them yet. `None` stands for now.
 pub fn declared_at(cluster: &PaxosCluster) -> Option<Timestamp> {
     let status = cluster.status.as_ref()?;
     let edit = last_edit(&cluster.metadata);
-    let is_new = match &status.jobs {
-        Some(jobs) if jobs.deferred_since.is_some() => {
-            return jobs.deferred_since.as_ref().map(|time| time.0);
+    if let Some(jobs) = &status.jobs {
+        if let Some(Time(deferred_since)) = &jobs.deferred_since {
+            return Some(*deferred_since);
         }
         // An edit that only removes a field leaves no time, and must not get that of an earlier edit.
-        Some(jobs) => jobs.queues.is_empty() || (jobs.observed_edit.is_some() && jobs.observed_edit < edit),
-        None => true,
-    };
+        let is_new_edit = jobs.observed_edit.is_some() && jobs.observed_edit < edit;
+        if !is_new_edit && !jobs.queues.is_empty() {
+            return None;
+        }
+    }
     // The time is cut to whole seconds. It is rounded up, so that no entry from before the edit becomes a job.
-    edit.filter(|_| is_new)?.0.checked_add(SignedDuration::from_secs(1)).ok()
+    let Time(edited_at) = edit?;
+    edited_at.checked_add(SignedDuration::from_secs(1)).ok()
 }
 
 /// A warning for added types if the operator has missed several edits: Kubernetes keeps only the time of the last one.

@@ -63,13 +63,10 @@ impl Gate<'_> {
         // reverted since. A grace period counts only while the status shows it.
         let is_announced = self.announced.iter().any(|change| change.confirmation.as_ref() == Some(&id));
         let has_begun = is_announced || self.stored.permitted.contains(&id);
-        let deadline = self
-            .stored
-            .deadlines
-            .get(&id)
-            .copied()
-            .filter(|_| has_begun)
-            .unwrap_or(self.now.as_second().saturating_add(seconds));
+        let deadline = match self.stored.deadlines.get(&id) {
+            Some(recorded) if has_begun => *recorded,
+            _ => self.now.as_second().saturating_add(seconds),
+        };
         self.record.deadlines.insert(id.clone(), deadline);
         self.decide(change, id, Some(Timestamp::from_second(deadline).unwrap_or(Timestamp::MAX)))
     }
@@ -123,7 +120,8 @@ impl Gate<'_> {
         let mut hash = Sha256::digest(format!("{} {field} {values}", self.cluster));
         loop {
             let id = format!("{topic}-{}", hex::encode(&hash[..6]));
-            if !self.stored.used.contains(&id) || mutant!(ChangeConfirmationReused) {
+            inject!(ChangeConfirmationReused, return id);
+            if !self.stored.used.contains(&id) {
                 return id;
             }
             hash = Sha256::digest(hash);

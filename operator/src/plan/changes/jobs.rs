@@ -59,18 +59,23 @@ impl JobReview {
 
 /// The start that the spec gives a queue, unless that is the beginning.
 pub fn declared_start(spec: &PaxosClusterSpec, queue: &Queue) -> Option<QueueStart> {
-    let start = queue.start.as_ref().filter(|start| start.at != Some(StartPosition::Beginning))?;
+    let start = queue.start.as_ref()?;
+    if start.at == Some(StartPosition::Beginning) {
+        return None;
+    }
+    // A queue that continues one which has left the spec is a rename.
     let replaces_source = start.queue.as_ref().is_some_and(|source| !declares_queue(spec, source));
     Some(QueueStart { source: start.queue.clone().unwrap_or_default(), replaces_source, confirmed: false })
 }
 
 /// A member's result as a state.
 pub fn declaration(DeclarationResult { name, is_current, error }: &DeclarationResult) -> Declaration {
-    let message = Some(error.clone()).filter(|error| !error.is_empty());
-    let state = match message {
-        Some(_) => DeclarationState::Rejected,
-        None if *is_current => DeclarationState::Applied,
-        None => DeclarationState::Pending,
+    let (state, message) = if !error.is_empty() {
+        (DeclarationState::Rejected, Some(error.clone()))
+    } else if *is_current {
+        (DeclarationState::Applied, None)
+    } else {
+        (DeclarationState::Pending, None)
     };
     Declaration { name: name.clone(), state, message }
 }
@@ -124,26 +129,35 @@ impl Reviewer<'_, '_> {
             }
             all.push(declared);
         }
+        // The status lists the queues in the order of the spec.
         all.sort_by_cached_key(|declared| {
             self.spec.queues.iter().position(|queue| queue.name == declared.name)
         });
+        all.extend(self.retained_queues());
+        all
+    }
+
+    /// The queues that have left the spec and still exist. The operator never deletes one, since its jobs would be lost.
+    fn retained_queues(&mut self) -> Vec<Declaration> {
+        let mut retained = Vec::new();
         let mut deleted = 0;
         self.gate.record.queues.retain(|name| {
             if declares_queue(self.spec, name) {
                 return true;
             }
-            if !existing.contains_key(name) {
+            if !self.log.existing_queues.contains_key(name) {
+                // The name is remembered, because a new queue may repeat the jobs of a deleted one.
                 deleted += 1;
                 return deleted <= MAX_DELETED_QUEUES;
             }
-            all.push(Declaration {
+            retained.push(Declaration {
                 name: name.clone(),
                 state: DeclarationState::Retained,
                 message: Some(RETAINED.into()),
             });
             true
         });
-        all
+        retained
     }
 
     /// Copies the gate's last decision into the state of a declaration.
@@ -186,12 +200,14 @@ impl Reviewer<'_, '_> {
             Some(_) | None => (Origin::Declaration, None),
         };
         if let Some(live) = self.live_selectors(&queue.name) {
+            // For an existing queue, `start` is in the past: an added type begins at its own declaration.
             let missing = (declared.beyond(&live), Origin::Declaration);
             return Demand { queue: &queue.name, start, wanted: declared, missing, permitted };
         }
         // Until a rename, the queue runs its jobs under the former name.
-        let wanted =
-            declared.beyond(&former_name.and_then(|name| self.live_selectors(&name)).unwrap_or_default());
+        let under_former_name = former_name.and_then(|name| self.live_selectors(&name));
+        let wanted = declared.beyond(&under_former_name.unwrap_or_default());
+        // A queue that is created now finds its jobs itself, unless they begin at the edit, which has passed.
         let starts_at_declaration =
             start == Origin::Declaration && queue.start.is_some() && self.gate.relation != Relation::New;
         let missing = if proceeds && !starts_at_declaration { Selectors::default() } else { wanted.clone() };
@@ -233,9 +249,11 @@ impl Reviewer<'_, '_> {
             );
             self.gate.block(field, message);
         } else if self.gate.relation == Relation::Inherited {
+            // The spec may be older than the log, so not even an added type is known to be wanted.
             return false;
         }
 
+        // The partial update: types are removed once that is permitted, and added unless another queue would run them too.
         let mut next = current;
         if is_permitted {
             next.0.retain(|selector| !removed.0.contains(selector));
@@ -300,15 +318,21 @@ impl Reviewer<'_, '_> {
 
     /// Another queue that would run some of these entries as well as `queue`.
     fn rival_for(&self, queue: &Queue, selector: &Selector) -> Option<&str> {
-        let (name, _) = self.log.existing_queues.iter().find(|(name, live)| {
-            let has_workers = !is_placeholder(name) && !self.gate.record.renamed.contains_key(*name);
-            let selectors = match self.spec.queues.iter().find(|other| other.name == **name) {
+        for (name, live) in &self.log.existing_queues {
+            let has_workers = !is_placeholder(name) && !self.gate.record.renamed.contains_key(name);
+            if *name == queue.name || !has_workers {
+                continue;
+            }
+            let selectors = match self.spec.queues.iter().find(|other| other.name == *name) {
+                // A donor hands the entries over, so only what it keeps can overlap.
                 Some(donor) if self.gives_up(donor, selector) => Selectors::declared(donor),
                 _ => Selectors::of(live.query.as_ref()),
             };
-            **name != queue.name && has_workers && selectors.overlaps(selector)
-        })?;
-        Some(name)
+            if selectors.overlaps(selector) {
+                return Some(name);
+            }
+        }
+        None
     }
 
     fn may_create(&mut self, queue: &Queue) -> bool {
@@ -322,13 +346,11 @@ impl Reviewer<'_, '_> {
         }
         let preview = self.log.previews.get(&queue.name).copied().unwrap_or_default();
         let is_harmless = preview.matching == 0 && self.retained_rivals(queue).next().is_none();
-        if is_harmless
-            || self.gate.relation == Relation::New
-            || (mutant!(QueueStartNotRequired) && queue.start.is_none())
-        {
+        if is_harmless || self.gate.relation == Relation::New {
             return true;
         }
         if queue.start.is_none() {
+            inject!(QueueStartNotRequired, return true);
             let former = self.retained_rivals(queue).next().map_or("NAME", String::as_str);
             let message = format!(
                 "the new queue would run every matching entry in the log, also those that another queue has finished. Say where \
@@ -338,12 +360,12 @@ impl Reviewer<'_, '_> {
             return false;
         }
         let start = declared_start(self.spec, queue);
-        let source = start.as_ref().map(|start| &start.source).filter(|source| !source.is_empty());
-        if let Some(missing) = source.filter(|source| !self.log.existing_queues.contains_key(*source)) {
-            self.gate.block(
-                field,
-                format!("start.queue names {missing}, which does not exist: choose another start"),
-            );
+        if let Some(QueueStart { source, .. }) = &start
+            && !source.is_empty()
+            && !self.log.existing_queues.contains_key(source)
+        {
+            let message = format!("start.queue names {source}, which does not exist: choose another start");
+            self.gate.block(field, message);
             return false;
         }
         let doubt = self.doubt_about_start(queue, start.as_ref(), preview);
@@ -379,12 +401,11 @@ impl Reviewer<'_, '_> {
                      repeat or stay behind. The rename proceeds by itself when {source} has no unfinished job"
                 ));
             }
-            Some(QueueStart { source, .. }) => self
-                .gate
-                .record
-                .renamed
-                .get(source)
-                .or_else(|| self.retained_rivals(queue).find(|name| *name != source)),
+            // The source may have been renamed before, or a third queue may have run the same jobs.
+            Some(QueueStart { source, .. }) => match self.gate.record.renamed.get(source) {
+                Some(earlier_successor) => Some(earlier_successor),
+                None => self.retained_rivals(queue).find(|name| *name != source),
+            },
             None => former.next(),
         };
         match other {
@@ -398,12 +419,14 @@ impl Reviewer<'_, '_> {
     /// A queue whose narrower query is not applied yet, and that would share jobs with the new `queue` meanwhile.
     fn waits_to_give_up_jobs_of(&self, queue: &Queue) -> Option<&str> {
         let wanted = Selectors::declared(queue);
-        let found = self.spec.queues.iter().find(|other| {
-            let removed =
-                self.live_selectors(&other.name).unwrap_or_default().beyond(&Selectors::declared(other));
-            removed.0.iter().any(|selector| wanted.overlaps(selector))
-        });
-        found.map(|other| other.name.as_str())
+        for other in &self.spec.queues {
+            let Some(live) = self.live_selectors(&other.name) else { continue };
+            let removed = live.beyond(&Selectors::declared(other));
+            if removed.0.iter().any(|selector| wanted.overlaps(selector)) {
+                return Some(&other.name);
+            }
+        }
+        None
     }
 
     /// The queues that have left the spec without a successor, and may have the same jobs.

@@ -45,7 +45,9 @@ pub(super) fn review(gate: &mut Gate<'_>, spec: &PaxosClusterSpec) {
     let stored = gate.stored;
     for_each_limit(&mut spec.clone(), |field, wanted| {
         let mut next = wanted.as_deref().unwrap_or(FOREVER);
-        if let Some(in_force) = stored.limits.get(&field).filter(|in_force| is_lower(next, in_force)) {
+        if let Some(in_force) = stored.limits.get(&field)
+            && is_lower(next, in_force)
+        {
             let values = format!("from {in_force} to {next}");
             let loss = if field == BACKUP_KEEP {
                 "older restore points"
@@ -62,6 +64,7 @@ pub(super) fn review(gate: &mut Gate<'_>, spec: &PaxosClusterSpec) {
 }
 
 fn is_lower(new: &str, old: &str) -> bool {
+    // `FOREVER` does not parse, and so is the highest.
     let [new, old] = [new, old].map(|text| parse_duration(text).unwrap_or(Duration::MAX));
     new < old
 }
@@ -70,8 +73,13 @@ fn for_each_limit(spec: &mut PaxosClusterSpec, mut visit: impl FnMut(String, &mu
     if let Some(backup) = &mut spec.backup {
         visit(BACKUP_KEEP.to_owned(), &mut backup.keep);
     }
-    for grant in spec.access.iter_mut().flat_map(|access| &mut access.grants) {
+    let Some(access) = &mut spec.access else { return };
+    for grant in &mut access.grants {
         let field = format!("access.grants[{}].quota.retentionHold", grant.name);
-        visit(field, grant.quota.as_mut().map_or(&mut None, |quota| &mut quota.retention_hold));
+        match &mut grant.quota {
+            Some(quota) => visit(field, &mut quota.retention_hold),
+            // A grant without a quota holds its entries forever, which a later quota lowers.
+            None => visit(field, &mut None),
+        }
     }
 }

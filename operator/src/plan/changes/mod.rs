@@ -77,9 +77,12 @@ pub fn review(
     };
     let mut stored = Record::parse(&encoded.data)?;
     let relation = relation(cluster, &stored);
-    if relation == Relation::Inherited && mutant!(FormerDeclarationsForgotten) {
-        stored.schedules.clear();
-    }
+    inject!(
+        FormerDeclarationsForgotten,
+        if relation == Relation::Inherited {
+            stored.schedules.clear();
+        }
+    );
     let live = RetentionSettings::new(policy, &settings.values);
     let is_valid = !desired.is_invalid(Part::Settings);
     let wanted =
@@ -110,13 +113,15 @@ pub fn review(
     if is_applied && (is_compared || relation != Relation::Inherited) {
         record.owner = cluster.uid();
     }
+    let retention_differences = match retention.last() {
+        Some(next) => retention::differences(&live, next),
+        None => Vec::new(),
+    };
+    let has_changed = record != stored;
+    let encode = || SpecRecord { version: encoded.version + 1, data: json!(record).to_string().into() };
     Ok(Review {
-        record: (record != stored)
-            .then(|| SpecRecord { version: encoded.version + 1, data: json!(record).to_string().into() }),
-        retention_differences: retention
-            .last()
-            .map(|next| retention::differences(&live, next))
-            .unwrap_or_default(),
+        record: has_changed.then(encode),
+        retention_differences,
         retention,
         jobs,
         permitted,
@@ -129,10 +134,8 @@ fn relation(cluster: &PaxosCluster, record: &Record) -> Relation {
         record.owner.is_none() && cluster.status.as_ref().is_some_and(limits::has_created_log);
     // The application in the members' pods may append before the first spec is applied.
     if has_created_log && cluster.metadata.generation == Some(1) {
-        Relation::New
-    } else if has_created_log || record.owner == cluster.uid() || mutant!(InheritedLogOverwritten) {
-        Relation::Owned
-    } else {
-        Relation::Inherited
+        return Relation::New;
     }
+    inject!(InheritedLogOverwritten, return Relation::Owned);
+    if has_created_log || record.owner == cluster.uid() { Relation::Owned } else { Relation::Inherited }
 }

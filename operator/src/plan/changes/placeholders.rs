@@ -98,10 +98,11 @@ impl Placeholders {
                 continue;
             }
             self.obsolete.retain(|other| *other != name);
+            // A backfill deletes the placeholder, so it waits until the queue may take all that it wants of it.
             if !wanted.iter().all(|wanted| demand.permitted.includes(wanted)) {
                 continue;
             }
-            let after = if mutant!(WideningStartsWhenApplied) { self.declared_after } else { after };
+            inject!(WideningStartsWhenApplied, after = self.declared_after);
             for wanted in wanted {
                 let common = Selector {
                     event_type: held.event_type.clone().or_else(|| wanted.event_type.clone()),
@@ -154,14 +155,14 @@ fn short_hash(text: &str) -> String {
 /// Where `queue` begins to take entries that it has wanted since `after`. If they have moved to it from another queue, that one
 /// has run them while the move waited, so `queue` begins exactly where the other has stopped.
 fn end_of_handover(log: &JobDeclarationResults, queue: &str, selector: &Selector, after: u64) -> u64 {
+    inject!(MovedJobsRunTwice, return after);
     let mut end = after;
     for (name, other) in &log.existing_queues {
-        if name == queue
-            || Selectors::of(other.query.as_ref()).includes(selector)
-            || mutant!(MovedJobsRunTwice)
-        {
+        // A queue that still takes these entries shares them, and has not handed them over.
+        if name == queue || Selectors::of(other.query.as_ref()).includes(selector) {
             continue;
         }
+        // Follow the other queue's versions for as long as they have taken the entries without a break.
         let mut taken_through = after;
         for (version, next) in other.versions.iter().zip(other.versions.iter().skip(1)) {
             if version.after <= taken_through && Selectors::of(version.query.as_ref()).includes(selector) {

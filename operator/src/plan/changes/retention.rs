@@ -24,7 +24,9 @@ pub(super) fn review(
     wanted: &RetentionSettings,
     is_empty: bool,
 ) -> Vec<RetentionSettings> {
-    let safe = if is_empty || mutant!(RetentionWithoutGrace) { wanted.clone() } else { union(live, wanted) };
+    // An empty log has nothing to lose.
+    let safe = if is_empty { wanted.clone() } else { union(live, wanted) };
+    inject!(RetentionWithoutGrace, safe = wanted.clone());
     if safe != *wanted {
         let values = differences(&safe, wanted).join(", ");
         let message = format!("{values}: the log keeps less, and what it removes is lost permanently");
@@ -41,6 +43,7 @@ pub(super) fn review(
 
 /// As much of `wanted` as removes nothing that `live` keeps.
 fn union(live: &RetentionSettings, wanted: &RetentionSettings) -> RetentionSettings {
+    // `None` is no limit, and so higher than any.
     let higher = |a: Option<u64>, b: Option<u64>| Some(a?.max(b?));
     let default = Retention {
         entries: higher(live.default.entries, wanted.default.entries),
@@ -74,19 +77,23 @@ fn union_of_rules(live_rules: &[Rule], wanted_rules: &[Rule], default: Retention
     for subject in subjects {
         // Without a rule for its type, an entry may have that of any category.
         let falls_to_default = matches!(subject, Subject::Category(_)) || !has_categories;
-        let default_age = default
-            .age_ms
-            .map(|age| Lifetime::MaxAge(Duration::from_millis(age)))
-            .filter(|_| falls_to_default);
+        let without_rule = match default.age_ms {
+            Some(age) if falls_to_default => Lifetime::MaxAge(Duration::from_millis(age)),
+            _ => Lifetime::Forever,
+        };
         let (old, new) = (live.get(&subject).copied(), wanted.get(&subject).copied());
         let is_safe = match new {
-            Some(new) => keeps_all_of(new, old.or(default_age).unwrap_or(Lifetime::Forever)),
+            Some(new) => keeps_all_of(new, old.unwrap_or(without_rule)),
+            // Removing a rule is safe only if nothing else limits its entries.
             None => falls_to_default && default == Retention::default(),
         };
         let shortens = matches!(subject, Subject::Category(_)) && may_shorten_streams(old, new, has_types);
         let lifetime = if is_safe && !shortens { new } else { old };
-        safe.extend(lifetime.map(|lifetime| (subject, lifetime)));
+        if let Some(lifetime) = lifetime {
+            safe.insert(subject, lifetime);
+        }
     }
+    // Equivalent rules keep their grouping and order, so that they compare as equal.
     if safe == wanted {
         return wanted_rules.to_vec();
     }
@@ -137,13 +144,15 @@ fn lifetimes(rules: &[Rule]) -> Lifetimes<'_> {
 /// Each difference, such as `maxAge from 7d to 5s`.
 pub(super) fn differences(old: &RetentionSettings, new: &RetentionSettings) -> Vec<String> {
     let (old, new) = (fields(old), fields(new));
-    let names: BTreeSet<&String> =
-        old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)).collect();
-    let describe = |name: &String| {
-        let [from, to] = [&old, &new].map(|fields| fields.get(name).map_or("none", String::as_str));
-        format!("{name} from {from} to {to}")
-    };
-    names.into_iter().map(describe).collect()
+    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
+    let mut differences = Vec::new();
+    for name in names {
+        if old.get(name) != new.get(name) {
+            let [from, to] = [&old, &new].map(|fields| fields.get(name).map_or("none", String::as_str));
+            differences.push(format!("{name} from {from} to {to}"));
+        }
+    }
+    differences
 }
 
 fn fields(
@@ -178,10 +187,12 @@ fn fields(
 /// A duration in the largest unit that divides it.
 fn format_duration(duration: Duration) -> String {
     let millis = duration.as_millis();
-    let mut units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)].into_iter();
-    let (name, size) =
-        units.find(|(_, size)| millis >= *size && millis.is_multiple_of(*size)).unwrap_or(("ms", 1));
-    format!("{}{name}", millis / size)
+    for (unit, size) in [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)] {
+        if millis >= size && millis.is_multiple_of(size) {
+            return format!("{}{unit}", millis / size);
+        }
+    }
+    format!("{millis}ms")
 }
 
 #[cfg(test)]

@@ -53,9 +53,11 @@ impl Selectors {
             if item.types.is_empty() {
                 all.insert(selector(None));
             }
-            all.extend(
-                item.types.iter().filter(|name| *name != NO_TYPE).map(|name| selector(Some(name.clone()))),
-            );
+            for name in &item.types {
+                if name != NO_TYPE {
+                    all.insert(selector(Some(name.clone())));
+                }
+            }
         }
         Selectors(all)
     }

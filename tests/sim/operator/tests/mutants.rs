@@ -80,11 +80,14 @@ fn every_mutant_has_one_row_and_a_hook() {
     let (table, operator) = (table(), Path::new(OPERATOR));
     let code = read_source_code(&operator.join("src"))
         + &read_source_code(&operator.join("../tests/sim/operator/tests/scenarios"));
+    // rustfmt breaks a long `inject!` before the mutant's name.
+    let compact_code: String = code.split_whitespace().collect();
     for mutant in Mutant::ALL {
         let rows = table.iter().filter(|row| row.mutant == *mutant).count();
         assert_eq!(rows, 1, "rows of {} in mutants.txt: name one seed or test that kills it", mutant.name());
-        let hook = format!("mutant!({mutant:?})");
-        assert!(code.contains(&hook), "{hook} is not in the operator: add the hook or delete the mutant");
+        let hooks = [format!("inject!({mutant:?},"), format!("mutant!({mutant:?})")];
+        let has_hook = hooks.iter().any(|hook| compact_code.contains(hook));
+        assert!(has_hook, "{mutant:?} is not in the operator: add its `inject!` or delete the mutant");
     }
     for row in &table {
         if let Check::Test(test) = row.check {
