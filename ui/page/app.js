@@ -86,7 +86,7 @@ async function watchDeadLetters() {
   }
 }
 
-/** Follows a link between views without loading the page again, which would drop the history of the charts. */
+/** Follows a link between views without loading the page again, which would drop the timeline of the charts. */
 function followLink(event) {
   const link = event.target.closest("a[href^='/']");
   if (!link || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;

@@ -41,7 +41,7 @@ export class Chart {
    */
   draw(points, key, names, { seconds, marks = [], message = "" }) {
     const now = Date.now() / 1000;
-    // The shortest range grows with the history, so that a page that was just opened is not almost blank.
+    // The shortest range grows with the timeline, so that a page that was just opened is not almost blank.
     const span = seconds > 60 ? seconds : Math.min(seconds, Math.max(MIN_SPAN_SECONDS, now - (points[0]?.time ?? now)));
     [this.#window, this.#marks] = [[now - span, now], marks];
     const data = [[], ...names.map(() => [])];

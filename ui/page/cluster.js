@@ -1,9 +1,9 @@
-// The state of the cluster, derived from the samples of its members, and its history since the page was opened.
+// The state of the cluster, derived from the samples of its members, and its timeline since the page was opened.
 
 import { getCluster, getFromMember } from "./api.js";
 
 /** The longest range of a chart. */
-export const HISTORY_SECONDS = 900;
+export const TIMELINE_SECONDS = 900;
 const MAX_EVENTS = 50;
 /** A fault causes an extra refresh, and a rate over a moment would be noise. */
 const MIN_POINT_SECONDS = 0.7;
@@ -27,14 +27,14 @@ export const cluster = {
   isNewLog: false,
   lastIndex: null,
   /** Oldest first: {time, rate, latency, lag, sync}. The time is in seconds; the others are values by series. */
-  history: [],
+  timeline: [],
   /** Newest first: {time, text, tone, isElection}. */
   events: [],
 };
 
 /** Aborted when another member becomes the reference. */
 let referenceChange = new AbortController();
-/** The state of the cluster at the newest point of the history. */
+/** The state of the cluster at the newest point of the timeline. */
 let baseline = { members: [] };
 /** The leader and its fencing epoch, when a member last responded. */
 let knownLeadership = "none";
@@ -101,7 +101,7 @@ export async function refresh() {
     referenceChange = new AbortController();
   }
   recordEvents(previous);
-  if (Date.now() / 1000 - (cluster.history.at(-1)?.time ?? 0) >= MIN_POINT_SECONDS) {
+  if (Date.now() / 1000 - (cluster.timeline.at(-1)?.time ?? 0) >= MIN_POINT_SECONDS) {
     recordPoint(baseline);
     baseline = { ...cluster };
   }
@@ -195,7 +195,7 @@ function recordPoint(previous) {
   if (cluster.reference && previous.reference && cluster.logId === previous.logId) {
     const seconds = cluster.reference.sampleTime - previous.reference.sampleTime;
     // Without a new sample the rate is unknown, not zero.
-    point.rate = seconds > 0 ? { Entries: (cluster.lastIndex - previous.lastIndex) / seconds } : cluster.history.at(-1).rate;
+    point.rate = seconds > 0 ? { Entries: (cluster.lastIndex - previous.lastIndex) / seconds } : cluster.timeline.at(-1).rate;
   }
   const appends = { sum: 0, count: 0, buckets: new Map() };
   for (const member of cluster.members) {
@@ -212,13 +212,13 @@ function recordPoint(previous) {
     }
   }
   if (appends.count > 0) point.latency = { Mean: appends.sum / appends.count, p99: quantile(0.99, appends) };
-  addPoint(cluster.history, point);
+  addPoint(cluster.timeline, point);
 }
 
-/** Appends to a history, and drops what no chart shows any more. */
-export function addPoint(history, point) {
-  history.push(point);
-  while (history[0].time < point.time - HISTORY_SECONDS) history.shift();
+/** Appends to a timeline, and drops what no chart shows any more. */
+export function addPoint(timeline, point) {
+  timeline.push(point);
+  while (timeline[0].time < point.time - TIMELINE_SECONDS) timeline.shift();
 }
 
 /** Interpolates within the cumulative buckets of a histogram, as Prometheus does. */

@@ -10,7 +10,7 @@ const CHART_SERIES = 6;
 export function consumers(root) {
   const list = element("div");
   const chart = new Chart({ title: "Consumer lag", note: `entries; the ${CHART_SERIES} largest`, format: compact, minimum: 4 });
-  const history = [];
+  const timeline = [];
   chart.element.hidden = true;
   root.append(list, chart.element);
 
@@ -25,9 +25,9 @@ export function consumers(root) {
         : emptyState("There are no consumers", "Register one with ", element("code", {}, "synod consumers register NAME"),
           ". On a client port, only those that your grant covers are listed.")));
     const largest = consumers.toSorted((a, b) => b.lag - a.lag).slice(0, CHART_SERIES);
-    addPoint(history, { time: Date.now() / 1000, lag: Object.fromEntries(largest.map(({ name, lag }) => [name, lag])) });
+    addPoint(timeline, { time: Date.now() / 1000, lag: Object.fromEntries(largest.map(({ name, lag }) => [name, lag])) });
     chart.element.hidden = !consumers.length;
-    chart.draw(history, "lag", largest.map(({ name }) => name).sort(), { seconds: 60 });
+    chart.draw(timeline, "lag", largest.map(({ name }) => name).sort(), { seconds: 60 });
   }
 
   return { show: (_, signal) => poll(signal), poll, destroy: () => chart.destroy() };

@@ -1,12 +1,12 @@
 // The overview: key numbers, members, charts, the backup and events.
 
 import { Chart } from "./chart.js";
-import { HISTORY_SECONDS, cluster } from "./cluster.js";
+import { TIMELINE_SECONDS, cluster } from "./cluster.js";
 import { badge, element, emptyState, facts, panel, render, tile, url } from "./dom.js";
 import { bytes, clock, compact, count, duration, printable, timestamp } from "./format.js";
 import { membersPanel } from "./members.js";
 
-const RANGES = new Map([["1m", 60], ["5m", 300], ["15m", HISTORY_SECONDS]]);
+const RANGES = new Map([["1m", 60], ["5m", 300], ["15m", TIMELINE_SECONDS]]);
 const NO_METRICS = "This needs the member's metrics: pass its health port to synod ui as --metrics.";
 
 export function overview(root, refreshCluster) {
@@ -32,10 +32,10 @@ export function overview(root, refreshCluster) {
     const names = cluster.members.filter((member) => member.source).map((member) => member.name);
     const options = (message) => ({ seconds: RANGES.get(range), marks, message });
     const hasMetrics = cluster.members.some((member) => member.hasMetrics);
-    charts.rate.draw(cluster.history, "rate", ["Entries"], options());
-    charts.latency.draw(cluster.history, "latency", ["Mean", "p99"], options(hasMetrics ? "No appends" : NO_METRICS));
-    charts.lag.draw(cluster.history, "lag", names, options("The lag is not known."));
-    charts.sync.draw(cluster.history, "sync", names, options(hasMetrics ? "No writes" : NO_METRICS));
+    charts.rate.draw(cluster.timeline, "rate", ["Entries"], options());
+    charts.latency.draw(cluster.timeline, "latency", ["Mean", "p99"], options(hasMetrics ? "No appends" : NO_METRICS));
+    charts.lag.draw(cluster.timeline, "lag", names, options("The lag is not known."));
+    charts.sync.draw(cluster.timeline, "sync", names, options(hasMetrics ? "No writes" : NO_METRICS));
     render(details, backupPanel(hasMetrics), eventsPanel());
   }
 
@@ -51,7 +51,7 @@ export function overview(root, refreshCluster) {
 
 function keyNumbers() {
   const { leader, members, reference, lastIndex } = cluster;
-  const { rate, latency } = cluster.history.at(-1) ?? { rate: {}, latency: {} };
+  const { rate, latency } = cluster.timeline.at(-1) ?? { rate: {}, latency: {} };
   const healthy = members.filter((member) => !member.problem).length;
   const voters = reference?.status.configuration?.voters.length;
   const firstIndex = reference?.metrics.synod_first_index;

@@ -15,7 +15,7 @@ export function queues(root) {
   const chart = new Chart({ title: "Jobs over time", note: null, format: compact, minimum: 4 });
   const details = element("div.stack", { hidden: true }, tiles, element("div.columns", {}, chart.element, settings), jobs);
   root.append(list, details);
-  let [name, state, after, history, shownJobs] = [null, null, null, [], null];
+  let [name, state, after, timeline, shownJobs] = [null, null, null, [], null];
 
   async function poll(signal) {
     // Taken before the reads, so that a button never has a later log's id than the job that it shows.
@@ -28,11 +28,11 @@ export function queues(root) {
     render(list, listPanel(response.queues, name, logId), name && !queue && notice(`There is no queue "${name}".`, "warning"));
     details.hidden = !queue;
     if (!queue) return;
-    const previous = history.at(-1);
+    const previous = timeline.at(-1);
     const point = { time: Date.now() / 1000, acknowledged: queue.acknowledged, jobs: { Backlog: queue.backlog, Leased: queue.leased, Retrying: queue.retrying } };
-    addPoint(history, point);
+    addPoint(timeline, point);
     render(tiles, keyNumbers(queue, previous && Math.max(0, point.acknowledged - previous.acknowledged) / (point.time - previous.time)));
-    chart.draw(history, "jobs", Object.keys(point.jobs), { seconds: 60 });
+    chart.draw(timeline, "jobs", Object.keys(point.jobs), { seconds: 60 });
     render(settings, settingsPanel(queue));
     // A page of jobs can be large, so it is read again only when the queue has changed, or after a while.
     const counts = JSON.stringify([logId, queue]);
@@ -45,7 +45,7 @@ export function queues(root) {
 
   return {
     show(parameters, signal) {
-      if (parameters.get("name") !== name) history = [];
+      if (parameters.get("name") !== name) timeline = [];
       [name, state, after, shownJobs] = [parameters.get("name"), parameters.get("state"), parameters.get("after"), null];
       return poll(signal);
     },
