@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::crd::OperationType;
-use crate::model::observation::{MemberState, ObservedPod, Report};
+use crate::model::observation::{MemberState, ObservedPod};
 
 use super::{Decision, Step, View};
 

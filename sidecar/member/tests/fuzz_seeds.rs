@@ -294,7 +294,11 @@ fn rare_messages(state: &Bytes) -> Vec<Seed> {
         ),
         (
             "diverged",
-            Wire::Diverged(peer::Diverged { at: Some(point), agreed: vec![1, 2], history: Vec::new() }),
+            Wire::Diverged(peer::Diverged {
+                at: Some(point),
+                agreed: vec![1, 2],
+                earlier_points: Vec::new(),
+            }),
         ),
         ("handover", Wire::LeaderTransfer(peer::LeaderTransfer { ballot })),
         ("retire", Wire::Retire(peer::Retire { version: 2, slot: 7 })),

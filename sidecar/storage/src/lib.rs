@@ -6,7 +6,7 @@
 //!  log/segment-0000000042.redb  read only
 //!  log/segment-0000000043.redb  every commit is one transaction here
 //!
-//!  records   slot        -> ballot, chosen, checksum, value     one record a slot, keys ascending
+//!  rows   slot        -> ballot, chosen, checksum, value     one record a slot, keys ascending
 //!  meta   name        -> identity, promise, watermarks, system state, genesis ... of the newest segment only
 //!  counters   member  -> the most that was seen of them      of the newest segment only
 //!  extents first index -> slot, count                        index extents: which slots added entries
