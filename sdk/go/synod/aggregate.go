@@ -176,9 +176,6 @@ func (s *Stream) firstResult(ctx context.Context, set *appendOptions, through ui
 	if set.key == nil {
 		return Appended{}, nil
 	}
-	if err := s.client.requireFeature(ctx, "key-lookup"); err != nil {
-		return Appended{}, err
-	}
 	s.client.NotBefore(through)
 	key := &synodpb.IdempotencyKey{Key: []byte(*set.key), MintedAt: set.mintedAt}
 	request := &synodpb.LookupKeyRequest{Key: key, Stream: s.tag, Consistency: s.client.wire(Sequential)}

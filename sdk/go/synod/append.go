@@ -3,7 +3,6 @@ package synod
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -176,12 +175,6 @@ func (c *Client) appendAndWait(ctx context.Context, entries []NewEntry, options 
 		task()
 	}
 	appended, err := pending.Wait()
-	if pending.hasConditionList && errors.Is(err, ErrInvalid) {
-		// An older member rejects a list of conditions without naming the cause. To ask first would reorder appends.
-		if missing, ok := errors.AsType[*Error](c.requireFeature(ctx, "conditions")); ok && missing.Reason == ErrInvalid {
-			err = missing.with(ErrNotAppended)
-		}
-	}
 	return appended, pending.stored, err
 }
 
@@ -209,7 +202,6 @@ func (c *Client) begin(ctx context.Context, entries []NewEntry, options []Append
 		pending.finish(Appended{}, err.with(ErrNotAppended))
 		return pending, nil
 	}
-	pending.hasConditionList = len(request.Conditions) > 0
 	pending.deadline = beforeEnd(c.deadline(ctx))
 	for _, job := range set.jobs {
 		job.acks.add(pending)
@@ -224,8 +216,6 @@ func beforeEnd(end time.Time) time.Time {
 
 // Pending is an append that is in flight.
 type Pending struct {
-	hasConditionList bool
-
 	client   *Client
 	done     chan struct{}
 	once     sync.Once

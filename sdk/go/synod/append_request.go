@@ -107,8 +107,7 @@ func (a *appendOptions) listConditions(request *synodpb.AppendRequest) *Error {
 		}
 		request.Conditions = append(request.Conditions, encoded)
 	}
-	// A member that would ignore the list rejects the empty condition.
-	request.Condition = &synodpb.Condition{}
+	request.Condition = nil
 	return nil
 }
 
@@ -119,9 +118,6 @@ func (a *appendOptions) encodeAck() (*synodpb.Acknowledgement, *Error) {
 		return nil, nil
 	case a.hasAck && a.hasLease:
 		return nil, invalid("WithAck and WithLease exclude each other")
-	case slices.ContainsFunc(a.leases, func(job Job) bool { return job.lacksPolicies }):
-		// An older member would finish the jobs.
-		return nil, missingFeature(jobPolicies)
 	case a.hasLease:
 		option, jobs = "WithLease", a.leases
 	}

@@ -49,8 +49,6 @@ type appender struct {
 	// lingerUntil is when appends stop waiting for a response. isLingering: the sender wakes by then.
 	lingerUntil time.Time
 	isLingering bool
-	// sendsSingly: the member of this stream has rejected a group.
-	sendsSingly bool
 	lastID      uint64
 	stream      appendStream
 	connecting  bool
@@ -201,16 +199,13 @@ func (a *appender) advance() ([]*synodpb.AppendStreamRequest, appendStream, time
 		a.connecting = true
 		a.tasks.Go(a.connect)
 	}
-	a.isLingering = wanted && len(a.waiting) >= eagerGroups && !a.sendsSingly && now.Before(a.lingerUntil)
+	a.isLingering = wanted && len(a.waiting) >= eagerGroups && now.Before(a.lingerUntil)
 	if a.isLingering {
 		return nil, nil, a.lingerUntil.Sub(now)
 	}
 	var requests []*synodpb.AppendStreamRequest
 	for ready := a.takeReady(now, held); len(ready) > 0; {
-		length := 1
-		if !a.sendsSingly {
-			length = groupLength(ready, now)
-		}
+		length := groupLength(ready, now)
 		a.lastID++
 		a.waiting[a.lastID] = ready[:length]
 		requests = append(requests, encodeGroup(a.lastID, ready[:length], now))
@@ -277,7 +272,7 @@ func (a *appender) connect() {
 	a.mu.Lock()
 	a.connecting = false
 	if err == nil {
-		a.stream, a.sendsSingly = stream, false
+		a.stream = stream
 	} else {
 		failure := failed(err)
 		for _, attempt := range a.keyed {
@@ -320,14 +315,8 @@ func (a *appender) receive(stream appendStream) {
 func (a *appender) take(response *synodpb.AppendStreamResponse) {
 	group := a.waiting[response.GetRequestId()]
 	delete(a.waiting, response.GetRequestId())
-	isUngrouped := len(group) > 1 && rejectsGrouping(response)
-	a.sendsSingly = a.sendsSingly || isUngrouped
 	for at, sent := range group {
-		if isUngrouped {
-			a.deliver(sent, result{err: local(ErrTransport, "the member has rejected a group of appends")})
-		} else {
-			a.deliver(sent, resultAt(response, at, len(group)))
-		}
+		a.deliver(sent, resultAt(response, at, len(group)))
 	}
 }
 

@@ -82,7 +82,7 @@ func (b *batcher) readPage(ctx context.Context, load *synodpb.ReadRequest) (*pag
 			}
 			return nil, interrupted(ctx)
 		}
-		if position < len(batch.pages) && isServed(batch.pages[position], stream) {
+		if position < len(batch.pages) && batch.pages[position].Next != 0 {
 			return batch.pages[position], nil
 		}
 		if batch.err == nil || !batch.err.retryable() || b.client.ctx.Err() != nil {
@@ -96,11 +96,6 @@ func (b *batcher) readPage(ctx context.Context, load *synodpb.ReadRequest) (*pag
 			return nil, err
 		}
 	}
-}
-
-// isServed checks the tags too, because a member of version 0.1.0 ignores the stream of a range.
-func isServed(page *page, stream string) bool {
-	return page.Next != 0 && !slices.ContainsFunc(page.entries, func(entry Entry) bool { return !slices.Contains(entry.Tags, stream) })
 }
 
 func (b *batcher) join(wanted *synodpb.ReadRange, deadline time.Time) (batch *loadBatch, position int) {

@@ -46,7 +46,6 @@ func TestLoadsShareTheNextBatchAndWhatItDoesNotServeIsReadAlone(t *testing.T) {
 		member := batchingMember{responses: make(chan pageBatch)}
 		client := &Client{timeout: time.Minute, requests: member}
 		client.batcher.client = client
-		client.features.Store("state-reads", true)
 		client.ctx, client.cancel = context.WithCancelCause(t.Context())
 		load := func(tag string) chan string {
 			result := make(chan string, 1)
@@ -65,10 +64,10 @@ func TestLoadsShareTheNextBatchAndWhatItDoesNotServeIsReadAlone(t *testing.T) {
 		for range batchesInFlight - 1 {
 			load("first")
 		}
-		sent, late, unserved, ignored := load("a"), load("a"), load("b"), load("c")
+		sent, late, unserved := load("a"), load("a"), load("b")
 		member.responses <- pageBatch{pageWith("a", "batch 1")}
-		member.responses <- pageBatch{pageWith("a", "batch 2"), {}, pageWith("a", "another stream")}
-		got := []string{<-sent, <-late, <-unserved, <-ignored}
+		member.responses <- pageBatch{pageWith("a", "batch 2"), {}}
+		got := []string{<-sent, <-late, <-unserved}
 		// Its first batch times out, and it joins another.
 		slow := load("slow")
 		time.Sleep(attemptTimeout + time.Second)
@@ -78,7 +77,7 @@ func TestLoadsShareTheNextBatchAndWhatItDoesNotServeIsReadAlone(t *testing.T) {
 		waiting := load("d")
 		client.cancel(abort{closed()})
 		got = append(got, <-waiting, <-first)
-		if want := []string{"batch 1", "batch 2", "alone", "alone", "closed", "closed"}; !slices.Equal(got, want) {
+		if want := []string{"batch 1", "batch 2", "alone", "closed", "closed"}; !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	})

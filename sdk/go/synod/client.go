@@ -87,8 +87,6 @@ type Client struct {
 	// turns and streamCache serve Decide.
 	turns       turns
 	streamCache streamCache
-	// features has a key for each feature that a member has reported.
-	features sync.Map
 	// seen is the highest index that was acknowledged or read.
 	seen atomic.Uint64
 }

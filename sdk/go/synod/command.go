@@ -71,7 +71,7 @@ func (c *command[S]) speculate(ctx context.Context) (_ Appended, isFinal bool, _
 		return Appended{}, false, nil
 	}
 	appended, err := c.append(ctx, change)
-	isRejected := c.isConflict(err) || errors.Is(err, ErrNotAppended) && !failed(err).retryable() && ctx.Err() == nil
+	isRejected := isConflict(err) || errors.Is(err, ErrNotAppended) && !failed(err).retryable() && ctx.Err() == nil
 	return appended, !isRejected, err
 }
 
@@ -103,7 +103,7 @@ func (c *command[S]) attemptUntil(ctx, retries context.Context) (Decision[S], er
 			return Decision[S]{Snapshot: c.current}, err
 		}
 		appended, err := c.append(ctx, change)
-		if !c.isConflict(err) || retries.Err() != nil || !isFirst && !sleep(retries, delays.after(0)) {
+		if !isConflict(err) || retries.Err() != nil || !isFirst && !sleep(retries, delays.after(0)) {
 			return Decision[S]{c.current, appended}, err
 		}
 		// The token may have been the cause, and a state that was just read needs none.
@@ -173,11 +173,10 @@ func (c *command[S]) append(ctx context.Context, change Change) (Appended, error
 }
 
 // isConflict reports whether an append may succeed after another read.
-func (c *command[S]) isConflict(err error) bool {
+func isConflict(err error) bool {
 	// With ErrKeyReused, a concurrent attempt of this command came first. The next lookup finds it.
 	if errors.Is(err, ErrConditionFailed) || errors.Is(err, ErrKeyReused) {
 		return true
 	}
-	isTokenUnsupported := errors.Is(err, ErrMalformed) && c.shouldKeep
-	return errors.Is(err, ErrNotAppended) && (errors.Is(err, ErrCompacted) || isTokenUnsupported)
+	return errors.Is(err, ErrNotAppended) && errors.Is(err, ErrCompacted)
 }

@@ -68,19 +68,13 @@ func encodeGroup(id uint64, group []outgoing, now time.Time) *synodpb.AppendStre
 		requests[at], left = member.request, min(left, member.deadline.Sub(now))
 	}
 	message := &synodpb.AppendStreamRequest{RequestId: id, TimeoutMs: uint32(min(max(left.Milliseconds(), 1), 1<<31))}
-	// A state token always travels in a group: an older member rejects that, whereas it would ignore the token.
+	// A state token always travels in a group, because only a group's outcomes have the stored entries.
 	if len(group) == 1 && requests[0].StateToken == 0 {
 		message.Append = requests[0]
 	} else {
 		message.Group = requests
 	}
 	return message
-}
-
-// rejectsGrouping reports whether the member has rejected a group as such, as one without the feature "append-groups" does.
-func rejectsGrouping(response *synodpb.AppendStreamResponse) bool {
-	reason := response.GetFailure().GetReason()
-	return reason == synodpb.Reason_REASON_MALFORMED || reason == synodpb.Reason_REASON_REQUEST_TOO_LARGE
 }
 
 // resultAt returns the outcome of one of the count appends of a message.

@@ -53,15 +53,9 @@ func TestAppendsThatWaitShareAMessage(t *testing.T) {
 	})
 }
 
-func TestAnOlderMemberGetsSingleAppendsButNeverABareToken(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		appender := connectedAppender()
-		appender.queue(3, 1, time.Minute)
-		appender.ordered.waiting[2].request.StateToken = 7
-		appender.expectGroups(t, 3)
-		malformed := &synodpb.AppendStreamResponse_Failure{Failure: &synodpb.Failure{Reason: synodpb.Reason_REASON_MALFORMED}}
-		appender.take(&synodpb.AppendStreamResponse{RequestId: 1, Outcome: malformed})
-		time.Sleep(time.Second)
-		appender.expectGroups(t, 0, 0, 1)
-	})
+func TestAStateTokenTravelsInAGroup(t *testing.T) {
+	appender := connectedAppender()
+	appender.queue(1, 1, time.Minute)
+	appender.ordered.waiting[0].request.StateToken = 7
+	appender.expectGroups(t, 1)
 }

@@ -69,7 +69,6 @@ func (q *Queue) Jobs(ctx context.Context, options ListJobsOptions) ([]JobInfo, e
 	request := &synodpb.ListJobsRequest{Name: q.name, State: state, After: options.After, Consistency: q.client.wire(options.Consistency)}
 	request.Stream = options.Stream
 	misuse := cmp.Or(options.Consistency.validate(), validText("Stream", options.Stream))
-	misuse = q.client.checkPolicies(ctx, misuse, options.Stream != "")
 	var jobs []JobInfo
 	for wanted := cmp.Or(options.Limit, math.MaxUint64); ; {
 		request.Limit = uint32(min(wanted-uint64(len(jobs)), requestJobs))
@@ -110,7 +109,7 @@ const (
 // Outcome returns how the job at an index has ended; "" if it is unfinished, or if the entry is no job of this queue.
 func (q *Queue) Outcome(ctx context.Context, index uint64, consistency Consistency) (JobOutcome, error) {
 	request := &synodpb.GetJobRequest{Name: q.name, Index: index, Consistency: q.client.wire(consistency)}
-	response, err := queueRequest(ctx, q, q.client.checkPolicies(ctx, consistency.validate(), true), q.client.queues.GetJob, request)
+	response, err := queueRequest(ctx, q, consistency.validate(), q.client.queues.GetJob, request)
 	switch response.GetOutcome() {
 	case synodpb.JobOutcome_JOB_OUTCOME_UNSPECIFIED:
 		return "", err

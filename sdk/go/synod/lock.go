@@ -233,9 +233,6 @@ func (c *Client) LocksWithPrefix(ctx context.Context, prefix string, consistency
 		if err := cmp.Or(validContext(ctx), validText("prefix", prefix), consistency.validate()); err != nil {
 			return nil, err
 		}
-		if err := c.requireFeature(ctx, "lock-prefix"); err != nil {
-			return nil, err
-		}
 	}
 	request := &synodpb.ListLocksRequest{Prefix: prefix, Consistency: c.wire(consistency)}
 	var locks []LockInfo

@@ -44,8 +44,6 @@ func (c *Client) WatchLocks(ctx context.Context, prefix string) iter.Seq2[LockUp
 		watcher := prefixWatcher{yield: yield}
 		if err := cmp.Or(validContext(ctx), validText("prefix", prefix)); err != nil {
 			yield(LockUpdate{}, err)
-		} else if err := c.requireFeature(ctx, "lock-prefix"); err != nil {
-			yield(LockUpdate{}, err)
 		} else if err := follow(ctx, c, nil, open, watcher.receive, watcher.reportStale); err != nil {
 			yield(LockUpdate{}, err)
 		}

@@ -81,8 +81,6 @@ const (
 	DeadLetterBlock = OnDeadLetter(synodpb.OnDeadLetter_ON_DEAD_LETTER_BLOCK)
 )
 
-func (c QueueConfig) hasPolicies() bool { return c.MaxPerGroup > 0 || c.DeadLetterType != nil }
-
 func (c QueueConfig) encode(withQuery bool) (wire *synodpb.QueueConfig, misuse *Error) {
 	wire = &synodpb.QueueConfig{
 		Lease: optionalDuration(c.Lease), MaxAttempts: c.MaxAttempts, Timeout: optionalDuration(c.JobTimeout),
@@ -128,7 +126,7 @@ func optionalDuration(span time.Duration) *durationpb.Duration {
 func (q *Queue) Create(ctx context.Context, config QueueConfig, options ...CreateOption) (created bool, err error) {
 	wire, misuse := config.encode(true)
 	request := &synodpb.CreateQueueRequest{Name: q.name, Config: wire}
-	misuse = q.client.checkPolicies(ctx, cmp.Or(misuse, applyOptions(request, options)), config.hasPolicies())
+	misuse = cmp.Or(misuse, applyOptions(request, options))
 	response, err := queueRequest(ctx, q, misuse, q.client.queues.Create, request)
 	return response.GetCreated(), err
 }
@@ -141,7 +139,6 @@ func (q *Queue) Update(ctx context.Context, config QueueConfig, options ...Creat
 	wire, misuse := config.encode(!config.Query.isZero())
 	var position synodpb.CreateQueueRequest
 	misuse = cmp.Or(misuse, applyOptions(&position, options))
-	misuse = q.client.checkPolicies(ctx, misuse, config.hasPolicies() || position.After != nil)
 	request := &synodpb.UpdateQueueRequest{Name: q.name, Config: wire, After: position.After}
 	_, err := queueRequest(ctx, q, misuse, q.client.queues.Update, request)
 	return err
@@ -150,7 +147,7 @@ func (q *Queue) Update(ctx context.Context, config QueueConfig, options ...Creat
 // SkipExpired lets a queue that has exceeded its grant's retention hold continue with the jobs that are left.
 func (q *Queue) SkipExpired(ctx context.Context) error {
 	request := &synodpb.UpdateQueueRequest{Name: q.name, SkipExpired: true}
-	_, err := queueRequest(ctx, q, q.client.checkPolicies(ctx, nil, true), q.client.queues.Update, request)
+	_, err := queueRequest(ctx, q, nil, q.client.queues.Update, request)
 	return err
 }
 
@@ -183,8 +180,6 @@ type Job struct {
 	// acks is set for the jobs of a worker, and so is leasedAt, the earliest start of the first lease.
 	acks     *ackingAppends
 	leasedAt time.Time
-	// lacksPolicies: its member lacks jobPolicies. An append cannot ask for that without losing its place in the order.
-	lacksPolicies bool
 }
 
 func receiptsOf(jobs []Job) (receipts []string, err *Error) {
@@ -249,7 +244,7 @@ func (q *Queue) Release(ctx context.Context, jobs ...Job) (lost []string, err er
 
 // Snooze is like [Queue.Release], but the jobs are available again only after a delay of up to 24 h.
 func (q *Queue) Snooze(ctx context.Context, delay time.Duration, jobs ...Job) (lost []string, err error) {
-	return q.settle(ctx, releaseAfter(delay), q.client.checkPolicies(ctx, validDuration("delay", delay), true), jobs)
+	return q.settle(ctx, releaseAfter(delay), validDuration("delay", delay), jobs)
 }
 
 // DeadLetter turns jobs into dead letters, with the first 256 bytes of cause.

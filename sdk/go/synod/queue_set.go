@@ -66,8 +66,7 @@ func (s *QueueSet) Claim(ctx context.Context, limit int, wait time.Duration) ([]
 	if limit < 1 || limit > requestJobs {
 		return nil, invalid("limit must be 1 to %d, not %d", requestJobs, limit)
 	}
-	misuse := cmp.Or(validContext(ctx), validDuration("wait", wait), s.validate())
-	if err := s.client.checkPolicies(ctx, misuse, len(s.names) > 1); err != nil {
+	if err := cmp.Or(validContext(ctx), validDuration("wait", wait), s.validate()); err != nil {
 		return nil, err
 	}
 	if deadline, ok := ctx.Deadline(); ok {
@@ -83,15 +82,12 @@ func (s *QueueSet) Claim(ctx context.Context, limit int, wait time.Duration) ([]
 }
 
 func (s *QueueSet) jobsOf(response *synodpb.ClaimResponse) []Job {
-	// Only a member with jobPolicies names the queue, and the others serve only a single one.
-	queue := cmp.Or(response.GetQueue(), s.names[0])
 	var jobs []Job
 	for _, wire := range response.GetJobs() {
 		s.client.NotBefore(wire.GetEntry().GetIndex())
 		jobs = append(jobs, Job{
-			Entry: entryOf(wire.GetEntry()), Queue: queue, Attempt: wire.GetAttempt(), Receipt: wire.GetReceipt(),
+			Entry: entryOf(wire.GetEntry()), Queue: response.GetQueue(), Attempt: wire.GetAttempt(), Receipt: wire.GetReceipt(),
 			Lease: response.GetLease().AsDuration(), Timeout: response.GetTimeout().AsDuration(), StreamEnded: wire.GetStreamEnded(),
-			lacksPolicies: response.GetQueue() == "",
 		})
 	}
 	return jobs

@@ -279,11 +279,6 @@ func (c *Client) pages(ctx context.Context, set readOptions, yield func([]Entry)
 	if set.limit == 0 {
 		return nil
 	}
-	if set.state {
-		if err := c.requireStateReads(ctx); err != nil {
-			return err
-		}
-	}
 	page, due, err := c.firstPage(ctx, set)
 	if err != nil {
 		return err

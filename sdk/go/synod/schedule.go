@@ -75,7 +75,6 @@ func (s *Schedule) Put(ctx context.Context, config ScheduleConfig) (created bool
 	}
 	misuse := cmp.Or(s.validate(), validText("Cron", config.Cron), validText("TimeZone", config.TimeZone),
 		new(appendOptions).copyEntry(wire.Entry, config.Entry), validText("SkipIfUnfinishedIn", config.SkipIfUnfinishedIn))
-	misuse = s.client.checkPolicies(ctx, misuse, config.SkipIfUnfinishedIn != "")
 	response, err := retryIfValid(ctx, s.client, misuse, s.client.schedules.Put, &synodpb.PutScheduleRequest{Name: s.name, Config: wire})
 	return response.GetCreated(), err
 }

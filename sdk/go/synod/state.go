@@ -36,11 +36,6 @@ func (m matches) checkStart() error {
 	return err
 }
 
-// requireStateReads fails if the member is too old to report removals. It would ignore the fields that ask for that.
-func (c *Client) requireStateReads(ctx context.Context) error {
-	return c.requireFeature(ctx, "state-reads")
-}
-
 func changedDuringRead() *Error {
 	return local(ErrCompacted, "entries were deleted, redacted or expired during the read: begin it again")
 }
@@ -83,9 +78,6 @@ func (c *Client) load(ctx context.Context, query Query, options []ReadOption) (m
 
 // readState reads all pages once. seen is the index at which the caller's copy of the earlier matches was current.
 func (c *Client) readState(ctx context.Context, set readOptions, seen *uint64) (matches, error) {
-	if err := c.requireStateReads(ctx); err != nil {
-		return matches{}, err
-	}
 	found, request := matches{before: set.start.index - 1}, set.request(set.start.index, c.wire(set.consistency))
 	request.Seen = seen
 	for isFirst := true; ; isFirst = false {
@@ -132,11 +124,6 @@ func checkOrder(entries []Entry, due uint64) error {
 
 // startOfLast returns the index of the oldest of the last count matches up to from, where 0 is the tail; 0 if there is none.
 func (c *Client) startOfLast(ctx context.Context, set readOptions, from, count uint64) (uint64, error) {
-	if set.state {
-		if err := c.requireStateReads(ctx); err != nil {
-			return 0, err
-		}
-	}
 	for range readAttempts {
 		set.reverse, set.limit = true, count
 		request, oldest := set.request(from, c.wire(set.consistency)), uint64(0)

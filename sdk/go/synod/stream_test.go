@@ -53,32 +53,9 @@ func (sparseLog) Read(_ context.Context, request *synodpb.ReadRequest) (*synodpb
 	}[request.GetFrom()], nil
 }
 
-// memberInfo reports these features.
-type memberInfo struct {
-	synodpb.UnimplementedClusterServer
-	features []string
-}
-
-func (m memberInfo) ServerInfo(context.Context, *synodpb.ServerInfoRequest) (*synodpb.ServerInfoResponse, error) {
-	return &synodpb.ServerInfoResponse{Features: m.features}, nil
-}
-
-func loadSparseLog(t *testing.T, features ...string) ([]synod.Entry, uint64, error) {
-	client := serve(t, func(server *grpc.Server) {
-		synodpb.RegisterLogServer(server, sparseLog{})
-		synodpb.RegisterClusterServer(server, memberInfo{features: features})
-	})
-	return client.Load(within(t, time.Minute), synod.Tags("t"))
-}
-
-func TestLoadReportsAnOldMember(t *testing.T) {
-	if _, _, err := loadSparseLog(t); !errors.Is(err, synod.ErrInvalid) {
-		t.Errorf("it ended with %v", err)
-	}
-}
-
 func TestLoadContinuesAfterAnEmptyPageAndEndsWithTheLastPage(t *testing.T) {
-	entries, through, err := loadSparseLog(t, "state-reads")
+	client := serve(t, func(server *grpc.Server) { synodpb.RegisterLogServer(server, sparseLog{}) })
+	entries, through, err := client.Load(within(t, time.Minute), synod.Tags("t"))
 	if err != nil || len(entries) != 3 || through != 12 {
 		t.Errorf("%v through %d: %v", entries, through, err)
 	}

@@ -206,11 +206,6 @@ func (c *Client) Subscribe(ctx context.Context, start Start, options ...Subscrib
 	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
-	if s.options.needsLeader {
-		if err := c.requireFeature(ctx, "require-leader"); err != nil {
-			return nil, err
-		}
-	}
 	if start.kind == fromLast {
 		if err := s.startWithLast(ctx, start.count); err != nil {
 			return nil, err
@@ -219,11 +214,7 @@ func (c *Client) Subscribe(ctx context.Context, start Start, options ...Subscrib
 	if start.index > 1 {
 		s.seen = new(start.index - 1)
 	}
-	if s.options.notices {
-		if err := c.requireStateReads(ctx); err != nil {
-			return nil, err
-		}
-	} else if s.options.untilTail {
+	if !s.options.notices && s.options.untilTail {
 		// As an index, the end stays the same after a reconnect.
 		tail, err := c.Tail(ctx, Linearizable)
 		if err != nil {

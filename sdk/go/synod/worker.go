@@ -13,8 +13,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
-
 	"synod.dev/sdk/go/synodpb"
 )
 
@@ -59,15 +57,6 @@ func (e snoozeError) Error() string { return fmt.Sprintf("the job is snoozed for
 // Snooze returns an error with which a [Handler] has its job run again after a delay, as for a Retry-After. That uses no
 // attempt. The delay is clamped to the range from 0 to 24 h.
 func Snooze(delay time.Duration) error { return snoozeError{min(max(delay, 0), 24*time.Hour)} }
-
-func (e snoozeError) request(job Job) *synodpb.SettleRequest {
-	if !job.lacksPolicies {
-		return releaseAfter(e.delay)
-	}
-	// An older member would release the job at once.
-	failure := &synodpb.SettleRequest_Retry{Delay: durationpb.New(e.delay), Error: missingFeature(jobPolicies).Error()}
-	return &synodpb.SettleRequest{Action: &synodpb.SettleRequest_Retry_{Retry: failure}}
-}
 
 // WorkOption changes how [Queue.Work] runs.
 type WorkOption func(*worker)
@@ -160,8 +149,7 @@ func (w *worker) claim(ctx context.Context) ([]Job, error) {
 		failure := failed(err)
 		w.claimTimeout = nextTimeout(timeout, failure)
 		if failure.final() {
-			// An older member rejects a claim on several queues without saying why.
-			return nil, cmp.Or(client.checkPolicies(ctx, nil, len(w.queues.names) > 1), failure)
+			return nil, failure
 		}
 		if !isFailing {
 			slog.Warn("synod: cannot claim jobs, retrying", "queue", strings.Join(w.queues.names, ", "), "error", failure)
@@ -230,7 +218,7 @@ func (w *worker) run(ctx context.Context, job Job, log *slog.Logger) *synodpb.Se
 		return &synodpb.SettleRequest{Action: &synodpb.SettleRequest_Ack_{Ack: &synodpb.SettleRequest_Ack{}}}
 	}
 	if snooze, ok := errors.AsType[snoozeError](failure); ok {
-		return snooze.request(job)
+		return releaseAfter(snooze.delay)
 	}
 	log.Warn("synod: the job failed", "error", failure)
 	text := errorText(failure.Error())

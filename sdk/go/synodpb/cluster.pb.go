@@ -735,9 +735,6 @@ type StatusResponse struct {
 	Damage string `protobuf:"bytes,30,opt,name=damage,proto3" json:"damage,omitempty"`
 	// History files, retention rules and the purge. Unset without a log, and for a grant without `allConsumers`.
 	History *HistoryStatus `protobuf:"bytes,31,opt,name=history,proto3" json:"history,omitempty"`
-	// Whether version 0.2 has created the log, so that it hashes names without a secret. Clients can then choose names that
-	// collide, and members confirm each conflict by name.
-	UnkeyedHashes bool `protobuf:"varint,40,opt,name=unkeyed_hashes,json=unkeyedHashes,proto3" json:"unkeyed_hashes,omitempty"`
 	// The id of the leader, if this member has no working link to it. `leader` may be unset then. It is ready all the same.
 	UnreachableLeader *uint64 `protobuf:"fixed64,41,opt,name=unreachable_leader,json=unreachableLeader,proto3,oneof" json:"unreachable_leader,omitempty"`
 	// Whether it lags so far that it rejects writes with BEHIND. It is ready all the same.
@@ -991,13 +988,6 @@ func (x *StatusResponse) GetHistory() *HistoryStatus {
 		return x.History
 	}
 	return nil
-}
-
-func (x *StatusResponse) GetUnkeyedHashes() bool {
-	if x != nil {
-		return x.UnkeyedHashes
-	}
-	return false
 }
 
 func (x *StatusResponse) GetUnreachableLeader() uint64 {
@@ -2883,7 +2873,7 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x18\n" +
 	"\aretired\x18\x04 \x01(\bR\aretired\"\x0f\n" +
-	"\rStatusRequest\"\xa4\n" +
+	"\rStatusRequest\"\x83\n" +
 	"\n" +
 	"\x0eStatusResponse\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x06R\x06member\x12\x12\n" +
@@ -2919,12 +2909,11 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x0eaccess_version\x18\x1c \x01(\tR\raccessVersion\x12\x18\n" +
 	"\ademoted\x18\x1d \x01(\bR\ademoted\x12\x16\n" +
 	"\x06damage\x18\x1e \x01(\tR\x06damage\x121\n" +
-	"\ahistory\x18\x1f \x01(\v2\x17.synod.v1.HistoryStatusR\ahistory\x12%\n" +
-	"\x0eunkeyed_hashes\x18( \x01(\bR\runkeyedHashes\x122\n" +
+	"\ahistory\x18\x1f \x01(\v2\x17.synod.v1.HistoryStatusR\ahistory\x122\n" +
 	"\x12unreachable_leader\x18) \x01(\x06H\x01R\x11unreachableLeader\x88\x01\x01\x12\x16\n" +
 	"\x06behind\x18* \x01(\bR\x06behindB\t\n" +
 	"\a_leaderB\x15\n" +
-	"\x13_unreachable_leader\"\xc2\x03\n" +
+	"\x13_unreachable_leaderJ\x04\b(\x10)\"\xc2\x03\n" +
 	"\rHistoryStatus\x12\x14\n" +
 	"\x05files\x18\x01 \x01(\x04R\x05files\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12%\n" +

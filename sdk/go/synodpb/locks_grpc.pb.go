@@ -50,8 +50,7 @@ type LocksClient interface {
 	// Streams a lock's state: now, when its token changes, and every 10 seconds. A slow reader may miss holders.
 	// Fails with NO_LEADER once this member has had no leader for two election timeouts.
 	Watch(ctx context.Context, in *WatchLockRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchLockResponse], error)
-	// Streams the holders of the locks with a prefix, then the arrival and the end of each holder. Fails as Watch does. Needs the
-	// feature "lock-prefix".
+	// Streams the holders of the locks with a prefix, then the arrival and the end of each holder. Fails as Watch does.
 	WatchPrefix(ctx context.Context, in *WatchLockPrefixRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchLockPrefixResponse], error)
 }
 
@@ -171,8 +170,7 @@ type LocksServer interface {
 	// Streams a lock's state: now, when its token changes, and every 10 seconds. A slow reader may miss holders.
 	// Fails with NO_LEADER once this member has had no leader for two election timeouts.
 	Watch(*WatchLockRequest, grpc.ServerStreamingServer[WatchLockResponse]) error
-	// Streams the holders of the locks with a prefix, then the arrival and the end of each holder. Fails as Watch does. Needs the
-	// feature "lock-prefix".
+	// Streams the holders of the locks with a prefix, then the arrival and the end of each holder. Fails as Watch does.
 	WatchPrefix(*WatchLockPrefixRequest, grpc.ServerStreamingServer[WatchLockPrefixResponse]) error
 	mustEmbedUnimplementedLocksServer()
 }

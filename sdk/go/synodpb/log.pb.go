@@ -391,8 +391,7 @@ type AppendRequest struct {
 	// Append only if this holds.
 	Condition *Condition `protobuf:"bytes,2,opt,name=condition,proto3" json:"condition,omitempty"`
 	// Append only if all of these hold too, as in "A is at version 5 and B at version 9". With `condition`, there are at most 16,
-	// and together they have the limits of one query. A member without the feature "conditions" ignores them, so also set
-	// `condition` to an empty message: such a member rejects that, and others ignore it.
+	// and together they have the limits of one query.
 	Conditions []*Condition `protobuf:"bytes,35,rep,name=conditions,proto3" json:"conditions,omitempty"`
 	// Acknowledge these jobs together with the append: both happen, or neither. Fails with LEASE_LOST unless every receipt
 	// is valid.
@@ -880,7 +879,7 @@ type Acknowledgement struct {
 	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The receipts of the jobs: 1 to 1,000.
 	Receipts []string `protobuf:"bytes,2,rep,name=receipts,proto3" json:"receipts,omitempty"`
-	// Only require that the receipts are valid: the jobs stay leased. Feature: "job-policies".
+	// Only require that the receipts are valid: the jobs stay leased.
 	KeepLeases    bool `protobuf:"varint,3,opt,name=keep_leases,json=keepLeases,proto3" json:"keep_leases,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1520,7 +1519,7 @@ type AppendStreamRequest struct {
 	// Timeout in milliseconds; 0 for none.
 	TimeoutMs uint32 `protobuf:"varint,3,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
 	// Instead of `append`: 1 to 256 independent appends, which are submitted in this order and have one response. Each succeeds or
-	// fails on its own. Together they have the limits of one append's entries. Needs the feature "append-groups".
+	// fails on its own. Together they have the limits of one append's entries.
 	Group         []*AppendRequest `protobuf:"bytes,4,rep,name=group,proto3" json:"group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2412,7 +2411,7 @@ type SubscribeRequest struct {
 	// markers of all streams. With `tail`, the subscription includes the markers of all erasures before the request.
 	Notices bool `protobuf:"varint,15,opt,name=notices,proto3" json:"notices,omitempty"`
 	// Fail with NO_LEADER if this member has no leader at the start, or later for two election timeouts. Otherwise a member that
-	// is cut off looks like a log without new entries. Needs the feature "require-leader".
+	// is cut off looks like a log without new entries.
 	RequireLeader bool `protobuf:"varint,35,opt,name=require_leader,json=requireLeader,proto3" json:"require_leader,omitempty"`
 	// Where to end. If unset, the stream does not end.
 	//

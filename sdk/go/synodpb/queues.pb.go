@@ -246,11 +246,11 @@ type QueueConfig struct {
 	// keeps the value.
 	RunRedacted *bool `protobuf:"varint,13,opt,name=run_redacted,json=runRedacted,proto3,oneof" json:"run_redacted,omitempty"`
 	// How many jobs of one group are leased or retrying at once, up to 65,536; default 1. It needs `order_by`. Only with 1
-	// do a group's jobs run in order. Feature: "job-policies".
+	// do a group's jobs run in order.
 	MaxPerGroup uint32 `protobuf:"varint,14,opt,name=max_per_group,json=maxPerGroup,proto3" json:"max_per_group,omitempty"`
 	// Whenever a job becomes a dead letter, the log appends one entry of this type to those of the job's streams that have
 	// not ended. Its payload is JSON: {"queue": NAME, "job": INDEX, "attempts": N}. Empty, the default, appends nothing; only
-	// unset keeps the value. Feature: "job-policies".
+	// unset keeps the value.
 	DeadLetterType *string `protobuf:"bytes,15,opt,name=dead_letter_type,json=deadLetterType,proto3,oneof" json:"dead_letter_type,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -513,9 +513,9 @@ type UpdateQueueRequest struct {
 	Paused *bool `protobuf:"varint,3,opt,name=paused,proto3,oneof" json:"paused,omitempty"`
 	// Seeks: the queue's jobs become the entries after this index that match its newest query, including finished ones.
 	// Earlier jobs are dropped, and cancelled ones stay cancelled. The queue must be paused, stay paused, and have no leased
-	// job. Feature: "job-policies".
+	// job.
 	After *uint64 `protobuf:"varint,4,opt,name=after,proto3,oneof" json:"after,omitempty"`
-	// Lets a queue that has exceeded its grant's retention hold continue with the jobs that are left. Feature: "job-policies".
+	// Lets a queue that has exceeded its grant's retention hold continue with the jobs that are left.
 	SkipExpired   bool `protobuf:"varint,5,opt,name=skip_expired,json=skipExpired,proto3" json:"skip_expired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -635,7 +635,6 @@ type ClaimRequest struct {
 	// The worker's name, which `ListJobs` shows: at most 64 bytes; may be empty.
 	Worker string `protobuf:"bytes,4,opt,name=worker,proto3" json:"worker,omitempty"`
 	// Instead of `name`: 1 to 32 queues, of which one supplies the jobs. Without weights, it is the first that has any.
-	// Feature: "job-policies".
 	Queues        []*ClaimSource `protobuf:"bytes,5,rep,name=queues,proto3" json:"queues,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2013,7 +2012,7 @@ type ListJobsRequest struct {
 	Limit uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	// The read consistency.
 	Consistency *Consistency `protobuf:"bytes,5,opt,name=consistency,proto3" json:"consistency,omitempty"`
-	// Return only the jobs with this tag; if empty, all. Feature: "job-policies".
+	// Return only the jobs with this tag; if empty, all.
 	Stream        string `protobuf:"bytes,6,opt,name=stream,proto3" json:"stream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2215,7 +2214,7 @@ type GetJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job; unset if it has finished or was cancelled, or if the entry is no job of this queue.
 	Job *JobInfo `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// How it has ended. Feature: "job-policies".
+	// How it has ended.
 	Outcome       JobOutcome `protobuf:"varint,2,opt,name=outcome,proto3,enum=synod.v1.JobOutcome" json:"outcome,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2461,7 +2460,7 @@ func (x *SettleRequest_Retry) GetError() string {
 // Makes the jobs available again, and does not count their attempts.
 type SettleRequest_Release struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Snoozes the jobs: they are retrying for this long, up to 24 h. Feature: "job-policies".
+	// Snoozes the jobs: they are retrying for this long, up to 24 h.
 	Delay         *durationpb.Duration `protobuf:"bytes,1,opt,name=delay,proto3" json:"delay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -95,7 +95,7 @@ type ScheduleConfig struct {
 	// The policy for missed ticks.
 	Missed MissedTicks `protobuf:"varint,4,opt,name=missed,proto3,enum=synod.v1.MissedTicks" json:"missed,omitempty"`
 	// The name of an existing queue. A tick is skipped while the previous tick's entry is an unfinished job there; a dead
-	// letter counts as finished. If empty, no tick is skipped. Feature: "job-policies".
+	// letter counts as finished. If empty, no tick is skipped.
 	SkipIfUnfinishedIn string `protobuf:"bytes,5,opt,name=skip_if_unfinished_in,json=skipIfUnfinishedIn,proto3" json:"skip_if_unfinished_in,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache

@@ -1,48 +1,14 @@
-"""What the conformance suite cannot arrange: an older member, a race, and an error that nobody has retrieved."""
+"""What the conformance suite cannot arrange: a race, and an error that nobody has retrieved."""
 
 import threading
 from concurrent.futures import wait
 
 import pytest
 
-from synod import Aggregate, Change, ConditionFailedError, Query, SynodError
-from synod.v1 import cluster_pb2, queues_pb2
+from synod import Aggregate, Change, ConditionFailedError
 
 pytestmark = pytest.mark.synod
 COUNT = Aggregate(0, lambda count, _: count + 1)
-
-
-def test_a_member_without_a_feature_is_reported(synod_log, monkeypatch):
-    request = synod_log._connection.request
-
-    def as_older_member(*arguments):
-        response = request(*arguments)
-        if isinstance(response, cluster_pb2.ServerInfoResponse):
-            response.features[:] = ["state-reads"]
-        elif isinstance(response, queues_pb2.ClaimResponse):
-            response.queue = ""
-        return response
-
-    monkeypatch.setattr(synod_log._connection, "request", as_older_member)
-    queue = synod_log.queue("q")
-    queue.create(Query.all())
-    synod_log.append("job")
-    (job,) = queue.claim(wait=30)
-    for call in [
-        lambda: synod_log.stream("a").decide(COUNT, lambda _: [], key="k"),
-        lambda: synod_log.append("", lease=job),
-        lambda: synod_log.queue_set(["q", "r"]).claim(),
-        lambda: synod_log.schedule("s").put("@daily", "", skip_if_unfinished_in="q"),
-        lambda: queue.create(Query.all(), dead_letter_type="died"),
-        lambda: queue.update(max_per_group=2),
-        lambda: queue.update(after=0),
-        lambda: queue.snooze(job, 1),
-        lambda: queue.outcome(1),
-        lambda: queue.jobs(stream="a"),
-        queue.skip_expired,
-    ]:
-        with pytest.raises(SynodError, match="lacks the feature"):
-            call()
 
 
 def test_an_attempt_that_is_overtaken_after_its_lookup_gets_the_first_result(synod_log):

@@ -265,7 +265,7 @@ def test_a_sequence_gap_that_arrives_after_the_overtaken_response_keeps_the_sess
 def test_a_group_ends_at_a_limit_or_at_another_deadline() -> None:
     shapes = [(30, 65)] * 258 + [(1, 128 << 10)] * 3
     appends = [_group.Outgoing(0, log_pb2.AppendRequest(), deadline, size) for deadline, size in shapes]
-    assert [len(group) for group in _group.split(appends, _group.MAX_APPENDS, 0)] == [256, 2, 2, 1]
+    assert [len(group) for group in _group.split(appends, 0)] == [256, 2, 2, 1]
 
 
 def test_calls_by_key_that_time_out_make_room_once_the_stream_breaks() -> None:

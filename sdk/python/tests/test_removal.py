@@ -9,7 +9,6 @@ import pytest
 from synod import Aggregate, CompactedError, Last, Query, SynodError
 from synod.aio import AsyncClient
 from synod.machine import Machine, Replica
-from synod.v1 import cluster_pb2
 
 pytestmark = pytest.mark.synod
 TEXTS = Aggregate("", lambda state, entry: state + entry.text)
@@ -33,12 +32,6 @@ def test_a_load_begins_again_after_a_deletion_between_its_pages(synod_log, monke
 
     monkeypatch.setattr(synod_log._batcher, "page", delete_before_the_second_page)
     assert stream.fold(TEXTS).state == "new"
-
-
-def test_an_old_member_is_reported(synod_log, monkeypatch):
-    monkeypatch.setattr(synod_log._connection, "request", lambda *_: cluster_pb2.ServerInfoResponse())
-    with pytest.raises(SynodError, match="lacks the feature state-reads"):
-        synod_log.stream("a").load()
 
 
 @pytest.mark.synod(retention={"rules": [{"category": "cart", "maxIdle": "1h"}]})

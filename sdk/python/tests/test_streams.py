@@ -35,7 +35,6 @@ def fake_member(folder: Path, **methods) -> Iterator[synod.Client]:
         server.start()
         try:
             with synod.Client(f"{folder}/s", log_id="fake") as log:
-                log._connection.features.add("state-reads")
                 yield log
         finally:
             server.stop(None).wait()

@@ -5,7 +5,7 @@ use crate::retry::{Backoff, deadline_after, with_retries};
 use crate::stream_cache::StreamCopy;
 use crate::{
     AppendError, AppendOptions, Appended, Change, Deduplication, Entry, EventStream, LoadOptions, NewEntry,
-    Reason, RequestError, features, read,
+    Reason, RequestError, read,
 };
 use std::hash::{BuildHasher, RandomState};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -165,7 +165,7 @@ impl EventStream {
             }
             match command.append(entries, current.version, options).await {
                 Ok(appended) => return Ok(Decision { snapshot: current, appended: Some(appended) }),
-                Err(error) if command.is_conflict(&error) && Instant::now() < deadline => {}
+                Err(error) if Command::is_conflict(&error) && Instant::now() < deadline => {}
                 Err(error) => return Err(DecideError::Append(error)),
             }
             snapshot = Some(current);
@@ -190,7 +190,6 @@ impl EventStream {
         let Deduplication::Key(key) = &options.deduplication else { return Ok(None) };
         let (channel, timeout) =
             (&self.client.channels.requests, options.timeout.unwrap_or(self.client.timeout));
-        features::require(channel, timeout, "key-lookup").await?;
         let consistency = Some(read::sequential(through));
         let request = LookupKeyRequest { key: Some(key.to_wire()), stream: self.tag.clone(), consistency };
         let send = |request| async { read::log(channel.clone()).lookup_key(request).await };
@@ -309,13 +308,12 @@ impl<'a> Command<'a> {
     }
 
     /// Whether an append may succeed after another read.
-    fn is_conflict(&self, error: &AppendError) -> bool {
+    fn is_conflict(error: &AppendError) -> bool {
         let AppendError::NotAppended(error) = error else {
             return matches!(error, AppendError::ConditionFailed { .. });
         };
-        let is_token_unsupported = error.reason == Reason::Malformed && self.should_keep;
         // With `KeyReused`, a concurrent attempt of this command came first. The next lookup finds it.
-        is_token_unsupported || matches!(error.reason, Reason::Compacted | Reason::KeyReused)
+        matches!(error.reason, Reason::Compacted | Reason::KeyReused)
     }
 }
 

@@ -90,7 +90,6 @@ mod consumers;
 mod endpoint;
 mod error;
 mod events;
-mod features;
 mod listing;
 mod lock_watch;
 mod locks;

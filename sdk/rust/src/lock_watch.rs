@@ -2,7 +2,7 @@
 
 use crate::locks::{Lock, LockHolder, service};
 use crate::watch::Reconnecting;
-use crate::{Client, RequestError, features};
+use crate::{Client, RequestError};
 use futures::stream::BoxStream;
 use std::collections::{BTreeMap, VecDeque};
 use synod_proto::v1::{
@@ -107,15 +107,7 @@ impl PrefixWatcher {
                     return Ok(LockEvent::Stale);
                 }
                 Ok(None) => {}
-                Err(error) => {
-                    // An older member rejects the request without naming the cause.
-                    let supported =
-                        features::require(&client.channels.requests, client.timeout, "lock-prefix").await;
-                    return Err(supported
-                        .err()
-                        .filter(|missing| missing.reason == Reason::Invalid)
-                        .unwrap_or(error));
-                }
+                Err(error) => return Err(error),
             }
         }
     }

@@ -88,9 +88,6 @@ impl Client {
         prefix: &str,
         consistency: Consistency,
     ) -> Result<Vec<LockHolder>, RequestError> {
-        if !prefix.is_empty() {
-            crate::features::require(&self.channels.requests, self.timeout, "lock-prefix").await?;
-        }
         let (mut locks, mut after) = (Vec::new(), String::new());
         loop {
             let request = ListLocksRequest {

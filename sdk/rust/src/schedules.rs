@@ -101,9 +101,6 @@ impl Client {
     ) -> Result<bool, RequestError> {
         let ScheduleConfig { cron, time_zone, entry, missed, skip_if_unfinished_in } = config;
         let skip_if_unfinished_in = skip_if_unfinished_in.unwrap_or_default();
-        if !skip_if_unfinished_in.is_empty() {
-            self.require_job_policies().await?;
-        }
         let missed = i32::from(match missed {
             MissedTicks::Skip => v1::MissedTicks::Skip,
             MissedTicks::Once => v1::MissedTicks::Once,

@@ -24,8 +24,6 @@ const STATUS: &str = "/synod.v1.Cluster/Status";
 /// What all connections of a client share.
 #[derive(Debug, Default)]
 pub(crate) struct Binding {
-    /// The features that members have reported.
-    pub(crate) features: RwLock<BTreeSet<String>>,
     /// The id that the client was given, or that of its first response.
     pub(crate) log_id: OnceLock<HeaderValue>,
     /// Cancelled when the client is closed.

@@ -18,15 +18,15 @@ test("loads share the next batch, and what it does not serve is read alone", asy
     });
   const batcher = new Batcher({ context: new Context(60_000, undefined), unary } as unknown as Channel);
   const load = (tag: string, signal?: AbortSignal) => batcher.page({ from: 1, query: { items: [{ tags: [tag] }] } }, { signal });
-  const loads = ["first", "served", "unserved", "ignored", "category:*"].map((tag) => load(tag));
+  const loads = ["first", "served", "unserved", "category:*"].map((tag) => load(tag));
   await setImmediate();
   const abort = new AbortController();
   const [late, aborted] = [load("late"), load("aborted", abort.signal)];
   abort.abort();
   await assert.rejects(aborted, { name: "AbortError" });
   const served = { next: 2, entries: [{ tags: ["served"] }] };
-  batches[0]?.respond([served, {}, served]);
-  assert.deepEqual(await Promise.all(loads), [alone, served, alone, alone, alone]);
+  batches[0]?.respond([served, {}]);
+  assert.deepEqual(await Promise.all(loads), [alone, served, alone, alone]);
   batches[1]?.reject(transportError("lost"));
   let isSettled = false;
   void late.finally(() => {
@@ -35,5 +35,5 @@ test("loads share the next batch, and what it does not serve is read alone", asy
   while (!batches[2] && !isSettled) await setImmediate();
   batches[2]?.respond([{ next: 2 }]);
   assert.deepEqual(await late, { next: 2 });
-  assert.equal(batches.map(({ streams }) => streams).join(" "), "served,unserved,ignored late,aborted late");
+  assert.equal(batches.map(({ streams }) => streams).join(" "), "served,unserved late,aborted late");
 });

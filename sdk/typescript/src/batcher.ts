@@ -58,8 +58,7 @@ export class Batcher {
       if (stream !== undefined) {
         const range = { from: request.from ?? 1, stream, state: request.state ?? false };
         const page = await retry(policy, (left) => this.#join(range, policy.signals, left));
-        // A member of version 0.1.0 ignores the stream of a range.
-        if (page && toNumber(page.next) > 0 && (page.entries ?? []).every(({ tags }) => tags?.includes(stream))) return page;
+        if (page && toNumber(page.next) > 0) return page;
       }
       return (await retry(policy, (left) => this.channel.unary("Log/Read", request, left, signal))).response;
     } finally {

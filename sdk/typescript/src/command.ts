@@ -72,8 +72,7 @@ export class Command<S> {
         return await this.#append(snapshot, change);
       } catch (error) {
         if (!(error instanceof NotAppendedError) || now() >= call.deadline) throw error;
-        const isTokenUnsupported = error.reason === "MALFORMED" && this.#shouldKeep;
-        if (!isTokenUnsupported && !CONFLICTS.includes(error.reason)) throw error;
+        if (!CONFLICTS.includes(error.reason)) throw error;
       }
       // The token may have been the cause, and a state that was just read needs none.
       this.#shouldKeep = false;

@@ -45,8 +45,6 @@ export type LogCheck = (logId: string | undefined) => SynodError | undefined;
 export class Context {
   /** The default timeout of a request, in milliseconds. */
   readonly timeout: number;
-  /** The features that members have reported. */
-  readonly features = new Set<string>();
   readonly #closed = new AbortController();
   #isClosing = false;
   #logId: string | undefined;

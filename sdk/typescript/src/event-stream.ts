@@ -18,7 +18,6 @@ import { Command } from "./command.js";
 import { REQUEST_OPTIONS, type RequestOptions } from "./context.js";
 import { type Entry, type NewEntry, validateEntry } from "./entry.js";
 import { outOfDateError } from "./errors.js";
-import { requireFeature } from "./features.js";
 import { type LoadOptions, type Matches, StateReader } from "./load.js";
 import { type Query, type QueryItem, rejectWildcard } from "./query.js";
 import type { ReadOptions } from "./read.js";
@@ -186,7 +185,6 @@ export class EventStream {
    */
   async #firstResult(key: wire.IdempotencyKey, through: number, options: RequestOptions): Promise<AppendResult | undefined> {
     const { channel } = this.#batcher;
-    await requireFeature(channel, "key-lookup", options);
     const request = { key, stream: this.tag, consistency: { sequential: { atLeast: through } } };
     const { appended } = await channel.request("Log/LookupKey", request, options);
     if (!appended) return undefined;

@@ -4,7 +4,6 @@ import type { Channel } from "./connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions, type RequestOptions } from "./context.js";
 import { decodeEntry, type Entry } from "./entry.js";
 import { CompactedError, outOfDateError, outOfOrderError, SynodError } from "./errors.js";
-import { requireFeature } from "./features.js";
 import { encodeQuery, validateQuery } from "./query.js";
 import * as validate from "./validate.js";
 import { enumName, toId, toNumber } from "./wire/codec.js";
@@ -42,11 +41,6 @@ type Reset = "changed" | "expired";
 
 const LOAD_OPTIONS = { ...CONSISTENCY_OPTIONS, start: validate.positiveInteger };
 
-/** Fails if the member is too old to report removals. It would ignore the fields that ask for that. */
-export async function requireStateReads(channel: Channel, options: RequestOptions): Promise<void> {
-  await requireFeature(channel, "state-reads", options);
-}
-
 export function changedDuringRead(): CompactedError {
   return outOfDateError("entries were deleted, redacted or expired during the read: begin it again");
 }
@@ -74,7 +68,6 @@ export class StateReader {
   /** Reads all pages once. `seen` is the index at which the caller's copy of the earlier matches was current. */
   async readPages(seen: number | null): Promise<Loaded | Reset> {
     const { channel } = this.#batcher;
-    await requireStateReads(channel, this.#options);
     const consistency = channel.context.encodeConsistency(this.#options.consistency);
     // The whole log is no stream, and has no state.
     const state = Boolean(this.#query.items?.length);
@@ -141,7 +134,6 @@ export async function startOfLast(
   count: number,
   options: RequestOptions,
 ): Promise<number | undefined> {
-  if (first.state) await requireStateReads(channel, options);
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
     let oldest: number | undefined;
     for (let request = first, limit = count; ; ) {

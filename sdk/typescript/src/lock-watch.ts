@@ -1,6 +1,5 @@
 /** The watch of the locks with a prefix. */
 import type { Channel } from "./connect.js";
-import { requireFeature } from "./features.js";
 import type { Feed } from "./feed.js";
 import { decodeLock, type LockInfo } from "./lock.js";
 import * as validate from "./validate.js";
@@ -38,7 +37,6 @@ export type LocksWatch = Feed<LockUpdate>;
 export function watchLocks(channel: Channel, options: unknown): LocksWatch {
   const { prefix = "", signal } = validate.options(options, { prefix: validate.string, signal: validate.abortSignal });
   return startFeed(channel, signal, async (buffer) => {
-    await requireFeature(channel, "lock-prefix", { signal: buffer.signal });
     // The holders so far, while a list is incomplete.
     let snapshot: Map<string, LockInfo> | undefined;
     let isCurrent = false;

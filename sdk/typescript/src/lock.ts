@@ -3,7 +3,6 @@ import { randomUUID } from "node:crypto";
 import type { Channel } from "./connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions, REQUEST_OPTIONS, type RequestOptions } from "./context.js";
 import { deadlineError, isReconnectable, isRetryable, localError, messageOf, warn } from "./errors.js";
-import { requireFeature } from "./features.js";
 import type { Feed } from "./feed.js";
 import { retry } from "./retry.js";
 import * as validate from "./validate.js";
@@ -221,7 +220,6 @@ export interface ListLocksOptions extends ConsistencyOptions {
 
 export async function listLocks(channel: Channel, options: unknown): Promise<LockInfo[]> {
   const { consistency, prefix = "", ...rest } = validate.options(options, { ...CONSISTENCY_OPTIONS, prefix: validate.string });
-  if (prefix) await requireFeature(channel, "lock-prefix", rest);
   const request = { prefix, after: "", consistency: channel.context.encodeConsistency(consistency) };
   const locks: LockInfo[] = [];
   do {

@@ -3,7 +3,7 @@ import type { Channel } from "./connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions } from "./context.js";
 import { decodeEntry, type Entry } from "./entry.js";
 import { CompactedError, outOfOrderError } from "./errors.js";
-import { changedDuringRead, requireStateReads } from "./load.js";
+import { changedDuringRead } from "./load.js";
 import { encodeQuery, type Query, validateQuery } from "./query.js";
 import * as validate from "./validate.js";
 import { throwIfAborted } from "./wait.js";
@@ -61,7 +61,6 @@ async function* entries(
 ): AsyncGenerator<Entry, void, undefined> {
   const { context } = channel;
   const { reverse = false, retainedOnly = false, raw = false, state = false, query } = options;
-  if (state) await requireStateReads(channel, options);
   const allowsGaps = query !== undefined || !raw;
   const signals = [options.signal, context.closed];
   let next = from ?? (reverse ? 0 : 1);

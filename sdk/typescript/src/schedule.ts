@@ -2,7 +2,6 @@
 import type { Channel } from "./connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions, REQUEST_OPTIONS, type RequestOptions } from "./context.js";
 import { decodeEntry, type Entry, encodeEntry, type NewEntry, validateEntry } from "./entry.js";
-import { JOB_POLICIES, requireFeature } from "./features.js";
 import * as validate from "./validate.js";
 import { toDate, toNumber } from "./wire/codec.js";
 import type * as wire from "./wire/messages.js";
@@ -69,7 +68,6 @@ export class Schedule {
   async put(cron: string, entry: NewEntry, options?: ScheduleOptions): Promise<boolean> {
     const { timeout, signal, ...rest } = validate.options(options, PUT_OPTIONS);
     const config = { cron: validate.string(cron, "cron"), entry: encodeEntry(validateEntry(entry, "entry")), ...rest };
-    if (config.skipIfUnfinishedIn) await requireFeature(this.#channel, JOB_POLICIES, { timeout, signal });
     return (await this.#channel.request("Schedules/Put", { name: this.name, config }, { timeout, signal })).created ?? false;
   }
 

@@ -3,9 +3,8 @@ import type { Channel, ResponseStream } from "./connect.js";
 import { REQUEST_OPTIONS } from "./context.js";
 import { decodeEntry, type Entry } from "./entry.js";
 import { isReconnectable, outOfOrderError, transportError } from "./errors.js";
-import { requireFeature } from "./features.js";
 import { Feed, FeedBuffer } from "./feed.js";
-import { requireStateReads, startOfLast } from "./load.js";
+import { startOfLast } from "./load.js";
 import { encodeQuery, type Query, validateQuery } from "./query.js";
 import { MODE_OPTIONS, type ModeOptions } from "./read.js";
 import { MIN_BACKOFF, retry } from "./retry.js";
@@ -106,8 +105,6 @@ export async function subscribe(channel: Channel, start: unknown, given: unknown
   let position = validateStart(start, "start");
   const options = validate.options(given, SUBSCRIBE_OPTIONS);
   const seen = typeof position === "number" && position > 1 ? position - 1 : null;
-  if (options.requireLeader) await requireFeature(channel, "require-leader", options);
-  if (options.notices) await requireStateReads(channel, options);
   if (typeof position === "object" && "last" in position) {
     position = await indexOfLast(channel, position.last, options);
   }

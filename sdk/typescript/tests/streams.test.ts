@@ -28,17 +28,13 @@ type Message = any;
 const { descriptor } = await import(new URL("wire/messages.js", import.meta.resolve("@synod/client")).href);
 const service = protobuf.Root.fromJSON({ nested: descriptor }).resolveAll().lookupService("synod.v1.Log");
 
-/** A client of a member that has only this method of the service Log, and reports its features. */
+/** A client of a member that has only this method of the service Log. */
 async function fakeMember(name: string, handler: handleUnaryCall<Message, Message> | handleBidiStreamingCall<Message, Message>) {
   const [server, socket] = [new Server(), join(cluster.directory, name)];
   const method: Message = service.methods[name];
   const encode = (message: Message): Buffer => method.resolvedResponseType.encode(message).finish();
   const decode = (bytes: Buffer): Message => method.resolvedRequestType.decode(bytes);
   server.register(`/synod.v1.Log/${name}`, handler, encode, decode, method.requestStream ? "bidi" : "unary");
-  const info = service.lookupType("synod.v1.ServerInfoResponse");
-  const serverInfo: handleUnaryCall<Message, Message> = (_, respond) =>
-    respond(null, info.encode({ features: ["state-reads"] }).finish());
-  server.register("/synod.v1.Cluster/ServerInfo", serverInfo, Buffer.from, Buffer.from, "unary");
   await promisify(server.bindAsync.bind(server))(`unix:${socket}`, ServerCredentials.createInsecure());
   const client = new Client({ socket });
   return { client, [Symbol.asyncDispose]: () => client.close().then(() => server.forceShutdown()) };

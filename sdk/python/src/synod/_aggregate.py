@@ -158,7 +158,6 @@ class Attempts(Generic[S]):
         """The append that has used the command's key. The lookup includes the index `through` of the load, so the command
         is never decided on a state that has its own entries."""
         timeout = self._options.get("timeout")
-        connection.require_feature("key-lookup", timeout)
         request = log_pb2.LookupKeyRequest(key=self.key, stream=tag, consistency={"sequential": {"at_least": through}})
         response = connection.request(connection.log.LookupKey, request, timeout)
         if not response.HasField("appended"):

@@ -8,8 +8,8 @@ from datetime import datetime, timedelta
 from typing import Any, Literal, NamedTuple, TypedDict, cast
 
 from synod import _validate
-from synod._errors import NotAppendedError, Reason, missing_feature
-from synod._job import JOB_POLICIES, MAX_JOBS, Job
+from synod._errors import NotAppendedError, Reason
+from synod._job import MAX_JOBS, Job
 from synod._locks import LockToken
 from synod._query import Condition, Query, encode_condition
 from synod.v1 import log_pb2
@@ -177,9 +177,9 @@ class AppendRequest:
         fields = self.fields
         count = len(fields["ack"].receipts) if "ack" in fields else 0
         count += len(fields["cancel"].indexes) if "cancel" in fields else 0
-        if "condition" in fields:
-            for condition in (fields["condition"], *fields.get("conditions", ())):
-                count += 4 + sum(1 + len(item.types) + len(item.tags) for item in condition.fail_if.items)
+        conditions = [fields["condition"]] if "condition" in fields else fields.get("conditions", ())
+        for condition in conditions:
+            count += 4 + sum(1 + len(item.types) + len(item.tags) for item in condition.fail_if.items)
         return count
 
     def _add_conditions(self, conditions: Sequence[Condition]) -> None:
@@ -188,9 +188,8 @@ class AppendRequest:
         encoded = [encode_condition(condition) for condition in conditions]
         self.size += sum(condition.ByteSize() for condition in encoded)
         if encoded:
-            first = [self.fields["condition"]] if "condition" in self.fields else []
-            # A member that would ignore the list rejects the empty condition.
-            self.fields.update(condition=log_pb2.Condition(), conditions=first + encoded)
+            first = [self.fields.pop("condition")] if "condition" in self.fields else []
+            self.fields["conditions"] = first + encoded
 
     def _encode(self, copies: list[_Copy], condition: log_pb2.Condition | None) -> None:
         if condition is not None:
@@ -240,9 +239,6 @@ def _required_leases(options: AppendOptions) -> log_pb2.Acknowledgement:
     if "ack" in options:
         raise ValueError("ack and lease exclude each other")
     jobs = _jobs("lease", options["lease"])
-    if not all(job._has_policies for job in jobs):
-        # An older member would finish the jobs.
-        raise NotAppendedError(Reason.INVALID, missing_feature(JOB_POLICIES))
     return log_pb2.Acknowledgement(queue=jobs[0].queue, receipts=[job.receipt for job in jobs], keep_leases=True)
 
 

@@ -25,7 +25,6 @@ from synod import _group
 from synod._append_request import AppendRequest
 from synod._connection import Connection, log_id_in, next_timeout
 from synod._errors import (
-    UNAVAILABLE,
     AttemptError,
     NotAppendedError,
     Reason,
@@ -108,8 +107,6 @@ class Appender:
         self._senders: dict[int, list[int | KeyedAppend]] = {}
         #: Until then, appends wait for a response, so that they share a message.
         self._lingers_until: float | None = None
-        #: 1 once the member of this stream has rejected a group.
-        self._group_limit = _group.MAX_APPENDS
         self._next_id = itertools.count(1)
         #: The requests of the stream, once the member has accepted it.
         self._requests: _Requests | None = None
@@ -151,14 +148,6 @@ class Appender:
         self._deliver()
         return future
 
-    def explain_conditions(self, error: NotAppendedError, timeout: float | None) -> None:
-        """Raises a better error if the member is too old for a list of conditions. To ask first would reorder appends."""
-        if error.reason is Reason.INVALID:
-            try:
-                self._connection.require_feature("conditions", timeout)
-            except SynodError as missing:
-                raise NotAppendedError(missing.reason, missing.message) from error
-
     def _deliver(self) -> None:
         """Completes futures. No lock is held."""
         while self._outcomes:
@@ -196,14 +185,14 @@ class Appender:
 
     def _send_ready(self, to: _Requests) -> None:
         now = time.monotonic()
-        is_busy = len(self._senders) >= _group.EAGER_GROUPS and self._group_limit > 1
+        is_busy = len(self._senders) >= _group.EAGER_GROUPS
         if is_busy and (self._keyed.queue or self._ordered.waiting):
             self._lingers_until = self._lingers_until or now + _group.LINGER
             if now < self._lingers_until:
                 return
         self._lingers_until = None
         while ready := self._take_ready(now):
-            for group in _group.split(ready, self._group_limit, now):
+            for group in _group.split(ready, now):
                 request_id = next(self._next_id)
                 self._senders[request_id] = [append.sender for append in group]
                 to.put(_group.encode(request_id, group, now))
@@ -273,10 +262,6 @@ class Appender:
         with self._lock:
             senders = self._senders.pop(response.request_id, [])
             outcomes = _group.decode(response, len(senders))
-            if len(senders) > 1 and _group.is_rejection(response):
-                self._group_limit = 1
-                message = "the member has rejected a group of appends"
-                outcomes = [AttemptError(Reason.TRANSPORT, message, UNAVAILABLE, not_appended=True)] * len(senders)
             for sender, outcome in zip(senders, outcomes, strict=True):
                 self._end_attempt(sender, outcome)
             self._advance()
@@ -299,7 +284,7 @@ class Appender:
         with self._lock:
             failed.not_appended = self._requests is None
             self._has_stream, self._requests, self._senders = False, None, {}
-            self._lingers_until, self._group_limit = None, _group.MAX_APPENDS
+            self._lingers_until = None
             if failed.reason is Reason.OTHER_LOG or failed.is_denial:
                 self._abandon(failed)
             else:

@@ -140,7 +140,5 @@ class Batcher:
                 load.failure = failed if failed.is_retryable else None
             return
         for load, page in zip(loads, response.pages, strict=False):
-            # A member of version 0.1.0 ignores the stream of a range.
-            tag = load.range.stream
-            if page.next and all(tag in entry.tags for entry in page.entries):
+            if page.next:
                 load.page = page

@@ -6,8 +6,7 @@ from collections.abc import Mapping, Sequence
 from datetime import timedelta
 
 from synod import _validate
-from synod._connection import Connection
-from synod._job import JOB_POLICIES, WORKER_NAME
+from synod._job import WORKER_NAME
 from synod.v1 import queues_pb2
 
 _MAX_QUEUES = 32
@@ -36,8 +35,3 @@ class ClaimSources:
         else:
             request.queues.extend(self._sources)
         return request
-
-    def require_support(self, connection: Connection, timeout: float | None) -> None:
-        """Raises if the member is too old for these claims."""
-        if len(self._sources) > 1:
-            connection.require_feature(JOB_POLICIES, timeout)

@@ -22,7 +22,6 @@ from synod._command import Command, CommandContext, Runtime, run_blocking
 from synod._connection import Connection
 from synod._consumers import Consumers
 from synod._endpoint import Endpoint, Target
-from synod._errors import NotAppendedError
 from synod._listing import StreamInfo, list_streams, list_types
 from synod._locks import Lock, LockInfo, LockUpdate, list_locks, watch_locks
 from synod._ordered import Appended
@@ -153,12 +152,7 @@ class Client:
         return self._submit("submit", entries, options)
 
     def _append(self, method: str, entries: Sequence[Payload], options: AppendOptions) -> Appended:
-        try:
-            return _result(self._submit(method, entries, options))
-        except NotAppendedError as error:
-            if "conditions" in options:
-                self._appender.explain_conditions(error, options.get("timeout"))
-            raise
+        return _result(self._submit(method, entries, options))
 
     def _submit(self, method: str, entries: Sequence[Payload], options: AppendOptions) -> AppendFuture:
         request = AppendRequest(method, entries, options)
@@ -307,9 +301,6 @@ class Client:
         )
         if _validate.flag("require_leader", require_leader):
             cursor.request.require_leader = True
-            self._connection.require_feature("require-leader", timeout)
-        if notices:
-            _reads.require_state_reads(self._connection, timeout)
         if isinstance(start, Last):
             _subscription.start_with_last(self._connection, cursor, start.count, timeout)
         subscription = Subscription(self._connection, lambda link: _subscription.follow(link, cursor, timeout))

@@ -160,10 +160,7 @@ class Command(Generic[S]):
             try:
                 return Decision(current, await self._append(self._request(current, entries, options)))
             except NotAppendedError as error:
-                if "conditions" in options:
-                    await runtime.call(partial(self._context.appender.explain_conditions, error, attempts.timeout))
-                is_token_unsupported = error.reason is Reason.MALFORMED and self._should_keep
-                if not is_token_unsupported and (delay := attempts.delay(error)):
+                if delay := attempts.delay(error):
                     await runtime.wait(Future(), delay)
             # The token may have been the cause, and a state that was just read needs none.
             self._should_keep, self._known.token = False, 0

@@ -15,7 +15,7 @@ import grpc
 
 from synod import _validate
 from synod._endpoint import Target
-from synod._errors import UNAVAILABLE, AttemptError, Reason, SynodError, closed, from_grpc, missing_feature, transport
+from synod._errors import UNAVAILABLE, AttemptError, Reason, closed, from_grpc, transport
 from synod._retry import Backoff
 from synod._threads import CallbackQueue, Scope, Workers, current_scope
 from synod.v1 import (
@@ -142,8 +142,6 @@ class Connection:
         self._is_log_id_given = log_id is not None
         #: The highest index that the client has seen. Its sequential reads never show less.
         self.seen = 0
-        #: The features that members have reported.
-        self.features: set[str] = set()
         self._lock = threading.Lock()
         self._process = os.getpid()
         self._root = Scope()
@@ -284,14 +282,6 @@ class Connection:
     def request(self, method: Any, request: Any, timeout: float | None) -> Any:
         """The response to an idempotent request."""
         return self.retry(lambda scope, left: self.attempt(scope, method, request, left)[0], timeout)
-
-    def require_feature(self, feature: str, timeout: float | None) -> None:
-        """Raises unless the member has the feature. An older member would ignore the fields that it does not know."""
-        if feature not in self.features:
-            info = self.request(self.cluster.ServerInfo, cluster_pb2.ServerInfoRequest(), timeout)
-            self.features.update(info.features)
-        if feature not in self.features:
-            raise SynodError(Reason.INVALID, missing_feature(feature))
 
     def status(self, scope: Scope, timeout: float) -> tuple[Any, str | None]:
         """One attempt to get the member's status and log id."""

@@ -193,11 +193,6 @@ class Snooze(Exception):
         self.delay = timedelta(seconds=min(max(seconds, 0), 24 * 3_600))
 
 
-def missing_feature(feature: str) -> str:
-    """The message for a member that is too old."""
-    return f"the member lacks the feature {feature}: upgrade the log, or use the SDK of its version"
-
-
 class AttemptError(Exception):
     """A failed attempt. It does not leave this package."""
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from synod._errors import AttemptError, from_failure, transport
 from synod._keyed import KeyedAppend
 from synod._ordered import Appended, Stored
-from synod.v1 import errors_pb2, log_pb2
+from synod.v1 import log_pb2
 
 MAX_APPENDS, _MAX_BYTES = 256, 256 << 10
 #: With this many messages in flight, appends wait for the next response, but at most for LINGER seconds. A message costs
@@ -27,7 +27,7 @@ class Outgoing(NamedTuple):
     size: int
 
 
-def split(appends: Sequence[Outgoing], max_appends: int, now: float) -> Iterator[list[Outgoing]]:
+def split(appends: Sequence[Outgoing], now: float) -> Iterator[list[Outgoing]]:
     """The appends of each message, in order."""
     group: list[Outgoing] = []
     size = 0
@@ -36,7 +36,7 @@ def split(appends: Sequence[Outgoing], max_appends: int, now: float) -> Iterator
         if group:
             # A group has the earliest deadline of its appends, which must not take much time from the others.
             first = group[0].deadline
-            if len(group) == max_appends or size > _MAX_BYTES or abs(append.deadline - first) > (first - now) / 16:
+            if len(group) == MAX_APPENDS or size > _MAX_BYTES or abs(append.deadline - first) > (first - now) / 16:
                 yield group
                 group, size = [], append.size
         group.append(append)
@@ -48,15 +48,10 @@ def encode(request_id: int, group: Sequence[Outgoing], now: float) -> log_pb2.Ap
     """The message of a group."""
     deadline = min(append.deadline for append in group)
     left = max(1, min(int((deadline - now) * 1000), 0xFFFF_FFFF))
-    # A state token always travels in a group: an older member rejects that, whereas it would ignore the token.
+    # A state token always travels in a group, because only a group's outcomes have the stored entries.
     if len(group) == 1 and not group[0].request.state_token:
         return log_pb2.AppendStreamRequest(request_id=request_id, append=group[0].request, timeout_ms=left)
     return log_pb2.AppendStreamRequest(request_id=request_id, group=[one.request for one in group], timeout_ms=left)
-
-
-def is_rejection(response: log_pb2.AppendStreamResponse) -> bool:
-    """Whether the member has rejected a group as such, as one without the feature "append-groups" does."""
-    return response.failure.reason in (errors_pb2.REASON_MALFORMED, errors_pb2.REASON_REQUEST_TOO_LARGE)
 
 
 def decode(response: log_pb2.AppendStreamResponse, count: int) -> list[Appended | AttemptError]:

@@ -18,8 +18,6 @@ MAX_JOBS = 1_000
 #: What a list of jobs shows as their worker: the host's name, which in a pod is the pod's.
 WORKER_NAME = socket.gethostname().encode("ascii", "replace")[:64].decode()
 
-#: The feature of group limits, snooze, outcomes, seeks and claims on several queues.
-JOB_POLICIES = "job-policies"
 
 #: How a job has ended. It is "unknown" before the queue's `outcomes_from`, or if the entry is gone.
 JobOutcome = Literal["done", "dead", "cancelled", "unknown"]
@@ -62,8 +60,6 @@ class Job:
     #: `Queue.work` sets it when the job is cancelled or times out, or its lease is lost or about to expire. The handler
     #: must then stop, because another worker may get the job.
     lease_lost: threading.Event = field(default_factory=threading.Event, repr=False)
-    #: Whether its member has JOB_POLICIES. An append cannot ask for that without losing its place in the order.
-    _has_policies: bool = field(default=True, kw_only=True, repr=False)
     #: The AppendFutures that have it as `ack`.
     _appends: list[Any] = field(default_factory=list, repr=False)
 
@@ -90,21 +86,19 @@ def _error_of(append: Future[Any]) -> BaseException | None:
         return error
 
 
-def decode_jobs(connection: Connection, queue: str, response: queues_pb2.ClaimResponse) -> list[Job]:
+def decode_jobs(connection: Connection, response: queues_pb2.ClaimResponse) -> list[Job]:
     """The jobs of a response."""
     lease, timeout = (span.ToTimedelta().total_seconds() for span in (response.lease, response.timeout))
     connection.observe(max((job.entry.index for job in response.jobs), default=0))
-    # Only a member with JOB_POLICIES names the queue, and the others serve only a single one.
     return [
         Job(
-            response.queue or queue,
+            response.queue,
             decode_entry(job.entry),
             job.attempt,
             job.receipt,
             lease,
             timeout,
             stream_ended=job.stream_ended,
-            _has_policies=bool(response.queue),
         )
         for job in response.jobs
     ]

@@ -247,7 +247,6 @@ def watch_locks(connection: Connection, prefix: str, timeout: float | None) -> S
     """Returns when the first update has arrived."""
     request = locks_pb2.WatchLockPrefixRequest(prefix=_validate.text("prefix", prefix))
     timeout = connection.timeout(timeout)
-    connection.require_feature("lock-prefix", timeout)
     return Stream(connection, lambda link: _updates(link, request))._open(timeout)
 
 
@@ -278,8 +277,6 @@ def list_locks(connection: Connection, prefix: str, consistency: Consistency, ti
     """Requests all pages."""
     request, locks = locks_pb2.ListLocksRequest(consistency=consistency_of(consistency, connection)), list[LockInfo]()
     request.prefix = _validate.text("prefix", prefix)
-    if prefix:
-        connection.require_feature("lock-prefix", timeout)
     while True:
         page = connection.request(connection.locks.List, request, timeout)
         locks += map(_info, page.locks)

@@ -61,11 +61,10 @@ class QueueSet:
         count, wait = _validate.integer("max", max, 1, MAX_JOBS), _validate.seconds("wait", wait, allow_zero=True)
         timeout = self._connection.timeout(timeout) + (wait if timeout is None else 0)
         start, wait = time.monotonic(), min(wait, 0.9 * timeout)
-        self._sources.require_support(self._connection, timeout)
         elapsed = 0.0
         while True:
             request = self._sources.request(count, min(wait - elapsed, _WAIT_ROUND))
             response = self._connection.request(self._connection.queues.Claim, request, timeout - elapsed)
             elapsed = time.monotonic() - start
             if response.jobs or elapsed >= wait:
-                return decode_jobs(self._connection, self._sources.names, response)
+                return decode_jobs(self._connection, response)

@@ -11,7 +11,6 @@ from synod import _validate
 from synod._connection import Connection
 from synod._job import (
     JOB_OUTCOMES,
-    JOB_POLICIES,
     JOB_STATES,
     MAX_JOBS,
     Job,
@@ -163,8 +162,6 @@ class Queue(QueueSet):
         Fails with QUEUE_EXISTS if the queue has another `order_by`, or if `query` is none of its last eight."""
         config = _config(encode_query("query", query), options)
         after = _validate.optional_integer("after", after)
-        if _has_policies(config):
-            self._connection.require_feature(JOB_POLICIES, timeout)
         request = queues_pb2.CreateQueueRequest(name=self.name, config=config, after=after)
         return bool(self._connection.request(self._service.Create, request, timeout).created)
 
@@ -181,13 +178,11 @@ class Queue(QueueSet):
         `after` seeks: the jobs become the matches after that index, including finished ones. The queue must be paused,
         and have no leased job."""
         config = _config(None if query is None else encode_query("query", query), options)
-        if _validate.optional_integer("after", after) is not None or _has_policies(config):
-            self._connection.require_feature(JOB_POLICIES, timeout)
+        _validate.optional_integer("after", after)
         self._update(timeout, config=config, after=after)
 
     def skip_expired(self, *, timeout: float | None = None) -> None:
         """Lets a queue that has exceeded its grant's retention hold continue with the jobs that are left."""
-        self._connection.require_feature(JOB_POLICIES, timeout)
         self._update(timeout, skip_expired=True)
 
     def pause(self, *, timeout: float | None = None) -> None:
@@ -227,7 +222,6 @@ class Queue(QueueSet):
     def snooze(self, jobs: Receipts, delay: float | timedelta, *, timeout: float | None = None) -> Sequence[str]:
         """Like `release`, but the jobs are available again only after `delay`, up to 24 hours."""
         seconds = _validate.seconds("delay", _validate.total_seconds(delay), allow_zero=True)
-        self._connection.require_feature(JOB_POLICIES, timeout)
         return self._settle(jobs, timeout, release={"delay": timedelta(seconds=seconds)})
 
     def dead_letter(self, jobs: Receipts, *, error: str = "", timeout: float | None = None) -> Sequence[str]:
@@ -273,7 +267,6 @@ class Queue(QueueSet):
         if stream is not None:
             if not _validate.text("stream", stream):
                 raise ValueError("stream must not be empty")
-            self._connection.require_feature(JOB_POLICIES, timeout)
             request.stream = stream
         jobs: list[JobInfo] = []
         while limit is None or len(jobs) < limit:
@@ -300,7 +293,6 @@ class Queue(QueueSet):
         """How the job at an index has ended; None if it is unfinished, or if the entry is no job of this queue."""
         fresh = consistency_of(consistency, self._connection)
         request = queues_pb2.GetJobRequest(name=self.name, index=_validate.integer("index", index), consistency=fresh)
-        self._connection.require_feature(JOB_POLICIES, timeout)
         return JOB_OUTCOMES.get(self._connection.request(self._service.GetJob, request, timeout).outcome, "unknown")
 
     def cancel(self, indexes: Collection[int], *, timeout: float | None = None) -> int:
@@ -380,10 +372,6 @@ def _config(query: log_pb2.Query | None, options: QueueOptions) -> queues_pb2.Qu
     if (dead_letter_type := options.get("dead_letter_type")) is not None:
         config.dead_letter_type = _validate.text("dead_letter_type", dead_letter_type)
     return config
-
-
-def _has_policies(config: queues_pb2.QueueConfig) -> bool:
-    return config.max_per_group > 0 or config.HasField("dead_letter_type")
 
 
 def _count(name: str, value: int | None, minimum: int = 1) -> int | None:

@@ -168,11 +168,6 @@ def bounds(connection: Connection, consistency: Consistency, timeout: float | No
     return response
 
 
-def require_state_reads(connection: Connection, timeout: float | None) -> None:
-    """Raises if the member is too old to report removals. It would ignore the fields that ask for that."""
-    connection.require_feature("state-reads", timeout)
-
-
 def changed_during_read() -> CompactedError:
     """The error of a read that cannot obey a reset."""
     return CompactedError(Reason.COMPACTED, "entries were deleted, redacted or expired during the read: begin it again")
@@ -231,8 +226,6 @@ class _Reader:
         request.retained_only, request.raw = self.retained_only, self.raw
         setattr(request, "from", start)
         request.state, request.resume_token = self.state, self.resume_token
-        if self.state:
-            require_state_reads(self.connection, self.timeout)
         page = self.connection.request(self.connection.log.Read, request, self.timeout)
         if page.reset:
             raise changed_during_read()

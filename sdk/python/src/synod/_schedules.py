@@ -9,7 +9,6 @@ from typing import Literal
 from synod import _validate
 from synod._append_request import NewEntry, Payload, encode_entry
 from synod._connection import Connection
-from synod._job import JOB_POLICIES
 from synod._reads import Consistency, consistency_of, optional_time
 from synod.v1 import schedules_pb2
 
@@ -74,8 +73,6 @@ class Schedule:
             missed=_validate.choice("missed", missed, _MISSED),
             skip_if_unfinished_in=_validate.text("skip_if_unfinished_in", skip_if_unfinished_in),
         )
-        if skip_if_unfinished_in:
-            self._connection.require_feature(JOB_POLICIES, timeout)
         request = schedules_pb2.PutScheduleRequest(name=self.name, config=config)
         return bool(self._connection.request(self._service.Put, request, timeout).created)
 

@@ -44,7 +44,6 @@ class StateReader:
         `page` the first page if the caller has it."""
         connection = self._connection
         consistency = _reads.consistency_of(self._consistency, connection)
-        _reads.require_state_reads(connection, self.timeout)
         # The whole log is no stream, and has no state.
         request = log_pb2.ReadRequest(
             query=self._query, state=bool(self._query.items), seen=seen, consistency=consistency
@@ -104,8 +103,6 @@ def check_start(start: int, tail: int) -> None:
 
 def start_of_last(connection: Connection, first: log_pb2.ReadRequest, count: int, timeout: float) -> int | None:
     """The index of the oldest of the last `count` matches of a request."""
-    if first.state:
-        _reads.require_state_reads(connection, timeout)
     for _ in range(_MAX_ATTEMPTS):
         request, left, oldest = log_pb2.ReadRequest(reverse=True), count, None
         request.MergeFrom(first)

@@ -20,9 +20,8 @@ from synod._errors import (
     Snooze,
     SynodError,
     is_final,
-    missing_feature,
 )
-from synod._job import JOB_POLICIES, MAX_JOBS, Job, decode_jobs
+from synod._job import MAX_JOBS, Job, decode_jobs
 from synod._retry import Backoff
 from synod._threads import logger
 from synod.v1 import queues_pb2
@@ -86,8 +85,6 @@ class Worker:
             except AttemptError as failed:
                 timeout = next_timeout(timeout, failed.reason)
                 if failed.is_final:
-                    # An older member rejects a claim on several queues without saying why.
-                    self._sources.require_support(connection, None)
                     raise failed.error() from None
                 if not is_failing:
                     logger.warning(
@@ -98,7 +95,7 @@ class Worker:
                 continue
             backoff, is_failing = Backoff(), False
             leased_at = sent_at + response.waited.ToTimedelta().total_seconds()
-            for job in decode_jobs(connection, self._sources.names, response):
+            for job in decode_jobs(connection, response):
                 with self._finished:
                     connection.workers.run(partial(self._process, job, leased_at))
                     self._running += 1
@@ -147,10 +144,7 @@ class Worker:
             if unseen_error is not None:
                 raise unseen_error
         except Snooze as snooze:
-            if job._has_policies:
-                return {"release": {"delay": snooze.delay}}
-            # An older member would release the job at once.
-            return {"retry": {"delay": snooze.delay, "error": missing_feature(JOB_POLICIES)}}
+            return {"release": {"delay": snooze.delay}}
         except BaseException as error:
             if not job.lease_lost.is_set():
                 text = "attempt %d of job %d in the queue %s failed"

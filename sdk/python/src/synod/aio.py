@@ -24,7 +24,7 @@ from contextlib import closing, suppress
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, Generic, ParamSpec, TypeVar
 
-from synod import _reads, _subscription, _validate
+from synod import _subscription, _validate
 from synod._aggregate import Aggregate, Attempts, Change, Decision, Snapshot
 from synod._aio_subscription import Channels, TaskSubscription
 from synod._append_request import AppendOptions, Payload, StreamAppendOptions, stream_options, tombstone
@@ -193,7 +193,7 @@ class _LoopRuntime(Runtime):
         return await _appended(future)
 
     async def load(self, reader: StateReader, tag: str) -> Loaded:
-        if "state-reads" not in self._connection.features or not can_batch(tag):
+        if not can_batch(tag):
             return await self.call(reader.load)
         woken, wake = _waker()
         wanted = log_pb2.ReadRange(stream=tag, state=True)
@@ -689,10 +689,7 @@ class AsyncClient(_Wrapper[Client]):
             await _in_thread(self._connection, seek)
         if _validate.flag("require_leader", require_leader):
             cursor.request.require_leader = True
-            await _in_thread(self._connection, lambda: self._connection.require_feature("require-leader", timeout))
-        if notices:
-            await _in_thread(self._connection, lambda: _reads.require_state_reads(self._connection, timeout))
-        elif cursor.ends_at_tail:
+        if not notices and cursor.ends_at_tail:
             cursor.request.until = await self.tail(timeout=timeout)
         subscription = TaskSubscription(self._connection, self._channels, cursor)
         return await AsyncSubscription(subscription)._open(time_left(deadline))

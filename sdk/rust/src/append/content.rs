@@ -178,8 +178,7 @@ impl Content {
             self.condition = conditions.pop();
             return;
         }
-        // A member that would ignore the list rejects the empty condition.
-        (self.condition, self.conditions) = (Some(v1::Condition::default()), conditions);
+        self.conditions = conditions;
     }
 
     /// Returns the request for one attempt.

@@ -58,16 +58,10 @@ pub(super) fn encode(request_id: u64, appends: Vec<Outgoing>, now: Instant) -> A
     let left = deadline.saturating_duration_since(now);
     let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1);
     let mut group: Vec<_> = appends.into_iter().map(|append| append.request).collect();
-    // A state token always travels in a group: an older member rejects that, whereas it would ignore the token.
+    // A state token always travels in a group, because only a group's outcomes have the stored entries.
     let is_single = matches!(&group[..], [only] if only.state_token == 0);
     let append = if is_single { group.pop() } else { None };
     AppendStreamRequest { request_id, append, timeout_ms, group }
-}
-
-/// Whether the member has rejected a group as such, as one without the feature "append-groups" does.
-pub(super) fn is_rejection(outcome: Option<&Outcome>) -> bool {
-    let Some(Outcome::Failure(failure)) = outcome else { return false };
-    matches!(failure.reason(), Reason::Malformed | Reason::RequestTooLarge)
 }
 
 /// Returns the results of the `count` appends of a message.

@@ -316,7 +316,6 @@ impl Appender {
         let mut content: Content = content.into();
         let conditions = condition.into_iter().chain(conditions).map(Condition::into_wire);
         content.set_conditions(conditions.collect::<Result<_, _>>().map_err(rejected)?);
-        let has_several_conditions = !content.conditions.is_empty();
         content.ack = ack.as_ref().map(PendingAck::to_wire).transpose().map_err(rejected)?;
         content.cancel = cancel.map(queues::Cancellation::into_wire).transpose().map_err(rejected)?;
         content.fence = fence;
@@ -355,24 +354,8 @@ impl Appender {
             }
             Err(error) => {
                 ack.into_iter().for_each(|ack| ack.fail(&error));
-                Err(if has_several_conditions {
-                    self.explain_conditions(error, deadline).await
-                } else {
-                    error
-                })
+                Err(error)
             }
-        }
-    }
-
-    /// Names the missing feature if that is why the member has rejected a list of conditions. To ask first would reorder appends.
-    async fn explain_conditions(&self, error: AppendError, deadline: Instant) -> AppendError {
-        if !matches!(&error, AppendError::NotAppended(error) if error.reason == Reason::Invalid) {
-            return error;
-        }
-        let left = deadline.saturating_duration_since(Instant::now());
-        match Box::pin(crate::features::require(&self.requests, left, "conditions")).await {
-            Err(missing) if missing.reason == Reason::Invalid => final_error(missing, false),
-            _ => error,
         }
     }
 

@@ -57,8 +57,6 @@ struct StreamWorker {
     in_flight: usize,
     /// Until then, appends wait for a response, so that they share a message.
     lingers_until: Option<Instant>,
-    /// The member of this connection has rejected a group.
-    sends_singly: bool,
     next_id: u64,
     closing: Vec<oneshot::Sender<()>>,
     /// Until then, no request of the session is sent.
@@ -152,7 +150,6 @@ impl StreamWorker {
             waiting: HashMap::new(),
             in_flight: 0,
             lingers_until: None,
-            sends_singly: false,
             next_id: 1,
             closing: Vec::new(),
             paused: None,
@@ -180,7 +177,7 @@ impl StreamWorker {
         if wants_stream && self.connection.is_none() && self.connecting.is_none() {
             self.connecting = Some(connect(self.channel.clone()).boxed());
         }
-        let is_busy = self.waiting.len() >= group::EAGER_GROUPS && !self.sends_singly;
+        let is_busy = self.waiting.len() >= group::EAGER_GROUPS;
         self.lingers_until = self.lingers_until.filter(|until| is_busy && *until > now);
         if self.connection.is_some() && self.lingers_until.is_none() {
             self.send_ready(now);
@@ -216,7 +213,7 @@ impl StreamWorker {
         }
         let (mut appends, mut callers) = (appends.into_iter(), callers.into_iter());
         while !appends.as_slice().is_empty() {
-            let length = if self.sends_singly { 1 } else { group::length(appends.as_slice(), now) };
+            let length = group::length(appends.as_slice(), now);
             self.send(appends.by_ref().take(length).collect(), callers.by_ref().take(length).collect(), now);
         }
     }
@@ -277,10 +274,6 @@ impl StreamWorker {
         };
         let Some(callers) = self.waiting.remove(&response.request_id) else { return };
         self.in_flight -= callers.len();
-        if callers.len() > 1 && group::is_rejection(response.outcome.as_ref()) {
-            self.sends_singly = true;
-            return self.retry_unsent(callers, "the member has rejected a group of appends");
-        }
         let attempts = group::decode(response.outcome, callers.len());
         for (caller, attempt) in callers.into_iter().zip(attempts) {
             self.respond(caller, attempt);
@@ -290,7 +283,6 @@ impl StreamWorker {
     fn on_disconnect(&mut self, error: &RequestError) {
         self.connection = None;
         self.in_flight = 0;
-        self.sends_singly = false;
         for waiting in self.waiting.drain().flat_map(|(_, callers)| callers) {
             if let Waiting::Sessionless(response) = waiting {
                 // A caller that gave up no longer listens.

@@ -31,8 +31,6 @@ pub struct Job {
     pub lease: Duration,
     /// The longest run of this attempt: no extension lasts beyond it.
     pub timeout: Duration,
-    /// Whether its member has the feature `job-policies`. An append cannot ask for that without losing its place in the order.
-    pub(super) has_policies: bool,
     pub(super) state: Arc<AttemptState>,
 }
 
@@ -96,11 +94,8 @@ fn acknowledgement(option: &str, jobs: &[Job]) -> Result<v1::Acknowledgement, Re
     }
 }
 
-/// The part of an append that requires the leases of jobs. An older member would finish the jobs instead.
+/// The part of an append that requires the leases of jobs.
 pub(crate) fn required_leases(jobs: &[Job]) -> Result<v1::Acknowledgement, RequestError> {
-    if !jobs.iter().all(|job| job.has_policies) {
-        return Err(crate::features::missing(super::JOB_POLICIES));
-    }
     Ok(v1::Acknowledgement { keep_leases: true, ..acknowledgement("lease", jobs)? })
 }
 

@@ -29,8 +29,6 @@ use synod_proto::v1::{
 };
 use tonic::{Request, Response, Status};
 
-/// The feature of group limits, snooze, outcomes, seeks and claims on several queues.
-const JOB_POLICIES: &str = "job-policies";
 /// Bytes of an error that are sent; the log keeps no more.
 const ERROR_BYTES: usize = 256;
 const WORKER_BYTES: usize = 64;
@@ -68,10 +66,6 @@ impl Client {
     /// Returns access to the queue with this name, of 1 to 253 bytes. It need not exist yet.
     pub fn queue(&self, name: impl Into<String>) -> Queue {
         Queue { client: self.clone(), name: name.into(), worker: default_worker_name() }
-    }
-
-    pub(crate) async fn require_job_policies(&self) -> Result<(), RequestError> {
-        crate::features::require(&self.channels.requests, self.timeout, JOB_POLICIES).await
     }
 
     /// Returns all queues, ordered by name.
@@ -131,11 +125,7 @@ impl Queue {
     /// `Reason::TooManyQueues`.
     pub async fn create_with(&self, query: Query, options: QueueOptions) -> Result<bool, RequestError> {
         let (name, after) = (self.name.clone(), options.after);
-        let needs_policies = options.has_policies();
         let request = CreateQueueRequest { name, config: Some(options.into_wire(Some(query))?), after };
-        if needs_policies {
-            self.client.require_job_policies().await?;
-        }
         let response =
             call(&self.client, request, |mut service, request| async move { service.create(request).await });
         Ok(response.await?.created)
@@ -219,7 +209,6 @@ impl Queue {
         delay: Duration,
     ) -> Result<Vec<String>, RequestError> {
         let (receipts, release) = (receipts(jobs), settle_request::Release { delay: Some(duration(delay)) });
-        self.client.require_job_policies().await?;
         self.settle(receipts, Action::Release(release)).await
     }
 

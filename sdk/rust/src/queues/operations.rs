@@ -140,11 +140,8 @@ impl Queue {
     /// # Errors
     /// See [`RequestError`].
     pub async fn update(&self, query: Option<Query>, options: QueueOptions) -> Result<(), RequestError> {
-        let (after, needs_policies) = (options.after, options.has_policies());
+        let after = options.after;
         let config = Some(options.into_wire(query)?);
-        if needs_policies || after.is_some() {
-            self.client.require_job_policies().await?;
-        }
         self.send_update(UpdateQueueRequest { config, after, ..Default::default() }).await
     }
 
@@ -153,7 +150,6 @@ impl Queue {
     /// # Errors
     /// See [`RequestError`].
     pub async fn skip_expired(&self) -> Result<(), RequestError> {
-        self.client.require_job_policies().await?;
         self.send_update(UpdateQueueRequest { skip_expired: true, ..Default::default() }).await
     }
 
@@ -209,9 +205,6 @@ impl Queue {
         let pages =
             futures::stream::try_unfold((self.client.clone(), Some(first)), |(client, request)| async move {
                 let Some(request) = request else { return Ok(None) };
-                if !request.stream.is_empty() {
-                    client.require_job_policies().await?;
-                }
                 let page = call(&client, request.clone(), |mut service, request| async move {
                     service.list_jobs(request).await
                 })
@@ -239,7 +232,6 @@ impl Queue {
     /// # Errors
     /// See [`RequestError`].
     pub async fn outcome(&self, index: u64) -> Result<Option<JobOutcome>, RequestError> {
-        self.client.require_job_policies().await?;
         let request = GetJobRequest { name: self.name.clone(), index, consistency: None };
         let response =
             call(&self.client, request, |mut service, request| async move { service.get_job(request).await });

@@ -57,7 +57,6 @@ impl QueueSet {
             return Err(RequestError::invalid_argument("a claim's `max` is 1 to 1,000"));
         }
         self.validate()?;
-        self.require_support().await?;
         let until = deadline_after(wait);
         loop {
             let left = until.saturating_duration_since(Instant::now());
@@ -68,7 +67,7 @@ impl QueueSet {
                 call(&client, request, |mut service, request| async move { service.claim(request).await })
                     .await?;
             if !claimed.jobs.is_empty() || left == round {
-                return Ok(self.leased_jobs(claimed));
+                return Ok(Self::leased_jobs(claimed));
             }
         }
     }
@@ -82,10 +81,6 @@ impl QueueSet {
             return Err(RequestError::invalid_argument("the weight of a queue is at least 1"));
         }
         Ok(())
-    }
-
-    pub(super) async fn require_support(&self) -> Result<(), RequestError> {
-        if self.queues.len() > 1 { self.client.require_job_policies().await } else { Ok(()) }
     }
 
     pub(super) fn names(&self) -> String {
@@ -108,22 +103,15 @@ impl QueueSet {
         ClaimRequest { name, queues, max, wait: Some(duration(wait)), worker: self.worker.clone() }
     }
 
-    pub(super) fn leased_jobs(
-        &self,
-        ClaimResponse { jobs, lease, timeout, queue, .. }: ClaimResponse,
-    ) -> Vec<Job> {
+    pub(super) fn leased_jobs(ClaimResponse { jobs, lease, timeout, queue, .. }: ClaimResponse) -> Vec<Job> {
         let [lease, timeout] =
             [lease, timeout].map(|wire| wire.as_ref().and_then(synod_proto::span).unwrap_or_default());
-        // Only a member with the feature `job-policies` names the queue, and the others serve only a single one.
-        let has_policies = !queue.is_empty();
-        let queue = if has_policies { queue } else { self.names() };
         let jobs = jobs.into_iter().map(|job| Job {
             entry: job.entry.unwrap_or_default().into(),
             attempt: job.attempt,
             stream_ended: job.stream_ended,
             receipt: job.receipt,
             queue: queue.clone(),
-            has_policies,
             lease,
             timeout,
             state: Arc::default(),

@@ -62,10 +62,6 @@ impl OnDeadLetter {
 }
 
 impl QueueOptions {
-    pub(super) fn has_policies(&self) -> bool {
-        self.max_per_group.is_some() || self.dead_letter_type.is_some()
-    }
-
     pub(super) fn into_wire(self, query: Option<Query>) -> Result<v1::QueueConfig, RequestError> {
         let on_dead_letter = match self.on_dead_letter {
             None => v1::OnDeadLetter::Unspecified,

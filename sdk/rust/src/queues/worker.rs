@@ -1,10 +1,10 @@
 //! The worker loop: claims jobs, runs a handler for each, extends their leases and settles them.
 
 use super::job::MAX_JOBS;
-use super::{JOB_POLICIES, Job, Queue, QueueSet, service, shorten};
+use super::{Job, Queue, QueueSet, service, shorten};
+use crate::Reason;
 use crate::error::{AppendError, RequestError, status_to_error};
 use crate::retry::{ATTEMPT_TIMEOUT, Backoff, next_timeout};
-use crate::{Reason, features};
 use std::any::Any;
 use std::fmt::Display;
 use std::pin::pin;
@@ -211,10 +211,7 @@ impl Worker {
                 }
                 Err(error) if error.is_final() => {
                     self.stopping.cancel();
-                    // An older member rejects a claim on several queues without saying why.
-                    let missing = self.queues.require_support().await.err();
-                    result =
-                        Err(missing.filter(|missing| missing.reason == Reason::Invalid).unwrap_or(error));
+                    result = Err(error);
                 }
                 Err(error) => {
                     tracing::warn!(queue = self.queues.names(), %error, "cannot claim jobs; retrying");
@@ -237,7 +234,7 @@ impl Worker {
         let claimed =
             service(&self.queues.client).claim(request).await.map_err(status_to_error)?.into_inner();
         let waited = claimed.waited.as_ref().and_then(synod_proto::span).unwrap_or_default();
-        Ok((self.queues.leased_jobs(claimed), sent_at + waited))
+        Ok((QueueSet::leased_jobs(claimed), sent_at + waited))
     }
 
     async fn process(
@@ -353,7 +350,7 @@ async fn handle(job: &Job, handler: impl Future<Output = Result<(), JobError>> +
     if failure.kind == ErrorKind::Release {
         RELEASE
     } else if let ErrorKind::Snooze(delay) = failure.kind {
-        snooze(job, delay)
+        snooze(delay)
     } else if failure.kind == ErrorKind::Permanent {
         Action::DeadLetter(Reject { error })
     } else if failure.kind == ErrorKind::Outage || job.state.had_outage.load(Ordering::SeqCst) {
@@ -365,11 +362,6 @@ async fn handle(job: &Job, handler: impl Future<Output = Result<(), JobError>> +
     }
 }
 
-fn snooze(job: &Job, delay: Duration) -> Action {
-    let delay = Some(synod_proto::duration(delay));
-    if job.has_policies {
-        return Action::Release(Release { delay });
-    }
-    // An older member would release the job at once.
-    Action::Retry(Retry { delay, error: features::missing(JOB_POLICIES).message })
+fn snooze(delay: Duration) -> Action {
+    Action::Release(Release { delay: Some(synod_proto::duration(delay)) })
 }

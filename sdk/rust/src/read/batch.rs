@@ -64,9 +64,7 @@ impl Batcher {
         };
         let join = |page| drop(queue.send(WaitingRead { range: range.clone(), at_least, page }));
         let page = Box::pin(join_batches(timeout, join)).await?;
-        // An older member ignores `stream`.
-        let is_in_range = |entry: &Entry| range.stream.is_empty() || entry.tags.contains(&range.stream);
-        Ok(page.filter(|page| page.next != 0 && page.entries.iter().all(is_in_range)))
+        Ok(page.filter(|page| page.next != 0))
     }
 
     /// Returns the range of a read that should join a batch.

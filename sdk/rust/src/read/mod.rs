@@ -342,9 +342,6 @@ impl Pager {
     async fn fetch(&self, read: ReadRequest) -> Result<ReadResponse, RequestError> {
         let send = |request| async { log(self.channel.clone()).read(request).await };
         let Pager { retained_only, raw, state, .. } = *self;
-        if state {
-            state::require_support(&self.channel, self.timeout).await?;
-        }
         let request = ReadRequest { query: self.filter.clone(), retained_only, raw, state, ..read };
         let (began, _in_progress) = (Instant::now(), self.batcher.begin());
         let page = match self.batcher.read(&request, self.timeout).await? {

@@ -28,11 +28,6 @@ pub(crate) enum Pass {
     Reset(Reset),
 }
 
-/// Fails if the member is too old to report removals. It would ignore the fields that ask for that, and give wrong results.
-pub(crate) async fn require_support(channel: &Transport, timeout: Duration) -> Result<(), RequestError> {
-    crate::features::require(channel, timeout, "state-reads").await
-}
-
 pub(super) fn changed_during_read() -> RequestError {
     RequestError::local(
         Reason::Compacted,

@@ -337,12 +337,6 @@ async fn first_request(
         Start::Time(time) => Wire::Time(synod_proto::timestamp(micros_since_epoch(time))),
     };
     let SubscribeOptions { until, retained_only, raw, notices, require_leader, .. } = *options;
-    if require_leader {
-        crate::features::require(&client.channels.requests, client.timeout, "require-leader").await?;
-    }
-    if notices {
-        state::require_support(&client.channels.requests, client.timeout).await?;
-    }
     let end = match until {
         Until::Never => None,
         Until::Index(index) => Some(End::Until(index)),

@@ -3,7 +3,6 @@ import type { Channel } from "../connect.js";
 import type { Context } from "../context.js";
 import type { OwnedEntry } from "../entry.js";
 import { closedError, localError, type SynodError } from "../errors.js";
-import { JOB_POLICIES, missingFeature, requireFeature } from "../features.js";
 import { Notifier, now, onAbort, sleep, timer } from "../wait.js";
 import type { AppendRequest, Uint64 } from "../wire/messages.js";
 import {
@@ -34,14 +33,12 @@ interface Operation {
 /** The appends of one client. */
 export class Appender {
   readonly #context: Context;
-  readonly #channel: Channel;
   readonly #stream: AppendStream;
   readonly #idle = new Notifier();
   #pending = 0;
 
   constructor(channel: Channel) {
     this.#context = channel.context;
-    this.#channel = channel;
     this.#stream = new AppendStream(channel);
   }
 
@@ -51,10 +48,6 @@ export class Appender {
     const { timeout = this.#context.timeout, signal, ack = [] } = checked;
     signal?.throwIfAborted();
     if (this.#context.isClosing) throw toAppendError({ kind: "notAppended", error: closedError("client") });
-    if (checked.lease?.some((job) => !job.hasPolicies)) {
-      // An older member would finish the jobs.
-      throw toAppendError({ kind: "notAppended", error: missingFeature(JOB_POLICIES) });
-    }
     const { request, size, excess } = encodeAppend(entries, checked);
     if (excess) throw toAppendError({ kind: "notAppended", error: localError("REQUEST_TOO_LARGE", `the append has ${excess}`) });
     if (stateToken) request.stateToken = stateToken;
@@ -68,7 +61,6 @@ export class Appender {
     this.#pending += 1;
     try {
       const completion = await (operation.request.key ? this.#appendWithKey(operation) : this.#appendInSession(operation));
-      if (operation.request.conditions && "error" in completion) await this.#explainConditions(completion.error);
       if (!("appended" in completion)) throw toAppendError(completion);
       this.#context.observeIndex(completion.appended.lastIndex);
       return completion;
@@ -76,14 +68,6 @@ export class Appender {
       this.#pending -= 1;
       if (this.#pending === 0) this.#idle.notify();
     }
-  }
-
-  /** Throws if the member has rejected a list of conditions because it is too old. To ask first would reorder appends. */
-  async #explainConditions(rejection: SynodError): Promise<void> {
-    if (rejection.reason !== "INVALID") return;
-    await requireFeature(this.#channel, "conditions", {}).catch((error: SynodError) => {
-      if (error.reason === "INVALID") throw toAppendError({ kind: "notAppended", error });
-    });
   }
 
   #appendInSession({ request, size, deadline, signal }: Operation): Promise<Completion> {

@@ -7,7 +7,7 @@ import { toNumber } from "../wire/codec.js";
 import type { AppendOutcome, AppendRequest, AppendStreamRequest, AppendStreamResponse } from "../wire/messages.js";
 import type { Attempt } from "./job.js";
 
-export const MAX_APPENDS = 256;
+const MAX_APPENDS = 256;
 const MAX_BYTES = 256 << 10;
 /** Each tag and header counts as this many more bytes, so `MAX_BYTES` also keeps their numbers within the member's limits. */
 export const ITEM_BYTES = 32;
@@ -25,7 +25,7 @@ interface Part {
 /** A size for the fields of an append's conditions, receipts and cancellations, of which a group may have 2,048. */
 function guardBytes({ ack, cancel, condition, conditions }: AppendRequest): number {
   let fields = (ack?.receipts?.length ?? 0) + (cancel?.indexes?.length ?? 0);
-  for (const { failIf } of condition ? [condition, ...(conditions ?? [])] : []) {
+  for (const { failIf } of condition ? [condition] : (conditions ?? [])) {
     fields += 4;
     for (const { types, tags } of failIf?.items ?? []) fields += 1 + (types?.length ?? 0) + (tags?.length ?? 0);
   }
@@ -33,7 +33,7 @@ function guardBytes({ ack, cancel, condition, conditions }: AppendRequest): numb
 }
 
 /** The appends of each message, in order. */
-export function* splitGroups<T extends Part>(appends: readonly T[], maxAppends: number, now: number): Generator<T[]> {
+export function* splitGroups<T extends Part>(appends: readonly T[], now: number): Generator<T[]> {
   let group: T[] = [];
   let size = 0;
   for (const append of appends) {
@@ -42,7 +42,7 @@ export function* splitGroups<T extends Part>(appends: readonly T[], maxAppends: 
     const first = group[0];
     // A group has the earliest deadline of its appends, which must not take much time from the others.
     const isApart = first && Math.abs(append.deadline - first.deadline) > (first.deadline - now) / 16;
-    if (first && (group.length === maxAppends || size > MAX_BYTES || isApart)) {
+    if (first && (group.length === MAX_APPENDS || size > MAX_BYTES || isApart)) {
       yield group;
       [group, size] = [[], bytes];
     }
@@ -56,13 +56,8 @@ export function encodeGroup(requestId: number, appends: readonly Part[], now: nu
   const timeoutMs = Math.max(Math.floor(deadline - now), 1);
   const group = appends.map(({ request }) => request);
   const only = group.length === 1 ? group[0] : undefined;
-  // A state token always travels in a group: an older member rejects that, whereas it would ignore the token.
+  // A state token always travels in a group, because only a group's outcomes have the stored entries.
   return only && !only.stateToken ? { requestId, append: only, timeoutMs } : { requestId, group, timeoutMs };
-}
-
-/** Whether the member has rejected a group as such, as one without the feature "append-groups" does. */
-export function rejectsGrouping({ failure }: AppendStreamResponse): boolean {
-  return failure ? ["MALFORMED", "REQUEST_TOO_LARGE"].includes(fromFailure(failure).reason) : false;
 }
 
 /** The outcome of one of the `count` appends of a message. */

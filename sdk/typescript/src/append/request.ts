@@ -125,8 +125,6 @@ function addConditions(request: AppendRequest, { condition, conditions = [] }: O
   const all = condition ? [condition, ...conditions] : conditions;
   const encoded = all.map((one) => ({ ...one, failIf: encodeQuery(one.failIf) }));
   if (encoded.length > 1) {
-    // A member that would ignore the list rejects the empty condition.
-    request.condition = {};
     request.conditions = encoded;
   } else if (encoded[0]) {
     request.condition = encoded[0];

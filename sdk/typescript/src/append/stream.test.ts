@@ -10,8 +10,6 @@ import type { AppendStreamRequest } from "../wire/messages.js";
 import type { Attempt } from "./job.js";
 import { AppendStream } from "./stream.js";
 
-const MALFORMED = 35;
-
 /** A stream to a member that responds only when it is told to. */
 function fixture() {
   const context = new Context(1_000, undefined);
@@ -29,7 +27,6 @@ function fixture() {
     context,
     written,
     attempts,
-    respond: (response: object) => call.emit("data", response),
     pushJob: () => stream.pushJob({ ...common, isCancelled: false, complete() {} }),
     pushKeyed: () => stream.pushKeyed({ ...common, isSent: false, complete: (attempt) => attempts.push(attempt) }),
     async accept(headers: Record<string, string>) {
@@ -43,7 +40,7 @@ function fixture() {
   };
 }
 
-test("appends share messages; an older member gets 1,024 single ones, of which those with a key take at most half", async () => {
+test("appends share messages, and at most 512 with a key are in flight", async () => {
   await using member = fixture();
   for (let count = 0; count < 2_000; count += 1) {
     member.pushKeyed();
@@ -52,9 +49,6 @@ test("appends share messages; an older member gets 1,024 single ones, of which t
   await member.accept({ "synod-log": "a" });
   const groups = member.written.splice(0);
   assert.deepEqual([groups.length, groups.flatMap(({ group }) => group).length], [10, 2_512]);
-  for (const { requestId } of groups) member.respond({ requestId, failure: { reason: MALFORMED } });
-  while (!member.written.some(({ append, group }) => group || append?.session)) await setImmediate();
-  assert.deepEqual([member.written.length, member.written.filter(({ append }) => append?.session).length], [1_024, 512]);
 });
 
 for (const [headers, reason] of [

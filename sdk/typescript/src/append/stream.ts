@@ -16,7 +16,7 @@ import { nextTimeout } from "../retry.js";
 import { now, timer } from "../wait.js";
 import { toNumber } from "../wire/codec.js";
 import type { AppendRequest, AppendStreamRequest, AppendStreamResponse } from "../wire/messages.js";
-import { attemptAt, EAGER_GROUPS, encodeGroup, LINGER, MAX_APPENDS, rejectsGrouping, splitGroups } from "./group.js";
+import { attemptAt, EAGER_GROUPS, encodeGroup, LINGER, splitGroups } from "./group.js";
 import { type Attempt, isFatal, type Job, retryDelay } from "./job.js";
 import { type Outgoing, Session } from "./session.js";
 
@@ -54,8 +54,6 @@ export class AppendStream {
   readonly #inFlight = new Map<number, (Outgoing | KeyedAttempt)[]>();
   /** While it runs, appends wait for a response, so that they share a message. */
   #lingerTimer: NodeJS.Timeout | undefined;
-  /** 1 once the member of this stream has rejected a group. */
-  #groupLimit = MAX_APPENDS;
   #keyedCount = 0;
   #keyedBytes = 0;
   #lastId = 0;
@@ -141,12 +139,12 @@ export class AppendStream {
 
   #sendReady(time: number): void {
     for (let ready = this.#takeReady(time); ready.length > 0; ready = this.#takeReady(time)) {
-      for (const group of splitGroups(ready, this.#groupLimit, time)) {
+      for (const group of splitGroups(ready, time)) {
         this.#lastId += 1;
         this.#inFlight.set(this.#lastId, group);
         this.#call?.write(encodeGroup(this.#lastId, group, time));
       }
-      if (this.#inFlight.size < EAGER_GROUPS || this.#groupLimit === 1) continue;
+      if (this.#inFlight.size < EAGER_GROUPS) continue;
       this.#lingerTimer ??= timer(LINGER, () => {
         this.#stopLingering();
         this.#advance();
@@ -201,7 +199,6 @@ export class AppendStream {
     else this.#call?.cancel();
     this.#call = undefined;
     this.#isAccepted = false;
-    this.#groupLimit = MAX_APPENDS;
     this.#stopLingering();
   }
 
@@ -216,12 +213,6 @@ export class AppendStream {
   #onResponse(response: AppendStreamResponse): void {
     const group = this.#inFlight.get(toNumber(response.requestId)) ?? [];
     this.#inFlight.delete(toNumber(response.requestId));
-    if (group.length > 1 && rejectsGrouping(response)) {
-      this.#groupLimit = 1;
-      const notSent = transportError("the member has rejected a group of appends");
-      for (const owner of group) this.#endAttempt(owner, { notSent });
-      return;
-    }
     for (const [position, owner] of group.entries()) this.#endAttempt(owner, attemptAt(response, position, group.length));
   }
 

@@ -28,21 +28,14 @@ export class Job {
   readonly lease: number;
   /** The queue's `jobTimeout`: no extension lasts beyond it. */
   readonly timeout: number;
-  /**
-   * Whether its member has the feature `job-policies`. An append cannot ask for that without losing its place in the order.
-   * @internal
-   */
-  readonly hasPolicies: boolean;
   readonly #lost = new AbortController();
   /** The appends with this job as `ack` that are in flight. */
   readonly #pendingAcks = new Set<Promise<unknown>>();
   #isAcked = false;
 
   /** @internal */
-  constructor(queue: string, { entry, attempt, receipt, streamEnded }: wire.Job, claim: wire.ClaimResponse) {
-    // Only a member with that feature names the queue, and the others serve only a single one.
-    this.hasPolicies = Boolean(claim.queue);
-    this.queue = claim.queue || queue;
+  constructor({ entry, attempt, receipt, streamEnded }: wire.Job, claim: wire.ClaimResponse) {
+    this.queue = claim.queue ?? "";
     this.entry = decodeEntry(entry ?? {});
     this.attempt = attempt ?? 0;
     this.streamEnded = streamEnded ?? false;
@@ -94,8 +87,8 @@ export class Job {
   }
 }
 
-export function decodeJobs(context: Context, queue: string, claim: wire.ClaimResponse): Job[] {
-  const result = (claim.jobs ?? []).map((job) => new Job(queue, job, claim));
+export function decodeJobs(context: Context, claim: wire.ClaimResponse): Job[] {
+  const result = (claim.jobs ?? []).map((job) => new Job(job, claim));
   for (const { entry } of result) context.observeIndex(entry.index);
   return result;
 }

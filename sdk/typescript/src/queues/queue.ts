@@ -2,7 +2,6 @@
 import type { Channel } from "../connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions, REQUEST_OPTIONS, type RequestOptions } from "../context.js";
 import { decodeEntry, type Entry } from "../entry.js";
-import { JOB_POLICIES, requireFeature } from "../features.js";
 import { decodeQuery, encodeQuery, type Query, validateQuery } from "../query.js";
 import * as validate from "../validate.js";
 import { fromMilliseconds, toDate, toMilliseconds, toNumber } from "../wire/codec.js";
@@ -190,7 +189,6 @@ export class Queue extends QueueSet {
   async create(query: Query, options?: CreateQueueOptions): Promise<boolean> {
     const { timeout, signal, after = null, jobTimeout = null, ...rest } = validate.options(options, CREATE_OPTIONS);
     const config = { query: encodeQuery(validateQuery(query, "query")), timeout: jobTimeout, ...rest };
-    if (hasPolicies(config)) await this.#requirePolicies({ timeout, signal });
     const request = { name: this.name, config, after };
     return (await this.#channel.request("Queues/Create", request, { timeout, signal })).created ?? false;
   }
@@ -199,19 +197,13 @@ export class Queue extends QueueSet {
   async update(options: UpdateQueueOptions): Promise<void> {
     const { timeout, signal, after = null, query, jobTimeout = null, ...rest } = validate.options(options, UPDATE_OPTIONS);
     const config = { query: query ? encodeQuery(query) : null, timeout: jobTimeout, ...rest };
-    if (hasPolicies(config) || after !== null) await this.#requirePolicies({ timeout, signal });
     await this.#channel.request("Queues/Update", { name: this.name, config, after }, { timeout, signal });
   }
 
   /** Lets a queue that has exceeded its grant's retention hold continue with the jobs that are left. */
   async skipExpired(options?: RequestOptions): Promise<void> {
     const checked = validate.options(options, REQUEST_OPTIONS);
-    await this.#requirePolicies(checked);
     await this.#channel.request("Queues/Update", { name: this.name, skipExpired: true }, checked);
-  }
-
-  #requirePolicies(options: RequestOptions): Promise<void> {
-    return requireFeature(this.#channel, JOB_POLICIES, options);
   }
 
   /** Stops the delivery of jobs to all workers. Running jobs can finish. */
@@ -273,7 +265,6 @@ export class Queue extends QueueSet {
   async #settle(jobs: Receipts, action: wire.SettleRequest, options: RequestOptions): Promise<string[]> {
     const receipts = validate.array(Array.isArray(jobs) ? jobs : [jobs], "jobs", receipt);
     if (receipts.length === 0) return [];
-    if (action.release?.delay) await this.#requirePolicies(options);
     return (await this.#channel.request("Queues/Settle", { name: this.name, receipts, ...action }, options)).lost ?? [];
   }
 
@@ -300,7 +291,6 @@ export class Queue extends QueueSet {
       ...rest
     } = validate.options(options, LIST_OPTIONS);
     if (stream === "") throw new RangeError("stream must not be empty");
-    if (stream) await this.#requirePolicies(rest);
     const request = {
       name: this.name,
       state,
@@ -340,7 +330,6 @@ export class Queue extends QueueSet {
       index: validate.integer(index, "index"),
       consistency: this.#channel.context.encodeConsistency(consistency),
     };
-    await this.#requirePolicies(rest);
     const { outcome } = await this.#channel.request("Queues/GetJob", request, rest);
     return outcome ? (JOB_OUTCOMES[outcome] ?? "unknown") : undefined;
   }
@@ -406,10 +395,6 @@ export async function listQueues(channel: Channel, options: unknown): Promise<Qu
   const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
   const request = { consistency: channel.context.encodeConsistency(consistency) };
   return ((await channel.request("Queues/List", request, rest)).queues ?? []).map(decodeQueue);
-}
-
-function hasPolicies({ maxPerGroup, deadLetterType }: wire.QueueConfig): boolean {
-  return maxPerGroup !== undefined || deadLetterType !== undefined;
 }
 
 function decodeQueue(queue: wire.Queue): QueueInfo {

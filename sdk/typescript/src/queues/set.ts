@@ -61,11 +61,10 @@ export class QueueSet {
     const { context } = this.#channel;
     const { max = 1, wait = 0, timeout = wait + context.timeout, signal } = validate.options(options, CLAIM_OPTIONS);
     const [end, deadline] = [now() + Math.min(wait, 0.9 * timeout), now() + timeout];
-    await this.#sources.requireSupport(this.#channel, { timeout, signal });
     for (;;) {
       const request = this.#sources.request(max, Math.max(Math.min(end - now(), WAIT_ROUND), 0));
       const response = await this.#channel.request("Queues/Claim", request, { timeout: deadline - now(), signal });
-      if (response.jobs?.length || now() >= end) return decodeJobs(context, this.#sources.names, response);
+      if (response.jobs?.length || now() >= end) return decodeJobs(context, response);
     }
   }
 }

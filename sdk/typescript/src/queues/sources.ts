@@ -1,7 +1,3 @@
-/** The queues from which a worker claims jobs. */
-import type { Channel } from "../connect.js";
-import type { RequestOptions } from "../context.js";
-import { JOB_POLICIES, requireFeature } from "../features.js";
 import * as validate from "../validate.js";
 import { fromMilliseconds } from "../wire/codec.js";
 import type * as wire from "../wire/messages.js";
@@ -28,10 +24,5 @@ export class ClaimSources {
   request(max: number, wait: number): wire.ClaimRequest {
     const source = this.#queues.length === 1 ? { name: this.names } : { queues: this.#queues };
     return { ...source, max, wait: fromMilliseconds(wait), worker: WORKER_NAME };
-  }
-
-  /** Fails if the member is too old for these claims. */
-  async requireSupport(channel: Channel, options: RequestOptions): Promise<void> {
-    if (this.#queues.length > 1) await requireFeature(channel, JOB_POLICIES, options);
   }
 }

@@ -10,7 +10,6 @@ import {
   transportError,
   warn,
 } from "../errors.js";
-import { JOB_POLICIES, missingFeature } from "../features.js";
 import { nextTimeout, retry } from "../retry.js";
 import { Notifier, now, sleep } from "../wait.js";
 import { fromMilliseconds, toMilliseconds } from "../wire/codec.js";
@@ -61,10 +60,6 @@ export class Worker {
         if (this.#running >= concurrency) await this.#finished.wait([]);
         else await this.#claim(concurrency - this.#running);
       }
-    } catch (error) {
-      // An older member rejects a claim on several queues without saying why.
-      await this.#sources.requireSupport(this.#channel, {});
-      throw error;
     } finally {
       this.#hasEnded = true;
       while (this.#running > 0) await this.#finished.wait([]);
@@ -89,7 +84,7 @@ export class Worker {
       const sentAt = now();
       const { response } = await this.#channel.unary("Queues/Claim", request, this.#claimTimeout);
       const leasedAt = sentAt + toMilliseconds(response.waited ?? {});
-      for (const job of decodeJobs(context, this.#sources.names, response)) void this.#process(job, leasedAt);
+      for (const job of decodeJobs(context, response)) void this.#process(job, leasedAt);
     });
   }
 
@@ -132,7 +127,7 @@ export class Worker {
       return { ack: {} };
     } catch (thrown) {
       await job.waitForAcks();
-      if (thrown instanceof Snooze) return snooze(job, thrown);
+      if (thrown instanceof Snooze) return { release: { delay: fromMilliseconds(thrown.delay) } };
       const message = String(messageOf(thrown));
       if (!job.signal.aborted) warn(`attempt ${job.attempt} of ${describe(job)} failed: ${message}`);
       const failure = { error: shortenError(message) };
@@ -189,12 +184,6 @@ export class Worker {
       warn(`cannot settle ${describe(job)}, so it may be delivered again: ${messageOf(error)}`);
     }
   }
-}
-
-function snooze(job: Job, thrown: Snooze): SettleRequest {
-  const delay = fromMilliseconds(thrown.delay);
-  // An older member would release the job at once.
-  return job.hasPolicies ? { release: { delay } } : { retry: { delay, error: missingFeature(JOB_POLICIES).message } };
 }
 
 function describe({ entry, queue }: Job): string {

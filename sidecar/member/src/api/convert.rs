@@ -434,9 +434,6 @@ pub(super) fn append(
         }
     };
     let mut append = Append { identity, entries: new_entries(entries)?, preconditions };
-    // Beside a list, an empty condition only makes an older member reject the request.
-    let condition =
-        condition.filter(|condition| conditions.is_empty() || *condition != v1::Condition::default());
     for wanted in condition.into_iter().chain(conditions) {
         append = with_condition(append, wanted, hasher)?;
     }
