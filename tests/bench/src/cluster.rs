@@ -2,7 +2,6 @@
 
 use crate::profile::Profile;
 use crate::relay::{Delays, Relay};
-use crate::volume::Volume;
 use anyhow::{Context, bail};
 use clap::Args;
 use std::fs;
@@ -30,9 +29,6 @@ pub(crate) struct Setup {
     /// disks only.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// The size of each voter's own file system in MiB, if it has one.
-    #[arg(skip)]
-    volume_size: Option<u64>,
     /// The latency between members, if any is added.
     #[arg(skip)]
     peer_delays: Option<Delays>,
@@ -57,22 +53,12 @@ impl Setup {
         Setup { sidecar: sidecar.to_owned(), ..self.clone() }
     }
 
-    /// The same setup with a file system of this size for each voter.
-    pub(crate) fn with_volumes(&self, mebibytes: u64) -> Setup {
-        Setup { volume_size: Some(mebibytes), ..self.clone() }
-    }
-
-    /// The same setup with a relay before each member's peer port.
-    pub(crate) fn with_peer_delays(&self, delays: Delays) -> Setup {
-        Setup { peer_delays: Some(delays), ..self.clone() }
-    }
-
     /// The same setup with the disks and the network of a profile.
     pub(crate) fn with_profile(&self, profile: &Profile) -> Setup {
         Setup { peer_delays: profile.delays(), profile: profile.clone(), ..self.clone() }
     }
 
-    /// The same setup with a memory budget, which older executables ignore.
+    /// The same setup with a memory budget.
     pub(crate) fn with_memory_budget(&self, mebibytes: u64) -> Setup {
         Setup { memory_budget: Some(mebibytes), ..self.clone() }
     }
@@ -119,8 +105,6 @@ pub(crate) fn bytes_written(process: &str) -> u64 {
     proc_field(&fs::read_to_string(format!("/proc/{process}/io")).unwrap_or_default(), "write_bytes:")
 }
 
-/// The file with the settings of a cluster's backup, which exists only in the benchmark of backups.
-const BACKUP_FILE: &str = "backup.json";
 /// Time limit of a step that is not measured.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two checks.
@@ -234,7 +218,6 @@ impl Member {
                 .arg("--access-file")
                 .arg(credentials.join("access.json"));
         }
-        command.env("SYNOD_BACKUP_FILE", dir.join(BACKUP_FILE));
         // As in a pod.
         command.env("MALLOC_ARENA_MAX", "1").env("GLIBC_TUNABLES", "glibc.malloc.tcache_count=64");
         let log = std::env::var("SYNOD_LOG").unwrap_or_else(|_| "warn".to_owned());
@@ -344,7 +327,6 @@ pub(crate) async fn poll_until<T, F: Future<Output = Option<T>>>(
 pub(crate) struct Cluster {
     /// Declared before the directory, so that the processes are killed before it is removed.
     pub(crate) members: Vec<Member>,
-    volumes: Vec<Volume>,
     dir: tempfile::TempDir,
     setup: Setup,
     started: usize,
@@ -374,11 +356,8 @@ impl Cluster {
     async fn form(setup: &Setup, voters: usize, credentials: Option<PathBuf>) -> anyhow::Result<Cluster> {
         let dir = temp_dir(setup.dir.as_deref())?;
         let (members, id) = (Vec::new(), uuid::Uuid::new_v4());
-        let mut cluster =
-            Cluster { members, volumes: Vec::new(), dir, setup: setup.clone(), started: 0, credentials };
-        for number in 0..voters {
-            let data_dir = cluster.dir.path().join(format!("dev-{number}"));
-            cluster.volumes.extend(setup.volume_size.map(|size| Volume::mount(&data_dir, size)).transpose()?);
+        let mut cluster = Cluster { members, dir, setup: setup.clone(), started: 0, credentials };
+        for _ in 0..voters {
             cluster.add().await?;
         }
         let mut arguments = vec!["initialize".to_owned(), format!("--cluster-id={id}")];
@@ -389,27 +368,6 @@ impl Cluster {
             cluster.admin(member, &arguments)?;
         }
         cluster.leader().await?;
-        Ok(cluster)
-    }
-
-    /// Turns on the backup of all members.
-    pub(crate) fn configure_backup(&self, backup: &serde_json::Value) -> anyhow::Result<()> {
-        let partial = self.dir.path().join("partial");
-        fs::write(&partial, serde_json::json!({"backup": backup}).to_string())?;
-        Ok(fs::rename(partial, self.dir.path().join(BACKUP_FILE))?)
-    }
-
-    /// Starts one member on the data directory `dev-0` in `dir`, or on an empty one.
-    pub(crate) async fn start_in(setup: &Setup, dir: tempfile::TempDir) -> anyhow::Result<Cluster> {
-        let mut cluster = Cluster {
-            members: Vec::new(),
-            volumes: Vec::new(),
-            dir,
-            setup: setup.clone(),
-            started: 0,
-            credentials: None,
-        };
-        cluster.add().await?;
         Ok(cluster)
     }
 

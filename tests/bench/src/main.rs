@@ -6,26 +6,22 @@
 
 mod all;
 mod applications;
-mod backup;
 mod cluster;
 mod compare;
 mod disturbance;
 mod fail_over;
 mod fan_out;
 mod figure;
-mod history;
 mod jobs;
 mod load;
 mod measure;
 mod page;
 mod probe;
 mod profile;
-mod registry;
 mod relay;
 mod report;
 mod scale;
 mod streams;
-mod volume;
 
 use clap::{Parser, Subcommand};
 use load::{AppendOptions, Format, ReadOptions};
@@ -57,12 +53,9 @@ enum Command {
     /// Read single entries with concurrent clients.
     Read(ReadOptions),
     /// Start etcd, NATS and Synod, three servers each, and compare them, one after the other in each round.
-    #[command(alias = "beside")]
     Compare(compare::Options),
     /// Compare the proxy with a member's own socket and with NATS over TLS, and measure the effect of hostile connections.
     Remote(compare::remote::Options),
-    /// Measure the cost of a backup, its lag and traffic, a standby's promotion, and a restore beside PostgreSQL's.
-    Backup(backup::Options),
     /// Write docs/benchmarks from the report: tables and plots. All results must be of one commit.
     Page,
     /// Start three sidecars, kill the leader repeatedly, and measure how long writers wait.
@@ -70,20 +63,13 @@ enum Command {
     /// Start sidecars and measure how an append's cost grows with clients, sizes, members, entries, subscribers and keys.
     Scale(scale::Options),
     /// Start three sidecars, append at full speed for an hour, and watch memory and files.
-    #[command(alias = "endure")]
     Soak(scale::SoakOptions),
     /// Start three sidecars, and measure their CPU time for each entry that they deliver to 100 subscribers.
     FanOut(fan_out::Options),
     /// Measure streams, conditional appends, idempotency keys and work queues, beside NATS JetStream.
     Streams(streams::Options),
-    /// Measure history files: their size, the cost of sealing, reads, retention on small volumes, and erasure.
-    History(history::Options),
-    /// Measure a log that is larger than its volume, with an S3 server 30 ms away, and appends over distance. Needs root.
-    Tiering(history::tiering::Options),
     /// Measure timers and blocked groups, jobs beside River, and locks and tables beside etcd.
     Jobs(jobs::Options),
-    /// Hold thousands of locks as a service registry: how soon a watcher learns of a death, and whether a failover drops any.
-    Registry(registry::Options),
     /// A worker process of `streams`.
     #[command(hide = true)]
     QueueWorker(streams::WorkerOptions),
@@ -114,17 +100,13 @@ async fn run(command: Command) -> anyhow::Result<()> {
         Command::Read(options) => load::read(&options).await?.print(options.load.output),
         Command::Compare(options) => compare::run(options).await,
         Command::Remote(options) => compare::remote::run(options).await,
-        Command::Backup(options) => backup::run(options).await,
         Command::Page => page::run(),
         Command::FailOver(options) => fail_over::run(options).await,
         Command::Scale(options) => scale::run(options).await,
         Command::Soak(options) => scale::soak(options).await,
         Command::FanOut(options) => fan_out::run(&options).await,
         Command::Streams(options) => streams::run(options).await,
-        Command::History(options) => history::run(options).await,
-        Command::Tiering(options) => history::tiering::run(options).await,
         Command::Jobs(options) => jobs::run(options).await,
-        Command::Registry(options) => registry::run(&options).await,
         Command::QueueWorker(options) => streams::work(options).await,
     }
 }

@@ -1,8 +1,8 @@
 //! Locks and tables beside etcd. As there, each put has a new key, and all gets read one key.
 
+use super::subject::Subject;
 use super::{Options, PAYLOAD, checked_rate, ratio};
 use crate::figure::Figure;
-use crate::history::subject::Subject;
 use crate::measure::{Call, measure};
 use crate::report::System;
 use anyhow::{Context, ensure};

@@ -2,7 +2,7 @@
 
 mod coordination;
 mod queues;
-mod tenants;
+mod subject;
 
 use crate::cluster::Setup;
 use crate::compare::peers::Peers;
@@ -44,10 +44,6 @@ enum Part {
     Waiting,
     /// The rate of a queue with default options, to compare two builds of the sidecar.
     Plain,
-    /// When a tenant's only job starts, behind the backlog of another.
-    Fairness,
-    /// The rate of other jobs, beside 20,000 retrying jobs and 10,000 dead letters.
-    Failures,
     /// How late timers are, also during a rolling restart.
     Lateness,
     /// Jobs a second, beside River on PostgreSQL with a synchronous standby.
@@ -97,8 +93,6 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
             let round = match part {
                 Part::Waiting => queues::waiting(&options).await?,
                 Part::Plain => queues::plain(&options).await?,
-                Part::Fairness => tenants::fairness(&options).await?,
-                Part::Failures => tenants::beside_failures(&options).await?,
                 Part::Lateness => queues::lateness(&options).await?,
                 Part::River => queues::beside_river(&options).await?,
                 Part::Locks => coordination::locks(&options).await?,

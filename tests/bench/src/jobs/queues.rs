@@ -1,9 +1,9 @@
 //! Jobs that are appended while workers finish them.
 
+use super::subject::Subject;
 use super::{Options, PAYLOAD, checked_rate, ratio};
 use crate::cluster::Cluster;
 use crate::figure::{Bound, Figure};
-use crate::history::subject::Subject;
 use crate::measure::{Call, measure};
 use crate::report::System;
 use anyhow::{Context, ensure};

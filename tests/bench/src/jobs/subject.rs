@@ -2,54 +2,13 @@
 
 use crate::cluster::{Cluster, Member, Setup};
 use anyhow::ensure;
-use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
-use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
 use std::time::Duration;
 use synod_client::{AppendOptions, Client, NewEntry};
 
 /// Entries of a request in batches.
 pub(crate) const BATCH: u64 = 100;
-
-/// Bytes that neither compress nor repeat.
-pub(crate) fn random_bytes(length: usize) -> Bytes {
-    let (hasher, mut bytes) = (RandomState::new(), Vec::with_capacity(length + 8));
-    while bytes.len() < length {
-        bytes.extend_from_slice(&hasher.hash_one(bytes.len()).to_le_bytes());
-    }
-    Bytes::from(bytes).slice(..length)
-}
-
-/// An event of about 100 bytes of JSON, with a random id.
-pub(crate) fn event(stream: u64, number: u64) -> NewEntry {
-    let id = RandomState::new().hash_one(number);
-    let cents = id % 100_000;
-    let json = format!(
-        r#"{{"id":"{id:016x}","order":{stream},"sequence":{number},"cents":{cents},"currency":"EUR"}}"#
-    );
-    NewEntry::new(json).event_type("paid").tag(stream_tag(stream))
-}
-
-pub(crate) fn stream_tag(stream: u64) -> String {
-    format!("order:{stream}")
-}
-
-/// Runs `work`, and takes a sample at each interval until it ends.
-pub(crate) async fn with_samples<T, S>(
-    work: impl Future<Output = anyhow::Result<T>>,
-    interval: Duration,
-    sample: impl AsyncFn() -> anyhow::Result<S>,
-) -> anyhow::Result<(T, Vec<S>)> {
-    let (mut work, mut samples) = (std::pin::pin!(work), Vec::new());
-    loop {
-        let result = tokio::time::timeout(interval, &mut work).await;
-        samples.push(sample().await?);
-        if let Ok(result) = result {
-            return Ok((result?, samples));
-        }
-    }
-}
 
 /// A cluster, and a client of its first leader.
 pub(crate) struct Subject {
@@ -84,7 +43,7 @@ impl Subject {
         Ok(())
     }
 
-    /// Appends `count` entries in batches. Few are in flight, since the baseline reads a whole slot for each entry.
+    /// Appends `count` entries in batches.
     pub(crate) async fn fill(&self, count: u64, entry: impl Fn(u64) -> NewEntry) -> anyhow::Result<()> {
         let appends = (0..count).step_by(BATCH as usize).map(|first| {
             let entries = (first..count.min(first + BATCH)).map(&entry).collect();
@@ -97,11 +56,8 @@ impl Subject {
         self.command(&["purge", "--timeout=30m"]).await
     }
 
-    /// Moves every entry into history files, as a purge does. A baseline has none, and stays as it is.
+    /// Moves every entry into history files, as a purge does.
     pub(crate) async fn seal(&self) -> anyhow::Result<()> {
-        if self.leader().status().await?.history.is_none() {
-            return Ok(());
-        }
         self.client.stream("unused").erase(None).await?;
         self.purge().await
     }
