@@ -3,11 +3,8 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-SUITES := test-workspace test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade test-backup test-streams test-network test-judges test-ui test-tools
-.PHONY: help try demo demo-down cluster cluster-down test $(SUITES) test-all suites lint verify advisories fix tools rust
-.PHONY: sdks chaos bench-operator bench bench-applications bench-page bench-backup bench-celery bench-history bench-jobs bench-network bench-tiering sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
-.PHONY: archive-sim spec fault-pairs try-arm64 test-external external-suite
-.PHONY: cover docs sbom release dist install
+.PHONY: help try test suite fix verify docs install cluster cluster-down demo demo-down
+.PHONY: sim opsim mutants search fuzz torture cover bench release sbom advisories rust
 # Targets share target/ and the local Kubernetes.
 .NOTPARALLEL:
 
@@ -31,16 +28,14 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 BIN := $(TARGET)/debug
 # Builds a program and runs it. The whole workspace chooses the features of libraries, so that each is built once.
 run = cargo build --locked --workspace --bin $(1); $(BIN)/$(1)
-CLUSTER := $(call run,synod-cluster)
 # Starts a cluster of the default Kubernetes version, or of another: KUBERNETES=1.33, 1.34 or 1.36.
 VERSION = $(if $(KUBERNETES),--kubernetes '$(KUBERNETES)')
-UP = $(CLUSTER) up $(VERSION)
 
 # Prints each `##@` line as a heading, and each target that has a `##` comment, in the order of this file.
 help:
 	@echo 'Usage: make TARGET. CONTRIBUTING.md leads through a first change.'
 	@awk '/^##@ / { printf "\n%s\n", substr($$0, 5) } \
-	  /^[a-z0-9-]+:.* ## / { printf "  %-19s %s\n", substr($$1, 1, length($$1) - 1), substr($$0, index($$0, " ## ") + 4) }' $(MAKEFILE_LIST)
+	  /^[a-z0-9-]+:.* ## / { printf "  %-13s %s\n", substr($$1, 1, length($$1) - 1), substr($$0, index($$0, " ## ") + 4) }' $(MAKEFILE_LIST)
 
 ##@ Every day
 
@@ -55,16 +50,26 @@ TEST_PROFILE ?= try
 test: rust ## Test the core, the storage, real processes and the operator; needs Rust and a C compiler, and no root
 	@tests/suites/run-default $(TEST_PROFILE)
 
+# Only the command line counts: an environment variable must not select a suite or a cluster.
+explicit = $(if $(filter command line,$(origin $(1))),$($(1)))
+unexport NAME
+
+suite: rust ## Run a slower test suite: make suite NAME=process [ONLY=TEXT]; without NAME, list the suites
+	@SYNOD_NEXTEST='$(NEXTEST)' FOR='$(FOR)' FIRST='$(FIRST)' EXPLICIT_CONTEXT='$(call explicit,CONTEXT)' \
+	  tests/suites/run '$(call explicit,NAME)'
+
 fix: rust ## Format the code and regenerate the generated files
 	@cargo fmt --all
 	@$(call run,crdgen)
 	@SYNOD_WRITE=1 cargo test --locked --workspace --test proto > /dev/null
 	@SYNOD_WRITE=1 cargo test --locked --workspace --test process --test operator -- --include-ignored _exports_what_ > /dev/null
 
-verify: tools lint ## Check without changing: format, clippy, bans, licences, sources, generated files, suites
+verify: rust $(NEXTEST) $(DENY) ## Check without changing: format, clippy, bans, licences, sources, generated files, suites
+	@cargo fmt --all --check
+	@cargo clippy --workspace --all-targets --locked -- --deny warnings
 	@$(DENY) --log-level warn check bans licenses sources
 	@$(call run,crdgen) --check
-	@$(SUITE) check
+	@export SYNOD_NEXTEST='$(NEXTEST)'; $(call run,synod-suites) check
 
 docs: rust $(MDBOOK) $(LYCHEE) ## Build the documentation site in target/docs/site, and check its links; needs Go, Python and Node
 	@cargo build --locked --workspace --bin synod --bin kubectl-synod
@@ -93,134 +98,6 @@ demo: rust ## Run the demo on a real three-node Kubernetes; leaves it running
 demo-down: rust ## Remove the demo's cluster and everything that belongs to it
 	@$(call run_quick,synod-cluster) down --name demo
 
-##@ Test suites (ONLY=TEXT selects tests by name; docs/testing.md says when to run which)
-
-# The test tools, which only the suites that use them compile; `make test-tools` runs their own tests.
-TOOLS := synod-bench synod-demo synod-e2e synod-mutants synod-search
-
-# The named suites: docs/testing.md says what each needs. ONLY=TEXT runs the tests whose name contains TEXT.
-# Each target first installs what its tests use, because tests have a timeout and downloads must not count towards it.
-SUITE := export SYNOD_NEXTEST='$(NEXTEST)'; $(call run,synod-suites)
-suite = $(SUITE) run $(1) $(if $(ONLY),--only '$(ONLY)')
-
-test-workspace: rust $(NEXTEST) ## The other fast tests of all crates: unit tests, both simulators, doctests; needs no root
-	@$(call suite,workspace)
-	@cargo test --locked --workspace $(TOOLS:%=--exclude %) --doc
-
-test-process: rust $(NEXTEST) ## The slower tests of real processes; needs root and Python
-	@sdk/python/install > /dev/null
-	@tests/tools/prometheus > /dev/null
-	@sidecar/member/tests/instructions/valgrind > /dev/null
-	@$(call suite,process) -- --test-threads 3
-
-test-simulation: rust $(NEXTEST) ## The full fixed seed ranges of both simulators, and exhaustive storage faults
-	@$(call suite,simulation)
-
-test-torture: rust $(NEXTEST) ## Short torture, power-cut and fault-pair runs; needs root and Go
-	@tests/external/linearizability/build > /dev/null
-	@$(call suite,torture)
-
-# These tests mostly wait for faults to pass, so more of them run at once than there are cores.
-test-sdk: sdks $(NEXTEST) ## Conformance of the four SDKs; needs Go, Python and Node
-	@$(call suite,sdk) -- --test-threads 5
-
-# Starts the cluster `test` with Synod's images, built with the flags $(1), until the recipe's line ends.
-test_cluster = unset SYNOD_TEST_KUBECONFIG; \
-  trap '$(BIN)/synod-cluster down --quiet --name test; $(BIN)/synod-cluster down --quiet --name ipv6' EXIT; \
-  $(UP) --name test; $(BIN)/synod-cluster images $(1) --load test
-# These tests wait for Kubernetes far more than they compute, so more of them run at once than there are cores.
-WAITING := -- --test-threads 3
-
-test-kubernetes: rust $(NEXTEST) ## The demo's job and a fixed set of end-to-end tests; needs root and Go
-	@cargo build --locked --workspace --bin synod-cluster --bin synod-demo
-	@$(if $(ONLY),,trap '$(BIN)/synod-cluster down --quiet --name test' EXIT; $(BIN)/synod-demo --name test $(VERSION))
-	@$(call test_cluster); $(call suite,kubernetes) $(WAITING)
-
-test-e2e: KUBERNETES ?= 1.36
-test-e2e: sdks $(NEXTEST) ## All end-to-end tests, on Kubernetes 1.36 or KUBERNETES=1.33; needs root and Go
-	@$(CLUSTER) programs $(VERSION) > /dev/null
-	@sdk/rust/install > /dev/null
-	@for program in krew nginx olm; do "tests/kubernetes/e2e/tools/$$program" > /dev/null; done
-	@release/programs && release/crane > /dev/null
-	@tests/tools/s3 gofakes3 > /dev/null
-	@tests/tools/lua > /dev/null
-	@tests/tools/podman > /dev/null
-	@$(call run,report) --clear
-	@$(call test_cluster,--release); failed=0; \
-	  $(call suite,kubernetes e2e) || failed=1; \
-	  $(BIN)/report; exit "$$failed"
-
-# Only the command line counts: an environment variable must not select the cluster.
-EXPLICIT_CONTEXT = $(if $(filter command line,$(origin CONTEXT)),$(CONTEXT))
-
-test-external: ## The end-to-end tests on a disposable cluster of your KUBECONFIG: CONTEXT=NAME REGISTRY=HOST/PATH
-	@tests/kubernetes/e2e/with-context '$(EXPLICIT_CONTEXT)' '$(REGISTRY)' $(MAKE) --no-print-directory external-suite
-
-# With ONLY, the selected tests install their own tools.
-external-suite: rust $(NEXTEST) $(if $(ONLY),,sdks)
-	@release/crane > /dev/null
-	@$(if $(ONLY),,{ sdk/rust/install; tests/kubernetes/e2e/tools/krew; tests/kubernetes/e2e/tools/olm; tests/tools/s3 gofakes3; } > /dev/null)
-	@$(CLUSTER) images
-	@$(call suite,kubernetes e2e) --external $(WAITING)
-
-test-mutants: rust $(NEXTEST) ## Every mutant of the core, the operator, remote access and the tag index must be killed
-	@$(call run,synod-mutants) --build
-	@cargo build --locked --workspace --bin synod-search-mutants --features synod-search/mutants
-	@$(call suite,mutants) -- --no-capture
-
-test-search: rust $(NEXTEST) ## Exhaustive search of small clusters
-	@$(call suite,search)
-
-test-interop: sdks $(NEXTEST) ## Stock clients, collector, OpenAPI tester, examples, guides; needs Java too
-	@sdk/rust/install > /dev/null
-	@for program in tracing/build http/schemathesis stock/go stock/node; do \
-	  "tests/process/$$program" > /dev/null; \
-	done
-	@tests/tools/prometheus > /dev/null
-	@folder="$$(mktemp -d)"; trap 'rm -rf "$$folder"' EXIT; \
-	  tests/process/stock/python "$$folder/python" > /dev/null; \
-	  tests/process/stock/grpc-go "$$folder/go" > /dev/null; \
-	  tests/process/stock/grpc-java "$$folder/java" > /dev/null
-	@$(call suite,interop)
-
-test-upgrade: rust $(NEXTEST) ## A rolling upgrade from the last release
-	@tests/process/upgrade/baseline > /dev/null
-	@$(call suite,upgrade)
-
-test-backup: rust $(NEXTEST) ## Backup and restore with two S3 servers and failing stores; needs root, Go and micromamba
-	@for server in gofakes3 seaweedfs; do tests/tools/s3 "$$server" > /dev/null; done
-	@$(call suite,backup)
-
-test-streams: rust $(NEXTEST) ## Conditions, keys and queues under faults, Porcupine, an outside DCB suite; needs root and Go
-	@tests/external/dcb/run --no-run
-	@$(call suite,streams)
-
-# These tests mostly wait for slow disks and links, so more of them run at once than there are cores.
-test-network: rust $(NEXTEST) ## Progress on slow disks, distant links and gray failures; needs root, Go and Python
-	@tests/external/linearizability/build > /dev/null
-	@$(call suite,network) -- --test-threads 4
-
-test-judges: rust $(NEXTEST) ## The tests of Celery, eventsourcing, Kubernetes and etcd, and a comparison with UmaDB; needs Go, Python and Redis
-	@for program in tests/tools/redis sdk/python/install sdk/python/judges/install; do "$$program" > /dev/null; done
-	@for judge in kubernetes robustness; do tests/external/etcd/build "$$judge" > /dev/null; done
-	@$(call suite,judges)
-
-test-ui: rust $(NEXTEST) ## The web UI in a headless Chromium, with screenshots in target/ui; needs Node
-	@tests/tools/browser > /dev/null
-	@cargo build --locked --workspace --bin kubectl-synod
-	@$(call suite,ui)
-
-test-tools: rust $(NEXTEST) ## The tests of the benchmarks, the demo and the other test tools
-	@$(SUITE) check --all
-	@$(call suite,tools)
-	@go vet -C tests/bench/applications ./...
-
-test-all: ## verify, test, every suite, then sim, opsim, fuzz and chaos for FOR each; takes hours
-	@$(MAKE) --no-print-directory --keep-going test verify $(SUITES) spec sim opsim archive-sim fuzz chaos
-
-suites: rust $(NEXTEST) ## List every test with its suite
-	@$(SUITE) list
-
 ##@ Search for bugs: simulation, model checking and fault injection
 
 # How long `make sim` and `make torture` run, and `make fuzz` each target: 90s, 10m, 1h.
@@ -231,60 +108,38 @@ FIRST := $(shell od -An -N4 -tu4 /dev/urandom | tr -d ' ')
 endif
 SIM := cargo run --locked --profile sim --package synod-sim --bin synod-sim --
 
-sim: rust ## Simulate the core with fresh seeds: make sim FOR=10m
+sim: rust ## Simulate the core with fresh seeds: make sim FOR=10m; SEED=7 explains how that seed violates an invariant
+ifdef SEED
+	@$(SIM) explain $(SEED) $(ARGS)
+else
 	@echo 'Seeds from FIRST=$(FIRST)'
-	@$(SIM) sweep --first $(FIRST) --for $(FOR) --report target/sim/report.json $(SIM_ARGS)
-
-sim-explain: rust ## Explain how a seed violates an invariant: make sim-explain SEED=7
-	@$(SIM) explain $(SEED)
+	@$(SIM) sweep --first $(FIRST) --for $(FOR) --report target/sim/report.json $(ARGS)
+endif
 
 OPSIM := cargo run --locked --profile sim --package synod-opsim --bin synod-opsim --
 
-opsim: rust ## Simulate the operator with fresh seeds: make opsim FOR=10m, or SEEDS=10000
+opsim: rust ## Simulate the operator with fresh seeds: make opsim FOR=10m, or SEEDS=10000; SEED=7 explains that seed
+ifdef SEED
+	@$(OPSIM) explain $(SEED) $(ARGS)
+else
 	@echo 'Seeds from FIRST=$(FIRST)'
-	@$(OPSIM) sweep --first $(FIRST) $(if $(SEEDS),--seeds $(SEEDS),--for $(FOR)) $(OPSIM_ARGS)
-
-opsim-explain: rust ## Explain how a seed violates a rule of the operator: make opsim-explain SEED=7
-	@$(OPSIM) explain $(SEED) $(OPSIM_ARGS)
-
-archive-sim: rust $(NEXTEST) ## Simulate restores, takeovers, erasures and tiering with fresh seeds
-	@echo 'Seeds from FIRST=$(FIRST)'
-	@export SYNOD_ARCHIVE_SEED=$(FIRST); for simulation in simulation lifecycle erasures tiering; do \
-		$(SUITE) run backup --only "archive::$$simulation::" || exit; done
+	@$(OPSIM) sweep --first $(FIRST) $(if $(SEEDS),--seeds $(SEEDS),--for $(FOR)) $(ARGS)
+endif
 
 mutants: rust ## Search again for a sweep or test that kills each mutant of the core
-	@$(call run,synod-mutants) $(MUTANTS_ARGS)
+	@$(call run,synod-mutants) $(ARGS)
 
-spec: ## Model-check the specification of the protocol with Spin; ONLY=TEXT selects cases
-	@tests/sim/spec/check '$(ONLY)'
-
-search: rust ## Visit every state of small clusters: make search SEARCH_ARGS='--help'
-	@$(call run,synod-search) --depth-first $(SEARCH_ARGS)
+search: rust ## Visit every state of small clusters: make search ARGS='--help'
+	@$(call run,synod-search) --depth-first $(ARGS)
 
 fuzz: rust $(FUZZ) ## Fuzz every decoder, FOR each: make fuzz FOR=10m
 	@CARGO_FUZZ='$(FUZZ)' tests/fuzz/run '$(FOR)' $(TARGETS)
 
 TORTURE := cargo test --release --locked --package synod-cli --test process -- --nocapture --ignored
-# Volumes of each kind that `make volumes` wipes, rolls back and swaps; cuts of `make powercut`.
-RUNS ?= 200
 
 torture: rust ## Kill, pause, stall and fill real members under load: make torture FOR=20m
 	@tests/external/linearizability/build > /dev/null
 	@SYNOD_TORTURE='$(FOR)' $(TORTURE) torture::nothing_acknowledged
-
-volumes: rust ## Wipe, roll back and swap the volumes of real members: make volumes RUNS=200
-	@SYNOD_VOLUMES='$(RUNS)' $(TORTURE) torture::volumes
-
-powercut: rust ## Cut the power of all real members at once under load: make powercut RUNS=200
-	@tests/external/linearizability/build > /dev/null
-	@SYNOD_POWERCUT='$(RUNS)' $(TORTURE) torture::power_cut torture::a_power_cut
-
-fault-pairs: rust ## Damage each file of a member while another is down; ONLY='wal-0 zero' selects cells
-	@SYNOD_FAULT_PAIRS='$(ONLY)' cargo test --locked --workspace --test process -- --nocapture --ignored torture::pairs
-
-chaos: rust ## Inject random faults into a local Kubernetes under load: make chaos FOR=1h [SEED=7]
-	@tests/external/linearizability/build > /dev/null
-	@$(call test_cluster); $(call run,chaos) $(FOR) $(SEED)
 
 cover: rust $(TARPAULIN) ## Line coverage of sidecar/log and sidecar/paxos by their tests and some simulator seeds
 	@'$(TARPAULIN)' tarpaulin --packages synod-log synod-paxos synod-sim --tests --engine llvm --skip-clean --locked \
@@ -293,56 +148,16 @@ cover: rust $(TARPAULIN) ## Line coverage of sidecar/log and sidecar/paxos by th
 
 ##@ Benchmarks
 
-bench: rust ## Compare with etcd, NATS, PostgreSQL and Kafka on this machine: make bench, QUICK=1, or BENCH_ARGS='--help' for more
-	@cargo build --release --locked --package synod-cli --package synod-bench
-	@SYNOD_BENCH_PEERS="$$(tests/bench/peers/build)" SYNOD_BENCH_PROGRAM=target/release/synod \
-	  target/release/synod-bench $(BENCH_ARGS)
-	@if [ '$(strip $(BENCH_ARGS))' = all ]; then $(MAKE) bench-applications BENCH_ARGS=; fi
-
-bench-applications: rust ## Only commands, appends and scans beside PostgreSQL and Kafka; needs Go, Java, Maven, Python and PostgreSQL
-	@cargo build --release --locked --package synod-cli --package synod-bench
-	@tests/bench/applications/build > /dev/null
-	@SYNOD_BENCH_PROGRAM=target/release/synod target/release/synod-bench applications $(BENCH_ARGS)
-
-bench-page: ## Write the results of bench and bench-applications into the documentation
-	@target/release/synod-bench page $(BENCH_ARGS)
-
-bench-history: rust ## Measure history files, retention and erasure; needs root. BENCH_ARGS='--help' for sizes and a baseline
-	@cargo build --release --locked --package synod-cli --package synod-bench
-	@SYNOD_BENCH_PROGRAM=target/release/synod unshare --mount target/release/synod-bench history $(BENCH_ARGS)
-
-bench-tiering: rust ## Measure tiering and distance; needs root, micromamba and 35 GB. BENCH_ARGS='--help' for parts and sizes
-	@cargo build --release --locked --package synod-cli --package synod-bench
-	@SYNOD_BENCH_S3="$$(tests/tools/s3 seaweedfs)" SYNOD_BENCH_PROGRAM=target/release/synod unshare --mount target/release/synod-bench tiering $(BENCH_ARGS)
-
-bench-jobs: ## Measure timers, jobs, locks and tables beside River and etcd; needs Go and Debian's postgresql
-	@$(MAKE) --no-print-directory bench BENCH_ARGS=jobs
-
-bench-network: rust ## Measure failover, reads and catch-up on slow disks and links; needs root and Python. SYNOD_TEST_PROGRAM=PATH measures another build
-	@$(TORTURE) --test-threads 1 network::benchmark::$(ONLY)
-
-bench-celery: rust ## Measure Celery with Synod and with Redis as its broker; needs Python and Redis
-	@cargo build --release --locked --package synod-cli
-	@tests/tools/redis > /dev/null
-	@SYNOD=target/release/synod sdk/python/judges/python sdk/python/judges/bench_celery.py $(BENCH_ARGS)
-
-bench-backup: rust ## Measure backup and restore, beside PostgreSQL's WAL replay; needs Go and Debian's postgresql
-	@cargo build --release --locked --package synod-cli --package synod-bench
-	@SYNOD_BENCH_S3="$$(tests/tools/s3 gofakes3)" SYNOD_BENCH_PROGRAM=target/release/synod target/release/synod-bench backup
-
-bench-operator: rust ## Measure the operator on a local Kubernetes; for its idle cost: BENCH_OPERATOR_ARGS='--many 500'
-	@$(call test_cluster,--release); $(call run,bench-operator) $(BENCH_OPERATOR_ARGS)
+bench: rust ## Run a benchmark: make bench NAME=applications [ARGS=--help]; without NAME, list the benchmarks
+	@tests/bench/run '$(call explicit,NAME)' $(ARGS)
 
 ##@ Releases and dependencies
 
-release: rust ## Build images, install.yaml, chart, archives, SDK packages and SBOMs in target/dist; REGISTRY=HOST/PATH also pushes
-	@release/programs
-	@$(MAKE) --no-print-directory dist
-
-# Separate, because the release workflow collects the programs of several platforms first.
-dist: sbom
+# PROGRAMS=FOLDER packages programs that are already built, as the release workflow does for several platforms.
+release: sbom ## Build images, install.yaml, chart, archives, SDK packages and SBOMs in target/dist; REGISTRY=HOST/PATH also pushes
+	@$(if $(PROGRAMS),,release/programs)
 	@rm -rf target/dist
-	@release/package target/programs target/dist $(REGISTRY)
+	@release/package '$(or $(PROGRAMS),target/programs)' target/dist $(REGISTRY)
 	@release/sdks target/dist
 	@cp target/sbom/*.json target/dist/
 	@cd target/dist && find . -maxdepth 1 -type f ! -name SHA256SUMS -printf '%P\n' | LC_ALL=C sort | xargs sha256sum | tee SHA256SUMS
@@ -356,19 +171,7 @@ advisories: rust $(DENY) ## Check the lock files against the current RustSec dat
 	  $(DENY) --locked --manifest-path "$$manifest" check --config deny.toml advisories || failed=1; \
 	done; exit "$$failed"
 
-try-arm64: rust ## Cross-compile for ARM64, and run the job of `make try` under qemu-user
-	@tests/try/arm64 $(TARGET)/arm64
-
-tools: rust $(NEXTEST) $(DENY) ## Install the test runner and the dependency checker, once
-
 # Prerequisites of the targets above.
-
-sdks: rust
-	@for language in go python typescript; do "sdk/$$language/install" > /dev/null; done
-
-lint: rust
-	@cargo fmt --all --check
-	@cargo clippy --workspace --all-targets --locked -- --deny warnings
 
 $(NEXTEST) $(DENY) $(FUZZ) $(TARPAULIN) $(CYCLONEDX) $(MDBOOK) $(LYCHEE): | rust
 	@tests/tools/install '$(patsubst %/bin/,%,$(dir $@))'

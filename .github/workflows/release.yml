@@ -53,7 +53,7 @@ jobs:
           PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
         run: |
           "$(release/crane)" auth login "${REGISTRY%%/*}" --username "$USERNAME" --password-stdin <<< "$PASSWORD"
-      - run: make dist REGISTRY="$REGISTRY"
+      - run: make release PROGRAMS=target/programs REGISTRY="$REGISTRY"
       - run: release/test-sdks target/dist
       - name: Draft the release
         env:

@@ -19,33 +19,34 @@ jobs:
         make:
           - advisories
           - try test
-          - test-simulation
-          - test-tools
-          - test-e2e
-          - test-e2e KUBERNETES=1.33
-          - test-mutants
-          - test-search
-          - spec
-          - test-interop
-          - test-upgrade
-          - test-backup
-          - test-streams
-          - test-network
-          - test-judges
-          - test-ui
+          - suite NAME=simulation
+          - suite NAME=tools
+          - suite NAME=e2e
+          - suite NAME=e2e KUBERNETES=1.33
+          - suite NAME=mutants
+          - suite NAME=search
+          - suite NAME=spec
+          - suite NAME=interop
+          - suite NAME=upgrade
+          - suite NAME=backup
+          - suite NAME=streams
+          - suite NAME=network
+          - suite NAME=judges
+          - suite NAME=ui
           - sim FOR=1h
           - opsim FOR=1h
-          - archive-sim
+          - suite NAME=archive-sim
           - search
           - fuzz FOR=10m
           - torture FOR=30m
-          - powercut volumes
-          - fault-pairs
-          - chaos FOR=1h
+          - suite NAME=powercut
+          - suite NAME=volumes
+          - suite NAME=fault-pairs
+          - suite NAME=chaos FOR=1h
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # test-upgrade builds the last release
+          fetch-depth: 0 # the suite upgrade builds the last release
           persist-credentials: false
       - uses: ./.github/actions/setup
         with:
@@ -96,7 +97,7 @@ jobs:
         run: kubectl describe paxos,pods --all-namespaces
 
   kind:
-    name: make test-external on kind (never run)
+    name: make suite NAME=external on kind (never run)
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
@@ -122,7 +123,7 @@ jobs:
             docker exec --interactive "$node" tee /etc/containerd/certs.d/localhost:5000/hosts.toml \
               <<< 'server = "http://registry:5000"'
           done
-      - run: make test-external CONTEXT=kind-kind REGISTRY=localhost:5000/synod
+      - run: make suite NAME=external CONTEXT=kind-kind REGISTRY=localhost:5000/synod
       - if: failure()
         run: kind export logs target/kind
       - uses: actions/upload-artifact@v4
@@ -132,7 +133,7 @@ jobs:
           path: target/kind
 
   arm64:
-    name: make try-arm64
+    name: make suite NAME=arm64
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
@@ -141,4 +142,4 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install && rustup target add aarch64-unknown-linux-gnu
       - run: sudo apt-get update && sudo apt-get install --yes gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user-binfmt
-      - run: make try-arm64
+      - run: make suite NAME=arm64

@@ -1,4 +1,4 @@
-// The page in a headless Chromium, against real members: `make test-ui`. Screenshots go to target/ui.
+// The page in a headless Chromium, against real members: `make suite NAME=ui`. Screenshots go to target/ui.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";

@@ -1,4 +1,4 @@
-"""Compares Synod and Redis as Celery's broker: `make bench-celery`. Both sync every write before they acknowledge it.
+"""Compares Synod and Redis as Celery's broker: `make bench NAME=celery`. Both sync every write before they acknowledge it.
 
 One prefork worker runs a task that only notes when it was sent and run. The report is a Markdown table."""
 

@@ -395,7 +395,7 @@ fn monitor() {
     assert!(count > 20, "only {count} metrics were found");
 }
 
-/// The pages of the alerts: their commands need a Kubernetes, and `make test-e2e` runs them.
+/// The pages of the alerts: their commands need a Kubernetes, and `make suite NAME=e2e` runs them.
 #[test]
 #[ignore = "suite: interop"]
 fn runbooks() {

@@ -1,4 +1,4 @@
-//! Measures availability under bad conditions, for `make bench-network`. Each test prints one row.
+//! Measures availability under bad conditions, for `make bench NAME=network`. Each test prints one row.
 //!
 //! The figures depend on the machine, so a test fails only if the work that it measures never completes.
 

@@ -2,8 +2,8 @@
 //! over slow links and beside hostile connections (docs: reliability.md, layers of testing, 5; faults 1,
 //! 10 to 13, 22, 39).
 //!
-//! `make test-torture` runs a few faults of each kind. `make torture` sets `SYNOD_TORTURE` to the duration,
-//! and the report is written to `target/torture/report.json`. `make powercut` sets `SYNOD_POWERCUT` to
+//! `make suite NAME=torture` runs a few faults of each kind. `make torture` sets `SYNOD_TORTURE` to the duration,
+//! and the report is written to `target/torture/report.json`. `make suite NAME=powercut` sets `SYNOD_POWERCUT` to
 //! a number of cuts.
 
 mod faults;

@@ -228,7 +228,7 @@ impl MemorySink {
     }
 }
 
-/// The seeds of a simulation. They begin with 1, unless `SYNOD_ARCHIVE_SEED` says otherwise, as under `make archive-sim`.
+/// The seeds of a simulation. They begin with 1, unless `SYNOD_ARCHIVE_SEED` says otherwise, as under `make suite NAME=archive-sim`.
 fn seed_range(count: u64) -> std::ops::Range<u64> {
     let first = std::env::var("SYNOD_ARCHIVE_SEED").map_or(1, |seed| seed.parse().unwrap());
     first..first + count

@@ -13,11 +13,11 @@ use suite::{Suite, TOOLS};
 /// List, check and run Synod's named test suites.
 ///
 /// A test that `cargo test` should skip names its suite: #[ignore = "suite: NAME"]. Usually you
-/// run `make test-NAME`, which installs what the suite needs and then calls this program.
+/// run `make suite NAME=...`, which installs what the suite needs and then calls this program.
 #[derive(Parser)]
 #[command(max_term_width = 80)]
 struct Arguments {
-    /// The cargo-nextest executable; `make tools` installs one
+    /// The cargo-nextest executable; `make verify` installs one
     #[arg(long, env = "SYNOD_NEXTEST", default_value = "cargo-nextest", value_name = "PATH")]
     nextest: PathBuf,
     #[command(subcommand)]
@@ -97,7 +97,7 @@ fn print_skipped(tests: &[&Test]) {
         println!("{:>12} {name}: needs {}", "SKIP", needs.unwrap_or_default());
     }
     if !tests.is_empty() {
-        println!("Skipped on an external cluster: {}. `make test-e2e` runs them.", tests.len());
+        println!("Skipped on an external cluster: {}. `make suite NAME=e2e` runs them.", tests.len());
     }
 }
 
@@ -134,7 +134,7 @@ fn check(tests: &[Test], has_tools: bool) -> Result<()> {
 }
 
 fn run(nextest: &Path, tools: &[&str], tests: &[&Test], arguments: &[String]) -> Result<()> {
-    ensure!(!tests.is_empty(), "no test that can run here matches; `make suites` lists them");
+    ensure!(!tests.is_empty(), "no test that can run here matches; `make suite NAME=list` lists them");
     let mut command = inventory::nextest(nextest, "run", tools);
     command.arg("--filterset").arg(inventory::filterset(tests)).args(arguments);
     let status = command.status().with_context(|| format!("cannot run {}", nextest.display()))?;

@@ -13,7 +13,7 @@ fn default_executables() -> impl Iterator<Item = &'static str> {
     include_str!("../default.txt").lines().filter(|line| !line.starts_with('#'))
 }
 
-/// A named set of tests. `make test-NAME` installs what the suite needs and runs it.
+/// A named set of tests. `make suite NAME=...` installs what the suite needs and runs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Suite {
@@ -134,8 +134,8 @@ mod tests {
     }
 
     #[test]
-    fn the_makefile_lists_the_same_tools() {
-        assert!(include_str!("../../../Makefile").contains(&format!("\nTOOLS := {}\n", TOOLS.join(" "))));
+    fn the_script_lists_the_same_tools() {
+        assert!(include_str!("../run").contains(&format!("\ntools=({})\n", TOOLS.join(" "))));
     }
 
     /// The libraries that a selection of packages links, each with its features.
@@ -179,18 +179,16 @@ mod tests {
     /// A suite that no command runs would drop its tests silently.
     #[test]
     fn every_suite_is_documented_and_runs_in_ci() {
-        let makefile = include_str!("../../../Makefile");
-        let all = makefile.split_once("\nSUITES := ").unwrap().1.lines().next().unwrap();
+        let script = include_str!("../run");
         let gate = include_str!("../../../.ci/run");
         let scheduled = include_str!("../../../.github/workflows/scheduled.yml");
         for suite in Suite::value_variants().iter().filter(|suite| **suite != Suite::Default) {
-            let target = format!("test-{suite}");
-            let (_, rule) = makefile.split_once(&format!("\n{target}: ")).expect(&target);
-            let recipe = rule.split("\n\n").next().unwrap();
-            let (_, called) = recipe.split_once("$(call suite,").expect(&target);
-            let mut called = called.split(')').next().unwrap().split(' ');
+            let target = format!("suite NAME={suite}");
+            let (_, function) = script.split_once(&format!("\nsuite_{suite}() ")).expect(&target);
+            let body = function.split("\n}\n").next().unwrap();
+            let (_, called) = body.split_once("run_tests ").expect(&target);
+            let mut called = called.lines().next().unwrap().split(' ');
             assert!(called.any(|name| name == suite.to_string()), "{target} runs another suite");
-            assert!(all.split(' ').any(|word| word == target), "make test-all lacks {target}");
             let in_gate = gate.lines().any(|line| line == format!("stage make {target}"));
             let is_scheduled = scheduled.lines().any(|line| line.trim() == format!("- {target}"));
             assert!(in_gate || is_scheduled, "neither the gate nor the schedule runs {target}");

@@ -45,7 +45,7 @@ impl TestCluster {
                 Ok(TestCluster::External { kubeconfig, registry })
             }
             (Some(_), _) => Err(Error::Invalid(
-                "SYNOD_TEST_KUBECONFIG must name a file, and needs SYNOD_TEST_REGISTRY; `make test-external` sets both"
+                "SYNOD_TEST_KUBECONFIG must name a file, and needs SYNOD_TEST_REGISTRY; `make suite NAME=external` sets both"
                     .into(),
             )),
         }

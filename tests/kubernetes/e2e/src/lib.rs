@@ -1,6 +1,6 @@
 //! Common parts of the end-to-end tests: one running Kubernetes, a namespace for each test, kubectl.
 //!
-//! `make test-kubernetes` starts the cluster `test` before the tests and removes it afterwards. To do this by hand:
+//! `make suite NAME=kubernetes` starts the cluster `test` before the tests and removes it afterwards. To do this by hand:
 //!
 //! ```text
 //! cargo run -p synod-cluster -- up --name test
@@ -12,7 +12,7 @@
 //! with `node_fault`, and of one that disturbs the operator or needs the whole machine with `exclusive`: nextest
 //! then runs no other test at the same time.
 //!
-//! `make test-external` runs the tests on any other cluster: see [`TestCluster`].
+//! `make suite NAME=external` runs the tests on any other cluster: see [`TestCluster`].
 
 pub mod bench;
 pub mod chaos;
@@ -269,7 +269,7 @@ impl Drop for Test {
 /// If it does not run; the message says how to start it.
 pub fn local_cluster() -> synod_cluster::Result<Cluster> {
     let hint = "cargo run -p synod-cluster -- up --name test` and `cargo run -p synod-cluster -- images \
-                --load test` (`make test-kubernetes` does both)";
+                --load test` (`make suite NAME=kubernetes` does both)";
     let name = std::env::var("SYNOD_TEST_CLUSTER").unwrap_or_else(|_| "test".into());
     // A second Git worktree can use the cluster that the first one has started.
     let checkout = std::env::var_os("SYNOD_TEST_CHECKOUT").map_or_else(root, std::path::PathBuf::from);

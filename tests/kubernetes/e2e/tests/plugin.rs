@@ -150,7 +150,7 @@ fn a_deployment_becomes_a_log_with_the_same_pods() {
     test.wait("the operator to forget the log", 60, || is_shown().filter(|shown| !shown));
 }
 
-/// The requests are those of the page, which `make test-ui` tests.
+/// The requests are those of the page, which `make suite NAME=ui` tests.
 #[test]
 #[ignore = "suite: e2e"]
 fn ui_reaches_each_member_and_its_metrics() {

@@ -1,7 +1,7 @@
 //! Pairs of faults: one damaged file of a data directory, and a member that is away (docs: reliability.md, "Pairs of
 //! faults").
 //!
-//! `make test-torture` runs [`SAMPLE_CASES`]. `make fault-pairs` sets `SYNOD_FAULT_PAIRS` to words that the name of
+//! `make suite NAME=torture` runs [`SAMPLE_CASES`]. `make suite NAME=fault-pairs` sets `SYNOD_FAULT_PAIRS` to words that the name of
 //! a cell must all contain; without words it runs every cell and writes the table into the documentation.
 //! `SYNOD_FAULT_PAIRS_SIDECAR` names another program to test.
 
@@ -35,7 +35,7 @@ const SAMPLE_CASES: [&str; 13] = [
 ];
 /// Cells that run at once for each core. A cell mostly waits for elections.
 const CASES_PER_CORE: usize = 3;
-const TABLE_BEGIN: &str = "<!-- fault pairs: written by `make fault-pairs` -->\n";
+const TABLE_BEGIN: &str = "<!-- fault pairs: written by `make suite NAME=fault-pairs` -->\n";
 const TABLE_END: &str = "<!-- end of fault pairs -->";
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {

@@ -151,7 +151,7 @@ fn sweep_seeds(arguments: &Sweep) -> anyhow::Result<()> {
         write_report(path, &report)?;
     }
     match totals.failed.first_key_value() {
-        Some((seed, _)) => bail!("seed {seed} failed; see it with: make sim-explain SEED={seed}"),
+        Some((seed, _)) => bail!("seed {seed} failed; see it with: make sim SEED={seed}"),
         None if arguments.filter == Filter::default() && !report.missing().is_empty() => bail!(
             "no seed has reached {}: add a request that does to tests/sim/log/src/workloads",
             report.missing().join(", ")

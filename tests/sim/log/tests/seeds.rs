@@ -62,7 +62,7 @@ fn sweep_with(count: u64, filter: Filter) -> Report {
     println!("{}", serde_json::to_string_pretty(&report).unwrap());
     if let Some((seed, violation)) = checksums.failed.first_key_value() {
         panic!(
-            "seed {seed}: {}: {}\nsee it with: make sim-explain SEED={seed}",
+            "seed {seed}: {}: {}\nsee it with: make sim SEED={seed}",
             violation.property, violation.evidence
         );
     }

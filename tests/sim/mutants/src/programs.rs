@@ -163,7 +163,7 @@ impl Programs {
             return Ok(None);
         };
         if !self.sweep(&["--first", seed, "--seeds", "1"])?.status.success() {
-            bail!("seed {seed} also fails without a mutant; see it with: make sim-explain SEED={seed}");
+            bail!("seed {seed} also fails without a mutant; see it with: make sim SEED={seed}");
         }
         let count = text
             .lines()

@@ -141,7 +141,7 @@ fn sweep_seeds(arguments: &Sweep, mutant: Option<Mutant>) -> anyhow::Result<()> 
         println!("never reached: {}", unreached.join(", "));
     }
     match totals.failed.keys().next() {
-        Some(seed) => bail!("see it with: make opsim-explain SEED={seed}"),
+        Some(seed) => bail!("see it with: make opsim SEED={seed}"),
         None => Ok(()),
     }
 }

@@ -9,7 +9,7 @@ fn run_range(count: u64) -> Totals {
     let totals = sweep(seeds, &|| {}, &|_| {});
     if let Some((seed, violation)) = totals.failed.first_key_value() {
         panic!(
-            "seed {seed}: {}: {}\nsee it with: make opsim-explain SEED={seed}",
+            "seed {seed}: {}: {}\nsee it with: make opsim SEED={seed}",
             violation.invariant, violation.evidence
         );
     }
@@ -48,7 +48,7 @@ fn regression_seeds_violate_no_invariant() {
         2_854_053_809,
         3_932_857_757,
     ] {
-        assert_eq!(run(seed, false).violation, None, "make opsim-explain SEED={seed}");
+        assert_eq!(run(seed, false).violation, None, "make opsim SEED={seed}");
     }
 }
 

@@ -16,7 +16,7 @@ struct Arguments {
     /// while leaders compete), `recovery` (a follower loses the end of its WAL), or `all`
     #[arg(default_value = "all", value_parser = ["leaders", "growth", "recovery", "all"])]
     case: String,
-    /// Use the small bounds of `make test-search`
+    /// Use the small bounds of `make suite NAME=search`
     #[arg(long)]
     small: bool,
     /// Writes take time: a member may process further input before they are durable

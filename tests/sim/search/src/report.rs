@@ -28,7 +28,7 @@ impl Case {
         }
     }
 
-    /// The bounds of `make test-search`, or those of `make search` if `full` is set; both are searched completely.
+    /// The bounds of `make suite NAME=search`, or those of `make search` if `full` is set; both are searched completely.
     pub fn bounds(self, full: bool) -> Bounds {
         let timeouts =
             |of: &[(u64, u8)]| of.iter().map(|(m, n)| (MemberId(*m), *n)).collect::<BTreeMap<_, _>>();

@@ -1,4 +1,4 @@
-//! `make chaos FOR=1h`: random faults on the local Kubernetes, under load.
+//! `make suite NAME=chaos FOR=1h`: random faults on the local Kubernetes, under load.
 
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -6,7 +6,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use synod_e2e::chaos;
 use synod_types::parse_duration;
 
-const USAGE: &str = "chaos: use `make chaos FOR=10m`, with s, m or h, and SEED=7 to repeat a run's choices";
+const USAGE: &str =
+    "chaos: use `make suite NAME=chaos FOR=10m`, with s, m or h, and SEED=7 to repeat a run's choices";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();

@@ -1,4 +1,4 @@
-//! `make test-e2e`: deletes the rows of earlier runs, and creates the report of this one.
+//! `make suite NAME=e2e`: deletes the rows of earlier runs, and creates the report of this one.
 
 use std::path::Path;
 use std::process::ExitCode;

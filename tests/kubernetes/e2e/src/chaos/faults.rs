@@ -1,4 +1,4 @@
-//! The faults that `make chaos` injects, and the recovery deadline of each.
+//! The faults that `make suite NAME=chaos` injects, and the recovery deadline of each.
 
 use std::path::Path;
 use std::process::Command;
