@@ -9,7 +9,7 @@ metadata:
     containerImage: registry.invalid/synod-operator:0.4.0-dev
     description: Replicated logs for applications in Kubernetes
     operatorframework.io/suggested-namespace: synod-system
-  name: synod.v0.3.0
+  name: synod.v0.4.0-dev
   namespace: placeholder
 spec:
   customresourcedefinitions:
