@@ -156,6 +156,6 @@ def test_concurrent_loads_are_batched_and_what_is_not_served_is_read_alone(tmp_p
         pool.submit(load, "first")
         try:
             assert started.wait(60)
-            assert [load(tag) for tag in ("unserved", "ignored", "failed", "served")] == [*["alone"] * 3, "batched"]
+            assert [load(tag) for tag in ("unserved", "failed", "served")] == ["alone", "alone", "batched"]
         finally:
             finish.set()

@@ -5,9 +5,7 @@ use crate::watch::Reconnecting;
 use crate::{Client, RequestError};
 use futures::stream::BoxStream;
 use std::collections::{BTreeMap, VecDeque};
-use synod_proto::v1::{
-    Reason, WatchLockPrefixRequest, WatchLockPrefixResponse, WatchLockRequest, WatchLockResponse,
-};
+use synod_proto::v1::{WatchLockPrefixRequest, WatchLockPrefixResponse, WatchLockRequest, WatchLockResponse};
 
 /// What a watch knows of one lock.
 #[derive(Clone, Debug, PartialEq, Eq)]

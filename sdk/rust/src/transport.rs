@@ -4,8 +4,7 @@
 use crate::endpoint::TokenFile;
 use crate::error::{RequestError, closed};
 use futures::future::BoxFuture;
-use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use synod_proto::v1::{Failure, Reason};
 use tokio_util::sync::CancellationToken;

@@ -302,11 +302,6 @@ pub(super) fn system_at_chosen(state: &DurableState) -> Option<SystemState> {
     Some(system)
 }
 
-/// Describes the checkpoints and history files that `fsck` would report as damaged.
-pub(super) fn damaged_files(offline: &Offline, dir: &Path) -> anyhow::Result<Vec<String>> {
-    Ok(verify_files(offline, dir)?.damaged)
-}
-
 fn verify_files(offline: &Offline, dir: &Path) -> anyhow::Result<FileReport> {
     let mut report = FileReport::default();
     let stored = offline.state(SlotRecords::AboveApplied)?;

@@ -12,7 +12,7 @@ use crate::segment::contents::{read_lists, summarize_damaged, trimmed_files};
 use crate::segment::layout::{CurrentSegment, Layout};
 use crate::segment::worker::{Job, SegmentWorker};
 use crate::segment::{
-    Db, MissingChecksumPolicy, Segment, SegmentState, begin, check_directory_format, close, file_name,
+    Db, MissingChecksumPolicy, Segment, SegmentState, begin, check_directory_format, file_name,
     is_unfinished, open_read_only, open_writable, parse_name, prepare, segment_state, summarize,
     with_file_name,
 };

@@ -394,25 +394,6 @@ impl Cluster {
         Ok(self.members.len() - 1)
     }
 
-    /// Adds a member that [`Cluster::add`] has started to the configuration, as a learner.
-    pub(crate) async fn add_learner(&self, new: usize) -> anyhow::Result<()> {
-        let leader = self.leader().await?;
-        let mut status = tokio::process::Command::new(self.setup.program());
-        let status = status
-            .args(["status", "-o", "json", "--socket"])
-            .arg(&self.members[leader].socket)
-            .output()
-            .await?;
-        let status: serde_json::Value = serde_json::from_slice(&status.stdout)?;
-        let field = |name: &str| status[name].as_str().with_context(|| format!("the status has no {name}"));
-        self.admin(
-            new,
-            &["join", "--cluster-id", field("cluster_id")?, "--genesis-digest", field("genesis_digest")?],
-        )?;
-        let Member { id, name, .. } = &self.members[new];
-        self.admin(leader, &["add-learner", "--member", &member_id(*id), "--name", name]).map(drop)
-    }
-
     /// Kills the processes of these members, then starts new ones with the same directories. Returns
     /// the time in between.
     pub(crate) fn restart(&mut self, members: Range<usize>) -> anyhow::Result<Instant> {

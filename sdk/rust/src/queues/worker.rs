@@ -2,7 +2,6 @@
 
 use super::job::MAX_JOBS;
 use super::{Job, Queue, QueueSet, service, shorten};
-use crate::Reason;
 use crate::error::{AppendError, RequestError, status_to_error};
 use crate::retry::{ATTEMPT_TIMEOUT, Backoff, next_timeout};
 use std::any::Any;

@@ -9,7 +9,7 @@ use crate::retry::{BatchWaiter, batch_request, finish_batch, join_batches};
 use crate::transport::Transport;
 use std::time::Duration;
 use synod_proto::v1::consistency::Kind;
-use synod_proto::v1::{Entry, ReadBatchRequest, ReadRange, ReadRequest, ReadResponse};
+use synod_proto::v1::{ReadBatchRequest, ReadRange, ReadRequest, ReadResponse};
 use tokio::sync::{mpsc, watch};
 
 /// Largest `limit` of an unfiltered read that is combined with others.

@@ -2,9 +2,7 @@
 
 use super::{Consistency, Entry, LoadOptions, Page, Pager, ReadOptions, sequential};
 use crate::error::RequestError;
-use crate::transport::Transport;
 use crate::{Client, Query};
-use std::time::Duration;
 use synod_proto::v1::{ReadRequest, Reason, Reset};
 
 /// How often a read begins before it gives up on streams that keep changing.
