@@ -2,7 +2,6 @@
 //! "Configurations", "Leases and reads", leadership transfer).
 
 use super::Node;
-use super::proposer::Proposer;
 use super::shared::Shared;
 use crate::io::{AdminOutcome, Notice, Output, Rejection};
 use crate::messages::{LeaderTransfer, Retire};
@@ -187,14 +186,15 @@ impl Node {
         let earliest_slot = proposer.next_slot.max(self.shared.chosen_through.next());
         system.configurations().check_change(earliest_slot, entry).map_err(Rejection::Change)?;
         if let Change::Promote { member } = &entry.change {
-            self.check_promotion(now, proposer, *member)?;
+            self.check_promotion(now, *member)?;
         }
         Ok(())
     }
 
     /// Checks that a learner can vote at once. The next quorum may need it, and the log would stall while it catches up.
-    fn check_promotion(&self, now: Instant, proposer: &Proposer, member: MemberId) -> Result<(), Rejection> {
+    fn check_promotion(&self, now: Instant, member: MemberId) -> Result<(), Rejection> {
         let system = self.shared.state();
+        let Some(proposer) = self.serving_proposer() else { return Err(self.not_leader_rejection()) };
         let is_ready = proposer.is_caught_up(member) && proposer.has_promise_of(member);
         if !is_ready || !system.history().is_fetched_by(member) {
             let durable = proposer.progress.get(&member).map_or(0, |peer| peer.durable_through.0);
@@ -386,7 +386,8 @@ impl Node {
             return;
         };
         debug_assert_ne!(to, self.shared.me);
-        let Some(Proposer { ballot, .. }) = self.proposer else { return };
+        let Some(proposer) = &self.proposer else { return };
+        let ballot = proposer.ballot;
         self.membership.transfer_requests.extend(requester);
         // For the rest of this ballot, the leader must not rely on leases that its successor may override.
         self.leases.relinquish(ballot);

@@ -54,8 +54,7 @@ async fn check(job: &Job, started: Instant, compacted: &mut Option<Instant>) -> 
     let summary = job.with_progress(|progress| progress.summary.clone()).flatten();
     let summary = summary.filter(|summary| summary.last_slot > Slot(0));
     let Some((view, summary)) = shared.handle().log_view().await.zip(summary) else { return Ok(()) };
-    let archive =
-        job.open()?.with_branch((!summary.branches.is_empty()).then_some(BranchId(summary.digest)));
+    let archive = job.open()?.with_branch((!summary.branches.is_empty()).then_some(BranchId(summary.digest)));
     let (core, me) = (shared.handle().summary().clone(), shared.identity().borrow().member);
     let last = archive.verification().await?;
     job.with_progress(|progress| progress.verification.clone_from(&last));
