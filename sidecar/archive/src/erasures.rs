@@ -18,7 +18,7 @@ use crate::rebuild::HistoryFinder;
 use crate::sink::{Sink, StreamVisitor};
 use crate::store::Archive;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use synod_history::{Cache, Direction, FileReader};
+use synod_files::history::{Cache, Direction, FileReader};
 use synod_log::history::{HistoryFile, LocalCopy, Range};
 use synod_log::query::{NameDigest, digest_tag, name_digest};
 use synod_log::state_machine::DemotionPhase;
@@ -386,7 +386,7 @@ fn visit_file(
     reader: &FileReader,
     file: &HistoryFile,
     matcher: &mut Matcher,
-) -> std::result::Result<(), synod_history::Error> {
+) -> std::result::Result<(), synod_files::history::Error> {
     let has_former_tags = file.expiry.has_former_tags;
     inject!(FormerTagsNotErased, has_former_tags = false);
     if has_former_tags {

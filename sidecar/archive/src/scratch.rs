@@ -7,7 +7,7 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use synod_history::{Cache, Direction, FileReader, FileWriter, Import, WriteOptions};
+use synod_files::history::{Cache, Direction, FileReader, FileWriter, Import, WriteOptions};
 use synod_log::Index;
 use synod_log::history::{Content, HistoryFile, Layout, LocalCopy, Range, Source, Storage, StreamSummary};
 use synod_log::query::TermHasher;
@@ -22,8 +22,8 @@ pub(crate) enum Interruption {
     Failed(Error),
 }
 
-impl From<synod_history::Error> for Interruption {
-    fn from(error: synod_history::Error) -> Interruption {
+impl From<synod_files::history::Error> for Interruption {
+    fn from(error: synod_files::history::Error) -> Interruption {
         Interruption::Failed(Error::local(error))
     }
 }
@@ -46,8 +46,8 @@ impl Scratch {
     }
 
     pub(crate) fn open(&self, file: &HistoryFile, copy: LocalCopy) -> Step<FileReader> {
-        let stored = synod_history::path(self.dir.path(), &file.digest).metadata();
-        if stored.is_ok_and(|stored| synod_history::copy_of(file, stored.len()) >= copy) {
+        let stored = synod_files::history::path(self.dir.path(), &file.digest).metadata();
+        if stored.is_ok_and(|stored| synod_files::history::copy_of(file, stored.len()) >= copy) {
             return Ok(FileReader::open(self.dir.path(), &file.digest, &Cache::default())?);
         }
         Err(Interruption::Needs(Box::new(file.clone()), copy))
@@ -72,12 +72,12 @@ impl Scratch {
     /// Reads these bytes of a whole file.
     pub(crate) fn read(&self, file: &HistoryFile, bytes: std::ops::Range<u64>) -> Result<Bytes> {
         let mut content = vec![0; (bytes.end - bytes.start) as usize];
-        let opened = std::fs::File::open(synod_history::path(self.dir.path(), &file.digest));
+        let opened = std::fs::File::open(synod_files::history::path(self.dir.path(), &file.digest));
         opened.and_then(|opened| opened.read_exact_at(&mut content, bytes.start)).map_err(Error::local)?;
         Ok(content.into())
     }
 
-    fn items<'a, T: 'a, I: Iterator<Item = std::result::Result<T, synod_history::Error>> + 'a>(
+    fn items<'a, T: 'a, I: Iterator<Item = std::result::Result<T, synod_files::history::Error>> + 'a>(
         &self,
         file: &HistoryFile,
         copy: LocalCopy,

@@ -326,10 +326,10 @@ fn verify_files(offline: &Offline, dir: &Path) -> anyhow::Result<FileReport> {
     progress.inc_length(system.history().manifest.bytes());
     for file in &system.history().manifest.files {
         progress.set_message(format!("history {}", file.range()));
-        match synod_history::verify(dir, file) {
+        match synod_files::history::verify(dir, file) {
             Ok(()) => report.history_files += 1,
             // Its tables are intact. The state on a disk may be older than an eviction.
-            Err(synod_history::Error::Evicted { .. }) => report.evicted_files += 1,
+            Err(synod_files::history::Error::Evicted { .. }) => report.evicted_files += 1,
             Err(error) => report.damaged.push(format!("entries {}: {error}", file.range())),
         }
         progress.inc(file.length);

@@ -229,7 +229,8 @@ impl HistorySources {
         let progress = status::byte_progress_bar(manifest.bytes())?.with_message("reading history");
         for file in &manifest.files {
             let find = |copy| {
-                dirs.iter().find(|dir| synod_history::verify_any(dir, file).is_ok_and(|found| found == copy))
+                dirs.iter()
+                    .find(|dir| synod_files::history::verify_any(dir, file).is_ok_and(|found| found == copy))
             };
             match find(LocalCopy::Whole).or_else(|| file.is_remote().then(|| find(LocalCopy::Tables))?) {
                 Some(dir) => files.push((file.clone(), dir.clone())),
@@ -255,7 +256,7 @@ impl HistorySources {
         let progress = status::byte_progress_bar(self.files.iter().map(|(file, _)| file.length).sum())?;
         progress.set_message("copying history");
         for (file, from) in &self.files {
-            synod_history::copy(from, to, file)?;
+            synod_files::history::copy(from, to, file)?;
             progress.inc(file.length);
         }
         progress.finish_and_clear();

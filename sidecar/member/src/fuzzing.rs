@@ -41,7 +41,7 @@ pub const DECODERS: &[(&str, Decoder)] = &[
 /// # Panics
 /// If a decoder panics, or entries are not read back unchanged.
 pub fn history(bytes: &[u8]) {
-    synod_history::check_decoders(bytes);
+    synod_files::history::check_decoders(bytes);
 }
 
 /// An object of an archive, its name, or one of the records in it.

@@ -103,7 +103,7 @@ impl Log {
     }
 
     fn history_files(&self) -> Vec<PathBuf> {
-        let folder = self.data_dir().join(synod_history::FOLDER);
+        let folder = self.data_dir().join(synod_files::history::FOLDER);
         // It is created with the first file.
         if !folder.exists() {
             return Vec::new();

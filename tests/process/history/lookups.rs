@@ -12,7 +12,7 @@ const ENTRIES_SCANNED: &str = "synod_history_listing_scanned_entries_total";
 const ROWS: u64 = 10_000;
 
 fn runs(member: &Member) -> Vec<PathBuf> {
-    let folder = std::fs::read_dir(member.data_dir.join(synod_history::LOOKUP_FOLDER));
+    let folder = std::fs::read_dir(member.data_dir.join(synod_files::history::LOOKUP_FOLDER));
     folder.into_iter().flatten().map(|file| file.unwrap().path()).collect()
 }
 
@@ -116,7 +116,7 @@ async fn listings_scan_no_entries_and_survive_damage_and_a_purge() {
     member.start();
     member.ready().await;
     // The second run is begun when the first is complete.
-    let folder = member.data_dir.join(synod_history::LOOKUP_FOLDER);
+    let folder = member.data_dir.join(synod_files::history::LOOKUP_FOLDER);
     until("the names are written again", || async {
         let now = runs(member);
         if now.len() == 2 && now.iter().all(|run| !old_runs.contains(run)) { Ok(()) } else { Err(now) }

@@ -92,7 +92,7 @@ pub(crate) async fn read(client: &Client, query: Option<Query>) -> Vec<(u64, Byt
 
 /// The paths in a member's history folder, sorted.
 pub(crate) fn history_files(member: &Member) -> Vec<PathBuf> {
-    let folder = std::fs::read_dir(member.data_dir.join(synod_history::FOLDER)).unwrap();
+    let folder = std::fs::read_dir(member.data_dir.join(synod_files::history::FOLDER)).unwrap();
     let mut paths: Vec<_> = folder.map(|file| file.unwrap().path()).collect();
     paths.sort();
     paths

@@ -10,7 +10,7 @@ use crate::common::{Cluster, Member, id, until};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use synod_index::{Compactor, Index, Options, Progress, SpaceBudget, Span};
+use synod_files::index::{Compactor, Index, Options, Progress, SpaceBudget, Span};
 use synod_proto::v1::subscribe_request::{End, Start};
 use synod_proto::v1::{ReadRequest, Reason};
 

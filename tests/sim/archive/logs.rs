@@ -34,7 +34,7 @@ pub(super) fn checkpoint_content(length: u64) -> Vec<u8> {
 pub(super) fn file_content(files: Option<&Path>, digest: Digest, length: u64) -> Vec<u8> {
     files.map_or_else(
         || checkpoint_content(length),
-        |dir| std::fs::read(synod_history::path(dir, &digest)).unwrap(),
+        |dir| std::fs::read(synod_files::history::path(dir, &digest)).unwrap(),
     )
 }
 

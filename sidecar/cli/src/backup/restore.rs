@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use synod_archive::{
     BranchId, Deletion, ErasurePolicy, HistoryOptions, Mode, Order, Repository, Takeover, Target,
 };
-use synod_history::{Cache, Direction, FileReader};
+use synod_files::history::{Cache, Direction, FileReader};
 use synod_log::Digest;
 use synod_log::history::Manifest;
 use synod_log::value::SystemEntryKind;

@@ -5,7 +5,7 @@ use anyhow::{Context, ensure};
 use std::time::{Duration, UNIX_EPOCH};
 use synod_archive::{Archive, Error, Repository, Tail};
 use synod_client::{Entry, Tombstone};
-use synod_history::{Cache, Direction, FileReader, Import};
+use synod_files::history::{Cache, Direction, FileReader, Import};
 use synod_log::Index;
 use synod_log::history::{HistoryFile, LocalCopy, Range, Tombstones};
 use synod_log::value::{LogEntry, SystemEntryKind};

@@ -69,7 +69,7 @@ fn measure(dir: &Path) -> io::Result<Bytes> {
             // Moved aside by `renew` or a recovery.
             Some(name) if name.starts_with("log.") => 5,
             // All derived indexes count as one part.
-            Some(synod_history::LOOKUP_FOLDER) => 2,
+            Some(synod_files::history::LOOKUP_FOLDER) => 2,
             name => PARTS[..5].iter().position(|part| name == Some(*part)).unwrap_or(6),
         };
         bytes[part] += allocated_bytes(&entry.path())?;

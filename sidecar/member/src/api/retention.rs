@@ -14,7 +14,7 @@ use crate::runtime::clock;
 use crate::transport::Context;
 use std::fmt::Display;
 use std::time::Duration;
-use synod_index::Direction;
+use synod_files::index::Direction;
 use synod_log::Index;
 use synod_log::history::{self, Count, HistoryFile, Policy, Range};
 use synod_log::settings::{Retention, Settings};

@@ -4,7 +4,7 @@
 use crate::storage::{LogReader, StorageError};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use synod_history::MemoryBlock;
+use synod_files::history::MemoryBlock;
 use synod_log::Index;
 use synod_log::value::LogEntry;
 

@@ -4,7 +4,7 @@ use super::super::logs::Log;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::Path;
-use synod_history::{Cache, Direction, FileReader, FileWriter, WriteOptions};
+use synod_files::history::{Cache, Direction, FileReader, FileWriter, WriteOptions};
 use synod_log::Index;
 use synod_log::history::{Content, HistoryFile, Layout, Range, Source, Storage, StreamSummary, Tombstones};
 use synod_log::query::TermHasher;

@@ -1,6 +1,6 @@
 //! History files in memory, and what tasks and searches read from them.
 //!
-//! This takes the place of the crates `synod-history` and `synod-index`. It stores and finds entries, and decides nothing.
+//! This takes the place of the crate `synod-files`. It stores and finds entries, and decides nothing.
 
 use crate::terms::HASHER;
 use bytes::Bytes;

@@ -23,7 +23,7 @@ pub struct DraftSink {
     log: Option<Draft>,
     checkpoints: Import,
     /// The history file that is being received.
-    import: Option<synod_history::Import>,
+    import: Option<synod_files::history::Import>,
     /// The history files that this process has written or checked.
     verified: BTreeSet<Content>,
 }
@@ -85,13 +85,13 @@ fn content_of(file: &HistoryFile, copy: LocalCopy) -> Content {
 
 fn move_history(dir: &Path, files: &[HistoryFile]) -> std::io::Result<()> {
     for HistoryFile { digest, .. } in files {
-        std::fs::create_dir_all(dir.join(synod_history::FOLDER))?;
+        std::fs::create_dir_all(dir.join(synod_files::history::FOLDER))?;
         std::fs::rename(
-            synod_history::path(&Draft::directory(dir), digest),
-            synod_history::path(dir, digest),
+            synod_files::history::path(&Draft::directory(dir), digest),
+            synod_files::history::path(dir, digest),
         )?;
     }
-    synod_history::sync(dir)
+    synod_files::history::sync(dir)
 }
 
 impl Sink for DraftSink {
@@ -145,15 +145,16 @@ impl Sink for DraftSink {
     ) -> Result<Vec<(&'a HistoryFile, LocalCopy)>> {
         let (draft, verified) = (Draft::directory(&self.dir), std::mem::take(&mut self.verified));
         self.import = None;
-        synod_history::remove_unfinished(&draft).map_err(history_error)?;
-        for content in synod_history::list(&draft).map_err(history_error)? {
+        synod_files::history::remove_unfinished(&draft).map_err(history_error)?;
+        for content in synod_files::history::list(&draft).map_err(history_error)? {
             let listed = files.iter().find(|(file, copy)| content_of(file, *copy) == content);
             if listed.is_some_and(|(file, _)| {
-                verified.contains(&content) || synod_history::verify_any(&draft, file).is_ok()
+                verified.contains(&content) || synod_files::history::verify_any(&draft, file).is_ok()
             }) {
                 self.verified.insert(content);
             } else {
-                std::fs::remove_file(synod_history::path(&draft, &content.digest)).map_err(history_error)?;
+                std::fs::remove_file(synod_files::history::path(&draft, &content.digest))
+                    .map_err(history_error)?;
             }
         }
         files.retain(|(file, copy)| !self.verified.contains(&content_of(file, *copy)));
@@ -161,7 +162,7 @@ impl Sink for DraftSink {
     }
 
     fn push_history(&mut self, file: &HistoryFile, copy: LocalCopy, offset: u64, bytes: &[u8]) -> Result<()> {
-        let create = || synod_history::Import::create(&Draft::directory(&self.dir));
+        let create = || synod_files::history::Import::create(&Draft::directory(&self.dir));
         let mut import =
             self.import.take().filter(|_| offset > 0).map_or_else(create, Ok).map_err(history_error)?;
         let content = content_of(file, copy);

@@ -79,8 +79,8 @@ impl MemberSource {
         let is_first = offset == 0 || self.verified.as_ref().is_some_and(|last| *last.lock() != digest);
         let read = move || {
             let mut chunk = vec![0; (end - offset) as usize];
-            let read =
-                std::fs::File::open(synod_history::path(store.data_dir(), &file.digest)).and_then(|opened| {
+            let read = std::fs::File::open(synod_files::history::path(store.data_dir(), &file.digest))
+                .and_then(|opened| {
                     // An eviction replaces the file by its tables.
                     if opened.metadata()?.len() != file.length {
                         return Err(std::io::ErrorKind::UnexpectedEof.into());
@@ -89,7 +89,7 @@ impl MemberSource {
                 });
             if is_first || is_last || read.is_err() {
                 store
-                    .read(&file, |_| synod_history::verify(store.data_dir(), &file))
+                    .read(&file, |_| synod_files::history::verify(store.data_dir(), &file))
                     .map_err(Error::local)?;
             }
             read.map(|()| chunk.into()).map_err(Error::local)

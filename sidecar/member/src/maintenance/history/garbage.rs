@@ -11,7 +11,7 @@ use crate::runtime::space::{Space, SpaceLevel};
 use crate::transport::Context;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use synod_history::Error;
+use synod_files::history::Error;
 use synod_log::Digest;
 use synod_log::history::Range;
 use synod_log::state_machine::history::History;

@@ -9,7 +9,7 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use synod_history::{Error, FileCompactor, WriteCheck};
+use synod_files::history::{Error, FileCompactor, WriteCheck};
 use synod_log::Index;
 use synod_log::history::Manifest;
 use synod_paxos::status::MemberState;
@@ -109,7 +109,7 @@ impl Disk {
             // The file is left out until it is repaired, so that the others can be indexed.
             let mut digests = manifest.files.iter().map(|file| &file.digest);
             if let Some(digest) =
-                digests.find(|digest| synod_history::path(self.store.data_dir(), digest) == *path)
+                digests.find(|digest| synod_files::history::path(self.store.data_dir(), digest) == *path)
             {
                 self.store.report(digest, error);
             }

@@ -3,7 +3,7 @@
 use super::storage::{Items, TaskError};
 use crate::storage::LogReader;
 use std::path::{Path, PathBuf};
-use synod_history::{Cache, Direction, FileReader, FileWriter, WriteOptions};
+use synod_files::history::{Cache, Direction, FileReader, FileWriter, WriteOptions};
 use synod_log::Index;
 use synod_log::history::{
     Content, HistoryFile, Layout, Manifest, Range, Source, Storage, StreamSummary, Tombstones,
@@ -21,13 +21,13 @@ const PAGE_BYTES: usize = 4 << 20;
 /// # Errors
 /// If a file cannot be read or written.
 pub fn copy_all(from: &Path, to: &Path) -> std::io::Result<()> {
-    for Content { digest, .. } in synod_history::list(from)? {
-        let copy = synod_history::path(to, &digest);
-        std::fs::create_dir_all(to.join(synod_history::FOLDER))?;
-        std::fs::copy(synod_history::path(from, &digest), &copy)?;
+    for Content { digest, .. } in synod_files::history::list(from)? {
+        let copy = synod_files::history::path(to, &digest);
+        std::fs::create_dir_all(to.join(synod_files::history::FOLDER))?;
+        std::fs::copy(synod_files::history::path(from, &digest), &copy)?;
         std::fs::File::open(copy)?.sync_all()?;
     }
-    synod_history::sync(to)
+    synod_files::history::sync(to)
 }
 
 /// The slots and files of one or more members of a log.
@@ -50,10 +50,10 @@ impl Disks {
         self.others
             .iter()
             .chain([&self.dir])
-            .find(|dir| synod_history::verify_any(dir, file).is_ok_and(|copy| copy >= file.minimum()))
+            .find(|dir| synod_files::history::verify_any(dir, file).is_ok_and(|copy| copy >= file.minimum()))
     }
 
-    fn read_file<'a, T: 'a, I: Iterator<Item = Result<T, synod_history::Error>> + 'a>(
+    fn read_file<'a, T: 'a, I: Iterator<Item = Result<T, synod_files::history::Error>> + 'a>(
         &self,
         file: &HistoryFile,
         items: impl FnOnce(&FileReader) -> I,

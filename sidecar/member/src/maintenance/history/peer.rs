@@ -10,7 +10,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_history::{Error, Import};
+use synod_files::history::{Error, Import};
 use synod_log::history::{Content, HistoryFile, LocalCopy, Manifest};
 use synod_log::{Digest, MemberId};
 use synod_paxos::Consistency;
@@ -76,7 +76,7 @@ impl PeerHistory for PeerHistoryService {
         let store = self.context.shared.handle().history_store().clone();
         store.intact_length(&digest).ok_or_else(|| Status::not_found("it has no intact copy"))?;
         let open = move || {
-            let path = synod_history::path(store.data_dir(), &digest);
+            let path = synod_files::history::path(store.data_dir(), &digest);
             File::open(&path)
                 .and_then(|file| Ok((file.metadata()?.len(), Arc::new(file))))
                 .map_err(|error| Error::of_read(&path, error))

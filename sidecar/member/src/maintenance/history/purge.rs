@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 use std::time::Duration;
-use synod_index::{Compactor, Span};
+use synod_files::index::{Compactor, Span};
 use synod_log::Index;
 use synod_log::state_machine::history::Deletions;
 use tokio::time::Instant;
@@ -76,11 +76,11 @@ fn clear_other_files(dir: &Path, through: Index) -> io::Result<bool> {
         tracing::warn!(log = %log.display(), "removed the log of a former member, which may have erased entries");
     }
     synod_archive::HistoryFinder::remove_leftovers(dir)?;
-    for folder in [index, dir.join(synod_history::LOOKUP_FOLDER)] {
+    for folder in [index, dir.join(synod_files::history::LOOKUP_FOLDER)] {
         if folder.exists() {
             File::open(folder)?.sync_all()?;
         }
     }
     File::open(dir)?.sync_all()?;
-    synod_history::sync(dir).map(|()| true)
+    synod_files::history::sync(dir).map(|()| true)
 }

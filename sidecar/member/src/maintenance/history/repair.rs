@@ -12,7 +12,7 @@ use crate::transport::Context;
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_history::{Error, Verifier};
+use synod_files::history::{Error, Verifier};
 use synod_log::Digest;
 use synod_log::history::{Content, HistoryFile, LocalCopy};
 use synod_paxos::Consistency;

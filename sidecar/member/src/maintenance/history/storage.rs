@@ -10,7 +10,7 @@ use crate::storage::StorageError;
 use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use synod_history::{DataSource, Direction, FileReader, FileWriter, WriteOptions};
+use synod_files::history::{DataSource, Direction, FileReader, FileWriter, WriteOptions};
 use synod_log::Index;
 use synod_log::history::{Content, HistoryFile, Layout, Range, Source, Storage, StreamSummary};
 use synod_log::query::TermHasher;
@@ -29,7 +29,7 @@ const FAILING_TIMEOUT: Duration = Duration::from_millis(500);
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum TaskError {
     #[error(transparent)]
-    File(#[from] synod_history::Error),
+    File(#[from] synod_files::history::Error),
     #[error(transparent)]
     Slots(#[from] StorageError),
     #[error("the slot of entry {0} is no longer at this member: try again")]
@@ -120,7 +120,7 @@ impl LocalStorage {
         }))
     }
 
-    fn read_file<T: 'static, I: Iterator<Item = Result<T, synod_history::Error>> + 'static>(
+    fn read_file<T: 'static, I: Iterator<Item = Result<T, synod_files::history::Error>> + 'static>(
         &self,
         file: &HistoryFile,
         items: impl FnOnce(&FileReader) -> I,

@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use synod_history::{Cache, Error, FileCompactor, FileIndex, FileReader, FileSource, NameIndex, WriteCheck};
+use synod_files::history::{
+    Cache, Error, FileCompactor, FileIndex, FileReader, FileSource, NameIndex, WriteCheck,
+};
 use synod_log::Digest;
 use synod_log::history::{Content, HistoryFile, LocalCopy, Range};
 use synod_log::value::LogEntry;
@@ -75,8 +77,8 @@ impl HistoryStore {
         }));
         let found = crate::runtime::descriptors::wait("the history", || {
             // A killed process may have renamed a file without making its name durable.
-            synod_history::sync(data_dir)?;
-            synod_history::list(data_dir)
+            synod_files::history::sync(data_dir)?;
+            synod_files::history::list(data_dir)
         })?;
         found.into_iter().for_each(|content| store.add(content));
         Ok(store)
@@ -136,7 +138,7 @@ impl HistoryStore {
     /// What is here of the file, and not known to be damaged.
     pub(crate) fn local_copy(&self, file: &HistoryFile) -> LocalCopy {
         self.intact_length(&file.digest)
-            .map_or(LocalCopy::Missing, |length| synod_history::copy_of(file, length))
+            .map_or(LocalCopy::Missing, |length| synod_files::history::copy_of(file, length))
     }
 
     /// The length of a file that is here and not known to be damaged.
@@ -183,7 +185,7 @@ impl HistoryStore {
     ) -> Result<T, Error> {
         let result = self.reader(&file.digest).and_then(|reader| {
             if reader.range() != file.range() {
-                let file = synod_history::path(self.data_dir(), &file.digest);
+                let file = synod_files::history::path(self.data_dir(), &file.digest);
                 return Err(Error::Damaged { file, why: "it has the content of another file".into() });
             }
             read(&reader)
@@ -215,8 +217,8 @@ impl HistoryStore {
     pub(crate) fn evict(&self, file: &HistoryFile) -> Result<(), Error> {
         // First, so that this never claims more than the disk has.
         self.add(Content { length: file.length - file.layout.data_bytes, ..file.content() });
-        synod_history::evict(self.data_dir(), file).inspect_err(|error| {
-            if let Ok(metadata) = synod_history::path(self.data_dir(), &file.digest).metadata() {
+        synod_files::history::evict(self.data_dir(), file).inspect_err(|error| {
+            if let Ok(metadata) = synod_files::history::path(self.data_dir(), &file.digest).metadata() {
                 self.add(Content { length: metadata.len(), ..file.content() });
             }
             self.report(&file.digest, error);
@@ -227,7 +229,7 @@ impl HistoryStore {
     pub(crate) fn remove(&self, digest: &Digest) -> io::Result<()> {
         // First, so that a reader that misses the file does not report damage.
         let removed = self.0.files.lock().remove(digest);
-        match std::fs::remove_file(synod_history::path(self.data_dir(), digest)) {
+        match std::fs::remove_file(synod_files::history::path(self.data_dir(), digest)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 self.0.files.lock().extend(removed.map(|local| (*digest, local)));
                 return Err(error);

@@ -24,7 +24,7 @@ use page::Page;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use synod_index::{Compactor, Error, Progress, SpaceBudget, Span};
+use synod_files::index::{Compactor, Error, Progress, SpaceBudget, Span};
 use tokio::time::sleep;
 
 /// The index's folder in the data directory.

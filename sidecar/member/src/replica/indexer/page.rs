@@ -2,7 +2,7 @@
 
 use crate::replica::driver::{Handle, PageSize};
 use crate::storage::StorageError;
-use synod_index::{Posting, Span};
+use synod_files::index::{Posting, Span};
 use synod_log::history::Range;
 use synod_paxos::Index;
 

@@ -6,7 +6,7 @@ use crate::replica::driver::Handle;
 use crate::runtime::blocking::run_blocking;
 use crate::runtime::rate_limit::RateLimiter;
 use crate::storage::StorageError;
-use synod_index::{Fingerprint, Span};
+use synod_files::index::{Fingerprint, Span};
 
 /// What reading an entry counts for against the rate limit, besides its size, in bytes.
 const ENTRY_OVERHEAD: usize = 32;

@@ -9,8 +9,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::Error;
-use synod_history::{BlockLocation, FileReader};
-use synod_index::Direction;
+use synod_files::history::{BlockLocation, FileReader};
+use synod_files::index::Direction;
 use synod_log::history::{self, HistoryFile, LocalCopy, Manifest, RemoteCopy};
 use synod_log::{Digest, Index};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -85,7 +85,7 @@ impl FetchPlan {
         range: history::Range,
         direction: Direction,
         bounds: PageSize,
-    ) -> Result<FetchPlan, synod_history::Error> {
+    ) -> Result<FetchPlan, synod_files::history::Error> {
         let mut plan = FetchPlan::default();
         for file in files {
             let span = estimate_page_span(file, bounds);
@@ -127,7 +127,7 @@ impl FetchPlan {
         store: &HistoryStore,
         manifest: &Manifest,
         indexes: &[Index],
-    ) -> Result<FetchPlan, synod_history::Error> {
+    ) -> Result<FetchPlan, synod_files::history::Error> {
         let mut plan = FetchPlan::default();
         for &index in indexes {
             let Some(file) = file_of(manifest, index) else { continue };
@@ -147,8 +147,8 @@ impl FetchPlan {
     /// Whether planning stops after a file with this result.
     fn has_ended(
         &self,
-        is_complete: Result<bool, synod_history::Error>,
-    ) -> Result<bool, synod_history::Error> {
+        is_complete: Result<bool, synod_files::history::Error>,
+    ) -> Result<bool, synod_files::history::Error> {
         match is_complete {
             // The reader first gets the entries before an unreadable file. Its next page reports the error.
             Err(_) if !self.runs.is_empty() => Ok(true),
@@ -247,7 +247,7 @@ pub(super) fn file_of(manifest: &Manifest, index: Index) -> Option<&HistoryFile>
 pub(super) fn evicted_block(
     reader: &FileReader,
     index: Index,
-) -> Result<Option<Range<u64>>, synod_history::Error> {
+) -> Result<Option<Range<u64>>, synod_files::history::Error> {
     let block = if reader.is_evicted() { reader.locate(index, Direction::Forward)?.next() } else { None };
     Ok(block.transpose()?.map(|block| block.bytes))
 }

@@ -5,7 +5,7 @@ use super::view::{ReadError, ReadView};
 use crate::replica::driver::PageSize;
 use crate::runtime::blocking::run_blocking;
 use crate::storage::StorageError;
-use synod_index::Direction;
+use synod_files::index::Direction;
 use synod_log::history::Range;
 use synod_log::value::LogEntry;
 use synod_log::{Index, Time, limits};
@@ -66,7 +66,7 @@ pub(super) fn before(index: Index, direction: Direction) -> Index {
 }
 
 fn is_evicted<T>(result: &Result<T, ReadError>) -> bool {
-    matches!(result, Err(ReadError::File(synod_history::Error::Evicted { .. })))
+    matches!(result, Err(ReadError::File(synod_files::history::Error::Evicted { .. })))
 }
 
 impl ReadView {

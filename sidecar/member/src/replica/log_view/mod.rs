@@ -22,6 +22,6 @@ pub(crate) use cold::ColdError;
 pub(crate) use entries::Page;
 pub(crate) use names::Listing;
 pub(crate) use search::{Scan, Searcher};
-pub(crate) use synod_history::NameKind;
+pub(crate) use synod_files::history::NameKind;
 pub(crate) use tombstones::{load_tombstones, tombstones};
 pub(crate) use view::{ReadError, ReadView, with_view};

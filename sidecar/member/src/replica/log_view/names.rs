@@ -4,8 +4,8 @@ use super::view::{ReadError, ReadView};
 use crate::replica::driver::PageSize;
 use crate::runtime::blocking::run_blocking;
 use std::collections::BTreeMap;
-use synod_history::{FileReader, LastEntry, NameIndex, NameKind};
-use synod_index::{Direction, Item};
+use synod_files::history::{FileReader, LastEntry, NameIndex, NameKind};
+use synod_files::index::{Direction, Item};
 use synod_log::Index;
 use synod_log::history::{HistoryFile, Range};
 
@@ -66,7 +66,7 @@ impl Listing {
     }
 
     /// Records the names in a file's dictionary. It is sorted, so the first name that does not fit ends the read.
-    fn record_file(&mut self, reader: &FileReader) -> Result<(), synod_history::Error> {
+    fn record_file(&mut self, reader: &FileReader) -> Result<(), synod_files::history::Error> {
         let from = self.from.clone();
         match self.kind {
             NameKind::Stream => {

@@ -5,7 +5,7 @@ use super::view::{ReadError, ReadView};
 use crate::replica::driver::PageSize;
 use crate::replica::tag_index::{self, Behind, IndexView};
 use crate::runtime::blocking::run_blocking;
-use synod_index::{Direction, Item, Matches, Span};
+use synod_files::index::{Direction, Item, Matches, Span};
 use synod_log::history::Range;
 use synod_log::query::TermQuery;
 use synod_log::resolver::{FirstMatch, Postings};

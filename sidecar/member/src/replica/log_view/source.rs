@@ -7,7 +7,7 @@ use crate::replica::driver::PageSize;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
-use synod_index::Direction;
+use synod_files::index::Direction;
 use synod_log::history::{HistoryFile, Range};
 use synod_log::query::{QueryItem, TermHasher, TermQuery};
 use synod_log::resolver::{FirstMatch, Postings, RemoteStreams, Search, SearchResult, Source, StateFilter};

@@ -7,7 +7,7 @@ use crate::runtime::blocking::run_blocking;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_index::Direction;
+use synod_files::index::Direction;
 use synod_log::Index;
 use synod_log::history::{Range, Tombstones};
 use synod_log::query::{TermHash, TermQuery};

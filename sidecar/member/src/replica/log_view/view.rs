@@ -7,8 +7,8 @@ use crate::replica::tag_index::Behind;
 use crate::storage::StorageError;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use synod_history::FileReader;
-use synod_index::Direction;
+use synod_files::history::FileReader;
+use synod_files::index::Direction;
 use synod_log::Index;
 use synod_log::history::{HistoryFile, LocalCopy, Range};
 use synod_log::state_machine::history::History;
@@ -47,7 +47,7 @@ pub(crate) enum ReadError {
     #[error("this member is catching up with its history: try again, or use another member")]
     Pending,
     #[error("a history file cannot be read at this member ({0}): try again, or use another member")]
-    File(#[from] synod_history::Error),
+    File(#[from] synod_files::history::Error),
     /// The first entry is evicted. [`with_view`] fetches these blocks for the next attempt.
     #[error("the entries have just moved to object storage: try again")]
     Evicted(FetchPlan),
@@ -186,7 +186,7 @@ impl ReadView {
     pub(super) fn read_file<T>(
         &self,
         file: &HistoryFile,
-        read: impl FnOnce(&FileReader) -> Result<T, synod_history::Error>,
+        read: impl FnOnce(&FileReader) -> Result<T, synod_files::history::Error>,
     ) -> Result<T, ReadError> {
         let digest = file.digest;
         Ok(self.handle.history_store().read(file, |reader| match self.fetched.clone() {

@@ -5,7 +5,7 @@ use crate::replica::entry_cache::EntryCache;
 use crate::replica::telemetry::Metrics;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use synod_index::{Error, Options};
+use synod_files::index::{Error, Options};
 use tokio::sync::Notify;
 
 /// One log's index, and the signals between its tasks.
@@ -14,7 +14,7 @@ pub(crate) struct State {
     /// The applied position and the trim point.
     pub(super) log: Arc<EntryCache>,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) index: synod_index::Index,
+    pub(crate) index: synod_files::index::Index,
     pub(crate) watches: Watches,
     /// Tells readers that the index has grown or stalled.
     pub(crate) progress: Notify,
@@ -31,7 +31,7 @@ pub(crate) struct State {
 impl State {
     pub(super) fn new(log: Arc<EntryCache>, metrics: Arc<Metrics>) -> State {
         let (watches, progress, feeder, compactor, cannot_write, unreadable) = Default::default();
-        let index = synod_index::Index::new(Options::default());
+        let index = synod_files::index::Index::new(Options::default());
         State { log, metrics, index, watches, progress, feeder, compactor, cannot_write, unreadable }
     }
 

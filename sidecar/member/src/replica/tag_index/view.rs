@@ -2,7 +2,7 @@
 
 use super::state::State;
 use std::sync::Arc;
-use synod_index::{Direction, Item, Matches, Span};
+use synod_files::index::{Direction, Item, Matches, Span};
 use synod_log::Index;
 use synod_log::history::Range;
 use synod_log::query::{QueryItem, TermHash, TermQuery};
@@ -23,7 +23,7 @@ pub(crate) fn items(query: &TermQuery) -> Vec<Item> {
 #[derive(Clone, Debug)]
 pub(crate) struct IndexView {
     state: Arc<State>,
-    view: synod_index::View,
+    view: synod_files::index::View,
     through: Index,
 }
 
@@ -63,7 +63,7 @@ impl IndexView {
     }
 
     /// Finds up to `limit` matches in `range`, as far as the view covers that. Blocks. See
-    /// [`synod_index::View::search`] for the budget. After damage, a rebuild is under way, and a later view can be searched.
+    /// [`synod_files::index::View::search`] for the budget. After damage, a rebuild is under way, and a later view can be searched.
     pub(crate) fn search(
         &self,
         items: &[Item],
@@ -71,7 +71,7 @@ impl IndexView {
         direction: Direction,
         limit: usize,
         budget: &mut usize,
-    ) -> Result<Matches, synod_index::Error> {
+    ) -> Result<Matches, synod_files::index::Error> {
         let found = self.view.search(items, self.span(range), direction, limit, budget);
         found.inspect_err(|error| self.state.report(error))
     }

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use synod_index::{Posting, Span};
+use synod_files::index::{Posting, Span};
 use synod_log::Index;
 use synod_log::query::{QueryItem, TermHash, TermQuery};
 use tokio::sync::Notify;

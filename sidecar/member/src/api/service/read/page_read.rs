@@ -8,7 +8,7 @@ use crate::api::failure::{self, Result};
 use crate::api::service::scope::Remote;
 use crate::replica::driver::{Handle, PageSize};
 use crate::replica::log_view::{ReadError, ReadView, Scan, with_view};
-use synod_index::Direction;
+use synod_files::index::Direction;
 use synod_log::Index;
 use synod_log::history::Range;
 use synod_log::resolver::{ReaderCopy, Reset, ResumeToken, StateFilter};

@@ -4,7 +4,7 @@ use super::encoding::encode_page;
 use crate::net::connections::ResponseMemory;
 use crate::replica::driver::PageSize;
 use crate::replica::log_view::{ReadError, ReadView};
-use synod_index::Direction;
+use synod_files::index::Direction;
 use synod_log::Index;
 use synod_log::history::Range;
 use synod_proto::codec;

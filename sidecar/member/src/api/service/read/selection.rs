@@ -8,7 +8,7 @@ use crate::net::access::{Grant, Permission};
 use crate::replica::driver::Handle;
 use crate::replica::log_view::{Page, ReadError, ReadView, Scan};
 use std::sync::{Arc, OnceLock};
-use synod_index::Direction;
+use synod_files::index::Direction;
 use synod_log::Index;
 use synod_log::history::Footprint;
 use synod_log::query::{Query, TermQuery};

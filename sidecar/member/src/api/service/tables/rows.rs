@@ -6,7 +6,7 @@ use crate::api::service::read::pages::{self, PAGE};
 use crate::api::service::read::selection::{Mode, Selection};
 use crate::replica::driver::{Handle, PageSize};
 use crate::replica::log_view::{ReadError, ReadView, Scan, Searcher, with_view};
-use synod_index::Direction;
+use synod_files::index::Direction;
 use synod_log::Index;
 use synod_log::history::{Footprint, Range};
 use synod_log::query::{Query, QueryItem, TermQuery};

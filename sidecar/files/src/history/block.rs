@@ -1,0 +1,217 @@
+//! Blocks: the unit of compression, of checksums and of reads.
+//!
+//! ```text
+//!   block   a zstd frame | its xxh3-64, seeded with the block's offset (8)
+//! ```
+
+use crate::history::cache::{BlockKey, Cache, OpenFile, Pool};
+use crate::history::decompress::{MAX_BYTES, decompress, with_content};
+use crate::history::error::Error;
+use bytes::Bytes;
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use synod_log::codec::{DecodeError, Reader, Writer};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+use zstd::bulk::Compressor;
+
+/// Every member compresses every entry, so speed counts for more than size.
+pub(crate) const COMPRESSION_LEVEL: i32 = 1;
+/// Bytes between two calls of a [`WriteCheck`].
+const CHECK_BYTES: u64 = 256 << 10;
+/// The largest stored block that [`BlockReader::read_once`] takes, in bytes. A larger one costs too much to decompress twice.
+const SMALL_BYTES: usize = 4 << 10;
+
+/// Called before a writer's first block and then every 256 KiB. An error, such as a lack of space, ends the write.
+pub type WriteCheck = Arc<dyn Fn() -> io::Result<()> + Send + Sync>;
+
+/// Where a block is in its file.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Pointer {
+    pub(crate) offset: u64,
+    pub(crate) length: u64,
+}
+
+impl Pointer {
+    pub(crate) fn bytes(self) -> std::ops::Range<u64> {
+        self.offset..self.offset.saturating_add(self.length.min(MAX_BYTES))
+    }
+
+    pub(crate) fn write(self, w: &mut Writer) {
+        w.varint(self.offset);
+        w.varint(self.length);
+    }
+
+    pub(crate) fn read(r: &mut Reader) -> Result<Pointer, DecodeError> {
+        Ok(Pointer { offset: r.varint()?, length: r.varint()? })
+    }
+}
+
+/// The decoded content of a block.
+pub(crate) trait Block: Sized + Send + Sync + 'static {
+    const POOL: Pool = Pool::Tables;
+
+    fn decode(bytes: Bytes) -> Result<Self, DecodeError>;
+    /// Approximate memory, in bytes.
+    fn memory(&self) -> usize;
+}
+
+/// Whether a block that is read enters the cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    Lookup,
+    /// It does not, because a scan would evict everything else.
+    Scan,
+}
+
+/// Appends blocks to a file.
+pub(crate) struct BlockWriter<W> {
+    pub(crate) file: W,
+    pub(crate) offset: u64,
+    data_dir: PathBuf,
+    compressor: Compressor<'static>,
+    check: WriteCheck,
+    next_check: u64,
+}
+
+impl<W: Write> BlockWriter<W> {
+    pub(crate) fn new(file: W, data_dir: &Path, check: WriteCheck) -> Result<BlockWriter<W>, Error> {
+        let compressor = Compressor::new(COMPRESSION_LEVEL).map_err(|error| Error::io(data_dir, error))?;
+        Ok(BlockWriter { file, offset: 0, data_dir: data_dir.to_owned(), compressor, check, next_check: 0 })
+    }
+
+    pub(crate) fn append(&mut self, content: &[u8]) -> Result<Pointer, Error> {
+        self.try_append(content).map_err(|error| Error::io(&self.data_dir, error))
+    }
+
+    fn try_append(&mut self, content: &[u8]) -> io::Result<Pointer> {
+        if self.offset >= self.next_check {
+            (self.check)()?;
+            self.next_check = self.offset + CHECK_BYTES;
+        }
+        let mut block = self.compressor.compress(content)?;
+        block.extend(checksum(&block, self.offset));
+        self.file.write_all(&block)?;
+        let pointer = Pointer { offset: self.offset, length: block.len() as u64 };
+        self.offset += pointer.length;
+        Ok(pointer)
+    }
+}
+
+pub(crate) fn checksum(bytes: &[u8], offset: u64) -> [u8; 8] {
+    xxh3_64_with_seed(bytes, offset).to_le_bytes()
+}
+
+/// The bytes before their checksum, if that is right.
+fn strip_checksum(bytes: &[u8], offset: u64) -> Option<&[u8]> {
+    let (content, stored) = bytes.split_last_chunk()?;
+    (*stored == checksum(content, offset)).then_some(content)
+}
+
+/// Reads the blocks of one file. Only the cache holds its descriptor.
+#[derive(Debug)]
+pub(crate) struct BlockReader {
+    path: PathBuf,
+    id: u64,
+    cache: Cache,
+    /// What remains after an eviction. Each read checks for that, because an eviction or a recall may replace the file at any time.
+    pub(crate) tables: OnceLock<Pointer>,
+}
+
+impl BlockReader {
+    pub(crate) fn new(path: PathBuf, cache: &Cache) -> Arc<BlockReader> {
+        Arc::new(BlockReader { path, id: cache.new_file_id(), cache: cache.clone(), tables: OnceLock::new() })
+    }
+
+    pub(crate) fn damaged(&self, why: impl ToString) -> Error {
+        Error::damaged(&self.path, why)
+    }
+
+    pub(crate) fn evicted(&self) -> Error {
+        Error::Evicted { file: self.path.clone() }
+    }
+
+    fn open(&self) -> Result<Arc<OpenFile>, Error> {
+        self.cache.open(self.id, &self.path).map_err(|error| Error::of_read(&self.path, error))
+    }
+
+    fn read_at(&self, open: &OpenFile, Pointer { offset, length }: Pointer) -> Result<Bytes, Error> {
+        let mut bytes = vec![0; length.min(MAX_BYTES) as usize];
+        open.file.read_exact_at(&mut bytes, offset).map_err(|error| Error::of_read(&self.path, error))?;
+        Ok(bytes.into())
+    }
+
+    /// Returns the last bytes without their checksum, and the file's length on the disk.
+    pub(crate) fn read_footer(&self, length: u64) -> Result<(Bytes, u64), Error> {
+        let open = self.open()?;
+        let offset = open.length.checked_sub(length).ok_or_else(|| self.damaged("it is too short"))?;
+        let stored = self.read_at(&open, Pointer { offset, length })?;
+        let bytes = strip_checksum(&stored, 0).map(|footer| stored.slice_ref(footer));
+        Ok((bytes.ok_or_else(|| self.damaged("its footer fails its checksum"))?, open.length))
+    }
+
+    /// The file, and the block's offset in what remains of it.
+    fn locate(&self, pointer: Pointer) -> Result<(Arc<OpenFile>, u64), Error> {
+        let open = self.open()?;
+        let evicted =
+            self.tables.get().filter(|tables| tables.length == open.length).map_or(0, |tables| tables.offset);
+        Ok((open, pointer.offset.checked_sub(evicted).ok_or_else(|| self.evicted())?))
+    }
+
+    fn verify<'a>(&self, pointer: Pointer, stored: &'a [u8]) -> Result<&'a [u8], Error> {
+        strip_checksum(stored, pointer.offset)
+            .ok_or_else(|| self.damaged(format!("the block at byte {} fails its checksum", pointer.offset)))
+    }
+
+    pub(crate) fn read<T: Block>(&self, pointer: Pointer, access: Access) -> Result<Arc<T>, Error> {
+        self.decode(pointer, access, || {
+            let (open, offset) = self.locate(pointer)?;
+            self.read_at(&open, Pointer { offset, ..pointer })
+        })
+    }
+
+    /// Passes the content of a small block of entries to `read`, unless it was requested recently. `None` if it should be
+    /// read through the cache.
+    pub(crate) fn read_once<T>(
+        &self,
+        pointer: Pointer,
+        read: impl FnOnce(Bytes) -> Result<T, DecodeError>,
+    ) -> Result<Option<T>, Error> {
+        let key = BlockKey { file: self.id, offset: pointer.offset };
+        if pointer.length > SMALL_BYTES as u64 || self.cache.admits(key) {
+            return Ok(None);
+        }
+        let (open, offset) = self.locate(pointer)?;
+        let stored = &mut [0; SMALL_BYTES][..pointer.length as usize];
+        open.file.read_exact_at(stored, offset).map_err(|error| Error::of_read(&self.path, error))?;
+        let decoded =
+            with_content(self.verify(pointer, stored)?, read).map_err(|error| self.damaged(error))?;
+        decoded.map(Some).map_err(|error| self.damaged(error))
+    }
+
+    /// Returns a block from the cache, or else from its `stored` bytes.
+    pub(crate) fn decode<T: Block>(
+        &self,
+        pointer: Pointer,
+        access: Access,
+        stored: impl FnOnce() -> Result<Bytes, Error>,
+    ) -> Result<Arc<T>, Error> {
+        let key = BlockKey { file: self.id, offset: pointer.offset };
+        if let Some(block) = self.cache.get(T::POOL, key) {
+            return Ok(block);
+        }
+        let content = decompress(self.verify(pointer, &stored()?)?).map_err(|error| self.damaged(error))?;
+        let block = Arc::new(T::decode(content.into()).map_err(|error| self.damaged(error))?);
+        if access == Access::Lookup {
+            self.cache.insert(T::POOL, key, block.clone(), block.memory());
+        }
+        Ok(block)
+    }
+}
+
+impl Drop for BlockReader {
+    fn drop(&mut self) {
+        self.cache.close(self.id);
+    }
+}

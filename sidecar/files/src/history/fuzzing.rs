@@ -1,0 +1,47 @@
+//! The entry point of the fuzz target.
+
+use crate::history::block::Block;
+use crate::history::decompress::decompress;
+use crate::history::entries::{EntryBlock, EntryBlockWriter, find_entry};
+use crate::history::footer::Footer;
+use crate::history::lookup::{FileTerm, Header, NameRow};
+use crate::history::rows::{BlockRow, TimeRow, TombstoneRow};
+use crate::history::table::Node;
+use crate::index::{BloomFilter, Posting};
+use bytes::Bytes;
+use synod_log::Index;
+use synod_log::history::StreamSummary;
+
+/// Passes arbitrary bytes to every decoder of this crate. They would never pass a checksum, so none is checked.
+///
+/// # Panics
+/// If a decoder panics, or entries are not read back as they were written.
+pub fn check_decoders(data: &[u8]) {
+    let bytes = Bytes::from(decompress(data).unwrap_or_else(|_| data.to_vec()));
+    drop(Footer::decode(bytes.clone()));
+    drop(BloomFilter::decode(bytes.clone()).map(|filter| filter.may_contain(u64::MAX)));
+    drop(Node::<BlockRow>::decode(bytes.clone()));
+    drop(Node::<Posting>::decode(bytes.clone()));
+    drop(Node::<StreamSummary>::decode(bytes.clone()));
+    drop(Node::<TimeRow>::decode(bytes.clone()));
+    drop(Node::<TombstoneRow>::decode(bytes.clone()));
+    drop(Node::<FileTerm>::decode(bytes.clone()));
+    drop(Node::<NameRow>::decode(bytes.clone()));
+    drop(Header::decode(bytes.clone()));
+    let read = |bytes| {
+        let block = EntryBlock::decode(bytes)?;
+        block
+            .positions(Index(0), Index(u64::MAX))
+            .map(|position| block.get(position))
+            .collect::<Result<Vec<_>, _>>()
+    };
+    drop(find_entry(bytes.clone(), Index(2)));
+    if let Ok(entries) = read(bytes.clone()) {
+        if let Some((index, logged)) = entries.last() {
+            assert_eq!(find_entry(bytes, *index), Ok(Some(logged.clone())));
+        }
+        let mut writer = EntryBlockWriter::default();
+        entries.iter().for_each(|(index, logged)| writer.push(*index, logged));
+        assert_eq!(read(writer.take()), Ok(entries));
+    }
+}

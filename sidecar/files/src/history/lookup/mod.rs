@@ -1,0 +1,52 @@
+//! Two local indexes that spare lookups a pass over the log (docs: storage.md, "The file index" and "The name index").
+//!
+//! - [`FileIndex`] says which history files may have a term.
+//! - [`NameIndex`] has the streams and types of the unsealed entries.
+//!
+//! Both are derived, and either may be incomplete at any time. A reader gets what they lack from the log itself.
+
+mod file_compactor;
+mod file_index;
+mod file_run;
+mod name_index;
+mod name_run;
+
+pub use file_compactor::FileCompactor;
+pub use file_index::{FileIndex, FileSource, RunCheck};
+pub(crate) use file_run::{FileTerm, Header};
+pub use name_index::{NameIndex, NamePart};
+pub(crate) use name_run::NameRow;
+pub use name_run::{LastEntry, NameKind};
+
+use crate::history::block::{BlockWriter, WriteCheck};
+use crate::history::error::Error;
+use std::fs::{self, File};
+use std::io::{self, BufWriter};
+use std::path::Path;
+use tempfile::TempPath;
+
+/// The folder of both indexes in a data directory.
+pub const LOOKUP_FOLDER: &str = "lookup";
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// Creates a file with a new name in `folder`. It is removed when the path is dropped.
+fn create_run(
+    folder: &Path,
+    prefix: &str,
+    check: WriteCheck,
+) -> Result<(BlockWriter<BufWriter<File>>, TempPath), Error> {
+    let create = || {
+        // Not its parents: the data directory may have been removed.
+        match fs::create_dir(folder) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+            _ => {}
+        }
+        tempfile::Builder::new().prefix(prefix).rand_bytes(16).make_in(folder, |path| File::create_new(path))
+    };
+    let (file, path) = create().map_err(|error| Error::io(folder, error))?.into_parts();
+    Ok((BlockWriter::new(BufWriter::with_capacity(BUFFER_BYTES, file), folder, check)?, path))
+}
+
+fn remove_run(path: &Path) -> Result<(), Error> {
+    crate::history::folder::ignore_missing(fs::remove_file(path)).map_err(|error| Error::io(path, error))
+}

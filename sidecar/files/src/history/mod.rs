@@ -1,0 +1,49 @@
+//! History files: the sealed entries of a range of the log, immutable, compressed and indexed (docs: storage.md, "History
+//! files"; decisions/0159).
+//!
+//! ```text
+//!   blocks of entries | block index | postings, filters | streams | types | times | tombstones | footer
+//!   <----- data -----> <------------------------------- tables ------------------------------->
+//! ```
+//!
+//! - [`FileWriter`] writes a file of any size in bounded memory. The bytes depend only on the range and the entries.
+//! - [`FileReader`] reads and searches one, through a [`Cache`] that all files share.
+//! - [`Import`], [`verify`] and [`copy`] handle whole files, which are named by their SHA-256.
+//! - [`evict`] keeps only the tables. A reader then gets its blocks of entries from a [`DataSource`].
+//! - [`FileIndex`] and [`NameIndex`] are local indexes that are built from the same blocks and tables.
+//!
+//! Every function may block.
+
+mod block;
+mod cache;
+mod columns;
+mod decompress;
+mod entries;
+mod error;
+mod folder;
+mod footer;
+mod fuzzing;
+mod lookup;
+mod memory;
+mod postings;
+mod reader;
+mod rows;
+mod sorter;
+mod table;
+mod writer;
+
+pub use crate::index::Direction;
+pub use block::WriteCheck;
+pub use cache::Cache;
+pub use error::Error;
+pub use folder::{
+    FOLDER, Import, Verifier, copy, copy_of, evict, list, path, remove_unfinished, sync, verify, verify_any,
+};
+pub use fuzzing::check_decoders;
+pub use lookup::{
+    FileCompactor, FileIndex, FileSource, LOOKUP_FOLDER, LastEntry, NameIndex, NameKind, NamePart, RunCheck,
+};
+pub use memory::MemoryBlock;
+pub use reader::{BlockLocation, DataSource, FileReader};
+pub use rows::TypeSummary;
+pub use writer::{FileWriter, WriteOptions};

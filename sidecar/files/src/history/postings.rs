@@ -1,0 +1,96 @@
+//! The postings of a file, with Bloom filters that are partitioned by term as in RocksDB: a lookup needs one small block of
+//! them, however large the file is.
+
+use crate::history::block::{Access, Block, BlockReader, BlockWriter};
+use crate::history::error::Error;
+use crate::history::footer::Footer;
+use crate::history::rows::BlockRow;
+use crate::history::table::{Table, TableWriter};
+use crate::index::{BloomFilter, Direction, Posting, PostingSource, Span, TermBlock, TermCursor};
+use bytes::Bytes;
+use std::io::Write;
+use synod_log::codec::DecodeError;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Terms in one filter, which then takes 4 KiB.
+const FILTER_TERMS: usize = 3_200;
+
+/// The terms of a partition share their high bits, by which a filter selects its block.
+fn filter_key(term: u64) -> u64 {
+    xxh3_64(&term.to_le_bytes())
+}
+
+impl Block for BloomFilter {
+    fn decode(bytes: Bytes) -> Result<BloomFilter, DecodeError> {
+        let found = bytes.len() as u64;
+        BloomFilter::from_bytes(bytes.into()).ok_or(DecodeError::OutOfBounds { what: "filter", found })
+    }
+
+    fn memory(&self) -> usize {
+        self.bytes().len()
+    }
+}
+
+/// Writes sorted postings, and returns their table and that of the filters.
+pub(crate) fn write_postings<W: Write>(
+    sorted: impl Iterator<Item = Result<Posting, Error>>,
+    out: &mut BlockWriter<W>,
+) -> Result<(Table, Table), Error> {
+    let (mut postings, mut filters, mut terms) = (TableWriter::new(), TableWriter::new(), Vec::new());
+    let mut write_filter = |terms: &mut Vec<u64>, out: &mut BlockWriter<W>| {
+        let Some(&last) = terms.last() else { return Ok(()) };
+        let mut filter = BloomFilter::with_capacity(terms.len() as u64);
+        terms.drain(..).for_each(|term| filter.insert(filter_key(term)));
+        filters.push(BlockRow { last, block: out.append(filter.bytes())? }, out)
+    };
+    for posting in sorted {
+        let posting = posting?;
+        if terms.last() != Some(&posting.term) {
+            if terms.len() == FILTER_TERMS {
+                write_filter(&mut terms, out)?;
+            }
+            terms.push(posting.term);
+        }
+        postings.push(posting, out)?;
+    }
+    write_filter(&mut terms, out)?;
+    Ok((postings.finish(out)?, filters.finish(out)?))
+}
+
+/// A file as the source of a search.
+pub(crate) struct PostingReader<'a> {
+    pub(crate) blocks: &'a BlockReader,
+    pub(crate) footer: &'a Footer,
+}
+
+impl PostingReader<'_> {
+    fn may_contain(&self, term: u64) -> Result<bool, Error> {
+        let is_before = |row: &BlockRow| row.last < term;
+        let found = self.footer.filters.seek(self.blocks, Direction::Forward, Access::Lookup, is_before)?;
+        let Some(found) = found else { return Ok(false) };
+        Ok(self.blocks.read::<BloomFilter>(found.row().block, Access::Lookup)?.may_contain(filter_key(term)))
+    }
+}
+
+impl PostingSource for PostingReader<'_> {
+    type Error = Error;
+
+    fn seek(&mut self, cursor: &mut TermCursor, rest: Span) -> Result<Option<u64>, Error> {
+        let (term, direction) = (cursor.term, cursor.direction);
+        if cursor.is_new() && !self.may_contain(term)? {
+            return Ok(None);
+        }
+        cursor.seek_in_blocks(rest, |from| {
+            let bound = Posting { term, index: from + u64::from(direction == Direction::Backward) };
+            let is_before = |posting: &Posting| *posting < bound;
+            let found = self.footer.postings.seek(self.blocks, direction, Access::Lookup, is_before)?;
+            let rows = found.as_ref().map_or(&[][..], |found| &found.leaf.rows);
+            let start = rows.partition_point(|posting| posting.term < term);
+            let end = rows.partition_point(|posting| posting.term <= term);
+            Ok(TermBlock {
+                indexes: rows[start..end].iter().map(|posting| posting.index).collect(),
+                is_last: if direction == Direction::Forward { end < rows.len() } else { start > 0 },
+            })
+        })
+    }
+}

@@ -1,0 +1,291 @@
+//! Reads and searches one file.
+
+use crate::history::block::{Access, BlockReader, Pointer};
+use crate::history::cache::Cache;
+use crate::history::entries::{EntryBlock, find_entry};
+use crate::history::error::Error;
+use crate::history::folder::path;
+use crate::history::footer::{FOOTER_BYTES, Footer};
+use crate::history::postings::PostingReader;
+use crate::history::rows::{BlockRow, TimeRow, TombstoneRow, TypeSummary};
+use crate::history::table::Rows;
+use crate::index::{Direction, Item, Matches, Posting, Search, Span};
+use bytes::Bytes;
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::sync::Arc;
+use synod_log::history::{Range, StreamSummary};
+use synod_log::value::{Entry, LogEntry};
+use synod_log::{Digest, Index, Time};
+
+/// Returns a range of the bytes of an evicted file; `None` fails the read with [`Error::Evicted`].
+pub type DataSource = Arc<dyn Fn(std::ops::Range<u64>) -> Option<Bytes> + Send + Sync>;
+
+/// Where a block of entries is.
+#[derive(Clone, Debug)]
+pub struct BlockLocation {
+    /// The index of its last entry.
+    pub last: Index,
+    /// Its bytes in the whole file.
+    pub bytes: std::ops::Range<u64>,
+}
+
+impl From<BlockRow> for BlockLocation {
+    fn from(row: BlockRow) -> BlockLocation {
+        BlockLocation { last: Index(row.last), bytes: row.block.bytes() }
+    }
+}
+
+/// An open file. It holds only the footer, and clones share it. An iterator must not be used after an error.
+#[derive(Clone)]
+pub struct FileReader {
+    blocks: Arc<BlockReader>,
+    footer: Arc<Footer>,
+    local_bytes: u64,
+    source: Option<DataSource>,
+}
+
+impl std::fmt::Debug for FileReader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "FileReader({})", self.range())
+    }
+}
+
+impl FileReader {
+    /// Reads the footer of the file with this digest. Each other block is checked when it is read.
+    ///
+    /// # Errors
+    /// If the file is missing, unreadable or damaged.
+    pub fn open(data_dir: &Path, digest: &Digest, cache: &Cache) -> Result<FileReader, Error> {
+        let blocks = BlockReader::new(path(data_dir, digest), cache);
+        let (bytes, local_bytes) = blocks.read_footer(FOOTER_BYTES)?;
+        let footer = Footer::decode(bytes).map_err(|error| blocks.damaged(error))?;
+        let tables =
+            Pointer { offset: footer.data_bytes, length: footer.length.saturating_sub(footer.data_bytes) };
+        if ![footer.length, tables.length].contains(&local_bytes) {
+            return Err(blocks.damaged("its length differs from that in its footer"));
+        }
+        blocks.tables.get_or_init(|| tables);
+        Ok(FileReader { blocks, footer: Arc::new(footer), local_bytes, source: None })
+    }
+
+    /// A reader that gets the blocks which are not on the disk from `source`.
+    #[must_use]
+    pub fn with_source(&self, source: DataSource) -> FileReader {
+        FileReader { source: Some(source), ..self.clone() }
+    }
+
+    /// The indexes that the file covers.
+    pub fn range(&self) -> Range {
+        self.footer.range
+    }
+
+    /// The file's length on the disk when it was opened.
+    pub fn local_bytes(&self) -> u64 {
+        self.local_bytes
+    }
+
+    /// Whether it had only its tables then.
+    pub fn is_evicted(&self) -> bool {
+        self.local_bytes < self.footer.length
+    }
+
+    fn read_entries(&self, pointer: Pointer, access: Access) -> Result<Arc<EntryBlock>, Error> {
+        if !self.is_evicted() {
+            match self.blocks.read(pointer, access) {
+                Err(Error::Evicted { .. }) => {}
+                local => return local,
+            }
+        }
+        // Before the cache, so that a caller learns at its first block that it must fetch a page.
+        let bytes = self.source.as_ref().and_then(|source| source(pointer.bytes()));
+        let bytes = bytes.ok_or_else(|| self.blocks.evicted())?;
+        self.blocks.decode(pointer, access, || Ok(bytes))
+    }
+
+    fn block_rows(&self, start: Index, direction: Direction) -> Result<Rows<BlockRow>, Error> {
+        let before = match direction {
+            Direction::Forward => start.0.saturating_sub(1),
+            Direction::Backward => self.find_block(start)?.map_or(u64::MAX, |row| row.last),
+        };
+        Ok(self.footer.blocks.rows(&self.blocks, direction, |row: &BlockRow| row.last <= before))
+    }
+
+    /// The blocks that a scan from this index reads. Forwards, the first is the one that [`FileReader::entry`] reads.
+    ///
+    /// # Errors
+    /// If the block index is unreadable or damaged.
+    pub fn locate(
+        &self,
+        start: Index,
+        direction: Direction,
+    ) -> Result<impl Iterator<Item = Result<BlockLocation, Error>> + use<>, Error> {
+        Ok(self.block_rows(start, direction)?.map(|row| row.map(BlockLocation::from)))
+    }
+
+    /// The time of the first entry from this index on, with the last index that shares it. It needs only the tables.
+    ///
+    /// # Errors
+    /// If they are unreadable or damaged.
+    pub fn time_from(&self, index: Index) -> Result<Option<(Index, Option<Time>)>, Error> {
+        let is_before = |row: &TimeRow| row.last < index;
+        let found = self.footer.times.seek(&self.blocks, Direction::Forward, Access::Lookup, is_before)?;
+        Ok(found.map(|found| (found.row().last, found.row().time)))
+    }
+
+    /// The block that has this index, or else the next one.
+    fn find_block(&self, index: Index) -> Result<Option<BlockRow>, Error> {
+        let is_before = |row: &BlockRow| row.last < index.0;
+        let found = self.footer.blocks.seek(&self.blocks, Direction::Forward, Access::Lookup, is_before)?;
+        Ok(found.map(|found| *found.row()))
+    }
+
+    /// The entries in a range. Each shares the buffer of its block.
+    pub fn entries(
+        &self,
+        range: RangeInclusive<Index>,
+        direction: Direction,
+    ) -> impl Iterator<Item = Result<(Index, LogEntry), Error>> + use<> {
+        let (first, last) = range.into_inner();
+        Entries {
+            reader: self.clone(),
+            first,
+            last,
+            direction,
+            rows: None,
+            block: None,
+            is_last_block: false,
+        }
+    }
+
+    /// The entry at an index, with buffers of its own; `None` if the file has none there.
+    ///
+    /// # Errors
+    /// If a block is unreadable or damaged.
+    pub fn entry(&self, index: Index) -> Result<Option<LogEntry>, Error> {
+        let Some(row) = self.find_block(index)? else { return Ok(None) };
+        if !self.is_evicted() {
+            match self.blocks.read_once(row.block, |content| find_entry(content, index)) {
+                Ok(None) | Err(Error::Evicted { .. }) => {}
+                found => return found.map(Option::flatten),
+            }
+        }
+        self.read_entries(row.block, Access::Lookup)?.find(index).map_err(|error| self.blocks.damaged(error))
+    }
+
+    /// Finds the entries in `span` that match any of `items`, as [`crate::index::View::search`] does.
+    ///
+    /// # Errors
+    /// If a block is unreadable or damaged.
+    pub fn search(
+        &self,
+        items: &[Item],
+        span: Span,
+        direction: Direction,
+        limit: usize,
+        budget: &mut usize,
+    ) -> Result<Matches, Error> {
+        let Range { after, through } = self.range();
+        let Some(span) = span.intersect(Span { first: after.next().0, last: through.0 }) else {
+            return Ok(Matches { indexes: Vec::new(), resume_at: None });
+        };
+        let start = if direction == Direction::Forward { span.first } else { span.last };
+        let mut search = Search { items, direction, start, limit, budget, found: Vec::new() };
+        let resume_at = search.run(PostingReader { blocks: &self.blocks, footer: &self.footer }, span)?;
+        Ok(Matches { indexes: search.found, resume_at })
+    }
+
+    /// The distinct terms, ascending.
+    pub(crate) fn terms(&self) -> impl Iterator<Item = Result<u64, Error>> + use<> {
+        let postings = self.footer.postings.rows(&self.blocks, Direction::Forward, |_: &Posting| false);
+        let mut previous = None;
+        postings.filter_map(move |posting| match posting {
+            Ok(Posting { term, .. }) => (previous.replace(term) != Some(term)).then_some(Ok(term)),
+            Err(error) => Some(Err(error)),
+        })
+    }
+
+    /// The streams whose tags are `from` or greater, ascending.
+    pub fn streams(&self, from: &str) -> impl Iterator<Item = Result<StreamSummary, Error>> + use<> {
+        self.footer.streams.rows(&self.blocks, Direction::Forward, |row: &StreamSummary| *row.tag < *from)
+    }
+
+    /// The types whose names are `from` or greater, ascending.
+    pub fn types(&self, from: &str) -> impl Iterator<Item = Result<TypeSummary, Error>> + use<> {
+        let rows =
+            self.footer.types.rows(&self.blocks, Direction::Forward, |row: &StreamSummary| *row.tag < *from);
+        rows.map(|row| row.map(|row| TypeSummary { name: row.tag, entries: row.entries, last: row.last }))
+    }
+
+    /// The tombstones of all kinds up to an index, newest first. They are from the tables, and have only their tags and markers.
+    pub fn tombstones(&self, through: Index) -> impl Iterator<Item = Result<(Index, Entry), Error>> + use<> {
+        let blocks = self.blocks.clone();
+        let rows = self
+            .footer
+            .tombstones
+            .rows(&blocks, Direction::Backward, |row: &TombstoneRow| row.index <= through);
+        rows.map(move |row| {
+            let TombstoneRow { index, marker, tag } = row?;
+            Ok((index, Entry::tombstone(&tag, marker).map_err(|error| blocks.damaged(error))?))
+        })
+    }
+}
+
+struct Entries {
+    reader: FileReader,
+    first: Index,
+    last: Index,
+    direction: Direction,
+    rows: Option<Rows<BlockRow>>,
+    /// The current block, and the positions that remain in it.
+    block: Option<(Arc<EntryBlock>, std::ops::Range<usize>)>,
+    is_last_block: bool,
+}
+
+impl Entries {
+    /// Reads the next block; false if there is none in the range.
+    fn next_block(&mut self) -> Result<bool, Error> {
+        let (rows, access) = match &mut self.rows {
+            _ if self.is_last_block => return Ok(false),
+            Some(rows) => (rows, Access::Scan),
+            none => {
+                let start = if self.direction == Direction::Forward { self.first } else { self.last };
+                let rows = self.reader.block_rows(start, self.direction)?;
+                // A reader of small pages returns to this block.
+                (none.insert(rows), Access::Lookup)
+            }
+        };
+        let Some(row) = rows.next().transpose()?.filter(|row| row.last >= self.first.0) else {
+            return Ok(false);
+        };
+        self.is_last_block = self.direction == Direction::Forward && row.last >= self.last.0;
+        let block = self.reader.read_entries(row.block, access)?;
+        let positions = block.positions(self.first, self.last);
+        self.block = Some((block, positions));
+        Ok(true)
+    }
+}
+
+impl Iterator for Entries {
+    type Item = Result<(Index, LogEntry), Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            if let Some((block, positions)) = &mut self.block {
+                let next = if self.direction == Direction::Forward {
+                    positions.next()
+                } else {
+                    positions.next_back()
+                };
+                if let Some(position) = next {
+                    return Some(block.get(position).map_err(|error| self.reader.blocks.damaged(error)));
+                }
+            }
+            match self.next_block() {
+                Ok(true) => {}
+                Ok(false) => return None,
+                Err(error) => return Some(Err(error)),
+            }
+        }
+    }
+}

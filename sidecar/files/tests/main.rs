@@ -1,0 +1,5 @@
+//! Tests of the file formats, on real files.
+#![allow(clippy::unwrap_used)]
+
+mod history;
+mod index;
