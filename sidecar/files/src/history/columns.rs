@@ -1,4 +1,4 @@
-//! The fields of a node's rows, stored by column with frame-of-reference bit packing. Tables stay on the volume when the
+//! The fields of a node's records, stored by column with frame-of-reference bit packing. Tables stay on the volume when the
 //! entries are evicted, and zstd cannot shorten hashes and indexes to the bits that they need.
 //!
 //! ```text
@@ -12,7 +12,7 @@ use synod_log::codec::{DecodeError, Reader, Writer};
 
 const MAX_COLUMNS: usize = 6;
 
-/// Collects the fields of rows. A row need not use every column.
+/// Collects the fields of records. A record need not use every column.
 #[derive(Default)]
 pub(crate) struct ColumnWriter {
     columns: [Vec<u64>; MAX_COLUMNS],

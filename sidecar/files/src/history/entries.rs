@@ -8,7 +8,7 @@
 
 use crate::history::block::Block;
 use crate::history::cache::Pool;
-use crate::history::rows::read_after;
+use crate::history::records::read_after;
 use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;

@@ -4,8 +4,8 @@ use crate::history::block::Block;
 use crate::history::decompress::decompress;
 use crate::history::entries::{EntryBlock, EntryBlockWriter, find_entry};
 use crate::history::footer::Footer;
-use crate::history::lookup::{FileTerm, Header, NameRow};
-use crate::history::rows::{BlockRow, TimeRow, TombstoneRow};
+use crate::history::lookup::{FileTerm, Header, NameRecord};
+use crate::history::records::{BlockRecord, TimeRecord, TombstoneRecord};
 use crate::history::table::Node;
 use crate::index::{BloomFilter, Posting};
 use bytes::Bytes;
@@ -20,13 +20,13 @@ pub fn check_decoders(data: &[u8]) {
     let bytes = Bytes::from(decompress(data).unwrap_or_else(|_| data.to_vec()));
     drop(Footer::decode(bytes.clone()));
     drop(BloomFilter::decode(bytes.clone()).map(|filter| filter.may_contain(u64::MAX)));
-    drop(Node::<BlockRow>::decode(bytes.clone()));
+    drop(Node::<BlockRecord>::decode(bytes.clone()));
     drop(Node::<Posting>::decode(bytes.clone()));
     drop(Node::<StreamSummary>::decode(bytes.clone()));
-    drop(Node::<TimeRow>::decode(bytes.clone()));
-    drop(Node::<TombstoneRow>::decode(bytes.clone()));
+    drop(Node::<TimeRecord>::decode(bytes.clone()));
+    drop(Node::<TombstoneRecord>::decode(bytes.clone()));
     drop(Node::<FileTerm>::decode(bytes.clone()));
-    drop(Node::<NameRow>::decode(bytes.clone()));
+    drop(Node::<NameRecord>::decode(bytes.clone()));
     drop(Header::decode(bytes.clone()));
     let read = |bytes| {
         let block = EntryBlock::decode(bytes)?;

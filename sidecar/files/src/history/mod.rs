@@ -27,7 +27,7 @@ mod lookup;
 mod memory;
 mod postings;
 mod reader;
-mod rows;
+mod records;
 mod sorter;
 mod table;
 mod writer;
@@ -45,5 +45,5 @@ pub use lookup::{
 };
 pub use memory::MemoryBlock;
 pub use reader::{BlockLocation, DataSource, FileReader};
-pub use rows::TypeSummary;
+pub use records::TypeSummary;
 pub use writer::{FileWriter, WriteOptions};

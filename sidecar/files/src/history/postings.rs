@@ -4,7 +4,7 @@
 use crate::history::block::{Access, Block, BlockReader, BlockWriter};
 use crate::history::error::Error;
 use crate::history::footer::Footer;
-use crate::history::rows::BlockRow;
+use crate::history::records::BlockRecord;
 use crate::history::table::{Table, TableWriter};
 use crate::index::{BloomFilter, Direction, Posting, PostingSource, Span, TermBlock, TermCursor};
 use bytes::Bytes;
@@ -41,7 +41,7 @@ pub(crate) fn write_postings<W: Write>(
         let Some(&last) = terms.last() else { return Ok(()) };
         let mut filter = BloomFilter::with_capacity(terms.len() as u64);
         terms.drain(..).for_each(|term| filter.insert(filter_key(term)));
-        filters.push(BlockRow { last, block: out.append(filter.bytes())? }, out)
+        filters.push(BlockRecord { last, block: out.append(filter.bytes())? }, out)
     };
     for posting in sorted {
         let posting = posting?;
@@ -65,10 +65,13 @@ pub(crate) struct PostingReader<'a> {
 
 impl PostingReader<'_> {
     fn may_contain(&self, term: u64) -> Result<bool, Error> {
-        let is_before = |row: &BlockRow| row.last < term;
+        let is_before = |record: &BlockRecord| record.last < term;
         let found = self.footer.filters.seek(self.blocks, Direction::Forward, Access::Lookup, is_before)?;
         let Some(found) = found else { return Ok(false) };
-        Ok(self.blocks.read::<BloomFilter>(found.row().block, Access::Lookup)?.may_contain(filter_key(term)))
+        Ok(self
+            .blocks
+            .read::<BloomFilter>(found.record().block, Access::Lookup)?
+            .may_contain(filter_key(term)))
     }
 }
 
@@ -84,12 +87,12 @@ impl PostingSource for PostingReader<'_> {
             let bound = Posting { term, index: from + u64::from(direction == Direction::Backward) };
             let is_before = |posting: &Posting| *posting < bound;
             let found = self.footer.postings.seek(self.blocks, direction, Access::Lookup, is_before)?;
-            let rows = found.as_ref().map_or(&[][..], |found| &found.leaf.rows);
-            let start = rows.partition_point(|posting| posting.term < term);
-            let end = rows.partition_point(|posting| posting.term <= term);
+            let records = found.as_ref().map_or(&[][..], |found| &found.leaf.records);
+            let start = records.partition_point(|posting| posting.term < term);
+            let end = records.partition_point(|posting| posting.term <= term);
             Ok(TermBlock {
-                indexes: rows[start..end].iter().map(|posting| posting.index).collect(),
-                is_last: if direction == Direction::Forward { end < rows.len() } else { start > 0 },
+                indexes: records[start..end].iter().map(|posting| posting.index).collect(),
+                is_last: if direction == Direction::Forward { end < records.len() } else { start > 0 },
             })
         })
     }

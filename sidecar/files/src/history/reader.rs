@@ -7,8 +7,8 @@ use crate::history::error::Error;
 use crate::history::folder::path;
 use crate::history::footer::{FOOTER_BYTES, Footer};
 use crate::history::postings::PostingReader;
-use crate::history::rows::{BlockRow, TimeRow, TombstoneRow, TypeSummary};
-use crate::history::table::Rows;
+use crate::history::records::{BlockRecord, TimeRecord, TombstoneRecord, TypeSummary};
+use crate::history::table::Records;
 use crate::index::{Direction, Item, Matches, Posting, Search, Span};
 use bytes::Bytes;
 use std::ops::RangeInclusive;
@@ -30,9 +30,9 @@ pub struct BlockLocation {
     pub bytes: std::ops::Range<u64>,
 }
 
-impl From<BlockRow> for BlockLocation {
-    fn from(row: BlockRow) -> BlockLocation {
-        BlockLocation { last: Index(row.last), bytes: row.block.bytes() }
+impl From<BlockRecord> for BlockLocation {
+    fn from(record: BlockRecord) -> BlockLocation {
+        BlockLocation { last: Index(record.last), bytes: record.block.bytes() }
     }
 }
 
@@ -103,12 +103,12 @@ impl FileReader {
         self.blocks.decode(pointer, access, || Ok(bytes))
     }
 
-    fn block_rows(&self, start: Index, direction: Direction) -> Result<Rows<BlockRow>, Error> {
+    fn block_records(&self, start: Index, direction: Direction) -> Result<Records<BlockRecord>, Error> {
         let before = match direction {
             Direction::Forward => start.0.saturating_sub(1),
-            Direction::Backward => self.find_block(start)?.map_or(u64::MAX, |row| row.last),
+            Direction::Backward => self.find_block(start)?.map_or(u64::MAX, |record| record.last),
         };
-        Ok(self.footer.blocks.rows(&self.blocks, direction, |row: &BlockRow| row.last <= before))
+        Ok(self.footer.blocks.records(&self.blocks, direction, |record: &BlockRecord| record.last <= before))
     }
 
     /// The blocks that a scan from this index reads. Forwards, the first is the one that [`FileReader::entry`] reads.
@@ -120,7 +120,7 @@ impl FileReader {
         start: Index,
         direction: Direction,
     ) -> Result<impl Iterator<Item = Result<BlockLocation, Error>> + use<>, Error> {
-        Ok(self.block_rows(start, direction)?.map(|row| row.map(BlockLocation::from)))
+        Ok(self.block_records(start, direction)?.map(|record| record.map(BlockLocation::from)))
     }
 
     /// The time of the first entry from this index on, with the last index that shares it. It needs only the tables.
@@ -128,16 +128,16 @@ impl FileReader {
     /// # Errors
     /// If they are unreadable or damaged.
     pub fn time_from(&self, index: Index) -> Result<Option<(Index, Option<Time>)>, Error> {
-        let is_before = |row: &TimeRow| row.last < index;
+        let is_before = |record: &TimeRecord| record.last < index;
         let found = self.footer.times.seek(&self.blocks, Direction::Forward, Access::Lookup, is_before)?;
-        Ok(found.map(|found| (found.row().last, found.row().time)))
+        Ok(found.map(|found| (found.record().last, found.record().time)))
     }
 
     /// The block that has this index, or else the next one.
-    fn find_block(&self, index: Index) -> Result<Option<BlockRow>, Error> {
-        let is_before = |row: &BlockRow| row.last < index.0;
+    fn find_block(&self, index: Index) -> Result<Option<BlockRecord>, Error> {
+        let is_before = |record: &BlockRecord| record.last < index.0;
         let found = self.footer.blocks.seek(&self.blocks, Direction::Forward, Access::Lookup, is_before)?;
-        Ok(found.map(|found| *found.row()))
+        Ok(found.map(|found| *found.record()))
     }
 
     /// The entries in a range. Each shares the buffer of its block.
@@ -152,7 +152,7 @@ impl FileReader {
             first,
             last,
             direction,
-            rows: None,
+            records: None,
             block: None,
             is_last_block: false,
         }
@@ -163,14 +163,16 @@ impl FileReader {
     /// # Errors
     /// If a block is unreadable or damaged.
     pub fn entry(&self, index: Index) -> Result<Option<LogEntry>, Error> {
-        let Some(row) = self.find_block(index)? else { return Ok(None) };
+        let Some(record) = self.find_block(index)? else { return Ok(None) };
         if !self.is_evicted() {
-            match self.blocks.read_once(row.block, |content| find_entry(content, index)) {
+            match self.blocks.read_once(record.block, |content| find_entry(content, index)) {
                 Ok(None) | Err(Error::Evicted { .. }) => {}
                 found => return found.map(Option::flatten),
             }
         }
-        self.read_entries(row.block, Access::Lookup)?.find(index).map_err(|error| self.blocks.damaged(error))
+        self.read_entries(record.block, Access::Lookup)?
+            .find(index)
+            .map_err(|error| self.blocks.damaged(error))
     }
 
     /// Finds the entries in `span` that match any of `items`, as [`crate::index::View::search`] does.
@@ -197,7 +199,7 @@ impl FileReader {
 
     /// The distinct terms, ascending.
     pub(crate) fn terms(&self) -> impl Iterator<Item = Result<u64, Error>> + use<> {
-        let postings = self.footer.postings.rows(&self.blocks, Direction::Forward, |_: &Posting| false);
+        let postings = self.footer.postings.records(&self.blocks, Direction::Forward, |_: &Posting| false);
         let mut previous = None;
         postings.filter_map(move |posting| match posting {
             Ok(Posting { term, .. }) => (previous.replace(term) != Some(term)).then_some(Ok(term)),
@@ -207,25 +209,31 @@ impl FileReader {
 
     /// The streams whose tags are `from` or greater, ascending.
     pub fn streams(&self, from: &str) -> impl Iterator<Item = Result<StreamSummary, Error>> + use<> {
-        self.footer.streams.rows(&self.blocks, Direction::Forward, |row: &StreamSummary| *row.tag < *from)
+        self.footer
+            .streams
+            .records(&self.blocks, Direction::Forward, |record: &StreamSummary| *record.tag < *from)
     }
 
     /// The types whose names are `from` or greater, ascending.
     pub fn types(&self, from: &str) -> impl Iterator<Item = Result<TypeSummary, Error>> + use<> {
-        let rows =
-            self.footer.types.rows(&self.blocks, Direction::Forward, |row: &StreamSummary| *row.tag < *from);
-        rows.map(|row| row.map(|row| TypeSummary { name: row.tag, entries: row.entries, last: row.last }))
+        let records =
+            self.footer
+                .types
+                .records(&self.blocks, Direction::Forward, |record: &StreamSummary| *record.tag < *from);
+        records.map(|record| {
+            record.map(|record| TypeSummary { name: record.tag, entries: record.entries, last: record.last })
+        })
     }
 
     /// The tombstones of all kinds up to an index, newest first. They are from the tables, and have only their tags and markers.
     pub fn tombstones(&self, through: Index) -> impl Iterator<Item = Result<(Index, Entry), Error>> + use<> {
         let blocks = self.blocks.clone();
-        let rows = self
-            .footer
-            .tombstones
-            .rows(&blocks, Direction::Backward, |row: &TombstoneRow| row.index <= through);
-        rows.map(move |row| {
-            let TombstoneRow { index, marker, tag } = row?;
+        let records =
+            self.footer
+                .tombstones
+                .records(&blocks, Direction::Backward, |record: &TombstoneRecord| record.index <= through);
+        records.map(move |record| {
+            let TombstoneRecord { index, marker, tag } = record?;
             Ok((index, Entry::tombstone(&tag, marker).map_err(|error| blocks.damaged(error))?))
         })
     }
@@ -236,7 +244,7 @@ struct Entries {
     first: Index,
     last: Index,
     direction: Direction,
-    rows: Option<Rows<BlockRow>>,
+    records: Option<Records<BlockRecord>>,
     /// The current block, and the positions that remain in it.
     block: Option<(Arc<EntryBlock>, std::ops::Range<usize>)>,
     is_last_block: bool,
@@ -245,21 +253,21 @@ struct Entries {
 impl Entries {
     /// Reads the next block; false if there is none in the range.
     fn next_block(&mut self) -> Result<bool, Error> {
-        let (rows, access) = match &mut self.rows {
+        let (records, access) = match &mut self.records {
             _ if self.is_last_block => return Ok(false),
-            Some(rows) => (rows, Access::Scan),
+            Some(records) => (records, Access::Scan),
             none => {
                 let start = if self.direction == Direction::Forward { self.first } else { self.last };
-                let rows = self.reader.block_rows(start, self.direction)?;
+                let records = self.reader.block_records(start, self.direction)?;
                 // A reader of small pages returns to this block.
-                (none.insert(rows), Access::Lookup)
+                (none.insert(records), Access::Lookup)
             }
         };
-        let Some(row) = rows.next().transpose()?.filter(|row| row.last >= self.first.0) else {
+        let Some(record) = records.next().transpose()?.filter(|record| record.last >= self.first.0) else {
             return Ok(false);
         };
-        self.is_last_block = self.direction == Direction::Forward && row.last >= self.last.0;
-        let block = self.reader.read_entries(row.block, access)?;
+        self.is_last_block = self.direction == Direction::Forward && record.last >= self.last.0;
+        let block = self.reader.read_entries(record.block, access)?;
         let positions = block.positions(self.first, self.last);
         self.block = Some((block, positions));
         Ok(true)

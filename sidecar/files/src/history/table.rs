@@ -1,9 +1,9 @@
 //! A sorted table: a static B+ tree that is written bottom-up, one node in each block.
 //!
 //! ```text
-//!   node   height (1), number of rows, their columns, and above the leaves a pointer for each row
+//!   node   height (1), number of records, their columns, and above the leaves a pointer for each record
 //! ```
-//! A row of a branch is the last row of its child.
+//! A record of a branch is the last record of its child.
 
 use crate::history::block::{Access, Block, BlockReader, BlockWriter, Pointer};
 use crate::history::columns::{ColumnReader, ColumnWriter};
@@ -15,17 +15,17 @@ use std::io::Write;
 use std::sync::Arc;
 use synod_log::codec::{DecodeError, Reader, Writer};
 
-/// A row of a table.
-pub(crate) trait Row: Clone + Send + Sync + 'static {
-    /// The most rows in a node.
+/// A record of a table.
+pub(crate) trait Record: Clone + Send + Sync + 'static {
+    /// The most records in a node.
     const PER_NODE: usize;
 
     /// Compares the keys, which are unique in a table.
     fn compare(&self, other: &Self) -> Ordering;
-    /// Encodes the row as a difference from the previous one in its node.
+    /// Encodes the record as a difference from the previous one in its node.
     fn write(&self, previous: Option<&Self>, w: &mut ColumnWriter);
     fn read(previous: Option<&Self>, r: &mut ColumnReader) -> Result<Self, DecodeError>;
-    /// Combines two rows with one key; their order must not matter.
+    /// Combines two records with one key; their order must not matter.
     fn absorb(&mut self, _other: &Self) {}
     /// Approximate memory, in bytes.
     fn memory(&self) -> usize {
@@ -38,54 +38,54 @@ pub(crate) struct Node<T> {
     /// 0 for a leaf.
     height: u8,
     /// Ascending, and in a stored node at least one.
-    pub(crate) rows: Vec<T>,
+    pub(crate) records: Vec<T>,
     children: Vec<Pointer>,
 }
 
-impl<T: Row> Node<T> {
+impl<T: Record> Node<T> {
     fn encode(&self) -> Bytes {
-        let mut w = Writer::with_capacity(16 * self.rows.len());
+        let mut w = Writer::with_capacity(16 * self.records.len());
         w.u8(self.height);
-        w.varint(self.rows.len() as u64);
+        w.varint(self.records.len() as u64);
         let (mut previous, mut columns) = (None, ColumnWriter::default());
-        self.rows.iter().for_each(|row| row.write(previous.replace(row), &mut columns));
+        self.records.iter().for_each(|record| record.write(previous.replace(record), &mut columns));
         columns.finish(&mut w);
         self.children.iter().for_each(|child| child.write(&mut w));
         w.finish()
     }
 }
 
-impl<T: Row> Block for Node<T> {
+impl<T: Record> Block for Node<T> {
     fn decode(bytes: Bytes) -> Result<Node<T>, DecodeError> {
         let mut r = Reader::new(bytes);
-        let (height, count) = (r.u8()?, r.short_length("rows", T::PER_NODE, 0)?);
-        let (mut rows, mut columns) = (Vec::with_capacity(count), ColumnReader::new(&mut r)?);
+        let (height, count) = (r.u8()?, r.short_length("records", T::PER_NODE, 0)?);
+        let (mut records, mut columns) = (Vec::with_capacity(count), ColumnReader::new(&mut r)?);
         for _ in 0..count {
-            rows.push(T::read(rows.last(), &mut columns)?);
+            records.push(T::read(records.last(), &mut columns)?);
         }
-        if rows.is_empty() || !rows.is_sorted_by(|one, next| one.compare(next).is_lt()) {
+        if records.is_empty() || !records.is_sorted_by(|one, next| one.compare(next).is_lt()) {
             return Err(DecodeError::OutOfOrder);
         }
         let children = if height == 0 { 0 } else { count };
         let children = (0..children).map(|_| Pointer::read(&mut r)).collect::<Result<_, _>>()?;
-        r.end().map(|()| Node { height, rows, children })
+        r.end().map(|()| Node { height, records, children })
     }
 
     fn memory(&self) -> usize {
-        self.rows.iter().map(T::memory).sum::<usize>() + size_of_val(&self.children[..])
+        self.records.iter().map(T::memory).sum::<usize>() + size_of_val(&self.children[..])
     }
 }
 
-/// Writes a table from its rows in order. It holds one node of each height.
+/// Writes a table from its records in order. It holds one node of each height.
 pub(crate) struct TableWriter<T>(Vec<Node<T>>);
 
-impl<T: Row> TableWriter<T> {
+impl<T: Record> TableWriter<T> {
     pub(crate) fn new() -> TableWriter<T> {
         TableWriter(Vec::new())
     }
 
-    pub(crate) fn push(&mut self, row: T, out: &mut BlockWriter<impl Write>) -> Result<(), Error> {
-        self.node_with_room(0, out).map(|leaf| leaf.rows.push(row))
+    pub(crate) fn push(&mut self, record: T, out: &mut BlockWriter<impl Write>) -> Result<(), Error> {
+        self.node_with_room(0, out).map(|leaf| leaf.records.push(record))
     }
 
     fn node_with_room(
@@ -94,8 +94,8 @@ impl<T: Row> TableWriter<T> {
         out: &mut BlockWriter<impl Write>,
     ) -> Result<&mut Node<T>, Error> {
         match self.0.get(height) {
-            None => self.0.push(Node { height: height as u8, rows: Vec::new(), children: Vec::new() }),
-            Some(node) if node.rows.len() == T::PER_NODE => self.flush(height, out)?,
+            None => self.0.push(Node { height: height as u8, records: Vec::new(), children: Vec::new() }),
+            Some(node) if node.records.len() == T::PER_NODE => self.flush(height, out)?,
             Some(_) => {}
         }
         Ok(&mut self.0[height])
@@ -103,11 +103,11 @@ impl<T: Row> TableWriter<T> {
 
     fn flush(&mut self, height: usize, out: &mut BlockWriter<impl Write>) -> Result<(), Error> {
         let node = &mut self.0[height];
-        let (pointer, last) = (out.append(&node.encode())?, node.rows.pop());
-        node.rows.clear();
+        let (pointer, last) = (out.append(&node.encode())?, node.records.pop());
+        node.records.clear();
         node.children.clear();
         let parent = self.node_with_room(height + 1, out)?;
-        parent.rows.extend(last);
+        parent.records.extend(last);
         parent.children.push(pointer);
         Ok(())
     }
@@ -129,31 +129,31 @@ pub(crate) struct Table {
     pub(crate) root: Option<Pointer>,
 }
 
-/// A row in its leaf.
+/// A record in its leaf.
 pub(crate) struct Position<T> {
     pub(crate) leaf: Arc<Node<T>>,
     at: usize,
 }
 
 impl<T> Position<T> {
-    pub(crate) fn row(&self) -> &T {
-        &self.leaf.rows[self.at]
+    pub(crate) fn record(&self) -> &T {
+        &self.leaf.records[self.at]
     }
 }
 
 impl Table {
-    /// Writes a table with these rows, which ascend.
-    pub(crate) fn write<T: Row>(
-        mut rows: impl Iterator<Item = Result<T, Error>>,
+    /// Writes a table with these records, which ascend.
+    pub(crate) fn write<T: Record>(
+        mut records: impl Iterator<Item = Result<T, Error>>,
         out: &mut BlockWriter<impl Write>,
     ) -> Result<Table, Error> {
         let mut writer = TableWriter::new();
-        rows.try_for_each(|row| writer.push(row?, out))?;
+        records.try_for_each(|record| writer.push(record?, out))?;
         writer.finish(out)
     }
 
-    /// `is_before` holds for the first rows. Finds the row after them, or backwards the last of them.
-    pub(crate) fn seek<T: Row>(
+    /// `is_before` holds for the first records. Finds the record after them, or backwards the last of them.
+    pub(crate) fn seek<T: Record>(
         self,
         blocks: &BlockReader,
         direction: Direction,
@@ -162,19 +162,19 @@ impl Table {
     ) -> Result<Option<Position<T>>, Error> {
         let Some(root) = self.root else { return Ok(None) };
         let mut node: Arc<Node<T>> = blocks.read(root, Access::Lookup)?;
-        // Backwards: the nearest subtree on the left of the path, in case the leaf has no row that is before.
+        // Backwards: the nearest subtree on the left of the path, in case the leaf has no record that is before.
         let mut left = None;
         loop {
-            let at = node.rows.partition_point(&is_before);
+            let at = node.records.partition_point(&is_before);
             let (parent, child) = match (direction, node.height, at) {
-                (Direction::Forward, ..) if at == node.rows.len() => return Ok(None),
+                (Direction::Forward, ..) if at == node.records.len() => return Ok(None),
                 (Direction::Forward, 0, _) => return Ok(Some(Position { leaf: node, at })),
                 (Direction::Backward, 0, 1..) => return Ok(Some(Position { leaf: node, at: at - 1 })),
                 (Direction::Backward, 0, 0) => match left.take() {
                     Some(subtree) => subtree,
                     None => return Ok(None),
                 },
-                (Direction::Backward, ..) if at == node.rows.len() => (node, at - 1),
+                (Direction::Backward, ..) if at == node.records.len() => (node, at - 1),
                 (Direction::Backward, _, 1..) => {
                     left = Some((node.clone(), at - 1));
                     (node, at)
@@ -183,50 +183,51 @@ impl Table {
             };
             node = blocks
                 .read(parent.children[child], if parent.height == 1 { access } else { Access::Lookup })?;
-            let has_last_row = node.rows.last().is_some_and(|last| last.compare(&parent.rows[child]).is_eq());
-            if node.height != parent.height - 1 || !has_last_row {
+            let has_last_record =
+                node.records.last().is_some_and(|last| last.compare(&parent.records[child]).is_eq());
+            if node.height != parent.height - 1 || !has_last_record {
                 return Err(blocks.damaged("a node of a table does not match its parent"));
             }
         }
     }
 
-    /// The rows from the one that [`Table::seek`] finds. They end after an error.
-    pub(crate) fn rows<T: Row>(
+    /// The records from the one that [`Table::seek`] finds. They end after an error.
+    pub(crate) fn records<T: Record>(
         self,
         blocks: &Arc<BlockReader>,
         direction: Direction,
         is_before: impl Fn(&T) -> bool,
-    ) -> Rows<T> {
+    ) -> Records<T> {
         let next = self.seek(blocks, direction, Access::Lookup, is_before).transpose();
-        Rows { table: self, blocks: blocks.clone(), direction, next }
+        Records { table: self, blocks: blocks.clone(), direction, next }
     }
 }
 
 /// An iterator over a table, which holds one leaf.
-pub(crate) struct Rows<T> {
+pub(crate) struct Records<T> {
     table: Table,
     blocks: Arc<BlockReader>,
     direction: Direction,
     next: Option<Result<Position<T>, Error>>,
 }
 
-impl<T: Row> Iterator for Rows<T> {
+impl<T: Record> Iterator for Records<T> {
     type Item = Result<T, Error>;
 
     fn next(&mut self) -> Option<Result<T, Error>> {
         Some(self.next.take()?.map(|Position { leaf, at }| {
-            let row = leaf.rows[at].clone();
+            let record = leaf.records[at].clone();
             let (at, before) = match self.direction {
                 Direction::Forward => (at + 1, Ordering::Equal),
                 Direction::Backward => (at.wrapping_sub(1), Ordering::Less),
             };
-            self.next = if at < leaf.rows.len() {
+            self.next = if at < leaf.records.len() {
                 Some(Ok(Position { leaf, at }))
             } else {
-                let is_before = |other: &T| other.compare(&row) <= before;
+                let is_before = |other: &T| other.compare(&record) <= before;
                 self.table.seek(&self.blocks, self.direction, Access::Scan, is_before).transpose()
             };
-            row
+            record
         }))
     }
 }

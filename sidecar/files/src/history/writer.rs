@@ -6,7 +6,7 @@ use crate::history::error::Error;
 use crate::history::folder::Import;
 use crate::history::footer::{FOOTER_BYTES, Footer};
 use crate::history::postings::write_postings;
-use crate::history::rows::{BlockRow, TimeRow, TombstoneRow};
+use crate::history::records::{BlockRecord, TimeRecord, TombstoneRecord};
 use crate::history::sorter::{Scratch, Sorter};
 use crate::history::table::Table;
 use crate::index::Posting;
@@ -20,7 +20,7 @@ use synod_log::value::{Entry, LogEntry};
 /// The resources of a writer. They do not affect the file's bytes.
 #[derive(Clone)]
 pub struct WriteOptions {
-    /// Memory for sorting the postings, and as much for the streams. More rows go to a scratch file.
+    /// Memory for sorting the postings, and as much for the streams. More records go to a scratch file.
     pub sort_bytes: usize,
     /// Whether the write may continue.
     pub check: WriteCheck,
@@ -40,14 +40,14 @@ pub struct FileWriter {
     out: BlockWriter<Import>,
     block: EntryBlockWriter,
     scratch: Scratch,
-    blocks: Sorter<BlockRow>,
+    blocks: Sorter<BlockRecord>,
     postings: Sorter<Posting>,
     streams: Sorter<StreamSummary>,
     types: Sorter<StreamSummary>,
-    times: Sorter<TimeRow>,
-    /// The row of the last entry, which the next one may extend.
-    time: Option<TimeRow>,
-    tombstones: Sorter<TombstoneRow>,
+    times: Sorter<TimeRecord>,
+    /// The record of the last entry, which the next one may extend.
+    time: Option<TimeRecord>,
+    tombstones: Sorter<TombstoneRecord>,
 }
 
 impl FileWriter {
@@ -98,9 +98,9 @@ impl FileWriter {
             self.end_block()?;
         }
         self.block.push(index, logged);
-        let previous = self.time.replace(TimeRow { last: index, time: logged.time });
-        if let Some(row) = previous.filter(|row| row.time != logged.time) {
-            self.times.push(row, &mut self.scratch)?;
+        let previous = self.time.replace(TimeRecord { last: index, time: logged.time });
+        if let Some(record) = previous.filter(|record| record.time != logged.time) {
+            self.times.push(record, &mut self.scratch)?;
         }
         if logged.entry.has_fields() { self.add_to_tables(index, &logged.entry) } else { Ok(()) }
     }
@@ -109,23 +109,23 @@ impl FileWriter {
         let scratch = &mut self.scratch;
         let marker = entry.system_kind().filter(|marker| marker.is_tombstone());
         if let Some(marker) = marker {
-            self.tombstones.push(TombstoneRow { index, marker, tag: entry.tags().collect() }, scratch)?;
+            self.tombstones.push(TombstoneRecord { index, marker, tag: entry.tags().collect() }, scratch)?;
         }
         let (entries, tombstone) = if marker.is_some() { (0, index) } else { (1, Index(0)) };
-        let row = |name: &str| StreamSummary { tag: name.to_owned(), entries, last: index, tombstone };
+        let record = |name: &str| StreamSummary { tag: name.to_owned(), entries, last: index, tombstone };
         entry
             .terms(self.hasher)
             .try_for_each(|term| self.postings.push(Posting { term: term.0, index: index.0 }, scratch))?;
-        entry.tags().try_for_each(|tag| self.streams.push(row(tag), scratch))?;
-        entry.event_type().map_or(Ok(()), |name| self.types.push(row(name), scratch))
+        entry.tags().try_for_each(|tag| self.streams.push(record(tag), scratch))?;
+        entry.event_type().map_or(Ok(()), |name| self.types.push(record(name), scratch))
     }
 
     fn end_block(&mut self) -> Result<(), Error> {
         if self.block.is_empty() {
             return Ok(());
         }
-        let row = BlockRow { last: self.block.last.0, block: self.out.append(&self.block.take())? };
-        self.blocks.push(row, &mut self.scratch)
+        let record = BlockRecord { last: self.block.last.0, block: self.out.append(&self.block.take())? };
+        self.blocks.push(record, &mut self.scratch)
     }
 
     /// Writes the tables, and makes the file durable under its name.
@@ -141,7 +141,7 @@ impl FileWriter {
         let (postings, filters) = write_postings(self.postings.finish(scratch)?, out)?;
         let streams = Table::write(self.streams.finish(scratch)?, out)?;
         let types = Table::write(self.types.finish(scratch)?, out)?;
-        self.time.into_iter().try_for_each(|row| self.times.push(row, scratch))?;
+        self.time.into_iter().try_for_each(|record| self.times.push(record, scratch))?;
         let times = Table::write(self.times.finish(scratch)?, out)?;
         let tombstones = Table::write(self.tombstones.finish(scratch)?, out)?;
         drop(self.scratch);

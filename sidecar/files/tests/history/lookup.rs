@@ -104,7 +104,7 @@ fn lookup_among_500_files_selects_only_those_with_the_term() {
         log.index.select(&log.manifest, WHOLE_LOG, &[all_of(&["all", "own:9"])], &mut budget).len(),
         1
     );
-    assert_eq!(budget, 98, "the rows of the common term were read");
+    assert_eq!(budget, 98, "the records of the common term were read");
 }
 
 #[test]

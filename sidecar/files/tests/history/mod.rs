@@ -207,9 +207,13 @@ fn dictionaries_equal_a_scan() {
         }
     }
     for from in ["", "order:5", "order:503", "user:", "z"] {
-        assert!(collect(reader.streams(from)).iter().eq(streams.range(from..).map(|(_, row)| row)), "{from}");
+        assert!(
+            collect(reader.streams(from)).iter().eq(streams.range(from..).map(|(_, record)| record)),
+            "{from}"
+        );
     }
-    let types = collect(reader.types("type-1")).into_iter().map(|row| (row.name, row.entries as usize));
+    let types =
+        collect(reader.types("type-1")).into_iter().map(|record| (record.name, record.entries as usize));
     let count = |name| entries.iter().filter(|(_, logged)| logged.entry.event_type() == Some(name)).count();
     assert!(types.eq(["type-1", "type-2"].map(|name| (name.to_owned(), count(name)))));
 }

@@ -18,7 +18,7 @@ const MIN_FILES: usize = 8;
 /// The most files that are read at once, so that they share the cache's descriptors with the readers.
 const FILES_PER_STEP: usize = 12;
 /// Each run is this many times as large as all smaller ones together. So the number of runs is logarithmic, and so is the number
-/// of times that a row is copied.
+/// of times that a record is copied.
 const LEVEL_RATIO: u64 = 8;
 /// A run below this size takes in the smaller ones at once.
 const SMALL_RUN_BYTES: u64 = 256 << 10;
@@ -114,7 +114,7 @@ impl FileCompactor {
     fn add_files(&self, coverage: &Coverage, source: &dyn FileSource, mut room: u64) -> Result<bool, Error> {
         let (mut digests, mut inputs) = (Vec::new(), Vec::<Source<FileTerm>>::new());
         for file in coverage.unindexed.iter().map(|position| &coverage.manifest.files[*position]) {
-            // A file's rows are smaller than its tables.
+            // A file's records are smaller than its tables.
             let table_bytes = file.length.saturating_sub(file.layout.data_bytes);
             if table_bytes > room || digests.len() == FILES_PER_STEP {
                 break;
@@ -141,8 +141,8 @@ impl FileCompactor {
         for MappedRun { run, positions, .. } in runs {
             let numbers = Vec::from_iter(positions.iter().map(|at| kept.binary_search(at.as_ref()?).ok()));
             let run = run.clone();
-            inputs.push(Box::new(run.rows_from(0).filter_map(move |row| match row {
-                Ok(row) => Some(Ok(row.with_file((*numbers.get(row.file())?)?))),
+            inputs.push(Box::new(run.records_from(0).filter_map(move |record| match record {
+                Ok(record) => Some(Ok(record.with_file((*numbers.get(record.file())?)?))),
                 Err(error) => {
                     run.report(&error);
                     Some(Err(error))

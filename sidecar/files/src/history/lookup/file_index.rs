@@ -3,7 +3,7 @@
 use super::file_run::{FileRun, FileTerm};
 use crate::history::error::Error;
 use crate::history::reader::FileReader;
-use crate::history::table::Rows;
+use crate::history::table::Records;
 use crate::index::{Fingerprint, Item, Posting};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -13,11 +13,11 @@ use synod_log::history::{HistoryFile, Manifest, Range};
 
 /// Searching this many files costs no more than a lookup that might exclude them.
 const FEW_FILES: usize = 2;
-/// A clause with more rows in a run is read only if its item has no rarer clause. Most types are in every file.
-const RARE_ROWS: usize = 32;
-/// Rows that one step of a [`RunCheck`] reads, and their approximate size.
-const CHECK_ROWS: usize = 65_536;
-const ROW_BYTES: usize = 5;
+/// A clause with more records in a run is read only if its item has no rarer clause. Most types are in every file.
+const RARE_RECORDS: usize = 32;
+/// Records that one step of a [`RunCheck`] reads, and their approximate size.
+const CHECK_RECORDS: usize = 65_536;
+const RECORD_BYTES: usize = 5;
 
 /// The history files on this disk.
 pub trait FileSource {
@@ -73,43 +73,43 @@ fn within<'a>(sorted: &'a [usize], wanted: &std::ops::Range<usize>) -> &'a [usiz
 }
 
 impl MappedRun {
-    pub(super) fn position_of(&self, row: FileTerm) -> Option<usize> {
-        self.positions.get(row.file()).copied().flatten()
+    pub(super) fn position_of(&self, record: FileTerm) -> Option<usize> {
+        self.positions.get(record.file()).copied().flatten()
     }
 
-    /// The files that may have any of the terms; `None` if that takes more than `max_rows`.
+    /// The files that may have any of the terms; `None` if that takes more than `max_records`.
     fn files_with_any(
         &self,
         terms: &[u64],
-        max_rows: usize,
+        max_records: usize,
         cost: &mut usize,
     ) -> Result<Option<Vec<usize>>, Error> {
-        let (mut files, mut rows) = (Vec::new(), 0);
+        let (mut files, mut records) = (Vec::new(), 0);
         for &term in terms {
             *cost += 1;
-            for row in self.run.rows_from(term) {
-                let row = row?;
-                if row != FileTerm::new(term, row.file()) {
+            for record in self.run.records_from(term) {
+                let record = record?;
+                if record != FileTerm::new(term, record.file()) {
                     break;
                 }
-                if rows == max_rows {
+                if records == max_records {
                     return Ok(None);
                 }
-                rows += 1;
-                files.extend(self.position_of(row));
+                records += 1;
+                files.extend(self.position_of(record));
             }
         }
-        *cost += rows / RARE_ROWS;
+        *cost += records / RARE_RECORDS;
         Ok(Some(sorted_set(files)))
     }
 
     /// Intersects the files of the item's clauses. A clause that is left out only makes the result larger.
     fn files_of_item(&self, item: &Item, cost: &mut usize) -> Result<Vec<usize>, Error> {
-        for max_rows in [RARE_ROWS, usize::MAX] {
+        for max_records in [RARE_RECORDS, usize::MAX] {
             let clauses = item.all_of.chunks(1).chain([&item.any_of[..]]).filter(|terms| !terms.is_empty());
             let mut common: Option<Vec<usize>> = None;
             for terms in clauses {
-                let Some(mut files) = self.files_with_any(terms, max_rows, cost)? else { continue };
+                let Some(mut files) = self.files_with_any(terms, max_records, cost)? else { continue };
                 if let Some(earlier) = &common {
                     files.retain(|file| earlier.binary_search(file).is_ok());
                 }
@@ -198,7 +198,7 @@ impl FileIndex {
         let file =
             |position: &Option<usize>| Some((manifest.files[(*position)?].clone(), Fingerprint::default()));
         Some(RunCheck {
-            rows: run.rows_from(0),
+            records: run.records_from(0),
             run: run.clone(),
             files: positions.iter().map(file).collect(),
         })
@@ -221,7 +221,7 @@ impl FileIndex {
 /// Compares a run with its files. Checksums find damage; only this finds a run that is intact but wrong.
 pub struct RunCheck {
     run: Arc<FileRun>,
-    rows: Rows<FileTerm>,
+    records: Records<FileTerm>,
     /// By number: the listed files that remain to be compared, each with the terms that the run has for it.
     files: Vec<Option<(HistoryFile, Fingerprint)>>,
 }
@@ -235,27 +235,27 @@ impl RunCheck {
         if self.run.is_discarded() {
             return Ok(None);
         }
-        let posting = |row: FileTerm| Posting { term: row.short_term(), index: 1 };
-        let mut rows = 0;
-        for row in self.rows.by_ref().take(CHECK_ROWS) {
-            let row = row.inspect_err(|error| self.run.report(error))?;
-            if let Some(Some((_, stored))) = self.files.get_mut(row.file()) {
-                stored.add(posting(row));
+        let posting = |record: FileTerm| Posting { term: record.short_term(), index: 1 };
+        let mut records = 0;
+        for record in self.records.by_ref().take(CHECK_RECORDS) {
+            let record = record.inspect_err(|error| self.run.report(error))?;
+            if let Some(Some((_, stored))) = self.files.get_mut(record.file()) {
+                stored.add(posting(record));
             }
-            rows += 1;
+            records += 1;
         }
-        if rows > 0 {
-            return Ok(Some(rows * ROW_BYTES));
+        if records > 0 {
+            return Ok(Some(records * RECORD_BYTES));
         }
         let Some((file, stored)) = self.files.iter_mut().find_map(Option::take) else { return Ok(None) };
         let Some(reader) = source.open(&file) else { return Ok(Some(0)) };
         let (mut expected, mut previous) = (Fingerprint::default(), None);
         for term in reader.terms() {
-            let row = FileTerm::new(term?, 0);
-            if previous.replace(row) != Some(row) {
-                expected.add(posting(row));
+            let record = FileTerm::new(term?, 0);
+            if previous.replace(record) != Some(record) {
+                expected.add(posting(record));
             }
-            rows += 1;
+            records += 1;
         }
         if expected != stored {
             self.run.discard();
@@ -264,6 +264,6 @@ impl RunCheck {
                 format!("it differs from the file of {}", file.range()),
             ));
         }
-        Ok(Some(rows * ROW_BYTES))
+        Ok(Some(records * RECORD_BYTES))
     }
 }

@@ -11,7 +11,7 @@ use crate::history::cache::Cache;
 use crate::history::columns::{ColumnReader, ColumnWriter};
 use crate::history::error::Error;
 use crate::history::folder::SYNC_BYTES;
-use crate::history::table::{Row, Rows, Table, TableWriter};
+use crate::history::table::{Record, Records, Table, TableWriter};
 use crate::index::Direction;
 use bytes::Bytes;
 use std::cmp::Ordering;
@@ -54,8 +54,8 @@ impl FileTerm {
     }
 }
 
-impl Row for FileTerm {
-    // Most lookups in a large run decode a leaf for a single row.
+impl Record for FileTerm {
+    // Most lookups in a large run decode a leaf for a single record.
     const PER_NODE: usize = 128;
 
     fn compare(&self, other: &Self) -> Ordering {
@@ -63,11 +63,11 @@ impl Row for FileTerm {
     }
 
     fn write(&self, previous: Option<&Self>, w: &mut ColumnWriter) {
-        w.number(0, self.0 - previous.map_or(0, |row| row.0));
+        w.number(0, self.0 - previous.map_or(0, |record| record.0));
     }
 
     fn read(previous: Option<&Self>, r: &mut ColumnReader) -> Result<Self, DecodeError> {
-        Ok(FileTerm(r.number(0)?.wrapping_add(previous.map_or(0, |row| row.0))))
+        Ok(FileTerm(r.number(0)?.wrapping_add(previous.map_or(0, |record| record.0))))
     }
 }
 
@@ -127,19 +127,19 @@ impl FileRun {
         Ok(FileRun { path: path.to_owned(), bytes, header, blocks, is_discarded: AtomicBool::new(false) })
     }
 
-    /// Writes the ascending rows of `files`. It needs no rename: a run that a crash has cut short fails its checksums.
+    /// Writes the ascending records of `files`. It needs no rename: a run that a crash has cut short fails its checksums.
     pub(super) fn write(
         folder: &Path,
         files: Vec<Digest>,
-        rows: impl Iterator<Item = Result<FileTerm, Error>>,
+        records: impl Iterator<Item = Result<FileTerm, Error>>,
         check: WriteCheck,
         cache: &Cache,
     ) -> Result<FileRun, Error> {
         let io_error = |error| Error::io(folder, error);
         let (mut out, path) = create_run(folder, "files-", check)?;
         let (mut table, mut synced) = (TableWriter::new(), 0);
-        for row in rows {
-            table.push(row?, &mut out)?;
+        for record in records {
+            table.push(record?, &mut out)?;
             if out.offset >= synced + SYNC_BYTES {
                 out.file.get_ref().sync_data().map_err(io_error)?;
                 synced = out.offset;
@@ -164,10 +164,10 @@ impl FileRun {
         &self.header.files
     }
 
-    /// The rows from the first of this term on.
-    pub(super) fn rows_from(&self, term: u64) -> Rows<FileTerm> {
+    /// The records from the first of this term on.
+    pub(super) fn records_from(&self, term: u64) -> Records<FileTerm> {
         let first = FileTerm::new(term, 0);
-        self.header.table.rows(&self.blocks, Direction::Forward, |row| *row < first)
+        self.header.table.records(&self.blocks, Direction::Forward, |record| *record < first)
     }
 
     /// Takes the run out of use. The compactor then removes it.

@@ -15,7 +15,7 @@ pub use file_compactor::FileCompactor;
 pub use file_index::{FileIndex, FileSource, RunCheck};
 pub(crate) use file_run::{FileTerm, Header};
 pub use name_index::{NameIndex, NamePart};
-pub(crate) use name_run::NameRow;
+pub(crate) use name_run::NameRecord;
 pub use name_run::{LastEntry, NameKind};
 
 use crate::history::block::{BlockWriter, WriteCheck};

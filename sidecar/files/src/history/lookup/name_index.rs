@@ -53,9 +53,9 @@ impl NamePart {
                 }
             }
             Content::Run(run) => {
-                for row in run.rows(kind, from) {
-                    let row = row?;
-                    if !visit(&row.name, row.last) {
+                for record in run.records(kind, from) {
+                    let record = record?;
+                    if !visit(&record.name, record.last) {
                         break;
                     }
                 }

@@ -5,8 +5,8 @@ use crate::history::block::BlockReader;
 use crate::history::cache::Cache;
 use crate::history::columns::{ColumnReader, ColumnWriter};
 use crate::history::error::Error;
-use crate::history::rows::ALLOCATION_BYTES;
-use crate::history::table::{Row, Rows, Table};
+use crate::history::records::ALLOCATION_BYTES;
+use crate::history::table::{Record, Records, Table};
 use crate::index::Direction;
 use std::cmp::Ordering;
 use std::io::Write;
@@ -95,22 +95,22 @@ impl NameBuffer {
         records.iter().map(|(start, end, last)| (&text[*start as usize..*end as usize], last))
     }
 
-    fn sorted_rows(&self, kind: NameKind) -> impl Iterator<Item = Result<NameRow, Error>> {
+    fn sorted_records(&self, kind: NameKind) -> impl Iterator<Item = Result<NameRecord, Error>> {
         let mut names = Vec::from_iter(self.names(kind));
         // The newest entry of a name comes first, and is the one that stays.
         names.sort_unstable_by(|one, other| one.0.cmp(other.0).then_with(|| other.1.index.cmp(&one.1.index)));
         names.dedup_by_key(|(name, _)| *name);
-        names.into_iter().map(|(name, last)| Ok(NameRow { name: name.to_owned(), last: *last }))
+        names.into_iter().map(|(name, last)| Ok(NameRecord { name: name.to_owned(), last: *last }))
     }
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct NameRow {
+pub(crate) struct NameRecord {
     pub(super) name: String,
     pub(super) last: LastEntry,
 }
 
-impl Row for NameRow {
+impl Record for NameRecord {
     const PER_NODE: usize = 128;
 
     fn compare(&self, other: &Self) -> Ordering {
@@ -118,7 +118,7 @@ impl Row for NameRow {
     }
 
     fn write(&self, previous: Option<&Self>, w: &mut ColumnWriter) {
-        let previous = previous.map_or("", |row| &row.name);
+        let previous = previous.map_or("", |record| &record.name);
         let shared = previous.bytes().zip(self.name.bytes()).take_while(|(one, other)| one == other).count();
         w.number(0, shared as u64);
         w.name(1, &self.name.as_bytes()[shared..]);
@@ -128,11 +128,11 @@ impl Row for NameRow {
     }
 
     fn read(previous: Option<&Self>, r: &mut ColumnReader) -> Result<Self, DecodeError> {
-        let previous = previous.map_or("", |row| &row.name).as_bytes();
+        let previous = previous.map_or("", |record| &record.name).as_bytes();
         let shared = r.bounded(0, previous.len() as u64)? as usize;
         let name = r.name(1, &previous[..shared], limits::TAG_BYTES)?;
         let (index, time) = (Index(r.number(2)?), r.number(3)?.checked_sub(1).map(Time));
-        Ok(NameRow { name, last: LastEntry { index, time, is_tombstone: r.number(4)? != 0 } })
+        Ok(NameRecord { name, last: LastEntry { index, time, is_tombstone: r.number(4)? != 0 } })
     }
 
     fn memory(&self) -> usize {
@@ -152,13 +152,14 @@ pub(super) struct NameRun {
 impl NameRun {
     pub(super) fn write(folder: &Path, buffer: &NameBuffer, cache: &Cache) -> Result<NameRun, Error> {
         let (mut out, path) = create_run(folder, "names-", Arc::new(|| Ok(())))?;
-        let streams = Table::write(buffer.sorted_rows(NameKind::Stream), &mut out)?;
-        let types = Table::write(buffer.sorted_rows(NameKind::Type), &mut out)?;
+        let streams = Table::write(buffer.sorted_records(NameKind::Stream), &mut out)?;
+        let types = Table::write(buffer.sorted_records(NameKind::Type), &mut out)?;
         out.file.flush().map_err(|error| Error::io(&path, error))?;
         Ok(NameRun { blocks: BlockReader::new(path.to_path_buf(), cache), path, tables: [streams, types] })
     }
 
-    pub(super) fn rows(&self, kind: NameKind, from: &str) -> Rows<NameRow> {
-        self.tables[kind as usize].rows(&self.blocks, Direction::Forward, |row: &NameRow| *row.name < *from)
+    pub(super) fn records(&self, kind: NameKind, from: &str) -> Records<NameRecord> {
+        self.tables[kind as usize]
+            .records(&self.blocks, Direction::Forward, |record: &NameRecord| *record.name < *from)
     }
 }

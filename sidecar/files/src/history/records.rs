@@ -1,8 +1,8 @@
-//! The rows of a file's tables.
+//! The records of a file's tables.
 
 use crate::history::block::Pointer;
 use crate::history::columns::{ColumnReader, ColumnWriter};
-use crate::history::table::Row;
+use crate::history::table::Record;
 use crate::index::Posting;
 use std::cmp::Ordering;
 use synod_log::codec::{DecodeError, Reader};
@@ -21,15 +21,15 @@ pub(crate) fn read_after(base: u64, r: &mut Reader) -> Result<u64, DecodeError> 
     if found > MAX_INDEX { Err(DecodeError::OutOfBounds { what: "index", found }) } else { Ok(found) }
 }
 
-/// A block with the entries, or a filter with the terms, after those of the previous row.
+/// A block with the entries, or a filter with the terms, after those of the previous record.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct BlockRow {
+pub(crate) struct BlockRecord {
     /// The block's last index or term.
     pub(crate) last: u64,
     pub(crate) block: Pointer,
 }
 
-impl Row for BlockRow {
+impl Record for BlockRecord {
     const PER_NODE: usize = 256;
 
     fn compare(&self, other: &Self) -> Ordering {
@@ -37,19 +37,19 @@ impl Row for BlockRow {
     }
 
     fn write(&self, previous: Option<&Self>, w: &mut ColumnWriter) {
-        w.number(0, self.last - previous.map_or(0, |row| row.last));
+        w.number(0, self.last - previous.map_or(0, |record| record.last));
         w.number(1, self.block.offset);
         w.number(2, self.block.length);
     }
 
     fn read(previous: Option<&Self>, r: &mut ColumnReader) -> Result<Self, DecodeError> {
-        let last = r.number(0)?.wrapping_add(previous.map_or(0, |row| row.last));
-        Ok(BlockRow { last, block: Pointer { offset: r.number(1)?, length: r.number(2)? } })
+        let last = r.number(0)?.wrapping_add(previous.map_or(0, |record| record.last));
+        Ok(BlockRecord { last, block: Pointer { offset: r.number(1)?, length: r.number(2)? } })
     }
 }
 
 /// A posting is the distance from the term's previous one; or the term's distance from the previous term, and the index.
-impl Row for Posting {
+impl Record for Posting {
     const PER_NODE: usize = 512;
 
     fn compare(&self, other: &Self) -> Ordering {
@@ -62,7 +62,7 @@ impl Row for Posting {
         match same {
             Some(previous) => w.number(1, self.index - previous.index),
             None => {
-                w.number(2, self.term - previous.map_or(0, |row| row.term));
+                w.number(2, self.term - previous.map_or(0, |record| record.term));
                 w.number(3, self.index);
             }
         }
@@ -77,8 +77,8 @@ impl Row for Posting {
     }
 }
 
-/// A row of a dictionary. That of types has the same rows, without tombstones.
-impl Row for StreamSummary {
+/// A record of a dictionary. That of types has the same records, without tombstones.
+impl Record for StreamSummary {
     // A merge of dictionaries holds a leaf of each file.
     const PER_NODE: usize = 128;
 
@@ -87,7 +87,7 @@ impl Row for StreamSummary {
     }
 
     fn write(&self, previous: Option<&Self>, w: &mut ColumnWriter) {
-        let previous = previous.map_or("", |row| &row.tag);
+        let previous = previous.map_or("", |record| &record.tag);
         let shared = previous.bytes().zip(self.tag.bytes()).take_while(|(one, other)| one == other).count();
         w.number(0, shared as u64);
         w.name(1, &self.tag.as_bytes()[shared..]);
@@ -100,7 +100,7 @@ impl Row for StreamSummary {
     }
 
     fn read(previous: Option<&Self>, r: &mut ColumnReader) -> Result<Self, DecodeError> {
-        let previous = previous.map_or("", |row| &row.tag).as_bytes();
+        let previous = previous.map_or("", |record| &record.tag).as_bytes();
         let shared = r.bounded(0, previous.len() as u64)? as usize;
         let tag = r.name(1, &previous[..shared], limits::TAG_BYTES)?;
         let (entries, last) = (r.bounded(2, MAX_INDEX)?, r.bounded(3, MAX_INDEX)?);
@@ -119,20 +119,20 @@ impl Row for StreamSummary {
     }
 }
 
-/// The time of the entries after those of the previous row. The entries of a batch share it.
+/// The time of the entries after those of the previous record. The entries of a batch share it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct TimeRow {
+pub(crate) struct TimeRecord {
     pub(crate) last: Index,
     pub(crate) time: Option<Time>,
 }
 
-impl TimeRow {
+impl TimeRecord {
     fn numbers(&self) -> [u64; 2] {
         [self.last.0, self.time.map_or(0, |time| time.0 + 1)]
     }
 }
 
-impl Row for TimeRow {
+impl Record for TimeRecord {
     const PER_NODE: usize = 512;
 
     fn compare(&self, other: &Self) -> Ordering {
@@ -140,26 +140,26 @@ impl Row for TimeRow {
     }
 
     fn write(&self, previous: Option<&Self>, w: &mut ColumnWriter) {
-        let (own, base) = (self.numbers(), previous.map_or([0; 2], TimeRow::numbers));
+        let (own, base) = (self.numbers(), previous.map_or([0; 2], TimeRecord::numbers));
         (0..2).for_each(|column| w.number(column, own[column].wrapping_sub(base[column])));
     }
 
     fn read(previous: Option<&Self>, r: &mut ColumnReader) -> Result<Self, DecodeError> {
-        let [last, time] = previous.map_or([0; 2], TimeRow::numbers);
+        let [last, time] = previous.map_or([0; 2], TimeRecord::numbers);
         let (last, time) = (last + r.bounded(0, MAX_INDEX - last)?, time.wrapping_add(r.number(1)?));
-        Ok(TimeRow { last: Index(last), time: time.checked_sub(1).map(Time) })
+        Ok(TimeRecord { last: Index(last), time: time.checked_sub(1).map(Time) })
     }
 }
 
 /// A tombstone of any kind.
 #[derive(Clone, Debug)]
-pub(crate) struct TombstoneRow {
+pub(crate) struct TombstoneRecord {
     pub(crate) index: Index,
     pub(crate) marker: SystemEntryKind,
     pub(crate) tag: String,
 }
 
-impl Row for TombstoneRow {
+impl Record for TombstoneRecord {
     const PER_NODE: usize = 128;
 
     fn compare(&self, other: &Self) -> Ordering {
@@ -178,7 +178,7 @@ impl Row for TombstoneRow {
             .into_iter()
             .find(|marker| *marker as u64 == found);
         let marker = marker.ok_or(DecodeError::Unknown { what: "tombstone", found })?;
-        Ok(TombstoneRow { index, marker, tag: r.name(2, &[], limits::TAG_BYTES)? })
+        Ok(TombstoneRecord { index, marker, tag: r.name(2, &[], limits::TAG_BYTES)? })
     }
 
     fn memory(&self) -> usize {
