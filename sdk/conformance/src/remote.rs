@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::UNIX_EPOCH;
-use synod_member::net::access::Signer;
+use synod_net::access::Signer;
 
 const AUDIENCE: &str = "synod.dev/dev/dev";
 const ISSUER: &str = "conformance";

@@ -7,8 +7,8 @@ use anyhow::Context;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use std::time::Duration;
+use synod_api::views;
 use synod_client::{MemberState, Reason};
-use synod_member::api::views;
 use synod_paxos::ClusterId;
 use synod_proto::admin::v1::{
     AbandonFileRequest, AcceptLossRequest, ChangeRequest, ChangeResponse, ChangeSettingsRequest,

@@ -10,10 +10,10 @@ use std::io::ErrorKind;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use synod_api::member::ADMIN_SOCKET;
 use synod_client::wire::channel;
 use synod_client::{Client, Consistency, Endpoint, Reason};
 use synod_log::types::{ClusterId, Digest, MemberId, ParseError};
-use synod_member::member::ADMIN_SOCKET;
 use synod_proto::admin::v1::admin_client::AdminClient;
 use synod_proto::admin::v1::backup_client::BackupClient;
 use synod_proto::admin::v1::local_client::LocalClient;
@@ -249,7 +249,7 @@ pub(super) fn parse_digest(text: &str) -> Result<[u8; 32], String> {
 
 /// Adds bytes to a JSON object as `text` or `base64`, as over HTTP.
 pub(super) fn with_payload(mut json: serde_json::Value, bytes: &[u8]) -> serde_json::Value {
-    let mut payload = serde_json::json!(synod_member::api::payload_json::Payload::new(bytes));
+    let mut payload = serde_json::json!(synod_api::payload_json::Payload::new(bytes));
     if let Some((fields, payload)) = json.as_object_mut().zip(payload.as_object_mut()) {
         fields.retain(|_, value| !value.is_null());
         fields.append(payload);

@@ -13,11 +13,11 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use std::io::Write;
 use std::pin::Pin;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use synod_api::entry_json::JsonEntry;
 use synod_client::{
     Client, Consistency, Entry, Query, ReadOptions as ClientReadOptions, Reason, RequestError, Start,
     SubscribeOptions, Tombstone, Until,
 };
-use synod_member::api::entry_json::JsonEntry;
 use synod_paxos::Time;
 use synod_proto::v1;
 

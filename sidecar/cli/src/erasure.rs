@@ -8,8 +8,8 @@ use anyhow::Context;
 use clap::Subcommand;
 use serde_json::json;
 use std::time::{Duration, SystemTime};
-use synod_member::api::retention_status::format_wait;
-use synod_member::api::views;
+use synod_api::retention_status::format_wait;
+use synod_api::views;
 use synod_proto::admin::v1::PurgeRequest;
 use synod_proto::v1::CopyStatus;
 

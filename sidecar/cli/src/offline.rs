@@ -10,14 +10,14 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
+use synod_api::entry_json::JsonEntry;
 use synod_log::state_machine::SystemState;
-use synod_member::api::entry_json::JsonEntry;
 use synod_paxos::{Ballot, DurableState, Index};
 
 use synod_log::history::{Manifest, Range, Source, Storage};
 use synod_log::value::LogEntry;
 use synod_member::maintenance::checkpoints::{self, Integrity};
-use synod_member::maintenance::history::{self, Disks};
+use synod_member::maintenance::sealing::{self, Disks};
 use synod_member::storage::{self, CheckReport, Offline, SegmentFile, SlotRecords, StorageError};
 
 #[derive(Clone, Debug, Args)]
@@ -52,7 +52,7 @@ impl Directory {
         checkpoints::copy_all(&self.dir, to).with_context(|| {
             format!("the checkpoints of {} cannot be copied to {}", self.dir.display(), to.display())
         })?;
-        history::copy_all(&self.dir, to)
+        sealing::copy_all(&self.dir, to)
             .with_context(|| format!("the history cannot be copied to {}", to.display()))?;
         Ok(Offline::open(&self.dir, Some(to))?)
     }

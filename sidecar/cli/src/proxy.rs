@@ -6,7 +6,7 @@ use anyhow::Context;
 use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
-use synod_member::api::proxy::{self, Endpoint, EndpointSource, Upstream};
+use synod_api::proxy::{self, Endpoint, EndpointSource, Upstream};
 
 /// How long `--wait` waits for the socket.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);

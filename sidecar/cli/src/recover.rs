@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use synod_log::history::{HistoryFile, LocalCopy};
 use synod_log::value::Checkpoint;
 use synod_member::maintenance::checkpoints::{self, Integrity};
-use synod_member::maintenance::history::Disks;
 use synod_member::maintenance::recovery::check_erasures;
+use synod_member::maintenance::sealing::Disks;
 use synod_member::storage::{self, LogReader, Offline, SlotRecords, Survivors};
 use synod_paxos::recovery::{Plan, RecoveryError, RecoveryOptions};
 use synod_paxos::types::ParseError;
@@ -360,7 +360,7 @@ fn create_cluster(
     storage::check_empty(&options.to)?;
     copy_checkpoints(sources, &options.to)?;
     history.copy(&options.to)?;
-    let time = synod_member::runtime::clock::wall_time();
+    let time = synod_net::runtime::clock::wall_time();
     let destination = storage::Destination { dir: &options.to, cluster, member, name: &options.name, time };
     survivors.draft(choices, plan, destination)?;
     storage::install_draft(&options.to)?;

@@ -6,7 +6,7 @@ use clap::Args;
 use futures::TryStreamExt;
 use serde::Serialize;
 use std::io::Write;
-use synod_member::api::views;
+use synod_api::views;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Options {

@@ -10,15 +10,15 @@ use rustix::process::{Signal, getppid};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
+use synod_api::member::{ClientPort, Config, Member, MemoryBudget, StartError};
+use synod_api::{dev_clock, listen};
 use synod_log::Settings;
-use synod_member::api::{dev_clock, listen};
 use synod_member::maintenance::backup::ConfigSource;
 use synod_member::maintenance::scrub;
-use synod_member::member::{ClientPort, Config, Member, MemoryBudget, StartError};
-use synod_member::net::spans;
-use synod_member::net::tls::TlsError;
-use synod_member::runtime::space;
 use synod_member::transport::PeerSource;
+use synod_net::runtime::space;
+use synod_net::spans;
+use synod_net::tls::TlsError;
 
 /// How long a new pod waits for its certificate: the kubelet's view of a Secret may lag behind.
 const CERTIFICATE_TIMEOUT: u32 = 120;

@@ -9,8 +9,8 @@ use comfy_table::{ContentArrangement, Table, TableStyle, presets};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use std::io::Write;
 use std::time::Duration;
-use synod_member::api::retention_status::format_wait;
-use synod_member::api::views::{self, History, Status};
+use synod_api::retention_status::format_wait;
+use synod_api::views::{self, History, Status};
 use synod_proto::v1::{HistoryStatus, MissingFile, PurgeStatus, TieringStatus};
 
 const WIDTH: u16 = 80;

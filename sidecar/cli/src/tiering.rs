@@ -5,7 +5,7 @@ use crate::failure::print_done;
 use crate::{Format, status, units};
 use clap::Subcommand;
 use std::time::Duration;
-use synod_member::api::views;
+use synod_api::views;
 use synod_proto::admin::v1::{BackupStatusRequest, SetTieringRequest, TrimHold};
 use tokio::time::{Instant, sleep};
 

@@ -1,4 +1,4 @@
-//! See `synod_member::fuzzing::accepted`.
+//! See `synod_api::fuzzing::accepted`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::fuzzing::accepted(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_api::fuzzing::accepted(bytes));

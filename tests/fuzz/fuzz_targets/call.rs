@@ -1,4 +1,4 @@
-//! See `synod_member::fuzzing::call`.
+//! See `synod_api::fuzzing::call`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::fuzzing::call(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_api::fuzzing::call(bytes));

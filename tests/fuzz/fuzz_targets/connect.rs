@@ -1,4 +1,4 @@
-//! See `synod_member::fuzzing::connect`.
+//! See `synod_api::fuzzing::connect`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::fuzzing::connect(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_api::fuzzing::connect(bytes));

@@ -1,4 +1,4 @@
-//! See `synod_member::fuzzing::genesis`.
+//! See `synod_api::fuzzing::genesis`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::fuzzing::genesis(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_api::fuzzing::genesis(bytes));

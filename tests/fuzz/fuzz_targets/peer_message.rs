@@ -1,4 +1,4 @@
-//! See `synod_member::fuzzing::peer_message`.
+//! See `synod_api::fuzzing::peer_message`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::fuzzing::peer_message(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_api::fuzzing::peer_message(bytes));

@@ -1,4 +1,4 @@
-//! See `synod_member::fuzzing::snapshot`.
+//! See `synod_api::fuzzing::snapshot`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::fuzzing::snapshot(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_api::fuzzing::snapshot(bytes));

@@ -1,4 +1,4 @@
-//! See `synod_member::fuzzing::socket_request`.
+//! See `synod_api::fuzzing::socket_request`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::fuzzing::socket_request(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_api::fuzzing::socket_request(bytes));

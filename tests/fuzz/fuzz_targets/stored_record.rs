@@ -1,4 +1,4 @@
-//! See `synod_member::fuzzing::stored_record`.
+//! See `synod_api::fuzzing::stored_record`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::fuzzing::stored_record(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_api::fuzzing::stored_record(bytes));

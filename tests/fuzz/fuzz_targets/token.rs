@@ -1,4 +1,4 @@
-//! See `synod_member::fuzzing::token`.
+//! See `synod_api::fuzzing::token`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::fuzzing::token(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_api::fuzzing::token(bytes));

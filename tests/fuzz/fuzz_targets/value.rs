@@ -1,4 +1,4 @@
-//! See `synod_member::fuzzing::value`.
+//! See `synod_api::fuzzing::value`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::fuzzing::value(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_api::fuzzing::value(bytes));

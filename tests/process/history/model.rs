@@ -78,7 +78,7 @@ impl Run {
     /// Advances log time. The member responds when all that is due has expired.
     fn advance(&mut self, by: Duration) {
         let socket =
-            synod_member::api::dev_clock::socket_path(self.cluster.dir.path(), &self.cluster.members[0].name);
+            synod_api::dev_clock::socket_path(self.cluster.dir.path(), &self.cluster.members[0].name);
         let mut clock = std::os::unix::net::UnixStream::connect(socket).unwrap();
         write!(clock, "POST /log-time/{} HTTP/1.0\r\n\r\n", by.as_millis()).unwrap();
         let mut response = String::new();

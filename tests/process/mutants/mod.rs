@@ -14,7 +14,7 @@ use std::process::Command;
 /// In `patched`, `ORIGINAL` stands for `original`, and `ACTIVE` for whether the mutant is selected.
 struct Mutant {
     name: &'static str,
-    /// Relative to sidecar/member/src.
+    /// Relative to sidecar.
     file: &'static str,
     original: &'static str,
     patched: &'static str,
@@ -30,7 +30,7 @@ fn mutants() -> impl Iterator<Item = (&'static Mutant, &'static str)> {
     lists.into_iter().flat_map(|(list, module)| list.iter().map(move |mutant| (mutant, module)))
 }
 
-/// What the patches need, for the end of the copy's lib.rs.
+/// What the patches need, for the end of the lib.rs of `synod-api`.
 const SUPPORT: &str = r#"
 mod mutant {
     use rustls::client::danger::{HandshakeSignatureValid as Valid, ServerCertVerified, ServerCertVerifier};
@@ -52,7 +52,7 @@ mod mutant {
 }
 "#;
 
-/// The same for `synod-log`, which has no `std`.
+/// The same for the other crates. `synod-log` has no `std`.
 const CORE_SUPPORT: &str = r#"
 mod mutant {
     extern crate std;
@@ -66,7 +66,7 @@ fn workspace() -> PathBuf {
 
 impl Mutant {
     fn path(&self, root: &Path) -> PathBuf {
-        root.join("sidecar/member/src").join(self.file)
+        root.join("sidecar").join(self.file)
     }
 
     fn apply(&self, source: &str) -> String {
@@ -109,7 +109,9 @@ fn build(home: &Path) -> PathBuf {
         let path = mutant.path(&source);
         fs::write(&path, mutant.apply(&fs::read_to_string(&path).unwrap())).unwrap();
     }
-    for (folder, support) in [("member", SUPPORT), ("log", CORE_SUPPORT)] {
+    for (folder, support) in
+        [("api", SUPPORT), ("net", CORE_SUPPORT), ("member", CORE_SUPPORT), ("log", CORE_SUPPORT)]
+    {
         let lib = source.join(format!("sidecar/{folder}/src/lib.rs"));
         fs::write(&lib, fs::read_to_string(&lib).unwrap() + support).unwrap();
     }

@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::UNIX_EPOCH;
 use synod_client::Client;
-use synod_member::net::access::Signer;
+use synod_net::access::Signer;
 use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::{AppendRequest, Failure, Reason};
 use tokio::process::{Child, Command};

@@ -56,7 +56,7 @@ pub(super) fn format_cluster_id(bytes: &[u8]) -> String {
 
 impl From<&Summary> for ArchiveReport {
     fn from(summary: &Summary) -> ArchiveReport {
-        synod_member::archive_summary(summary).into()
+        synod_api::archive_summary(summary).into()
     }
 }
 

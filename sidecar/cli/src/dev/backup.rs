@@ -3,9 +3,9 @@
 use anyhow::{Context, bail};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use synod_member::maintenance::{checkpoints, history};
-use synod_member::runtime::clock;
+use synod_member::maintenance::{checkpoints, sealing};
 use synod_member::storage::{self, Offline, SlotRecords};
+use synod_net::runtime::clock;
 use synod_paxos::ClusterId;
 use synod_paxos::recovery::{self, Plan, RecoveryOptions};
 use tempfile::TempDir;
@@ -29,7 +29,7 @@ impl Backup {
             let disk = Offline::open(dir, None).and_then(|offline| offline.state(SlotRecords::All));
             disks.push(disk.with_context(|| format!("{} cannot be read", dir.display()))?);
             checkpoints::copy_all(dir, checkpoints.path())?;
-            history::copy_all(dir, checkpoints.path())?;
+            sealing::copy_all(dir, checkpoints.path())?;
         }
         Ok(Backup { plan: recovery::plan_with(&disks, &RecoveryOptions::default())?, checkpoints })
     }
@@ -49,7 +49,7 @@ impl Backup {
         for (disk, dir) in disks.iter().zip(dirs.values()) {
             std::fs::remove_dir_all(dir).with_context(|| format!("{} cannot be removed", dir.display()))?;
             checkpoints::copy_all(self.checkpoints.path(), dir)?;
-            history::copy_all(self.checkpoints.path(), dir)?;
+            sealing::copy_all(self.checkpoints.path(), dir)?;
             storage::create(dir, disk)?;
         }
         Ok(())

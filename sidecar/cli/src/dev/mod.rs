@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_member::api::listen::listen_unix;
+use synod_api::listen::listen_unix;
 use synod_member::storage::{self, StorageError};
 
 /// The control socket's name in the directory.

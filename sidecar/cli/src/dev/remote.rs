@@ -8,7 +8,7 @@ use std::fs::{self, DirBuilder};
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use synod_member::net::access::Signer;
+use synod_net::access::Signer;
 
 /// The directory of the credentials, within the cluster's.
 const CREDENTIALS_DIR: &str = "access";

@@ -15,8 +15,8 @@ use comfy_table::presets;
 use futures::{StreamExt, TryStreamExt};
 use serde_json::{Value, json};
 use std::time::SystemTime;
+use synod_api::entry_json::format_time;
 use synod_client::{JobInfo, JobState};
-use synod_member::api::entry_json::format_time;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct List {

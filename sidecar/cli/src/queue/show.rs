@@ -11,8 +11,8 @@ use futures::TryStreamExt;
 use humantime::format_duration;
 use serde_json::{Value, json};
 use std::time::Duration;
+use synod_api::entry_json::format_time;
 use synod_client::{DeadLetter, Query, QueryItem, Queue, QueueStatus};
-use synod_member::api::entry_json::format_time;
 
 fn queue_json(queue: &QueueStatus) -> Value {
     let item = |item: &QueryItem| {

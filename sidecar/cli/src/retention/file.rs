@@ -5,9 +5,9 @@ use anyhow::{Context, anyhow, ensure};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::time::Duration;
+use synod_api::retention_status::policy_from_proto;
 use synod_log::types::retention::parse_millis;
 use synod_log::types::settings::MAX_DURATION;
-use synod_member::api::retention_status::policy_from_proto;
 use synod_proto::v1;
 
 /// The valid content of a file.

@@ -2,8 +2,8 @@
 
 pub mod backup;
 pub mod checkpoints;
-pub mod history;
 pub mod recovery;
 pub mod replacement;
 pub mod scrub;
+pub mod sealing;
 mod transfer;

@@ -1,16 +1,16 @@
 //! The scrubber: rereads the whole log in the background at intervals, and has damaged slot records repaired from peers
 //! (docs: storage.md, "The scrubber"; protocol.md, "Integrity").
 
-use crate::maintenance::history;
+use crate::maintenance::sealing;
 use crate::replica::indexer;
 use crate::replica::shared::Shared;
 use crate::replica::telemetry::Metrics;
-use crate::runtime::rate_limit::RateLimiter;
 use crate::storage::{ScrubPosition, StorageError};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use synod_net::runtime::rate_limit::RateLimiter;
 use synod_paxos::Slot;
 use tokio::time::{Instant, sleep};
 
@@ -37,16 +37,20 @@ impl Default for Options {
 }
 
 /// Scrubs the log of this process's current member: a renewed disk gets a new identity.
-pub(crate) struct Scrubber {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) metrics: Arc<Metrics>,
-    pub(crate) data_dir: PathBuf,
-    pub(crate) options: Options,
+pub struct Scrubber {
+    /// The member's shared state.
+    pub shared: Arc<Shared>,
+    /// Where passes and damage are counted.
+    pub metrics: Arc<Metrics>,
+    /// The directory that error messages name.
+    pub data_dir: PathBuf,
+    /// How often and how fast to read.
+    pub options: Options,
 }
 
 impl Scrubber {
     /// Runs until the process stops.
-    pub(crate) async fn run(self) {
+    pub async fn run(self) {
         tokio::select! {
             () = self.shared.stopped() => {}
             () = self.scrub() => {}
@@ -59,7 +63,7 @@ impl Scrubber {
         loop {
             let began = Instant::now();
             let scrubbed = self.scrub_once(&limiter).await;
-            history::scrub(&self.shared.handle(), &limiter).await;
+            sealing::scrub(&self.shared.handle(), &limiter).await;
             match scrubbed {
                 Ok(()) => drop(self.metrics.scrub_passes.inc()),
                 // The scrubber only reports an unreadable log. The member fails when it needs the data itself.

@@ -1,7 +1,6 @@
 //! How members send each other large files, checkpoints and history alike: in checksummed chunks from any offset, on a
 //! connection of its own.
 
-use crate::runtime::rate_limit::RateLimiter;
 use crate::transport::Context;
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
@@ -10,6 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::MemberId;
+use synod_net::runtime::rate_limit::RateLimiter;
 use synod_proto::peer::v1::FileChunk;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Response, Status, Streaming};

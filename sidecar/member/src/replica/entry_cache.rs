@@ -5,7 +5,7 @@
 //! known to be chosen on disk. So each index is in the cache or can be read from the disk.
 
 use super::entry_messages::encode_entry;
-use super::history::applied::AppliedHistory;
+use super::files::applied::AppliedHistory;
 use super::memory_budget::MemoryBudget;
 use super::slot_cache::SlotCache;
 use parking_lot::Mutex;

@@ -16,7 +16,7 @@ const TAGS: u32 = 6;
 const GRANT: u32 = 7;
 
 /// An entry, as a message.
-pub(crate) fn entry(index: u64, logged: LogEntry) -> v1::Entry {
+pub fn entry(index: u64, logged: LogEntry) -> v1::Entry {
     let LogEntry { time, entry } = logged;
     let time = time.map(|time| synod_proto::timestamp(time.0));
     let grant = entry.grant.as_deref().cloned().unwrap_or_default();
@@ -58,7 +58,7 @@ pub(crate) fn entry(index: u64, logged: LogEntry) -> v1::Entry {
 }
 
 /// Appends an entry to the encoding of a `ReadResponse` or a `SubscribeResponse`. An ordinary entry needs no message.
-pub(crate) fn encode_entry(index: Index, logged: &LogEntry, page: &mut Vec<u8>) {
+pub fn encode_entry(index: Index, logged: &LogEntry, page: &mut Vec<u8>) {
     let stored = &logged.entry;
     if stored.has_headers() || stored.system_kind().is_some() || stored.has_due() {
         return message::encode(ENTRIES, &entry(index.0, logged.clone()), page);

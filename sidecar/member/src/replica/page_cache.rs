@@ -22,17 +22,12 @@ struct State {
 
 /// The encoded pages of one log.
 #[derive(Debug, Default)]
-pub(crate) struct PageCache(Mutex<State>);
+pub struct PageCache(Mutex<State>);
 
 impl PageCache {
     /// Returns consecutive pages that begin at `from` and end at `through` or before, and their last index. They exceed
     /// `max_bytes` only if the first one does. If there is none, the error is the index up to which to read instead.
-    pub(crate) fn get(
-        &self,
-        from: Index,
-        through: Index,
-        max_bytes: usize,
-    ) -> Result<(Vec<Bytes>, Index), Index> {
+    pub fn get(&self, from: Index, through: Index, max_bytes: usize) -> Result<(Vec<Bytes>, Index), Index> {
         let state = self.0.lock();
         let (mut found, mut next, mut bytes) = (Vec::new(), from, 0);
         for (first, (last, page)) in state.pages.range(from..) {
@@ -53,7 +48,7 @@ impl PageCache {
     }
 
     /// Adds the page of the entries `first ..= last`, unless one begins there already.
-    pub(crate) fn insert(&self, first: Index, last: Index, page: Bytes) {
+    pub fn insert(&self, first: Index, last: Index, page: Bytes) {
         let mut state = self.0.lock();
         if state.pages.contains_key(&first) {
             return;

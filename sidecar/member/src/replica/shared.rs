@@ -1,12 +1,12 @@
 //! The running core as the servers and the transport see it. `Renew` replaces the core behind it.
 
-use crate::net::access::Access;
 use crate::replica::driver::{Handle, Identity};
-use crate::runtime::space::Space;
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use synod_net::access::Access;
+use synod_net::runtime::space::Space;
 use synod_paxos::ClusterId;
 use tokio::sync::watch;
 
@@ -46,12 +46,7 @@ pub struct Shared {
 
 impl Shared {
     /// Starts with the first core.
-    pub(crate) fn new(
-        handle: Handle,
-        identity: watch::Sender<Identity>,
-        space: Space,
-        access: Access,
-    ) -> Shared {
+    pub fn new(handle: Handle, identity: watch::Sender<Identity>, space: Space, access: Access) -> Shared {
         let phase = watch::Sender::new(Phase::Running);
         let unknown_messages = AtomicU64::new(0);
         let replacing = AtomicBool::new(false);
@@ -88,18 +83,18 @@ impl Shared {
     }
 
     /// Number of such connections since the start.
-    pub(crate) fn duplicate_count(&self) -> u64 {
+    pub fn duplicate_count(&self) -> u64 {
         self.duplicates.lock().count
     }
 
     /// The description of a duplicate identity that was seen lately.
-    pub(crate) fn recent_duplicate(&self) -> Option<String> {
+    pub fn recent_duplicate(&self) -> Option<String> {
         let logged = self.duplicates.lock().logged.clone();
         logged.filter(|(at, _)| at.elapsed() < DUPLICATE_INTERVAL * 2).map(|(_, message)| message)
     }
 
     /// The grants of remote clients.
-    pub(crate) fn access(&self) -> &Arc<Access> {
+    pub fn access(&self) -> &Arc<Access> {
         &self.access
     }
 
@@ -114,18 +109,18 @@ impl Shared {
     }
 
     /// Stops the core, because another one replaces it.
-    pub(crate) fn begin_replacing(&self) {
+    pub fn begin_replacing(&self) {
         self.replacing.store(true, Ordering::Relaxed);
         self.handle().stop();
     }
 
     /// Whether the next core is starting, which takes as long as reading its log.
-    pub(crate) fn is_replacing(&self) -> bool {
+    pub fn is_replacing(&self) -> bool {
         self.replacing.load(Ordering::Relaxed)
     }
 
     /// Replaces the core. If the process is stopping by now, so does the new one.
-    pub(crate) fn replace(&self, handle: Handle, identity: Identity) {
+    pub fn replace(&self, handle: Handle, identity: Identity) {
         *self.handle.write() = handle;
         self.identity.send_replace(identity);
         self.replacing.store(false, Ordering::Relaxed);
@@ -140,12 +135,12 @@ impl Shared {
     }
 
     /// The cluster that this member belongs to, if it knows it.
-    pub(crate) fn cluster(&self) -> Option<ClusterId> {
+    pub fn cluster(&self) -> Option<ClusterId> {
         self.identity.borrow().cluster.map(|(cluster, _)| cluster)
     }
 
     /// The sender with which the driver publishes the cluster that it bootstrapped or joined.
-    pub(crate) fn identity_sender(&self) -> watch::Sender<Identity> {
+    pub fn identity_sender(&self) -> watch::Sender<Identity> {
         self.identity.clone()
     }
 

@@ -1,12 +1,12 @@
 //! Metrics.
 
-use crate::net::access::AccessMetrics;
-use crate::net::connections::{RequestMetrics, SocketMetrics};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use synod_log::state_machine::Reply;
+use synod_net::access::AccessMetrics;
+use synod_net::connections::{RequestMetrics, SocketMetrics};
 use synod_paxos::{Notice, Rejection};
 
 /// A gauge with the label `grant`.

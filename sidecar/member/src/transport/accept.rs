@@ -1,11 +1,11 @@
 //! The incoming side: streams that peers open to this member.
 
 use super::{Contact, Context, GreetingError, MAX_MESSAGE_BYTES, check_greeting, duplicate, wire};
-use crate::runtime::task::spawn;
 use futures::Stream;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::time::Duration;
+use synod_net::runtime::task::spawn;
 use synod_paxos::MemberId;
 use synod_proto::peer::v1::peer_server::{Peer, PeerServer};
 use synod_proto::peer::v1::{Greeting, PeerFrame, peer_frame::Frame};

@@ -2,9 +2,9 @@
 //! has a weaker check than the others.
 
 use super::{Context, check_namespace};
-use crate::net::audit::Event;
-use crate::net::connections::Caller;
-use crate::net::tls::CertificateRole;
+use synod_net::audit::Event;
+use synod_net::connections::Caller;
+use synod_net::tls::CertificateRole;
 use synod_paxos::{MemberId, Status as CoreStatus};
 use synod_proto::peer::v1::Between;
 use tonic::{Extensions, Status};

@@ -23,7 +23,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Duplex for S {}
 
 /// Makes the kernel close a connection whose sent bytes stay unacknowledged for `stall`. The connections of a listener
 /// inherit this.
-pub(crate) fn set_stall_timeout(socket: impl AsFd, stall: Duration) -> io::Result<()> {
+pub fn set_stall_timeout(socket: impl AsFd, stall: Duration) -> io::Result<()> {
     Ok(sockopt::set_tcp_user_timeout(socket, u32::try_from(stall.as_millis()).unwrap_or(u32::MAX))?)
 }
 

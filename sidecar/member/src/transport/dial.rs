@@ -6,10 +6,7 @@ use super::port_probe::is_refused;
 use super::resolver::{Resolved, Resolver};
 use super::timeouts::{KeepAlive, Timeouts};
 use super::{Contact, Context, GreetingError, LinkedPeer, PeerSource, check_greeting};
-use crate::error_chain;
 use crate::replica::driver::{Command, Identity, Link as _};
-use crate::runtime::backoff::Backoff;
-use crate::runtime::task::spawn;
 use futures::{Stream, StreamExt};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -17,6 +14,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use synod_net::error_chain;
+use synod_net::runtime::backoff::Backoff;
+use synod_net::runtime::task::spawn;
 use synod_paxos::{Incarnation, MemberId};
 use synod_proto::peer::v1::peer_client::PeerClient;
 use synod_proto::peer::v1::{Greeting, PeerFrame, peer_frame::Frame};
@@ -243,7 +243,7 @@ async fn wait_for_contact(context: &Context, contacts: &mut broadcast::Receiver<
 
 /// A random time between half and all of `span`, so that members that start together do not dial in lockstep.
 fn with_jitter(span: Duration) -> Duration {
-    let random = crate::runtime::clock::random_seed().unwrap_or(0) % 512;
+    let random = synod_net::runtime::clock::random_seed().unwrap_or(0) % 512;
     span * (512 + u32::try_from(random).unwrap_or(0)) / 1_024
 }
 

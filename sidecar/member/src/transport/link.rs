@@ -2,11 +2,11 @@
 
 use super::wire;
 use crate::replica::driver;
-use crate::runtime::space::{Space, SpaceLevel};
 use parking_lot::Mutex;
 use prost::Message as _;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
+use synod_net::runtime::space::{Space, SpaceLevel};
 use synod_paxos::messages::{Lane, Outgoing};
 use synod_proto::peer::v1::{Envelope, PeerFrame, peer_frame::Frame};
 use tokio::sync::mpsc;
@@ -17,7 +17,7 @@ const QUEUE_BYTES: usize = 16 << 20;
 
 /// Statistics of the outgoing queues of all links.
 #[derive(Debug, Default)]
-pub(crate) struct Outbox {
+pub struct Outbox {
     /// Messages that were dropped because a queue was full.
     dropped: AtomicU64,
     /// Bytes in each queue.
@@ -26,12 +26,12 @@ pub(crate) struct Outbox {
 
 impl Outbox {
     /// Number of messages that were dropped because a queue was full.
-    pub(crate) fn dropped_messages(&self) -> u64 {
+    pub fn dropped_messages(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 
     /// Bytes in the fullest queue, and the limit of each.
-    pub(crate) fn fullest_queue_usage(&self) -> (usize, usize) {
+    pub fn fullest_queue_usage(&self) -> (usize, usize) {
         let queues = self.waiting.lock();
         let bytes = queues.iter().filter_map(Weak::upgrade).map(|queue| queue.load(Ordering::Relaxed));
         (bytes.max().unwrap_or(0), QUEUE_BYTES)

@@ -18,20 +18,20 @@ mod timeouts;
 pub mod wire;
 
 pub use accept::PeerService;
-pub(crate) use connection::set_stall_timeout;
+pub use connection::set_stall_timeout;
 pub use dial::Dialer;
-pub(crate) use link::Outbox;
+pub use link::Outbox;
 pub use peers::{PeerSource, parse_peers};
-pub(crate) use timeouts::{BULK_PING_TIMEOUT, MAX_STALL};
+pub use timeouts::{BULK_PING_TIMEOUT, MAX_STALL};
 
-use crate::net::connections::KnownPeers;
-use crate::net::tls::Tls;
 use crate::replica::driver::{Handle, Identity};
 use crate::replica::shared::Shared;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use synod_net::connections::KnownPeers;
+use synod_net::tls::Tls;
 use synod_paxos::status::MemberState;
 use synod_paxos::{ClusterId, MemberId};
 use synod_proto::peer::v1::Greeting;
@@ -46,7 +46,7 @@ pub(crate) const MAX_MESSAGE_BYTES: usize = 8 << 20;
 /// Bytes that a connection, and its one stream, may have in transit before the receiver has read them. The core keeps up to
 /// 8 MiB in flight on a lane, and HTTP/2 returns credit only once a third of the window is used. The window holds memory only
 /// while the receiver does not read, and the requests of a client that is not authenticated are read or rejected at once.
-pub(crate) const WINDOW_BYTES: u32 = 12 << 20;
+pub const WINDOW_BYTES: u32 = 12 << 20;
 /// Makes a greeting larger than a jumbo frame, and leaves it within TCP's initial window. So a link is up only if full-size
 /// packets pass in both directions. Otherwise heartbeats would cross an MTU black hole, and values would not.
 static PADDING: [u8; 9_216] = [0; 9_216];
@@ -162,12 +162,14 @@ struct LinkedPeer {
 /// State that dialling and accepting share.
 #[derive(Clone)]
 pub struct Context {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) tls: Option<Tls>,
+    /// The member's shared state.
+    pub shared: Arc<Shared>,
+    /// The certificates; `None` if peers use plaintext.
+    pub tls: Option<Tls>,
     /// Local address for connections to peers; `None`: the system chooses.
     pub(crate) dial_from: Option<IpAddr>,
     /// Addresses at which members were reached: connections from there are preferred.
-    pub(crate) known: KnownPeers,
+    pub known: KnownPeers,
     contacts: broadcast::Sender<Contact>,
     /// Members to which this one has an outgoing connection.
     linked: Arc<Mutex<BTreeMap<MemberId, LinkedPeer>>>,
@@ -178,7 +180,7 @@ pub struct Context {
     /// A random id of this process.
     process: u64,
     /// Statistics of the outgoing queues.
-    pub(crate) outbox: Arc<Outbox>,
+    pub outbox: Arc<Outbox>,
 }
 
 impl Context {
@@ -187,7 +189,7 @@ impl Context {
         let contacts = broadcast::Sender::new(64);
         let known = KnownPeers::default();
         // The core has drawn its seed in the same way, so this does not fail; 0 would only disable the check.
-        let process = crate::runtime::clock::random_seed().unwrap_or(0);
+        let process = synod_net::runtime::clock::random_seed().unwrap_or(0);
         Context {
             shared,
             tls,

@@ -1,10 +1,10 @@
 //! Resolves the name of a peer, and falls back to its last address while DNS is slow or down (docs: operator-rules.md,
 //! "Network").
 
-use crate::runtime::task::spawn;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
+use synod_net::runtime::task::spawn;
 use synod_paxos::MemberId;
 use tokio::task::JoinHandle;
 

@@ -17,10 +17,10 @@ const HALF_LIFE: Duration = Duration::from_mins(10);
 /// Shortest time for which TCP may make no progress. On a LAN it retransmits four times meanwhile.
 const MIN_STALL: Duration = Duration::from_secs(4);
 /// Longest time for which TCP may make no progress.
-pub(crate) const MAX_STALL: Duration = MAX_PING.saturating_mul(2);
+pub const MAX_STALL: Duration = MAX_PING.saturating_mul(2);
 /// Timeout of a ping on a connection that carries values. It is only a last resort, because a ping queues behind the data
 /// on a slow link. TCP detects a broken path there, and the control connection a peer that hangs.
-pub(crate) const BULK_PING_TIMEOUT: Duration = Duration::from_secs(60);
+pub const BULK_PING_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// When a connection counts as broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

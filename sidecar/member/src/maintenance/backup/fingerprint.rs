@@ -1,7 +1,6 @@
 //! Tells a volume from its copies (docs: backup.md, "Cloned volumes"). Nothing that is stored on the volume can do that.
 
 use super::state::Job;
-use crate::runtime::blocking::run_blocking;
 use sha2::{Digest, Sha256};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -9,6 +8,7 @@ use std::time::UNIX_EPOCH;
 use std::{fs, io};
 use synod_archive::{Error, Result};
 use synod_log::MemberId;
+use synod_net::runtime::blocking::run_blocking;
 
 /// This member, and the fingerprint of its volume.
 pub(super) async fn own_volume(job: &Job) -> Result<(MemberId, u64)> {

@@ -4,12 +4,12 @@ use super::control::PROPOSAL_TIMEOUT;
 use super::fingerprint::own_volume;
 use super::source::MemberSource;
 use super::state::{Job, State, record_outcome};
-use crate::runtime::clock;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::{Archive, BranchId, Error, OBJECT_BYTES, Report, Result, Uploader, Verification};
 use synod_log::state_machine::history::KnownCopy;
 use synod_log::value::HistoryOperation;
+use synod_net::runtime::clock;
 use synod_paxos::{Index, Slot, Time};
 use tokio::time::{Instant, sleep};
 

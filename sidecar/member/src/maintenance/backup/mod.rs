@@ -30,22 +30,22 @@ mod upload;
 
 pub use config::{BackupConfig, ConfigSource, WhenBehind};
 pub use locations::remembered_locations;
-pub(crate) use restore::{RestoreOrder, RestorePhase, RestoreStatus, Restorer};
+pub use restore::{RestoreOrder, RestorePhase, RestoreStatus, Restorer};
 pub use sink::DraftSink;
-pub(crate) use source::MemberSource;
-pub(crate) use state::{BackupStatus, HoldStatus};
+pub use source::MemberSource;
+pub use state::{BackupStatus, HoldStatus};
 
 use crate::maintenance::checkpoints::Checkpoints;
 use crate::maintenance::replacement::LogReplacement;
-use crate::replica::history::tier::Tier;
+use crate::replica::files::tier::Tier;
 use crate::replica::shared::Shared;
-use crate::runtime::task::spawn;
 use parking_lot::Mutex;
 use state::{Job, State};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use synod_archive::{Error, Location, Traffic};
+use synod_net::runtime::task::spawn;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tracing::Instrument;
@@ -55,7 +55,7 @@ const FINAL_UPLOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The backup of one member; clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Backup {
+pub struct Backup {
     state: Arc<State>,
     uploads: Arc<Mutex<Option<JoinHandle<()>>>>,
     restorer: Arc<OnceLock<Restorer>>,
@@ -63,7 +63,7 @@ pub(crate) struct Backup {
 
 impl Backup {
     /// Starts the tasks, which end when the member closes its connections.
-    pub(crate) async fn start(checkpoints: Checkpoints, source: ConfigSource) -> Backup {
+    pub async fn start(checkpoints: Checkpoints, source: ConfigSource) -> Backup {
         let state = Arc::new(State::new(checkpoints));
         // A log that was replaced while it was down must know that before it gets its first request.
         if let Ok(file) = source.load().await {
@@ -81,7 +81,7 @@ impl Backup {
     }
 
     /// Starts the task that restores the member called `name` in `data_dir`. `replacements` go to its supervisor.
-    pub(crate) fn restorer(
+    pub fn restorer(
         &self,
         data_dir: PathBuf,
         name: String,
@@ -93,23 +93,23 @@ impl Backup {
     }
 
     /// Starts the task that reads history files from the archive.
-    pub(crate) fn start_tier(&self) -> Arc<dyn Tier> {
+    pub fn start_tier(&self) -> Arc<dyn Tier> {
         Arc::new(tier::ArchiveTier::start(self.state.clone()))
     }
 
     /// The state of the restore, while this member is a standby.
-    pub(crate) fn standby(&self) -> Option<RestoreStatus> {
+    pub fn standby(&self) -> Option<RestoreStatus> {
         let status = self.restorer.get()?.status()?;
         (status.is_standby && !matches!(status.phase, RestorePhase::Done(_))).then_some(status)
     }
 
     /// The member.
-    pub(crate) fn shared(&self) -> &Shared {
+    pub fn shared(&self) -> &Shared {
         self.state.shared()
     }
 
     /// The state of the backup; `None` if none is configured.
-    pub(crate) fn status(&self) -> Option<BackupStatus> {
+    pub fn status(&self) -> Option<BackupStatus> {
         self.state.status()
     }
 
@@ -119,12 +119,12 @@ impl Backup {
     }
 
     /// The requests to the store since the start.
-    pub(crate) fn traffic(&self) -> &Traffic {
+    pub fn traffic(&self) -> &Traffic {
         &self.state.traffic
     }
 
     /// Uploads everything that was acknowledged so far, and a heartbeat.
-    pub(crate) async fn flush(&self) -> Result<(), Error> {
+    pub async fn flush(&self) -> Result<(), Error> {
         let unconfigured = || Error::config("config", "this member has no backup");
         self.state.config.borrow().as_ref().ok_or_else(unconfigured)?;
         let (reply, response) = oneshot::channel();
@@ -137,7 +137,7 @@ impl Backup {
     }
 
     /// Lets objects expire again after the volumes were cloned or moved.
-    pub(crate) async fn claim(&self) -> Result<(), Error> {
+    pub async fn claim(&self) -> Result<(), Error> {
         let config = self.state.config.borrow().clone();
         let (config, cluster) = config
             .zip(self.shared().cluster())
@@ -148,7 +148,7 @@ impl Backup {
     }
 
     /// Uploads the rest of the log and this member's stop marker. No client may get a response after the call.
-    pub(crate) async fn stop(&self) {
+    pub async fn stop(&self) {
         self.state.is_finishing.send_replace(true);
         let Some(uploads) = self.uploads.lock().take() else { return };
         if tokio::time::timeout(FINAL_UPLOAD_TIMEOUT, uploads).await.is_err() {

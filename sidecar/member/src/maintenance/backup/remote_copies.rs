@@ -3,13 +3,13 @@
 use super::control::PROPOSAL_TIMEOUT;
 use super::source::MemberSource;
 use super::state::{Job, State, record_outcome};
-use crate::runtime::backoff::Backoff;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::{Error, Result, check_remote_copy};
 use synod_log::history::{HistoryFile, RemoteCopy};
 use synod_log::state_machine::history::{HistoryOperation, RemoteCheck};
+use synod_net::runtime::backoff::Backoff;
 use tokio::time::{Instant, sleep};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -6,9 +6,6 @@
 use super::sink::DraftSink;
 use super::state::{State, run_on_thread};
 use crate::maintenance::replacement::LogReplacement;
-use crate::runtime::backoff::Backoff;
-use crate::runtime::clock;
-use crate::runtime::task::spawn;
 use crate::storage;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,6 +13,9 @@ use std::time::Duration;
 use synod_archive::{
     ErasurePolicy, Error, Location, Mode, Order, Readiness, Result, Takeover, TakeoverStatus,
 };
+use synod_net::runtime::backoff::Backoff;
+use synod_net::runtime::clock;
+use synod_net::runtime::task::spawn;
 use synod_paxos::status::MemberState;
 use synod_paxos::{Index, MemberId};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -33,12 +33,15 @@ const RESTART_PAUSE: Duration = Duration::from_mins(5);
 
 /// What to restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct RestoreOrder {
-    pub(crate) location: Location,
-    pub(crate) details: Order,
+pub struct RestoreOrder {
+    /// Where the archive is.
+    pub location: Location,
+    /// What to restore from it.
+    pub details: Order,
     /// See [`synod_archive::HistoryOptions::keeps_tiering`].
-    pub(crate) is_tiered: bool,
-    pub(crate) erasures: ErasurePolicy,
+    pub is_tiered: bool,
+    /// Which later erasures the restored log must repeat.
+    pub erasures: ErasurePolicy,
 }
 
 impl RestoreOrder {
@@ -51,31 +54,39 @@ impl RestoreOrder {
 
 /// The phase of a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum RestorePhase {
+pub enum RestorePhase {
+    /// It reads the archive into the draft.
     #[default]
     Restoring,
+    /// A standby has read the archive, and polls it for more.
     Following,
+    /// It waits for the source cluster to stop writing the archive.
     WaitingForSource,
+    /// It cannot continue because of this error.
     Blocked(Error),
     /// The draft replaces the log; the order can no longer change.
     Committing,
+    /// The restored log is in place, with this member.
     Done(MemberId),
 }
 
 /// The progress of a restore.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RestoreStatus {
-    pub(crate) phase: RestorePhase,
-    pub(crate) takeover: TakeoverStatus,
+pub struct RestoreStatus {
+    /// What the restore does now.
+    pub phase: RestorePhase,
+    /// The progress of taking over from the source cluster.
+    pub takeover: TakeoverStatus,
     pub(crate) is_standby: bool,
     /// When the restore last had everything that the archive had, or else when it began.
     current_at: Option<Instant>,
-    pub(crate) lost_checkpoints: Vec<Index>,
+    /// The indexes of the checkpoints that the archive could not supply.
+    pub lost_checkpoints: Vec<Index>,
 }
 
 impl RestoreStatus {
     /// Time since the restore last had everything that the archive had, or since it began.
-    pub(crate) fn lag(&self) -> Duration {
+    pub fn lag(&self) -> Duration {
         let is_done = matches!(self.phase, RestorePhase::Done(_));
         self.current_at.filter(|_| !is_done).map(|at| at.elapsed()).unwrap_or_default()
     }
@@ -83,7 +94,7 @@ impl RestoreStatus {
 
 /// The restores of one member; clones share their state.
 #[derive(Clone, Debug)]
-pub(crate) struct Restorer(Arc<Inner>);
+pub struct Restorer(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -111,7 +122,7 @@ impl Restorer {
     }
 
     /// `None` if no restore was requested, or it was cancelled.
-    pub(crate) fn status(&self) -> Option<RestoreStatus> {
+    pub fn status(&self) -> Option<RestoreStatus> {
         self.0.status.lock().clone()
     }
 
@@ -119,7 +130,7 @@ impl Restorer {
     ///
     /// # Errors
     /// Why the member rejects it: it has a log, or is about to.
-    pub(crate) fn request(&self, order: Option<RestoreOrder>) -> std::result::Result<RestoreStatus, String> {
+    pub fn request(&self, order: Option<RestoreOrder>) -> std::result::Result<RestoreStatus, String> {
         let identity = self.0.state.shared().identity().borrow().clone();
         let mut status = self.0.status.lock();
         let current = status.clone().unwrap_or_default();

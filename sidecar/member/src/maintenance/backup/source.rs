@@ -2,7 +2,6 @@
 
 use crate::maintenance::checkpoints::{CHUNK_BYTES, Checkpoints};
 use crate::replica::driver::Handle;
-use crate::runtime::blocking::run_blocking;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use parking_lot::Mutex;
@@ -13,6 +12,7 @@ use synod_archive::{Error, LogView, Position, Result, Source};
 use synod_log::Digest;
 use synod_log::history::HistoryFile;
 use synod_log::value::Checkpoint;
+use synod_net::runtime::blocking::run_blocking;
 use synod_paxos::status::MemberState;
 use synod_paxos::{Consistency, Slot, bounds};
 use tokio::time::{Instant, sleep, timeout};
@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Reads the log of one core.
 #[derive(Debug)]
-pub(crate) struct MemberSource {
+pub struct MemberSource {
     handle: Handle,
     checkpoints: Checkpoints,
     /// Sampled positions, ascending.
@@ -35,7 +35,7 @@ pub(crate) struct MemberSource {
 
 impl MemberSource {
     /// A source for the current core.
-    pub(crate) fn new(checkpoints: &Checkpoints) -> MemberSource {
+    pub fn new(checkpoints: &Checkpoints) -> MemberSource {
         MemberSource {
             handle: checkpoints.shared().handle(),
             checkpoints: checkpoints.clone(),
@@ -100,7 +100,7 @@ impl MemberSource {
     }
 
     /// Like [`MemberSource::view`], with every entry that was acknowledged before the call.
-    pub(crate) async fn linearizable_view(&self) -> Result<LogView> {
+    pub async fn linearizable_view(&self) -> Result<LogView> {
         self.handle
             .read_point(Consistency::Linearizable, Instant::now() + self.handle.extend(TIMEOUT))
             .await

@@ -3,7 +3,6 @@
 use super::config::BackupConfig;
 use crate::maintenance::checkpoints::Checkpoints;
 use crate::replica::shared::Shared;
-use crate::runtime::blocking::run_blocking;
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
@@ -11,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::{Archive, Error, HistoryFinder, LogView, Position, Summary, Traffic, Verification};
 use synod_log::history::{HistoryFile, Range};
+use synod_net::runtime::blocking::run_blocking;
 use synod_paxos::{ClusterId, Index, Slot};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -67,24 +67,32 @@ pub(super) struct Progress {
 
 /// Whether trimming waits for the archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HoldStatus {
+pub enum HoldStatus {
+    /// The backup does not hold back trimming.
     None,
+    /// Trimming waits for the archive, which keeps up.
     Current,
+    /// Trimming waits for the archive, which lags.
     Behind,
 }
 
 /// A member's view of its backup.
 #[derive(Clone, Debug)]
-pub(crate) struct BackupStatus {
-    pub(crate) config_version: String,
-    pub(crate) summary: Option<Summary>,
+pub struct BackupStatus {
+    /// The version of the configuration in force.
+    pub config_version: String,
+    /// What the archive holds, once it has been listed.
+    pub summary: Option<Summary>,
     /// Age of the oldest slot that the archive lacks; at a follower, as of its last listing.
-    pub(crate) lag: Duration,
+    pub lag: Duration,
     /// The current error, and for how long there have been errors.
-    pub(crate) failure: Option<(Error, Duration)>,
-    pub(crate) conflict: Option<Error>,
-    pub(crate) hold: HoldStatus,
-    pub(crate) verification: Option<Verification>,
+    pub failure: Option<(Error, Duration)>,
+    /// Why this log must not write to the archive.
+    pub conflict: Option<Error>,
+    /// Whether trimming waits for the archive.
+    pub hold: HoldStatus,
+    /// The result of the last verification.
+    pub verification: Option<Verification>,
 }
 
 /// One backup of one log: the settings and the cluster id for which a task works.

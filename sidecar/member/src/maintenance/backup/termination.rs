@@ -3,12 +3,12 @@
 use super::locations;
 use super::source::MemberSource;
 use super::state::{State, run_on_thread};
-use crate::runtime::blocking::run_blocking;
-use crate::runtime::task::spawn;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::{Location, Termination};
 use synod_log::ClusterId;
+use synod_net::runtime::blocking::run_blocking;
+use synod_net::runtime::task::spawn;
 use tracing::Instrument;
 
 /// The pauses before the attempts, in seconds. The old store may be gone permanently, so they end until the next start.

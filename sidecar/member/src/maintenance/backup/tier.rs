@@ -2,9 +2,7 @@
 //! their TLS, checksums and decryption never delay an append.
 
 use super::state::{Job, State};
-use crate::replica::history::tier::Tier;
-use crate::runtime::blocking::run_blocking;
-use crate::runtime::task::spawn;
+use crate::replica::files::tier::Tier;
 use bytes::Bytes;
 use futures::channel::mpsc;
 use futures::future::BoxFuture;
@@ -14,6 +12,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use synod_archive::{Archive, Error, Result};
 use synod_log::history::{HistoryFile, RemoteCopy};
+use synod_net::runtime::blocking::run_blocking;
+use synod_net::runtime::task::spawn;
 use tokio::sync::oneshot;
 
 /// Time between two reads of the credentials.

@@ -4,13 +4,13 @@ use super::fingerprint::own_volume;
 use super::ledger_file;
 use super::source::MemberSource;
 use super::state::{Job, State, record_outcome};
-use crate::runtime::backoff::Backoff;
-use crate::runtime::clock;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::{Error, Heartbeat, LogView, OBJECT_BYTES, Result, Uploader};
 use synod_log::history::RemoteCopy;
 use synod_log::value::Operation;
+use synod_net::runtime::backoff::Backoff;
+use synod_net::runtime::clock;
 use tokio::time::{Instant, sleep};
 
 /// Pause between two checks whether an upload is due.

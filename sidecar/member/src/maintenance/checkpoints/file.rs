@@ -10,7 +10,6 @@
 //! A block is 1 MiB of the state; the last one may be shorter. A reader checks each block before it returns
 //! it, so that a flipped bit is never served and the file need not be read as a whole first.
 
-use crate::runtime::descriptors;
 use crate::storage::is_bad_sector;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
@@ -21,6 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use synod_log::value::Checkpoint;
 use synod_log::{Digest, Index};
+use synod_net::runtime::descriptors;
 use tokio::sync::OwnedMutexGuard;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 

@@ -22,13 +22,12 @@ pub use offline::{Import, Integrity, copy, copy_all, verify};
 pub use peer::PeerCheckpointsService;
 pub use save::{SaveTarget, Upload};
 pub use store::FOLDER;
-pub(crate) use store::sync_existing;
+pub use store::sync_existing;
 pub use worker::CheckpointWorker;
 
 use crate::replica::driver::{ApplicationState, RequestError};
 use crate::replica::shared::Shared;
 use crate::replica::telemetry::Metrics;
-use crate::runtime::blocking::run_blocking;
 use crate::transport::Context;
 use bytes::Bytes;
 use file::{CheckpointReader, ReadError};
@@ -38,6 +37,7 @@ use std::sync::Arc;
 use store::Store;
 use synod_log::value::Checkpoint;
 use synod_log::{Digest, Index, MemberId};
+use synod_net::runtime::blocking::run_blocking;
 use synod_proto::v1;
 use tokio::sync::{Notify, Semaphore};
 
@@ -137,13 +137,13 @@ pub enum Error {
 }
 
 /// A checkpoint from a message; `None` if the message names none, or not a valid one.
-pub(crate) fn from_proto(wire: Option<v1::Checkpoint>) -> Option<Checkpoint> {
+pub fn from_proto(wire: Option<v1::Checkpoint>) -> Option<Checkpoint> {
     let v1::Checkpoint { index, length, digest } = wire?;
     Some(Checkpoint { index: Index(index), length, digest: Digest(digest.as_ref().try_into().ok()?) })
 }
 
 /// A checkpoint for a message.
-pub(crate) fn to_proto(checkpoint: &Checkpoint) -> v1::Checkpoint {
+pub fn to_proto(checkpoint: &Checkpoint) -> v1::Checkpoint {
     let Checkpoint { index, length, digest } = checkpoint;
     v1::Checkpoint { index: index.0, length: *length, digest: Bytes::copy_from_slice(&digest.0) }
 }
@@ -192,12 +192,13 @@ impl Checkpoints {
         &self.0.shared
     }
 
-    pub(crate) fn metrics(&self) -> &Metrics {
+    /// The member's metrics.
+    pub fn metrics(&self) -> &Metrics {
         &self.0.metrics
     }
 
     /// The number of checkpoints that the log lists and this disk lacks.
-    pub(crate) async fn count_missing(&self) -> usize {
+    pub async fn count_missing(&self) -> usize {
         let listed = self.0.shared.handle().checkpoints().borrow().states();
         let this = self.clone();
         run_blocking(move || listed.iter().filter(|checkpoint| !this.0.store.has(checkpoint)).count()).await

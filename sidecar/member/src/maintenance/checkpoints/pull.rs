@@ -3,11 +3,11 @@
 use super::file::{CheckpointWriter, FileId, WriteLock};
 use super::{Checkpoints, Error, LocalCheckpoint, to_proto};
 use crate::maintenance::transfer::{self, next_chunk};
-use crate::runtime::blocking::run_blocking;
 use bytes::Bytes;
 use futures::Stream;
 use synod_log::MemberId;
 use synod_log::value::Checkpoint;
+use synod_net::runtime::blocking::run_blocking;
 use synod_proto::peer::v1::peer_checkpoints_client::PeerCheckpointsClient;
 use synod_proto::peer::v1::{Between, FileChunk, ReadCheckpointRequest};
 use tonic::transport::Channel;

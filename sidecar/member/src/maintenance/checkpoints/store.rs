@@ -5,7 +5,6 @@ use super::file::{
     self, COMPLETE_EXTENSION, CheckpointReader, CheckpointWriter, DAMAGED, FileId, PART_EXTENSION, ReadError,
     TEMPORARY_EXTENSION, WriteLock, sync_dir,
 };
-use crate::runtime::{descriptors, space};
 use crate::storage::StorageError;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -18,6 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 use synod_log::Index;
 use synod_log::value::Checkpoint;
+use synod_net::runtime::{descriptors, space};
 
 /// Name of the directory in the data directory.
 pub const FOLDER: &str = "checkpoints";
@@ -73,7 +73,7 @@ impl References {
 ///
 /// # Errors
 /// Returns an error if a directory cannot be synced. The member must not start then.
-pub(crate) fn sync_existing(data_dir: &Path) -> Result<(), StorageError> {
+pub fn sync_existing(data_dir: &Path) -> Result<(), StorageError> {
     let dir = data_dir.join(FOLDER);
     if !dir.is_dir() {
         return Ok(());

@@ -3,12 +3,12 @@
 
 use super::Checkpoints;
 use super::file::FileId;
-use crate::runtime::backoff::Backoff;
-use crate::runtime::blocking::run_blocking;
-use crate::runtime::rate_limit::RateLimiter;
 use std::collections::HashMap;
 use std::time::Duration;
 use synod_log::value::Checkpoint;
+use synod_net::runtime::backoff::Backoff;
+use synod_net::runtime::blocking::run_blocking;
+use synod_net::runtime::rate_limit::RateLimiter;
 use synod_paxos::Consistency;
 use tokio::time::Instant;
 

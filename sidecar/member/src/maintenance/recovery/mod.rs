@@ -16,17 +16,17 @@ pub use erasures::check_erasures;
 
 use crate::maintenance::backup::Backup;
 use crate::maintenance::checkpoints::Checkpoints;
-use crate::maintenance::history;
 use crate::maintenance::replacement::{LogReplacement, Votes};
+use crate::maintenance::sealing;
 use crate::replica::driver::{RequestError, StatusReport};
-use crate::runtime::blocking::run_blocking;
-use crate::runtime::task::spawn;
 use crate::storage::{self, LogReader, StorageError, Survivors};
 use crate::transport::Context;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use synod_log::Genesis;
+use synod_net::runtime::blocking::run_blocking;
+use synod_net::runtime::task::spawn;
 use synod_paxos::recovery::{Plan, RecoveryError, RecoveryOptions};
 use synod_paxos::{Ballot, ClusterId, DurableState, Index, MemberId, Slot};
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -252,7 +252,7 @@ struct Inner {
 
 impl Recovery {
     /// For the member called `name` in `data_dir`. `replacements` go to its supervisor.
-    pub(crate) fn new(
+    pub fn new(
         context: Context,
         checkpoints: Checkpoints,
         backup: Backup,
@@ -321,7 +321,7 @@ impl Recovery {
                 cluster: approval.new_cluster,
                 member,
                 name: &name,
-                time: crate::runtime::clock::wall_time(),
+                time: synod_net::runtime::clock::wall_time(),
             };
             disks.draft(&choices, &plan, destination)
         })
@@ -413,13 +413,13 @@ impl Recovery {
             // The new log takes a remote file from the archive, which has its tables too.
             if !file.is_remote()
                 && !handle.history_store().has(file)
-                && let Err(error) = history::fetch_from_peers(&self.0.context, file, file.minimum()).await
+                && let Err(error) = sealing::fetch_from_peers(&self.0.context, file, file.minimum()).await
             {
                 tracing::warn!(%error, range = %file.range(), "no other survivor supplies a history file");
                 missing.push(file.clone());
             }
         }
-        let disks = history::Disks::new(&self.0.data_dir, &[], vec![handle.reader()]);
+        let disks = sealing::Disks::new(&self.0.data_dir, &[], vec![handle.reader()]);
         run_blocking(move || {
             disks.rebuild(&mut plan, &missing);
             plan

@@ -7,7 +7,7 @@ use synod_paxos::{Rejection, RequestId};
 use tokio::sync::mpsc;
 
 /// The caller's tag of a group, and the outcomes of its appends in their order.
-pub(crate) type GroupOutcome = (u64, Vec<Result<Reply, Rejection>>);
+pub type GroupOutcome = (u64, Vec<Result<Reply, Rejection>>);
 
 /// A group that waits for outcomes. Its appends have consecutive request ids.
 #[derive(Debug)]

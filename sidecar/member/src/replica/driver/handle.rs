@@ -8,8 +8,8 @@ use super::peers::Link;
 use super::queue_watches::{QueueChanges, QueueWatches};
 use super::reports::{ApplicationState, BrokenLink, ClusterHistory, StatusReport, StatusSummary};
 use crate::replica::entry_cache::{EntryCache, Position};
-use crate::replica::history::applied::AppliedHistory;
-use crate::replica::history::store::HistoryStore;
+use crate::replica::files::applied::AppliedHistory;
+use crate::replica::files::store::HistoryStore;
 use crate::replica::page_cache::PageCache;
 use crate::replica::tag_index::TagIndex;
 use crate::storage::LogReader;
@@ -157,7 +157,7 @@ pub(super) struct HandleInner {
 
 /// Held while a client waits for new entries, so that this member learns of them at once instead of with the next heartbeat.
 #[derive(Debug)]
-pub(crate) struct TailReader {
+pub struct TailReader {
     _counted: watch::Receiver<()>,
 }
 
@@ -187,6 +187,16 @@ impl Handle {
         drop(self.0.commands.send(command));
     }
 
+    /// Advances the log's time. Only for dev clusters.
+    pub fn skip_log_time(&self, span: Duration) {
+        self.send_command(Command::SkipLogTime(span));
+    }
+
+    /// Lets the election timeout pass. Only for dev clusters.
+    pub fn skip_election_timeout(&self) {
+        self.send_command(Command::SkipElectionTimeout);
+    }
+
     /// Delivers a peer's message whose sender and addressee were checked; waits while the driver is behind.
     /// Returns `false` if the driver has stopped.
     pub(crate) async fn deliver(&self, message: Incoming) -> bool {
@@ -197,7 +207,7 @@ impl Handle {
     }
 
     /// Bytes of appends and of peers' messages that wait for the driver, and the limit of each.
-    pub(crate) fn queue_usage(&self) -> [(usize, usize); 2] {
+    pub fn queue_usage(&self) -> [(usize, usize); 2] {
         let usage =
             |limit: usize, permits: &Semaphore| (limit - permits.available_permits().min(limit), limit);
         [usage(APPENDS_IN_FLIGHT_BYTES, &self.0.in_flight.all), usage(INBOX_BYTES, &self.0.inbox)]
@@ -225,7 +235,7 @@ impl Handle {
 
     /// Hands one or more appends of one client to the driver, which sends their outcomes to `reply` with the tag. They may keep
     /// `other_bytes` of their message in memory. Returns the id by which the group is cancelled. After an error, nothing was appended.
-    pub(crate) fn propose_group(
+    pub fn propose_group(
         &self,
         appends: Vec<Operation>,
         other_bytes: usize,
@@ -251,7 +261,7 @@ impl Handle {
     }
 
     /// As [`Handle::propose_and_wait`], but also cancels the request when `cancel` resolves.
-    pub(crate) async fn propose_or_cancel(
+    pub async fn propose_or_cancel(
         &self,
         operation: Operation,
         deadline: Option<Instant>,
@@ -296,7 +306,7 @@ impl Handle {
     }
 
     /// Converts a rejection to an error, which names the link to the leader if that is the cause.
-    pub(crate) fn explain(&self, rejection: Rejection) -> RequestError {
+    pub fn explain(&self, rejection: Rejection) -> RequestError {
         let is_unconfirmed_read = matches!(rejection, Rejection::NotConfirmed);
         if (is_unconfirmed_read || matches!(rejection, Rejection::NoLeader))
             && let Some(link) = self.summary().broken_link.clone()
@@ -395,7 +405,7 @@ impl Handle {
 
     /// Returns what `read` makes of the applied state; `None` if this member has no log yet. The driver waits for `read`.
     /// The state may be ahead of [`Handle::position`] for a moment.
-    pub(crate) async fn inspect<T: Send + 'static>(
+    pub async fn inspect<T: Send + 'static>(
         &self,
         read: impl FnOnce(&SystemState) -> T + Send + 'static,
     ) -> Result<Option<T>, RequestError> {
@@ -417,7 +427,7 @@ impl Handle {
     }
 
     /// Reads this member's disk. Its calls block.
-    pub(crate) fn reader(&self) -> LogReader {
+    pub fn reader(&self) -> LogReader {
         self.0.reader.clone()
     }
 
@@ -432,13 +442,13 @@ impl Handle {
     }
 
     /// This member's state at this moment.
-    pub(crate) fn summary(&self) -> watch::Ref<'_, StatusSummary> {
+    pub fn summary(&self) -> watch::Ref<'_, StatusSummary> {
         self.0.summary.borrow()
     }
 
     /// Extends a timeout that suits a LAN with fast disks by the measured time of a few commands. Every timeout that waits for
     /// a quorum goes through this (docs: settings.md, "How timeouts adapt").
-    pub(crate) fn extend(&self, timeout: Duration) -> Duration {
+    pub fn extend(&self, timeout: Duration) -> Duration {
         timeout + LATENCIES_PER_TIMEOUT * self.summary().commit_latency
     }
 
@@ -453,7 +463,7 @@ impl Handle {
     }
 
     /// The first index that the slots have.
-    pub(crate) fn first_slot_index(&self) -> Index {
+    pub fn first_slot_index(&self) -> Index {
         self.0.cache.first_slot_index()
     }
 
@@ -463,50 +473,50 @@ impl Handle {
     }
 
     /// History's part of the applied state, and its changes. It may be ahead of [`Handle::position`] for a moment.
-    pub(crate) fn watch_history(&self) -> watch::Receiver<Arc<history::History>> {
+    pub fn watch_history(&self) -> watch::Receiver<Arc<history::History>> {
         self.0.cache.history.watch()
     }
 
     /// The same with the table of tombstones.
-    pub(crate) fn applied_history(&self) -> &AppliedHistory {
+    pub fn applied_history(&self) -> &AppliedHistory {
         &self.0.cache.history
     }
 
     /// The log's hash function; `None` until this member has applied the start of the first leader.
-    pub(crate) fn final_hasher(&self) -> Option<TermHasher> {
+    pub fn final_hasher(&self) -> Option<TermHasher> {
         self.0.cache.hasher.get().copied()
     }
 
     /// The hash function of the entries that are applied by now. Terms for later ones need [`Handle::final_hasher`].
-    pub(crate) fn hasher(&self) -> TermHasher {
+    pub fn hasher(&self) -> TermHasher {
         // Without entries, any function finds the same.
         self.final_hasher().unwrap_or(TermHasher::Unkeyed)
     }
 
     /// Whether this applied entry and all later ones are in memory.
-    pub(crate) fn is_cached(&self, index: Index) -> bool {
+    pub fn is_cached(&self, index: Index) -> bool {
         self.0.cache.contains(index)
     }
 
     /// The states of recently loaded streams. The driver waits for the guard, so neither the position nor the history advances
     /// while it is held.
-    pub(crate) fn stream_cache(&self) -> parking_lot::MutexGuard<'_, StreamCache> {
+    pub fn stream_cache(&self) -> parking_lot::MutexGuard<'_, StreamCache> {
         self.0.cache.streams.lock()
     }
 
     /// These entries, if all are applied and in memory, and have about `bytes` at most.
-    pub(crate) fn cached_entries(&self, first: Index, last: Index, bytes: usize) -> Option<Vec<LogEntry>> {
+    pub fn cached_entries(&self, first: Index, last: Index, bytes: usize) -> Option<Vec<LogEntry>> {
         let entries = self.0.cache.entries(first..=last, usize::MAX, bytes).ok()?;
         (first.plus(entries.len() as u64) == last.next()).then_some(entries)
     }
 
     /// The pages of this log that were encoded for subscribers.
-    pub(crate) fn page_cache(&self) -> &PageCache {
+    pub fn page_cache(&self) -> &PageCache {
         &self.0.page_cache
     }
 
     /// The history files on this disk.
-    pub(crate) fn history_store(&self) -> &HistoryStore {
+    pub fn history_store(&self) -> &HistoryStore {
         &self.0.history_store
     }
 
@@ -518,7 +528,7 @@ impl Handle {
     }
 
     /// The tag index of this log.
-    pub(crate) fn tag_index(&self) -> &TagIndex {
+    pub fn tag_index(&self) -> &TagIndex {
         &self.0.tag_index
     }
 
@@ -528,27 +538,27 @@ impl Handle {
     }
 
     /// Registers a client that waits for new entries.
-    pub(crate) fn tail_reader(&self) -> TailReader {
+    pub fn tail_reader(&self) -> TailReader {
         TailReader { _counted: self.0.tail_readers.subscribe() }
     }
 
     /// The changes of an existing queue that are applied from now on.
-    pub(crate) fn watch_queue(&self, name: &str) -> QueueChanges {
+    pub fn watch_queue(&self, name: &str) -> QueueChanges {
         self.0.queue_watches.subscribe(name)
     }
 
     /// The changes of a lock's holder that are applied from now on.
-    pub(crate) fn watch_lock(&self, name: &str) -> LockChanges {
+    pub fn watch_lock(&self, name: &str) -> LockChanges {
         self.0.lock_watches.subscribe(name)
     }
 
     /// The recent arrivals and ends of the holders of all locks.
-    pub(crate) fn watch_holders(&self) -> watch::Receiver<HolderChanges> {
+    pub fn watch_holders(&self) -> watch::Receiver<HolderChanges> {
         self.0.lock_watches.holders.subscribe()
     }
 
     /// Waits until a condition has held for two extended election timeouts. Returns false if the core has ended first.
-    pub(crate) async fn wait_for_lasting(&self, condition: fn(&StatusSummary) -> bool) -> bool {
+    pub async fn wait_for_lasting(&self, condition: fn(&StatusSummary) -> bool) -> bool {
         let mut summary = self.watch_summary();
         while let Ok(settings) = summary.wait_for(condition).await.map(|summary| summary.settings) {
             let timeout = 2 * self.extend(settings.unwrap_or_default().election.timeout);
@@ -567,7 +577,7 @@ impl Handle {
     }
 
     /// Reports this member's volume, and the peers whose disks are too full for appends.
-    pub(crate) fn space(&self, volume: Volume, full_peers: BTreeSet<MemberId>) {
+    pub fn space(&self, volume: Volume, full_peers: BTreeSet<MemberId>) {
         self.send_command(Command::Space(volume, full_peers));
     }
 

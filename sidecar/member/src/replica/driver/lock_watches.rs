@@ -6,7 +6,7 @@ use synod_log::state_machine::locks::{HolderChanges, LockStatus, Locks};
 use tokio::sync::watch;
 
 /// A lock's state when its token last changed; `None` if none was published yet.
-pub(crate) type LockChanges = watch::Receiver<Option<LockStatus>>;
+pub type LockChanges = watch::Receiver<Option<LockStatus>>;
 
 /// The locks that clients of this member watch.
 #[derive(Debug, Default)]

@@ -24,24 +24,23 @@ mod slot_reads;
 mod warnings;
 
 pub use crate::replica::entry_cache::{EntryCache, Position};
-pub(crate) use groups::GroupOutcome;
+pub use groups::GroupOutcome;
+pub(crate) use handle::Command;
 use handle::HandleInner;
-pub(crate) use handle::{Command, TailReader};
-pub use handle::{CommandOutcome, Handle, RequestError};
+pub use handle::{CommandOutcome, Handle, RequestError, TailReader};
 pub use in_flight::APPENDS_IN_FLIGHT_BYTES;
-pub(crate) use lock_watches::LockChanges;
+pub use lock_watches::LockChanges;
 pub use peers::Identity;
 pub(crate) use peers::Link;
 pub use reports::{ApplicationState, BrokenLink, ClusterHistory, StatusReport, StatusSummary};
 pub use slot_reads::PageSize;
 use synod_log::query::TermKey;
 
-use crate::replica::history::store::HistoryStore;
+use crate::replica::files::store::HistoryStore;
 use crate::replica::memory_budget::MemoryBudget;
 use crate::replica::page_cache::PageCache;
 use crate::replica::tag_index::TagIndex;
 use crate::replica::telemetry::Metrics;
-use crate::runtime::clock;
 use crate::storage::{IndexExtent, LogReader, Opened, StorageError};
 use disk::{DiskEvent, ViewJob, WriteJob, WriterJob};
 use pending::{Pending, Reply};
@@ -55,6 +54,7 @@ use synod_log::resolver::{Resolver, Search, Step};
 use synod_log::state_machine::Checkpoints;
 use synod_log::state_machine::SystemState;
 use synod_log::value::{Operation, SessionOperation};
+use synod_net::runtime::clock;
 use synod_paxos::{
     Applied, DurableState, Incoming, Input, Instant, MemberId, Node, Notice, Output, Rejection, RequestId,
     SessionId, Slot, Write, WriteBatch,

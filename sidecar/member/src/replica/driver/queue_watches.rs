@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 /// What decides whether a claim gets a job, other than new entries. Only its changes matter.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct QueueSummary {
+pub struct QueueSummary {
     revision: u64,
     scanned: Cursor,
     /// Set while a timer may be ahead of the queue.

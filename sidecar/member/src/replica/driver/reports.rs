@@ -27,7 +27,7 @@ pub struct StatusReport {
 
 impl StatusReport {
     /// A member's name in the newest configuration, or else its id.
-    pub(crate) fn name_of(&self, member: MemberId) -> String {
+    pub fn name_of(&self, member: MemberId) -> String {
         name_in(self.configuration.as_ref().map(|(latest, _)| latest), member)
     }
 }

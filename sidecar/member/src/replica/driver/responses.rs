@@ -3,10 +3,10 @@
 use super::Driver;
 use super::pending::{Pending, Reply};
 use super::reports::{ApplicationState, ClusterHistory, StatusReport};
-use crate::runtime::clock;
 use std::sync::atomic::Ordering;
 use synod_log::ApplyError;
 use synod_log::resolver::{Cancellation, Completion};
+use synod_net::runtime::clock;
 use synod_paxos::{Input, Rejection, RequestId};
 
 impl Driver {
@@ -94,7 +94,7 @@ impl Driver {
     }
 
     pub(super) fn log_view(&self) -> Option<synod_archive::LogView> {
-        let status = self.node.status(crate::runtime::clock::now());
+        let status = self.node.status(synod_net::runtime::clock::now());
         let (genesis, system) = (self.node.genesis()?, self.node.system()?);
         let is_trusted = status.state == synod_paxos::status::MemberState::Active && status.caught_up_once;
         is_trusted.then(|| synod_archive::LogView::new(genesis, system, status.trim_through))

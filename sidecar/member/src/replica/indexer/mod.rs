@@ -12,19 +12,19 @@ mod scrub;
 mod searches;
 
 pub(crate) use scrub::compare_with_log;
-pub(crate) use searches::find_key;
+pub use searches::find_key;
 
 use crate::replica::driver::Handle;
 use crate::replica::log_view;
 use crate::replica::shared::Shared;
-use crate::runtime::blocking::run_blocking;
-use crate::runtime::space::{self, Space};
 use crate::storage::StorageError;
 use page::Page;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use synod_files::index::{Compactor, Error, Progress, SpaceBudget, Span};
+use synod_net::runtime::blocking::run_blocking;
+use synod_net::runtime::space::{self, Space};
 use tokio::time::sleep;
 
 /// The index's folder in the data directory.
@@ -37,7 +37,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MEMTABLE_LOG_BYTES: usize = 64 << 20;
 
 /// Maintains the index of each log that this process has, one after another.
-pub(crate) async fn run(shared: Arc<Shared>) {
+pub async fn run(shared: Arc<Shared>) {
     let mut identity = shared.identity();
     loop {
         identity.mark_unchanged();

@@ -3,10 +3,10 @@
 
 use super::page::Page;
 use crate::replica::driver::Handle;
-use crate::runtime::blocking::run_blocking;
-use crate::runtime::rate_limit::RateLimiter;
 use crate::storage::StorageError;
 use synod_files::index::{Fingerprint, Span};
+use synod_net::runtime::blocking::run_blocking;
+use synod_net::runtime::rate_limit::RateLimiter;
 
 /// What reading an entry counts for against the rate limit, besides its size, in bytes.
 const ENTRY_OVERHEAD: usize = 32;

@@ -2,7 +2,6 @@
 
 use crate::replica::driver::{Handle, PageSize};
 use crate::replica::log_view::{ReadView, Scan, Searcher};
-use crate::runtime::blocking::run_blocking;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::history::Range;
@@ -10,6 +9,7 @@ use synod_log::query::TermQuery;
 use synod_log::resolver::{Search, SearchResult};
 use synod_log::value::Entry;
 use synod_log::{Index, RequestId};
+use synod_net::runtime::blocking::run_blocking;
 use tokio::time::Instant;
 
 /// How long a batch waits for the index or the log before the driver is asked which appends still wait.
@@ -46,7 +46,7 @@ async fn run_batch(handle: &Handle, searches: Vec<Search>) -> BTreeMap<RequestId
 }
 
 /// The first stored entry with the hash of this idempotency key, if it can be found by the deadline.
-pub(crate) async fn find_key(handle: &Handle, key: &[u8], deadline: Instant) -> Option<(Index, Entry)> {
+pub async fn find_key(handle: &Handle, key: &[u8], deadline: Instant) -> Option<(Index, Entry)> {
     let scan = Scan::forward(Range { after: Index(0), through: handle.position().index }, PageSize::ONE);
     let view = ReadView::new(handle);
     let candidates =

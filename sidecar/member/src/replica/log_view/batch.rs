@@ -20,7 +20,7 @@ impl ReadView {
     /// Searches for the candidates of these forward scans, which end at `through`. They share `limit` and the budget of one page. A
     /// scan that was cut short gives `None`, and the list ends early when the limit or the budget is used up. Each scan has the items of its
     /// query if it reads state, and gets their filter.
-    pub(crate) async fn search_batch(
+    pub async fn search_batch(
         &self,
         scans: Vec<(Scan, TermQuery, Vec<QueryItem>)>,
         through: Index,
@@ -53,7 +53,7 @@ impl ReadView {
     }
 
     /// Reads about `bytes` of the candidates, as they are stored. A page is `None` unless all its candidates were read.
-    pub(crate) async fn read_batch(
+    pub async fn read_batch(
         &self,
         mut all: Vec<Option<Candidates>>,
         bytes: usize,

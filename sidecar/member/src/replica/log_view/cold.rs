@@ -2,8 +2,8 @@
 //! while the reader holds nothing that other reads need, and the next attempt has them.
 
 use crate::replica::driver::PageSize;
-use crate::replica::history::cold::timed_out;
-use crate::replica::history::store::HistoryStore;
+use crate::replica::files::cold::timed_out;
+use crate::replica::files::store::HistoryStore;
 use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ static DECODE_PERMIT: Semaphore = Semaphore::const_new(1);
 
 /// Why evicted entries cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ColdError {
+pub enum ColdError {
     #[error("entries {range} are in object storage, and cannot be read now ({error}): try again")]
     Unavailable { range: history::Range, error: String },
     #[error(
@@ -64,7 +64,7 @@ struct Run {
 
 /// The blocks that one page needs, in the order of its scan.
 #[derive(Debug, Default)]
-pub(crate) struct FetchPlan {
+pub struct FetchPlan {
     runs: Vec<Run>,
 }
 

@@ -3,12 +3,12 @@
 use super::cold::{FetchPlan, file_of};
 use super::view::{ReadError, ReadView};
 use crate::replica::driver::PageSize;
-use crate::runtime::blocking::run_blocking;
 use crate::storage::StorageError;
 use synod_files::index::Direction;
 use synod_log::history::Range;
 use synod_log::value::LogEntry;
 use synod_log::{Index, Time, limits};
+use synod_net::runtime::blocking::run_blocking;
 
 /// The most comparisons of a query's terms with the types and tags of one page. They run on the threads that serve all clients,
 /// and the largest query would need 256 times as many for the largest page.
@@ -16,21 +16,21 @@ const MATCH_BUDGET: usize = 1 << 20;
 
 /// The entries in a part of the log.
 #[derive(Debug)]
-pub(crate) struct Page {
+pub struct Page {
     /// Each with its index, in the order of the scan.
-    pub(crate) entries: Vec<(Index, LogEntry)>,
+    pub entries: Vec<(Index, LogEntry)>,
     /// The last index that was examined; the lowest one if the scan went backwards.
-    pub(crate) through: Index,
+    pub through: Index,
 }
 
 impl Page {
     /// How many entries can be matched at once against a query with this many terms, whatever their tags. At least one.
-    pub(crate) fn matchable_entries(terms: usize) -> usize {
+    pub fn matchable_entries(terms: usize) -> usize {
         (MATCH_BUDGET / (terms.max(1) * (1 + limits::TAGS))).max(1)
     }
 
     /// Ends the page where matching it against a query with this many terms exceeds the budget.
-    pub(crate) async fn within_match_budget(mut self, terms: usize) -> Page {
+    pub async fn within_match_budget(mut self, terms: usize) -> Page {
         if self.entries.len() <= Page::matchable_entries(terms) {
             return self;
         }
@@ -71,7 +71,7 @@ fn is_evicted<T>(result: &Result<T, ReadError>) -> bool {
 
 impl ReadView {
     /// The first entries of `range` in this direction. The page is empty only if the range has none.
-    pub(crate) async fn read_range(
+    pub async fn read_range(
         &self,
         range: Range,
         direction: Direction,
@@ -138,7 +138,7 @@ impl ReadView {
 
     /// The entries that remain at these indexes, which ascend or descend. It ends after about `bytes` or at an evicted
     /// entry, and also returns the number of indexes that it has examined.
-    pub(crate) async fn read_at(
+    pub async fn read_at(
         &self,
         indexes: &[Index],
         bytes: usize,
@@ -211,7 +211,7 @@ impl ReadView {
     }
 
     /// The time of the first stored entry after `range.after`, and an index with that time. It needs no object storage.
-    pub(crate) async fn first_time(&self, range: Range) -> Result<Option<(Index, Option<Time>)>, ReadError> {
+    pub async fn first_time(&self, range: Range) -> Result<Option<(Index, Option<Time>)>, ReadError> {
         let view = self.clone();
         if let Some(found) = run_blocking(move || view.first_sealed_time(range)).await? {
             return Ok(Some(found));

@@ -19,9 +19,9 @@ mod tombstones;
 mod view;
 
 pub(crate) use cold::ColdError;
-pub(crate) use entries::Page;
-pub(crate) use names::Listing;
-pub(crate) use search::{Scan, Searcher};
-pub(crate) use synod_files::history::NameKind;
+pub use entries::Page;
+pub use names::Listing;
+pub use search::{Scan, Searcher};
+pub use synod_files::history::NameKind;
 pub(crate) use tombstones::{load_tombstones, tombstones};
-pub(crate) use view::{ReadError, ReadView, with_view};
+pub use view::{ReadError, ReadView, with_view};

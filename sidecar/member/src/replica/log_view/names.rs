@@ -2,28 +2,30 @@
 
 use super::view::{ReadError, ReadView};
 use crate::replica::driver::PageSize;
-use crate::runtime::blocking::run_blocking;
 use std::collections::BTreeMap;
 use synod_files::history::{FileReader, LastEntry, NameIndex, NameKind};
 use synod_files::index::{Direction, Item};
 use synod_log::Index;
 use synod_log::history::{HistoryFile, Range};
+use synod_net::runtime::blocking::run_blocking;
 
 /// What is read at once of the entries that the name index lacks.
 const PAGE: PageSize = PageSize { entries: 4_096, bytes: 1 << 20 };
 
 /// The smallest `limit` names with a prefix, from `from` on.
 #[derive(Clone, Debug)]
-pub(crate) struct Listing {
+pub struct Listing {
     kind: NameKind,
     prefix: String,
     from: String,
     limit: usize,
-    pub(crate) names: BTreeMap<String, LastEntry>,
+    /// The names found so far, each with its last entry.
+    pub names: BTreeMap<String, LastEntry>,
 }
 
 impl Listing {
-    pub(crate) fn new(kind: NameKind, prefix: &str, from: &str, limit: usize) -> Listing {
+    /// An empty listing.
+    pub fn new(kind: NameKind, prefix: &str, from: &str, limit: usize) -> Listing {
         Listing {
             kind,
             prefix: prefix.to_owned(),
@@ -176,7 +178,7 @@ impl Listing {
     }
 
     /// Fills an empty listing with the names up to at least `through`, which is applied.
-    pub(crate) async fn fill(mut self, view: ReadView, through: Index) -> Result<Listing, ReadError> {
+    pub async fn fill(mut self, view: ReadView, through: Index) -> Result<Listing, ReadError> {
         let position = view.handle.position();
         let before_first_name = Index(position.first_tagged.0.saturating_sub(1));
         let mut unread = Range {

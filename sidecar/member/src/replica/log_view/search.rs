@@ -4,12 +4,12 @@ use super::entries::{Page, before, end};
 use super::view::{ReadError, ReadView};
 use crate::replica::driver::PageSize;
 use crate::replica::tag_index::{self, Behind, IndexView};
-use crate::runtime::blocking::run_blocking;
 use synod_files::index::{Direction, Item, Matches, Span};
 use synod_log::history::Range;
 use synod_log::query::TermQuery;
 use synod_log::resolver::{FirstMatch, Postings};
 use synod_log::{Index, limits};
+use synod_net::runtime::blocking::run_blocking;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -24,15 +24,17 @@ static SEARCH_PERMITS: Semaphore = Semaphore::const_new(4);
 
 /// Where one page comes from.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Scan {
+pub struct Scan {
     /// The indexes to scan, all of which this member has applied.
-    pub(crate) range: Range,
-    pub(crate) direction: Direction,
-    pub(crate) bounds: PageSize,
+    pub range: Range,
+    /// Whether the oldest or the newest entries come first.
+    pub direction: Direction,
+    /// The limits of one page.
+    pub bounds: PageSize,
 }
 
 /// The indexes that may match, in the order of the scan, and the last index that was searched for them.
-pub(crate) struct Candidates {
+pub struct Candidates {
     pub(super) indexes: Vec<Index>,
     pub(super) through: Index,
 }
@@ -44,13 +46,14 @@ enum Tier {
 }
 
 impl Scan {
-    pub(crate) fn forward(range: Range, bounds: PageSize) -> Scan {
+    /// A scan that begins with the oldest entry of `range`.
+    pub fn forward(range: Range, bounds: PageSize) -> Scan {
         Scan { range, direction: Direction::Forward, bounds }
     }
 
     /// Searches the postings for the scan's first candidates; `None` if every entry must be read. The search advances by one index at
     /// least, unless the range is empty.
-    pub(crate) async fn candidates(
+    pub async fn candidates(
         mut self,
         view: &ReadView,
         terms: &TermQuery,
@@ -120,11 +123,7 @@ impl Scan {
     }
 
     /// Reads the first candidates as they are stored.
-    pub(crate) async fn read(
-        self,
-        view: &ReadView,
-        candidates: Option<Candidates>,
-    ) -> Result<Page, ReadError> {
+    pub async fn read(self, view: &ReadView, candidates: Option<Candidates>) -> Result<Page, ReadError> {
         let Some(Candidates { indexes, through }) = candidates else {
             return view.read_range(self.range, self.direction, self.bounds).await;
         };
@@ -137,7 +136,7 @@ impl Scan {
 }
 
 /// A view with a tag index that continues where its files end. Its searches do blocking I/O.
-pub(crate) struct Searcher {
+pub struct Searcher {
     pub(super) view: ReadView,
     index: IndexView,
     /// The files and the tag index together cover the log up to this index.
@@ -146,7 +145,7 @@ pub(crate) struct Searcher {
 
 impl Searcher {
     /// Waits until the tag index covers `range`, which must have been applied before the view was taken.
-    pub(crate) async fn new(view: ReadView, range: Range, deadline: Instant) -> Result<Searcher, ReadError> {
+    pub async fn new(view: ReadView, range: Range, deadline: Instant) -> Result<Searcher, ReadError> {
         let searcher = Searcher::partial(view, range, deadline).await?;
         if searcher.through < range.through {
             Err(Behind { through: searcher.through }.into())
@@ -219,7 +218,7 @@ impl Searcher {
 
     /// The last match of each query up to `through`, which is applied; index 0 if there is none. The list ends early where
     /// the budget does, and is empty if the tag index is stalled.
-    pub(crate) async fn last_matches(
+    pub async fn last_matches(
         view: &ReadView,
         queries: Vec<TermQuery>,
         through: Index,
@@ -268,7 +267,7 @@ impl Searcher {
     }
 
     /// Runs lookups on a blocking thread.
-    pub(crate) async fn run<T: Send + 'static>(
+    pub async fn run<T: Send + 'static>(
         self,
         lookups: impl FnOnce(&Searcher) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, ReadError> {

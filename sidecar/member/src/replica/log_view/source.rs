@@ -44,7 +44,7 @@ impl Searcher {
 
 impl ReadView {
     /// Runs a search of the log up to `through`, which is applied, on a blocking thread.
-    pub(crate) async fn search<T: Send + 'static>(
+    pub async fn search<T: Send + 'static>(
         &self,
         through: Index,
         deadline: Instant,
@@ -55,7 +55,7 @@ impl ReadView {
     }
 
     /// The filter of a state read at `through`, which is from [`ReadView::state_index`].
-    pub(crate) async fn state_filter(
+    pub async fn state_filter(
         &self,
         items: &[QueryItem],
         through: Index,
@@ -69,7 +69,7 @@ impl ReadView {
     }
 
     /// The index at which this view shows a state that the log has had, not before the read point.
-    pub(crate) fn state_index(&self, read_point: Index) -> Result<Index, ReadError> {
+    pub fn state_index(&self, read_point: Index) -> Result<Index, ReadError> {
         let through = read_point.max(self.history.min_state_index());
         // The driver publishes history before the entries.
         if through == read_point || through <= self.handle.position().index {
@@ -81,7 +81,7 @@ impl ReadView {
 }
 
 /// The log as one search sees it.
-pub(crate) struct LogSource<'a> {
+pub struct LogSource<'a> {
     searcher: &'a Searcher,
     /// It is beyond the searcher's end while the tag index cannot grow on a full disk.
     through: Index,

@@ -3,7 +3,6 @@
 use super::search::Scan;
 use super::view::{ReadError, ReadView, with_view};
 use crate::replica::driver::{Handle, PageSize};
-use crate::runtime::blocking::run_blocking;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +10,7 @@ use synod_files::index::Direction;
 use synod_log::Index;
 use synod_log::history::{Range, Tombstones};
 use synod_log::query::{TermHash, TermQuery};
+use synod_net::runtime::blocking::run_blocking;
 use tokio::time::Instant;
 
 const PAGE: PageSize = PageSize { entries: 1_024, bytes: 1 << 20 };

@@ -24,37 +24,53 @@ const COLD_ATTEMPT: Duration = Duration::from_secs(1);
 
 /// Why a view cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ReadError {
+pub enum ReadError {
     /// Entries that the reader must not miss were removed.
     #[error("entries before index {first} were removed")]
-    Compacted { first: Index },
+    Compacted {
+        /// The first index from which nothing was removed.
+        first: Index,
+    },
     /// As `Compacted`, but rules keep other entries there, so a client must not continue at `first` by itself.
     #[error("some entries before index {first} were removed")]
-    Incomplete { first: Index },
+    Incomplete {
+        /// The first index from which nothing was removed.
+        first: Index,
+    },
     /// A reader's copy is out of date, and what would bring it up to date is gone.
     #[error(
         "entries or tombstones up to index {through} were removed before this reader got them: discard what it has built, and begin \
          again from index 1, or set `retained_only` to accept the gap"
     )]
-    Missed { through: Index },
+    Missed {
+        /// The last index that is affected.
+        through: Index,
+    },
     /// Entries were given up, and no administrator has accepted that for all readers.
     #[error(
         "entries up to index {through} were lost with a history file: set `retained_only` to read what remains, or accept the loss \
          for all readers with `synod admin accept-loss --lost-files`"
     )]
-    Lost { through: Index },
+    Lost {
+        /// The last index that is affected.
+        through: Index,
+    },
     /// The view is outdated, or the member has yet to replay a seal or to load its tombstones.
     #[error("this member is catching up with its history: try again, or use another member")]
     Pending,
+    /// A history file is missing or unreadable.
     #[error("a history file cannot be read at this member ({0}): try again, or use another member")]
     File(#[from] synod_files::history::Error),
     /// The first entry is evicted. [`with_view`] fetches these blocks for the next attempt.
     #[error("the entries have just moved to object storage: try again")]
     Evicted(FetchPlan),
+    /// Evicted entries cannot be fetched.
     #[error(transparent)]
     Cold(#[from] ColdError),
+    /// The tag index has not reached the entries yet.
     #[error(transparent)]
     Index(#[from] Behind),
+    /// The slots cannot be read.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
@@ -83,9 +99,11 @@ impl ReadError {
 
 /// The log with one manifest.
 #[derive(Clone, Debug)]
-pub(crate) struct ReadView {
-    pub(crate) handle: Handle,
-    pub(crate) history: Arc<History>,
+pub struct ReadView {
+    /// The replica that is read.
+    pub handle: Handle,
+    /// The manifest and the deletions when the view was taken.
+    pub history: Arc<History>,
     /// The generation of the tombstone table when this view was taken.
     pub(super) generation: u64,
     /// Later deletions are ignored, so that none takes effect in the middle of a page.
@@ -96,7 +114,7 @@ pub(crate) struct ReadView {
 
 /// Runs `attempt` with new views until it succeeds or fails for a lasting reason. It waits for files and indexes until the
 /// deadline, and for a damaged record as [`Handle::with_repair`] does. An attempt must read at most one page of sealed entries.
-pub(crate) async fn with_view<T, F: Future<Output = Result<T, ReadError>>>(
+pub async fn with_view<T, F: Future<Output = Result<T, ReadError>>>(
     handle: &Handle,
     deadline: Instant,
     attempt: impl Fn(ReadView) -> F,
@@ -139,7 +157,7 @@ pub(crate) async fn with_view<T, F: Future<Output = Result<T, ReadError>>>(
 
 impl ReadView {
     /// A view of at least what the member has applied by now.
-    pub(crate) fn new(handle: &Handle) -> ReadView {
+    pub fn new(handle: &Handle) -> ReadView {
         let published = handle.applied_history().read();
         let (history, generation) = (published.history.clone(), published.generation);
         ReadView {
@@ -152,12 +170,12 @@ impl ReadView {
     }
 
     /// The view without the deletions after a read point.
-    pub(crate) fn at(self, read_point: Index) -> ReadView {
+    pub fn at(self, read_point: Index) -> ReadView {
         ReadView { deletions_through: self.deletions_through.min(read_point), ..self }
     }
 
     /// Whether no entry from this index on is hidden, changed or removed.
-    pub(crate) fn is_unchanged_from(&self, index: Index) -> bool {
+    pub fn is_unchanged_from(&self, index: Index) -> bool {
         index >= self.deletions_through && index > self.history.manifest.last_changed
     }
 
@@ -196,7 +214,7 @@ impl ReadView {
     }
 
     /// The file of this index, if only its tables are here.
-    pub(crate) fn evicted_file(&self, index: Index) -> Option<&HistoryFile> {
+    pub fn evicted_file(&self, index: Index) -> Option<&HistoryFile> {
         file_of(&self.history.manifest, index)
             .filter(|file| self.handle.history_store().local_copy(file) == LocalCopy::Tables)
     }
@@ -223,10 +241,7 @@ impl ReadView {
     }
 
     /// Stored entries as readers see them.
-    pub(crate) fn hide_deleted(
-        &self,
-        entries: Vec<(Index, LogEntry)>,
-    ) -> Result<Vec<(Index, LogEntry)>, ReadError> {
+    pub fn hide_deleted(&self, entries: Vec<(Index, LogEntry)>) -> Result<Vec<(Index, LogEntry)>, ReadError> {
         if entries.iter().all(|(index, _)| self.is_unchanged_from(*index)) {
             return Ok(entries);
         }

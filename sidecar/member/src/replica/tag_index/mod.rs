@@ -7,7 +7,7 @@ mod watches;
 
 pub(crate) use state::State;
 pub(crate) use view::{IndexView, items};
-pub(crate) use watches::MatchWatch;
+pub use watches::MatchWatch;
 
 use crate::replica::entry_cache::EntryCache;
 use crate::replica::telemetry::Metrics;
@@ -22,14 +22,14 @@ use tokio::time::Instant;
     "this member's tag index covers the log up to index {through} only, and is catching up: try again, or use another \
      member"
 )]
-pub(crate) struct Behind {
+pub struct Behind {
     /// The last index that it covers.
     pub(crate) through: Index,
 }
 
 /// The tag index of one driver's log; clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct TagIndex(Arc<State>);
+pub struct TagIndex(Arc<State>);
 
 impl TagIndex {
     /// An empty index of the log that `log` follows.
@@ -38,12 +38,12 @@ impl TagIndex {
     }
 
     /// For the indexer and the metrics.
-    pub(crate) fn state(&self) -> &State {
+    pub fn state(&self) -> &State {
         &self.0
     }
 
     /// The index as it is now, however far it reaches.
-    pub(crate) fn current_view(&self) -> IndexView {
+    pub fn current_view(&self) -> IndexView {
         IndexView::new(self.0.clone())
     }
 
@@ -72,7 +72,7 @@ impl TagIndex {
     }
 
     /// Starts to watch for entries after `after` that may match a query with at least one item.
-    pub(crate) fn watch(&self, query: &TermQuery, after: Index) -> MatchWatch<'_> {
+    pub fn watch(&self, query: &TermQuery, after: Index) -> MatchWatch<'_> {
         let state = &*self.0;
         let (watch, announced) = state.watches.register(&state.log, query, after);
         // What was announced before the registration must be looked up.

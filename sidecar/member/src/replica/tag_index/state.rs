@@ -10,11 +10,11 @@ use tokio::sync::Notify;
 
 /// One log's index, and the signals between its tasks.
 #[derive(Debug)]
-pub(crate) struct State {
+pub struct State {
     /// The applied position and the trim point.
     pub(super) log: Arc<EntryCache>,
-    pub(crate) metrics: Arc<Metrics>,
-    pub(crate) index: synod_files::index::Index,
+    pub metrics: Arc<Metrics>,
+    pub index: synod_files::index::Index,
     pub(crate) watches: Watches,
     /// Tells readers that the index has grown or stalled.
     pub(crate) progress: Notify,
@@ -42,7 +42,7 @@ impl State {
     }
 
     /// The entry at which the index has stopped because the log cannot be read.
-    pub(crate) fn unreadable_entry(&self) -> Option<u64> {
+    pub fn unreadable_entry(&self) -> Option<u64> {
         Some(self.unreadable.load(Ordering::Acquire))
             .filter(|index| *index >= self.log.first_unsealed().0.max(1))
     }

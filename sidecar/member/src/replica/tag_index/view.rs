@@ -21,7 +21,7 @@ pub(crate) fn items(query: &TermQuery) -> Vec<Item> {
 /// The index at one moment. It covers every entry up to [`IndexView::through`] that was not sealed or trimmed by then, without
 /// a hole. Searches compare hashes.
 #[derive(Clone, Debug)]
-pub(crate) struct IndexView {
+pub struct IndexView {
     state: Arc<State>,
     view: synod_files::index::View,
     through: Index,
@@ -39,7 +39,7 @@ impl IndexView {
     }
 
     /// The last index that the view covers. It is applied here.
-    pub(crate) fn through(&self) -> Index {
+    pub fn through(&self) -> Index {
         self.through
     }
 

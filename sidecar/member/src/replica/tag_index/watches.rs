@@ -107,7 +107,7 @@ impl Watches {
 
 /// A wait for the first entry after some index that may match a query.
 #[derive(Debug)]
-pub(crate) struct MatchWatch<'a> {
+pub struct MatchWatch<'a> {
     watches: &'a Watches,
     log: &'a EntryCache,
     terms: Vec<TermHash>,
@@ -121,12 +121,12 @@ impl MatchWatch<'_> {
     }
 
     /// Resolves, once, when there may be a match.
-    pub(crate) async fn triggered(&self) {
+    pub async fn triggered(&self) {
         self.waiter.wake.notified().await;
     }
 
     /// The index up to which no entry since the start of the watch matches, even if it is trimmed by now.
-    pub(crate) fn clear_through(&self) -> Index {
+    pub fn clear_through(&self) -> Index {
         let position = self.log.position();
         let registry = self.watches.0.lock();
         let seen = Index(registry.announced.max(self.waiter.after));

@@ -21,7 +21,8 @@ pub(crate) fn slot_from_wire(number: u64) -> Result<Slot, Malformed> {
     check_count(number).map(Slot)
 }
 
-pub(crate) fn ballot_to_wire(ballot: Ballot) -> v1::Ballot {
+/// Converts a ballot for a message.
+pub fn ballot_to_wire(ballot: Ballot) -> v1::Ballot {
     v1::Ballot { round: ballot.round, member: ballot.member.0 }
 }
 
@@ -33,7 +34,8 @@ pub(super) fn optional_ballot_from_wire(wire: Option<v1::Ballot>) -> Result<Opti
     wire.map(|b| Ok(Ballot { round: check_count(b.round)?, member: MemberId(b.member) })).transpose()
 }
 
-pub(crate) fn cluster_from_wire(bytes: &[u8]) -> Result<ClusterId, Malformed> {
+/// Parses a cluster id, which must have 16 bytes.
+pub fn cluster_from_wire(bytes: &[u8]) -> Result<ClusterId, Malformed> {
     bytes.try_into().map(ClusterId).map_err(|_| Malformed("cluster id"))
 }
 
@@ -41,7 +43,8 @@ pub(super) fn digest_to_wire(digest: Digest) -> Bytes {
     Bytes::copy_from_slice(&digest.0)
 }
 
-pub(crate) fn digest_from_wire(bytes: &[u8]) -> Result<Digest, Malformed> {
+/// Parses a SHA-256, which must have 32 bytes.
+pub fn digest_from_wire(bytes: &[u8]) -> Result<Digest, Malformed> {
     bytes.try_into().map(Digest).map_err(|_| Malformed("genesis digest"))
 }
 

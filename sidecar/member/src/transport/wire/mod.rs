@@ -9,10 +9,8 @@ mod handshake;
 mod pings;
 mod replication;
 
-pub(crate) use common::{
-    ballot_from_wire, ballot_to_wire, cluster_from_wire, digest_from_wire, record_to_wire, records_from_wire,
-    slot_from_wire,
-};
+pub(crate) use common::{ballot_from_wire, record_to_wire, records_from_wire, slot_from_wire};
+pub use common::{ballot_to_wire, cluster_from_wire, digest_from_wire};
 
 use common::check_count;
 use synod_paxos::messages::{Counters, Incoming, Message, Outgoing};

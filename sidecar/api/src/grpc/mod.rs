@@ -1,0 +1,221 @@
+//! The client API over gRPC: an adapter that turns each RPC into a request of the [`Service`].
+
+pub(crate) mod append_stream;
+mod checkpoint_upload;
+mod deadline;
+mod middleware;
+pub(crate) mod standard_services;
+mod unbuffered;
+
+use super::log_id;
+use super::service::read::pages::Page;
+use super::service::{RequestContext, Service};
+pub(crate) use middleware::WithErrorDetails;
+use std::sync::Arc;
+use synod_net::connections::{PagePermitExtension, RequestMetrics};
+use synod_proto::v1::checkpoints_server::{Checkpoints, CheckpointsServer};
+use synod_proto::v1::cluster_server::{Cluster, ClusterServer};
+use synod_proto::v1::consumers_server::{Consumers, ConsumersServer};
+use synod_proto::v1::locks_server::{Locks, LocksServer};
+use synod_proto::v1::log_server::{Log, LogServer};
+use synod_proto::v1::queues_server::{Queues, QueuesServer};
+use synod_proto::v1::schedules_server::{Schedules, SchedulesServer};
+use synod_proto::v1::tables_server::{Tables, TablesServer};
+use synod_proto::v1::*;
+use tonic::service::Routes;
+use tonic::{Request, Response, Status, Streaming};
+use unbuffered::{RpcStream, streaming_response};
+
+/// Largest message of the log service, in bytes: more than a valid request can have.
+const MAX_LOG_MESSAGE_BYTES: usize = 4 << 20;
+/// Largest message of the checkpoints service, in bytes: more than a chunk, so that an oversized chunk gets its own error.
+const MAX_CHECKPOINT_MESSAGE_BYTES: usize = 2 << 20;
+/// Largest message of the queues service, in bytes: more than the largest query or list of receipts.
+const MAX_QUEUE_MESSAGE_BYTES: usize = 128 << 10;
+/// Largest message of the tables service, in bytes: more than the longest list of keys.
+const MAX_TABLE_MESSAGE_BYTES: usize = 128 << 10;
+/// Largest message of the locks and schedules services, in bytes: enough for an oversized value to get its own error.
+const MAX_VALUE_MESSAGE_BYTES: usize = 32 << 10;
+/// Largest message of the other services, in bytes: they carry a name and a number at most.
+const MAX_SMALL_MESSAGE_BYTES: usize = 4 << 10;
+
+type RpcResult<T> = Result<Response<T>, Status>;
+
+/// Implements the generated service traits.
+#[derive(Clone)]
+struct Adapter {
+    service: Arc<Service>,
+    /// Counts the appends of a stream, which are not RPCs of their own.
+    metrics: RequestMetrics,
+}
+
+/// The routes of `synod.v1`, and of the reflection service.
+pub(crate) fn routes(service: &Arc<Service>, metrics: &RequestMetrics) -> Routes {
+    let adapter = Adapter { service: service.clone(), metrics: metrics.clone() };
+    let log = LogServer::new(adapter.clone()).max_decoding_message_size(MAX_LOG_MESSAGE_BYTES);
+    let checkpoints =
+        CheckpointsServer::new(adapter.clone()).max_decoding_message_size(MAX_CHECKPOINT_MESSAGE_BYTES);
+    let consumers = ConsumersServer::new(adapter.clone()).max_decoding_message_size(MAX_SMALL_MESSAGE_BYTES);
+    let queues = QueuesServer::new(adapter.clone()).max_decoding_message_size(MAX_QUEUE_MESSAGE_BYTES);
+    let locks = LocksServer::new(adapter.clone()).max_decoding_message_size(MAX_VALUE_MESSAGE_BYTES);
+    let tables = TablesServer::new(adapter.clone()).max_decoding_message_size(MAX_TABLE_MESSAGE_BYTES);
+    let schedules = SchedulesServer::new(adapter.clone()).max_decoding_message_size(MAX_VALUE_MESSAGE_BYTES);
+    let cluster = ClusterServer::new(adapter).max_decoding_message_size(MAX_SMALL_MESSAGE_BYTES);
+    let shared = || service.shared.clone();
+    let routes = Routes::new(WithErrorDetails::new(log, shared()))
+        .add_service(WithErrorDetails::new(consumers, shared()))
+        .add_service(WithErrorDetails::new(queues, shared()))
+        .add_service(WithErrorDetails::new(locks, shared()))
+        .add_service(WithErrorDetails::new(tables, shared()))
+        .add_service(WithErrorDetails::new(schedules, shared()))
+        .add_service(WithErrorDetails::new(checkpoints, shared()))
+        .add_service(WithErrorDetails::new(cluster, shared()));
+    standard_services::reflection_service().into_iter().fold(routes, Routes::add_service)
+}
+
+/// Splits a request into its context and its message.
+pub(crate) fn split_request<T>(request: Request<T>) -> (RequestContext, T) {
+    let timeout = deadline::requested_timeout(request.metadata().as_ref());
+    (RequestContext::new(request.extensions(), timeout), request.into_inner())
+}
+
+fn page_response<T>(page: Page<T>) -> Response<T> {
+    let mut response = Response::new(page.response);
+    response.extensions_mut().insert(page.memory);
+    if let Some(permit) = page.permit {
+        response.extensions_mut().insert(PagePermitExtension(Arc::new(permit)));
+    }
+    response
+}
+
+/// Implements a service trait. A line `rpc(Request) -> Response = method;` implements an RPC by that method of [`Service`],
+/// and `= method, convert;` also names the function that makes a response of its result. Other items follow as written.
+macro_rules! adapt {
+    (@convert) => { Response::new };
+    (@convert $convert:ident) => { $convert };
+    ($service:ident { $($rpc:ident($request:ty) -> $response:ty = $method:ident $(, $convert:ident)?;)* } $($others:tt)*) => {
+        #[tonic::async_trait]
+        impl $service for Adapter {
+            $(async fn $rpc(&self, request: Request<$request>) -> RpcResult<$response> {
+                let (context, request) = split_request(request);
+                let convert = adapt!(@convert $($convert)?);
+                Ok(convert(self.service.$method(&context, request).await?))
+            })*
+            $($others)*
+        }
+    };
+}
+
+adapt! {
+    Log {
+        append(AppendRequest) -> AppendResponse = append;
+        open_session(OpenSessionRequest) -> OpenSessionResponse = open_session;
+        close_session(CloseSessionRequest) -> CloseSessionResponse = close_session;
+        lookup_key(LookupKeyRequest) -> LookupKeyResponse = lookup_key;
+        tail(TailRequest) -> TailResponse = tail;
+        list_types(ListTypesRequest) -> ListTypesResponse = list_types;
+        list_streams(ListStreamsRequest) -> ListStreamsResponse = list_streams;
+        read(ReadRequest) -> ReadResponse = read_encoded, page_response;
+        read_batch(ReadBatchRequest) -> ReadBatchResponse = read_batch, page_response;
+        subscribe(SubscribeRequest) -> RpcStream<SubscribeResponse> = subscribe_encoded, streaming_response;
+    }
+    type AppendStreamStream = append_stream::Responses;
+    type SubscribeStream = RpcStream<SubscribeResponse>;
+
+    async fn append_stream(&self, request: Request<Streaming<AppendStreamRequest>>) -> RpcResult<append_stream::Responses> {
+        // The response's headers would name no log, and the stream's later appends would go to an unknown one.
+        if self.service.shared.cluster().is_none() {
+            return Err(log_id::no_log_failure(&self.service.shared).of_append().into());
+        }
+        let (context, requests) = split_request(request);
+        Ok(Response::new(append_stream::serve(self.clone(), context, requests)))
+    }
+}
+
+adapt! {
+    Consumers {
+        register(RegisterConsumerRequest) -> RegisterConsumerResponse = register_consumer;
+        advance(AdvanceConsumerRequest) -> AdvanceConsumerResponse = advance_consumer;
+        seek(SeekConsumerRequest) -> SeekConsumerResponse = seek_consumer;
+        remove(RemoveConsumerRequest) -> RemoveConsumerResponse = remove_consumer;
+        list(ListConsumersRequest) -> ListConsumersResponse = list_consumers;
+        get(GetConsumerRequest) -> GetConsumerResponse = get_consumer;
+    }
+}
+
+adapt! {
+    Queues {
+        create(CreateQueueRequest) -> CreateQueueResponse = create_queue;
+        claim(ClaimRequest) -> ClaimResponse = claim;
+        settle(SettleRequest) -> SettleResponse = settle;
+        get(GetQueueRequest) -> GetQueueResponse = get_queue;
+        list(ListQueuesRequest) -> ListQueuesResponse = list_queues;
+        delete(DeleteQueueRequest) -> DeleteQueueResponse = delete_queue;
+        list_dead_letters(ListDeadLettersRequest) -> ListDeadLettersResponse = list_dead_letters;
+        requeue(DeadLettersRequest) -> DeadLettersResponse = requeue;
+        discard(DeadLettersRequest) -> DeadLettersResponse = discard;
+        update(UpdateQueueRequest) -> UpdateQueueResponse = update_queue;
+        list_jobs(ListJobsRequest) -> ListJobsResponse = list_jobs;
+        get_job(GetJobRequest) -> GetJobResponse = get_job;
+        cancel(JobsRequest) -> JobsResponse = cancel_jobs;
+        retry_now(JobsRequest) -> JobsResponse = retry_jobs;
+    }
+}
+
+adapt! {
+    Locks {
+        acquire(AcquireLockRequest) -> AcquireLockResponse = acquire_lock;
+        renew(RenewLockRequest) -> RenewLockResponse = renew_lock;
+        release(ReleaseLockRequest) -> ReleaseLockResponse = release_lock;
+        get(GetLockRequest) -> GetLockResponse = get_lock;
+        list(ListLocksRequest) -> ListLocksResponse = list_locks;
+        watch(WatchLockRequest) -> RpcStream<WatchLockResponse> = watch_lock, streaming_response;
+        watch_prefix(WatchLockPrefixRequest) -> RpcStream<WatchLockPrefixResponse> = watch_lock_prefix, streaming_response;
+    }
+    type WatchStream = RpcStream<WatchLockResponse>;
+    type WatchPrefixStream = RpcStream<WatchLockPrefixResponse>;
+}
+
+adapt! {
+    Tables {
+        get(GetRowsRequest) -> GetRowsResponse = get_rows, page_response;
+        list(ListRowsRequest) -> ListRowsResponse = list_rows, page_response;
+        watch(WatchTableRequest) -> RpcStream<WatchTableResponse> = watch_table, streaming_response;
+    }
+    type WatchStream = RpcStream<WatchTableResponse>;
+}
+
+adapt! {
+    Schedules {
+        put(PutScheduleRequest) -> PutScheduleResponse = put_schedule;
+        get(GetScheduleRequest) -> GetScheduleResponse = get_schedule;
+        list(ListSchedulesRequest) -> ListSchedulesResponse = list_schedules;
+        delete(DeleteScheduleRequest) -> DeleteScheduleResponse = delete_schedule;
+    }
+}
+
+adapt! {
+    Checkpoints {
+        resume(ResumeRequest) -> ResumeResponse = resume_checkpoint;
+        list(ListCheckpointsRequest) -> ListCheckpointsResponse = list_checkpoints;
+        delete(DeleteCheckpointsRequest) -> DeleteCheckpointsResponse = delete_checkpoints;
+        fetch(FetchCheckpointRequest) -> RpcStream<FetchCheckpointResponse> = fetch_checkpoint, streaming_response;
+    }
+    type FetchStream = RpcStream<FetchCheckpointResponse>;
+
+    async fn save(&self, request: Request<Streaming<SaveCheckpointRequest>>) -> RpcResult<SaveCheckpointResponse> {
+        let (context, parts) = split_request(request);
+        checkpoint_upload::receive(&self.service, &context, parts).await.map(Response::new)
+    }
+}
+
+adapt! {
+    Cluster {
+        status(StatusRequest) -> StatusResponse = status;
+        history(HistoryRequest) -> HistoryResponse = history;
+        members(MembersRequest) -> MembersResponse = members;
+        server_info(ServerInfoRequest) -> ServerInfoResponse = server_info;
+        watch_role(WatchRoleRequest) -> RpcStream<WatchRoleResponse> = watch_role, streaming_response;
+    }
+    type WatchRoleStream = RpcStream<WatchRoleResponse>;
+}

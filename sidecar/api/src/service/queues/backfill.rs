@@ -1,0 +1,112 @@
+//! Gives a queue the jobs that a wider query finds among earlier entries (docs: decisions/0265).
+
+use super::status::QueueState;
+use super::unknown_queue;
+use crate::service::{RequestContext, Service};
+use std::collections::BTreeSet;
+use synod_log::history::Range;
+use synod_log::query::Query;
+use synod_log::state_machine::SystemState;
+use synod_log::state_machine::queues::{Backfill, Match, QueryVersion, QueueAction, QueueReply};
+use synod_log::{Index, limits};
+use synod_member::failure::{self, Result};
+use tokio::time::Instant;
+
+impl Service {
+    /// The part of the log in which a queue can start.
+    pub(super) async fn retained_range(&self) -> Result<Range> {
+        let read = |system: &SystemState| Range {
+            after: system.history().manifest.min_reader_position(),
+            through: system.last_index(),
+        };
+        Ok(self.shared.handle().inspect(read).await?.ok_or_else(failure::stopping)?)
+    }
+
+    /// Makes jobs of the entries that match any of the `wanted` queries, up to the present end of the log. Returns false if the queue
+    /// has no rows or the request no time for all of them. The next call then continues.
+    pub(in crate::service) async fn backfill_queue(
+        &self,
+        context: &RequestContext,
+        name: &str,
+        wanted: &[QueryVersion],
+    ) -> Result<bool> {
+        let Some(start) = wanted.iter().map(|version| version.after).min() else { return Ok(true) };
+        // The request has other declarations to apply.
+        let stop_at = Instant::now() + context.deadline.saturating_duration_since(Instant::now()) / 3;
+        let mut rest = self.retained_range().await?;
+        loop {
+            let state =
+                self.current_queue(name, context.deadline).await?.ok_or_else(|| unknown_queue(name))?;
+            let Some((gap, missing)) = state.declared.first_gap(wanted, rest) else { return Ok(true) };
+            if state.spare_rows() == 0 || Instant::now() >= stop_at {
+                return Ok(false);
+            }
+            let (jobs, through) = self.missed_jobs(context, &state, gap, &missing).await?;
+            // A gap without jobs is not worth one of the few queries that a queue keeps.
+            if !jobs.is_empty() || through < gap.through {
+                let mut versions = state.declared.widened(Range { through, ..gap }, &missing).versions;
+                self.drop_finished_queries(context, &state, &mut versions, start).await?;
+                let action = QueueAction::Backfill(Backfill { revision: state.revision, versions, jobs });
+                if self.act_on_queue(context, name, action).await? != QueueReply::Count(1) {
+                    return Ok(false);
+                }
+            }
+            rest.after = through;
+        }
+    }
+
+    /// A page of the entries in `gap` that match `missing` and are no jobs yet, and the index at which the page ends.
+    async fn missed_jobs(
+        &self,
+        context: &RequestContext,
+        state: &QueueState,
+        gap: Range,
+        missing: &Query,
+    ) -> Result<(Vec<Match>, Index)> {
+        let widened = state.with_filter(state.declared.widened(gap, missing), &self.shared);
+        if let Some(failure) = widened.suspended_failure().or_else(|| widened.compacted_failure()) {
+            return Err(failure.into());
+        }
+        let (_permit, handle) = (self.read_permit(context)?, self.shared.handle());
+        handle.applied(state.progress.end.index, context.deadline).await?;
+        let (terms, limit) =
+            (missing.terms(state.progress.hasher), state.spare_rows().min(limits::JOBS_PER_REQUEST));
+        let page = widened.reader(&handle, context.deadline).search(&terms, gap, limit).await?;
+        let mut jobs = Vec::from_iter(page.jobs.into_iter().map(|(job, _)| job));
+
+        // An entry may match the former query too, and have run already.
+        let indexes = Vec::from_iter(jobs.iter().map(|job| job.index));
+        let known = state.reader(&handle, context.deadline).find(indexes).await?;
+        let known = BTreeSet::from_iter(known.iter().map(|job| job.index));
+        jobs.retain(|job| !known.contains(&job.index));
+        Ok((jobs, page.through.index))
+    }
+
+    /// Shortens `versions` to the number that a queue keeps. Those after `start` stay, because they keep a retry from repeating jobs.
+    async fn drop_finished_queries(
+        &self,
+        context: &RequestContext,
+        state: &QueueState,
+        versions: &mut Vec<QueryVersion>,
+        start: Index,
+    ) -> Result<()> {
+        let surplus = versions.len().saturating_sub(limits::QUEUE_QUERIES);
+        if surplus == 0 {
+            return Ok(());
+        }
+        let dropped = Range { after: versions[0].after, through: versions[surplus].after };
+        if dropped.through > start {
+            return Err(failure::invalid(
+                "a queue keeps 8 queries, and this one has changed too often while it waited: delete its oldest \
+                 `synod.pending.` queue, after you have dealt with the jobs in it",
+            ));
+        }
+        if !Box::pin(self.are_finished(context, state, dropped)).await? {
+            return Err(failure::invalid(
+                "a queue keeps 8 queries, and the oldest have unfinished jobs: finish or cancel them",
+            ));
+        }
+        versions.drain(..surplus);
+        Ok(())
+    }
+}

@@ -1,0 +1,86 @@
+//! A queue's configuration, to and from its message.
+
+use crate::convert;
+use std::time::Duration;
+use synod_log::state_machine::queues::QueueConfig;
+use synod_member::failure::{self, Result};
+use synod_proto::v1;
+
+/// An optional duration of a request.
+pub(super) fn duration(field: &str, wire: Option<prost_types::Duration>) -> Result<Option<Duration>> {
+    let invalid = || failure::invalid(format!("`{field}` must be a valid duration that is not negative"));
+    wire.map(|wire| synod_proto::span(&wire).ok_or_else(invalid)).transpose()
+}
+
+/// A rate per second, as one per 1,000 seconds.
+fn millirate(rate: f64) -> Result<u32> {
+    match rate == 0.0 || (0.001..=1e6).contains(&rate) {
+        true => Ok((rate * 1e3).round() as u32),
+        false => Err(failure::invalid(
+            "`rate` must be between 0.001 and 1,000,000 jobs per second, or 0 for no limit",
+        )),
+    }
+}
+
+/// The requested configuration; an unset or zero field has its value in `default`. The core checks the bounds.
+pub(in crate::service) fn from_proto(wanted: v1::QueueConfig, default: QueueConfig) -> Result<QueueConfig> {
+    let span = |field, wire, default: Duration| -> Result<Duration> {
+        Ok(duration(field, wire)?.filter(|span| !span.is_zero()).unwrap_or(default))
+    };
+    let number = |wanted, default| if wanted == 0 { default } else { wanted };
+    // As a literal prefix it would put no job into a group, and all would run out of order without an error.
+    if let Some(category) = synod_log::query::wildcard_category(&wanted.order_by) {
+        return Err(failure::invalid(format!(
+            "`order_by` is a prefix and not a pattern: give \"{category}:\""
+        )));
+    }
+    let backoff = span("backoff", wanted.backoff, default.backoff)?;
+    Ok(QueueConfig {
+        order_by: if wanted.order_by.is_empty() { default.order_by } else { wanted.order_by },
+        lease: span("lease", wanted.lease, default.lease)?,
+        max_attempts: number(wanted.max_attempts, default.max_attempts),
+        backoff,
+        max_per_group: number(wanted.max_per_group, default.max_per_group),
+        dead_letter_type: wanted.dead_letter_type.unwrap_or(default.dead_letter_type),
+        max_backoff: span("max_backoff", wanted.max_backoff, default.max_backoff.max(backoff))?,
+        max_in_flight: number(wanted.max_in_flight, default.max_in_flight),
+        max_dead_letters: number(wanted.max_dead_letters, default.max_dead_letters),
+        query: if wanted.query.is_some() { convert::query(wanted.query)? } else { default.query },
+        timeout: duration("timeout", wanted.timeout)?.filter(|span| !span.is_zero()).or(default.timeout),
+        max_leased: wanted.max_leased.unwrap_or(default.max_leased),
+        millirate: wanted.rate.map_or(Ok(default.millirate), millirate)?,
+        runs_redacted: wanted.run_redacted.unwrap_or(default.runs_redacted),
+        needs_grant: default.needs_grant,
+        grant_version: default.grant_version,
+        blocks_on_dead_letter: match v1::OnDeadLetter::try_from(wanted.on_dead_letter) {
+            Ok(v1::OnDeadLetter::Unspecified) => default.blocks_on_dead_letter,
+            Ok(policy) => policy == v1::OnDeadLetter::Block,
+            Err(_) => return Err(failure::invalid("`on_dead_letter` must be CONTINUE or BLOCK")),
+        },
+    })
+}
+
+pub(in crate::service) fn to_proto(config: QueueConfig) -> v1::QueueConfig {
+    let timeout = Some(synod_proto::duration(config.attempt_timeout()));
+    let policy =
+        if config.blocks_on_dead_letter { v1::OnDeadLetter::Block } else { v1::OnDeadLetter::Continue };
+    let items =
+        config.query.items.into_iter().map(|item| v1::QueryItem { types: item.types, tags: item.tags });
+    v1::QueueConfig {
+        query: Some(v1::Query { items: items.collect() }),
+        lease: Some(synod_proto::duration(config.lease)),
+        max_attempts: config.max_attempts,
+        backoff: Some(synod_proto::duration(config.backoff)),
+        max_backoff: Some(synod_proto::duration(config.max_backoff)),
+        order_by: config.order_by,
+        max_per_group: config.max_per_group,
+        dead_letter_type: Some(config.dead_letter_type),
+        max_in_flight: config.max_in_flight,
+        max_dead_letters: config.max_dead_letters,
+        timeout,
+        max_leased: Some(config.max_leased),
+        rate: Some(f64::from(config.millirate) / 1e3),
+        on_dead_letter: policy.into(),
+        run_redacted: Some(config.runs_redacted),
+    }
+}

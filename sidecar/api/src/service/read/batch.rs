@@ -1,0 +1,229 @@
+//! The pages of `ReadBatch`. A range that fails or costs too much is not served: the client reads it alone, which reports the
+//! error, or waits for a repair or for object storage.
+
+use super::loads::{self, CacheReader, Lookup};
+use super::pages::{self, ITEM_OVERHEAD, MAX_PAGE, PAGE, PagePermit, clamp, memory_size};
+use super::selection::{Mode, Selection};
+use crate::service::scope::Remote;
+use synod_log::Index;
+use synod_log::history::Range;
+use synod_log::resolver::StateFilter;
+use synod_member::failure::Result;
+use synod_member::replica::driver::{Handle, PageSize};
+use synod_member::replica::log_view::{Page, ReadView, Scan};
+use synod_proto::v1::{Query, QueryItem, ReadRange, ReadResponse};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+/// Largest number of unfiltered ranges that are read from the disk, one after the other, while the batch holds a page permit.
+const MAX_DISK_READS: usize = 16;
+
+/// Permits for batches that keep cached pages while they read the log for the others.
+static WAITING_BATCHES: Semaphore = Semaphore::const_new(16);
+
+/// A range that is valid and permitted.
+struct Request {
+    position: usize,
+    selection: Selection,
+    scan: Scan,
+    is_state: bool,
+    fills_cache: bool,
+}
+
+/// A range that the stream cache has not served.
+struct Miss {
+    position: usize,
+    range: ReadRange,
+    fills_cache: bool,
+}
+
+fn page_size(limit: u64) -> PageSize {
+    PageSize { entries: clamp(limit, PAGE.entries, MAX_PAGE.entries), ..PAGE }
+}
+
+impl Request {
+    /// The items whose state it reads.
+    fn state_items(&self) -> Vec<synod_log::query::QueryItem> {
+        if self.is_state { self.selection.query.items.clone() } else { Vec::new() }
+    }
+}
+
+/// The result of a batch.
+pub(crate) struct Batch {
+    /// One for each range; empty if it is not served.
+    pub(crate) pages: Vec<ReadResponse>,
+    /// Their approximate memory.
+    pub(crate) bytes: usize,
+    pub(crate) permit: Option<PagePermit>,
+    view: ReadView,
+    last: Index,
+}
+
+impl Batch {
+    /// Reads the ranges at the last applied index. Pages from the stream cache have placeholders for their entries.
+    pub(crate) async fn read(
+        handle: &Handle,
+        remote: Option<&Remote>,
+        ranges: Vec<ReadRange>,
+        deadline: Instant,
+    ) -> Result<Batch> {
+        let permit = pages::acquire_permit().await;
+        // A batch with misses holds its hits while it waits, without a page permit. This bounds the memory of all such hits.
+        let waiting = WAITING_BATCHES.try_acquire();
+        let (mut batch, misses) = Batch::read_cached(handle, remote, ranges, waiting.is_ok());
+        if misses.is_empty() {
+            return Ok(Batch { permit, ..batch });
+        }
+        drop(permit);
+        // History is ahead of the entries only while a snapshot is installed, and the cache has no hits then.
+        let state_index = batch.view.history.min_state_index();
+        if state_index > batch.last {
+            handle.applied(state_index, deadline).await?;
+            batch.last = state_index;
+        }
+        batch.view = batch.view.at(batch.last);
+        batch.read_log(remote, misses, deadline).await;
+        Ok(batch)
+    }
+
+    /// Serves the loads of cached streams. Unless `may_wait`, it serves all ranges or none.
+    fn read_cached(
+        handle: &Handle,
+        remote: Option<&Remote>,
+        ranges: Vec<ReadRange>,
+        may_wait: bool,
+    ) -> (Batch, Vec<Miss>) {
+        let mut pages = vec![ReadResponse::default(); ranges.len()];
+        let (mut hit_bytes, mut is_reserved) = (0, vec![false; ranges.len()]);
+        let mut cache = CacheReader::new(handle);
+        for (position, range) in ranges.iter().enumerate() {
+            if range.state && hit_bytes < MAX_PAGE.bytes {
+                match cache.load(remote, &range.stream, Index(range.from), page_size(range.limit)) {
+                    Lookup::Hit(page, bytes) => (pages[position], hit_bytes) = (page, hit_bytes + bytes),
+                    Lookup::Reserved => is_reserved[position] = true,
+                    Lookup::Miss => {}
+                }
+            }
+        }
+        let (view, last) = cache.finish();
+        let is_full = hit_bytes >= MAX_PAGE.bytes;
+        if !may_wait && !is_full && pages.iter().any(|page| page.next == 0) {
+            pages.fill(ReadResponse::default());
+            hit_bytes = 0;
+        }
+        let unserved =
+            ranges.into_iter().enumerate().filter(|(position, _)| !is_full && pages[*position].next == 0);
+        let misses = unserved
+            .map(|(position, range)| Miss { position, range, fills_cache: is_reserved[position] })
+            .collect();
+        (Batch { bytes: hit_bytes + pages.len() * ITEM_OVERHEAD, pages, permit: None, view, last }, misses)
+    }
+
+    async fn read_log(&mut self, remote: Option<&Remote>, misses: Vec<Miss>, deadline: Instant) {
+        let (filtered, plain): (Vec<_>, Vec<_>) = misses
+            .into_iter()
+            .filter_map(|miss| self.validate(remote, miss))
+            .partition(|request| request.selection.is_filtered());
+        let scans = Vec::from_iter(filtered.iter().map(|request| {
+            (request.scan, request.selection.terms(&self.view.handle).clone(), request.state_items())
+        }));
+        // The search may wait for the tag index, so it runs before the batch takes one of the few page permits.
+        let searched = if scans.is_empty() {
+            Vec::new()
+        } else {
+            self.view.search_batch(scans, self.last, MAX_PAGE.entries, deadline).await.unwrap_or_default()
+        };
+        let (candidates, filters): (Vec<_>, Vec<_>) = searched.into_iter().unzip();
+        self.permit = pages::acquire_permit().await;
+        let found = self.view.read_batch(candidates, MAX_PAGE.bytes / 2).await.unwrap_or_default();
+        for ((request, page), filter) in filtered.iter().zip(found).zip(&filters) {
+            if let Some(page) = page
+                && self.bytes < MAX_PAGE.bytes
+            {
+                self.serve(request, page, request.is_state.then_some(filter));
+            }
+        }
+        self.read_unfiltered(plain).await;
+    }
+
+    fn validate(
+        &self,
+        remote: Option<&Remote>,
+        Miss { position, range, fills_cache }: Miss,
+    ) -> Option<Request> {
+        let ReadRange { from, limit, stream, state: is_state } = range;
+        if is_state && stream.is_empty() {
+            return None;
+        }
+        let query = (!stream.is_empty())
+            .then(|| Query { items: vec![QueryItem { types: Vec::new(), tags: vec![stream] }] });
+        let selection = Selection::requested(remote, query, Mode::Default).ok()?;
+        selection.check_start(&self.view, Index(from)).ok()?;
+        let scan =
+            Scan::forward(Range { after: Index(from).previous(), through: self.last }, page_size(limit));
+        Some(Request { position, selection, scan, is_state, fills_cache })
+    }
+
+    /// Serves ranges without a query, until the response is full. Any number may come from the cache, but only a few from the disk.
+    async fn read_unfiltered(&mut self, requests: Vec<Request>) {
+        let mut disk_reads_left = MAX_DISK_READS;
+        for request in requests {
+            if self.bytes >= MAX_PAGE.bytes {
+                return;
+            }
+            let Scan { range, direction, bounds } = request.scan;
+            if self.needs_disk(range.after.next()) {
+                if disk_reads_left == 0 {
+                    continue;
+                }
+                disk_reads_left -= 1;
+            }
+            let bytes_left = MAX_PAGE.bytes - self.bytes;
+            let bounds = PageSize {
+                entries: bounds.entries.min(bytes_left.div_ceil(ITEM_OVERHEAD)),
+                bytes: bounds.bytes.min(bytes_left),
+            };
+            match self.view.read_range(range, direction, bounds).await {
+                Ok(page) => self.serve(&request, page, None),
+                // Further reads from the disk would probably fail too.
+                Err(_) => disk_reads_left = 0,
+            }
+        }
+    }
+
+    fn needs_disk(&self, from: Index) -> bool {
+        if from > self.last {
+            return false;
+        }
+        from <= self.view.history.manifest.sealed_through || !self.view.handle.is_cached(from)
+    }
+
+    fn serve(
+        &mut self,
+        Request { position, selection, fills_cache, .. }: &Request,
+        page: Page,
+        state: Option<&StateFilter>,
+    ) {
+        let Ok(selected) = selection.select(&self.view, page.entries, state) else { return };
+        let first = selection.first_in(&self.view);
+        let stream = selection.whole_stream().filter(|_| state.is_some() && first == Index(1));
+        if let Some(tag) = stream.filter(|_| *fills_cache && page.through >= self.last) {
+            loads::fill(&self.view, tag, &selected, self.last);
+        }
+        let state_token = stream.map_or(0, |tag| loads::state_token(&self.view, tag, &selected, self.last));
+        let entries = selection.messages(selected);
+        self.bytes += entries.iter().map(memory_size).sum::<usize>();
+        let resume_token = (page.through < self.last)
+            .then(|| selection.resume_token(&self.view, state, page.through, self.last));
+        self.pages[*position] = ReadResponse {
+            entries,
+            next: page.through.next().0,
+            first_index: first.0,
+            state_token,
+            last_index: self.last.0,
+            through: page.through.min(self.last).0,
+            resume_token: resume_token.unwrap_or_default(),
+            ..ReadResponse::default()
+        };
+    }
+}

@@ -1,0 +1,306 @@
+//! Which entries a reader gets: an index proposes candidates, and the entries themselves decide.
+
+use super::pages::{PAGE, PagePermit, acquire_permit};
+use crate::convert;
+use crate::service::scope::Remote;
+use std::sync::{Arc, OnceLock};
+use synod_files::index::Direction;
+use synod_log::Index;
+use synod_log::history::Footprint;
+use synod_log::query::{Query, TermQuery};
+use synod_log::resolver::{ResumeToken, StateFilter};
+use synod_log::value::LogEntry;
+use synod_member::failure::{self, Result};
+use synod_member::replica::driver::Handle;
+use synod_member::replica::log_view::{Page, ReadError, ReadView, Scan};
+use synod_net::access::{Grant, Permission};
+use synod_proto::v1;
+use tokio::time::Instant;
+
+/// What a reader accepts of removals (docs: socket.md, "Reading after retention").
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// Accepts what rules and deletions removed before it began, but no loss, and no gap of the default retention.
+    Default,
+    /// Accepts every gap.
+    RetainedOnly,
+    /// Accepts no gap, and also gets deleted entries and system entries: a replica must see exactly what was appended.
+    Raw,
+}
+
+impl Mode {
+    pub(crate) fn new(retained_only: bool, raw: bool) -> Result<Mode> {
+        match (retained_only, raw) {
+            (false, false) => Ok(Mode::Default),
+            (true, false) => Ok(Mode::RetainedOnly),
+            (false, true) => Ok(Mode::Raw),
+            (true, true) => {
+                Err(failure::invalid("a raw read never skips entries: set either `raw` or `retained_only`"))
+            }
+        }
+    }
+}
+
+/// What one reader asks for, within its grant.
+pub(crate) struct Selection {
+    pub(super) query: Query,
+    terms: OnceLock<TermQuery>,
+    footprint: OnceLock<Footprint>,
+    mode: Mode,
+    /// Whether it also gets the entries of [`Query::matches_notice`], or if it is raw, those of [`Query::may_be_changed_by`].
+    has_notices: bool,
+    /// What a feed has seen, if it must learn of later removals.
+    pub(super) feed: Option<ResumeToken>,
+    /// Set if it limits the categories that the reader may see.
+    grant: Option<Arc<Grant>>,
+}
+
+impl Selection {
+    /// For a query that is known to be within the client's grant.
+    pub(crate) fn new(remote: Option<&Remote>, query: Query, mode: Mode) -> Selection {
+        let grant =
+            remote.filter(|remote| remote.readable().is_some()).map(|remote| remote.principal.grant.clone());
+        Selection {
+            terms: OnceLock::new(),
+            footprint: OnceLock::new(),
+            query,
+            mode,
+            has_notices: false,
+            feed: None,
+            grant,
+        }
+    }
+
+    pub(crate) fn with_notices(self, has_notices: bool) -> Selection {
+        Selection { has_notices: has_notices && (self.mode != Mode::Raw || self.is_filtered()), ..self }
+    }
+
+    /// Validates and authorizes a request.
+    pub(crate) fn requested(
+        remote: Option<&Remote>,
+        query: Option<v1::Query>,
+        mode: Mode,
+    ) -> Result<Selection> {
+        let mut query = query.unwrap_or_default();
+        if let Some(remote) = remote {
+            if mode == Mode::Raw {
+                remote.principal.require("raw read", Some(Permission::Raw))?;
+            }
+            remote.scope_query("read", &mut query)?;
+        }
+        Ok(Selection::new(remote, convert::query(Some(query))?, mode))
+    }
+
+    /// The query's hashes, with those of its tombstones. A subscription may begin before the log has its hash function; until
+    /// then, every entry is a candidate.
+    pub(super) fn terms(&self, handle: &Handle) -> &TermQuery {
+        static ALL: TermQuery = Query { items: Vec::new() };
+        match handle.final_hasher() {
+            Some(hasher) if self.has_notices && self.mode == Mode::Raw => {
+                self.terms.get_or_init(|| self.query.terms(hasher).with_all_tombstones())
+            }
+            Some(hasher) if self.has_notices => {
+                self.terms.get_or_init(|| self.query.terms(hasher).with_notices())
+            }
+            Some(hasher) => self.terms.get_or_init(|| self.query.terms(hasher).with_tombstones()),
+            None => &ALL,
+        }
+    }
+
+    pub(crate) fn is_filtered(&self) -> bool {
+        !self.query.matches_all()
+    }
+
+    /// The tag, if it selects all of one stream and accepts no gap in it.
+    pub(super) fn whole_stream(&self) -> Option<&str> {
+        let [item] = &self.query.items[..] else { return None };
+        item.whole_stream().filter(|_| self.mode == Mode::Default)
+    }
+
+    /// The names in the query. Only for a log that has had entries, and so has its hash function.
+    fn footprint(&self, view: &ReadView) -> &Footprint {
+        self.footprint.get_or_init(|| Footprint::of(&self.query, view.handle.hasher()))
+    }
+
+    /// The lowest index at which this reader can start now.
+    pub(crate) fn first_index(&self, handle: &Handle) -> Index {
+        self.first_in(&ReadView::new(handle))
+    }
+
+    /// Where a feed starts that asks for all retained entries.
+    pub(super) fn start_with_retained(&mut self, view: &ReadView) -> Index {
+        let first = self.first_in(view);
+        let has_loss = self.mode == Mode::Default && view.history.removals.gaps.unaccepted_loss > Index(0);
+        if !has_loss && !self.would_skip_kept(view) {
+            return first;
+        }
+        // With a query, `check_start` rejects this index. That is better than the rest of a stream without its beginning.
+        if let Some(feed) = self.feed.as_mut().filter(|_| self.query.matches_all()) {
+            feed.accepted = first.previous();
+        }
+        Index(1)
+    }
+
+    /// Whether rules may have kept entries before the first index at which this reader can start.
+    fn would_skip_kept(&self, view: &ReadView) -> bool {
+        let may_have_earlier = view.history.manifest.empty_through().next() < self.first_in(view);
+        self.mode == Mode::Default && view.history.removals.gaps.has_kept_by_rule && may_have_earlier
+    }
+
+    /// The lowest index from which the log has no gap that this reader does not accept.
+    pub(crate) fn first_in(&self, view: &ReadView) -> Index {
+        let history = &view.history;
+        let missing = match self.mode {
+            Mode::Raw if history.manifest.last_changed > Index(0) && self.has_notices => {
+                history.changed_match_or_deletion(self.footprint(view))
+            }
+            Mode::Raw if history.manifest.last_changed > Index(0) => {
+                history.changed_match(self.footprint(view))
+            }
+            Mode::Default if history.manifest.last_expired_by_default > Index(0) => {
+                history.missing_match(self.footprint(view))
+            }
+            _ => Index(0),
+        };
+        missing.next()
+    }
+
+    /// The highest index that the feed misses if it continues at `from`.
+    pub(super) fn feed_gap(&self, view: &ReadView, from: Index) -> Option<Index> {
+        let may_miss = self.mode == Mode::Default && from <= view.history.manifest.last_changed;
+        self.feed.filter(|_| may_miss)?.feed_gap(
+            &view.history,
+            self.footprint(view),
+            from.previous(),
+            self.has_notices,
+        )
+    }
+
+    /// Fails if this reader would meet a gap that it does not accept, from this index on.
+    pub(crate) fn check_start(&self, view: &ReadView, from: Index) -> Result<(), ReadError> {
+        // The common case of a reader near the tail needs no look at the names.
+        if from > view.history.manifest.last_changed {
+            return Ok(());
+        }
+        let lost = view.history.removals.gaps.unaccepted_loss;
+        if self.mode == Mode::Default && from <= lost {
+            return Err(ReadError::Lost { through: lost });
+        }
+        let first = self.first_in(view);
+        if from.max(self.feed.unwrap_or_default().accepted.next()) < first {
+            return Err(if self.would_skip_kept(view) {
+                ReadError::Incomplete { first }
+            } else {
+                ReadError::Compacted { first }
+            });
+        }
+        self.feed_gap(view, from).map_or(Ok(()), |through| Err(ReadError::Missed { through }))
+    }
+
+    /// The token for the page after `cursor`, of a read at `last`.
+    pub(super) fn resume_token(
+        &self,
+        view: &ReadView,
+        state: Option<&StateFilter>,
+        cursor: Index,
+        last: Index,
+    ) -> String {
+        let token = match state {
+            Some(filter) => filter.resume_token(&self.query, cursor, last),
+            None => self.feed.unwrap_or_else(|| new_feed(view, last)),
+        };
+        token.encode()
+    }
+
+    /// Returns the first page of a scan, and the permit for its memory. Backwards, it ends at [`Selection::first_in`].
+    pub(crate) async fn page(
+        &self,
+        view: &ReadView,
+        mut scan: Scan,
+        state: Option<&StateFilter>,
+        deadline: Instant,
+    ) -> Result<(Page, Option<PagePermit>), ReadError> {
+        match scan.direction {
+            Direction::Forward => self.check_start(view, scan.range.after.next())?,
+            Direction::Backward => scan.range.after = scan.range.after.max(self.first_in(view).previous()),
+        }
+        if let Some(filter) = state {
+            scan.range.after = scan.range.after.max(filter.start(&self.query.items));
+        }
+        let limit = scan.bounds.entries;
+        loop {
+            // The search may wait for the tag index, so it runs before the page takes one of the few permits.
+            let candidates = scan.candidates(view, self.terms(&view.handle), deadline).await?;
+            let permit = acquire_permit().await;
+            let page = scan.read(view, candidates).await?;
+            let Page { entries: stored, mut through } =
+                page.within_match_budget(self.query.term_count()).await;
+            let is_full = stored.len() >= limit;
+            let mut entries = self.select(view, stored, state)?;
+            // If all of a small page was hidden, read it again, once, at the default size. Otherwise a read with a limit of 1
+            // would take a request for each entry of a deleted stream.
+            if entries.is_empty() && is_full && scan.bounds.entries < PAGE.entries {
+                scan.bounds.entries = PAGE.entries;
+                continue;
+            }
+            // The larger page may have more than the reader has asked for.
+            if entries.len() > limit {
+                entries.truncate(limit);
+                through = entries.last().map_or(through, |(index, _)| *index);
+            }
+            return Ok((Page { entries, through }, permit));
+        }
+    }
+
+    /// What this reader gets of these stored entries. Deletions are applied first, because they can take the tag that matched.
+    pub(crate) fn select(
+        &self,
+        view: &ReadView,
+        stored: Vec<(Index, LogEntry)>,
+        state: Option<&StateFilter>,
+    ) -> Result<Vec<(Index, LogEntry)>, ReadError> {
+        let mut entries = if self.mode == Mode::Raw { stored } else { view.hide_deleted(stored)? };
+        if let Some(filter) = state {
+            entries.retain(|(index, logged)| filter.matches(&self.query.items, *index, &logged.entry));
+        } else if self.has_notices && self.mode == Mode::Raw {
+            entries.retain(|(_, LogEntry { entry, .. })| {
+                self.query.matches(entry) || self.query.may_be_changed_by(entry)
+            });
+        } else if self.has_notices {
+            // A reader that began after a redaction has never had the payload.
+            let seen = self.feed.unwrap_or_default().seen;
+            entries.retain(|(index, LogEntry { entry, .. })| match entry.redacted_stream() {
+                Some(_) => *index > seen && self.query.matches_notice(entry),
+                None if self.is_filtered() => self.query.matches(entry) || self.query.matches_notice(entry),
+                None => !entry.is_system(),
+            });
+        } else if self.is_filtered() {
+            entries.retain(|(_, logged)| self.query.matches(&logged.entry));
+        } else if self.mode != Mode::Raw {
+            // System entries are only for readers that ask for them, by a query that names their type.
+            entries.retain(|(_, logged)| !logged.entry.is_system());
+        }
+        Ok(entries)
+    }
+
+    /// Selected entries as messages, without the tags that the grant may not read.
+    pub(crate) fn messages(&self, entries: Vec<(Index, LogEntry)>) -> Vec<v1::Entry> {
+        let mut messages: Vec<_> =
+            entries.into_iter().map(|(index, logged)| convert::entry(index.0, logged)).collect();
+        if let Some(readable) = self.grant.as_ref().and_then(|grant| grant.categories.read.as_ref()) {
+            messages.iter_mut().for_each(|entry| entry.tags.retain(|tag| readable.contain(tag)));
+        }
+        messages
+    }
+}
+
+/// The token of a feed that begins with nothing, when the log ends at `last`. The view may be newer than that.
+pub(super) fn new_feed(view: &ReadView, last: Index) -> ResumeToken {
+    ResumeToken::of_feed(&view.history, last.max(view.history.manifest.last_changed))
+}
+
+/// Parses the token in a request; `None` if it is empty.
+pub(super) fn parse_token(text: &str) -> Result<Option<ResumeToken>> {
+    let invalid = || failure::invalid("`resume_token` must be the one of an earlier response, unchanged");
+    (!text.is_empty()).then(|| ResumeToken::decode(text).ok_or_else(invalid)).transpose()
+}

@@ -1,0 +1,455 @@
+//! Failures of requests: each has a reason for programs, which maps to the same gRPC code on every request, and a
+//! human-readable message.
+
+use crate::maintenance::checkpoints::Error as CheckpointError;
+use crate::replica::driver::{RequestError, StatusSummary};
+use crate::replica::log_view::{ColdError, ReadError};
+use crate::replica::shared::Shared;
+use crate::replica::tag_index::Behind;
+use crate::storage::StorageError;
+use std::time::Duration;
+use synod_log::ApplyError;
+use synod_log::configuration::ChangeRejected;
+use synod_log::settings::SettingsError;
+use synod_log::state_machine::sessions::IdentityRejected;
+use synod_log::value::CommandError;
+use synod_net::connections::SocketRejection;
+use synod_net::runtime::space::DiskFull;
+use synod_paxos::status::MemberState;
+use synod_paxos::{Index, Rejection};
+use synod_proto::v1::{self, Failure, Outcome, Reason};
+use tonic::Status;
+
+/// The result of a request. The failure is boxed because it is much larger than most responses.
+pub type Result<T, E = Box<Failure>> = std::result::Result<T, E>;
+
+/// Retry hint when there is no leader.
+const NO_LEADER_RETRY_HINT: Duration = Duration::from_millis(50);
+/// Retry hint for an append that failed when the next leader took over: that leader accepts calls already.
+const NEW_LEADER_RETRY_HINT: Duration = Duration::from_millis(5);
+/// Retry hint while the log is demoted.
+const DEMOTED_RETRY_HINT: Duration = Duration::from_millis(250);
+/// Retry hint at a member that is behind.
+const IMPAIRED_RETRY_HINT: Duration = Duration::from_millis(200);
+/// Retry hint when too much is waiting.
+pub const BACKPRESSURE_RETRY_HINT: Duration = Duration::from_millis(20);
+/// Retry hint when too many transfers are in progress.
+const BUSY_RETRY_HINT: Duration = Duration::from_millis(500);
+
+const RULE_ADVICE: &str = "To exempt streams such as `order:17` from the default retention, add a rule such as \
+                           {category: order, keep: forever}. What was removed before the rule, or lost, needs \
+                           `synod admin accept-loss`";
+
+/// A failure with the given reason.
+pub fn rejected(reason: Reason, message: impl ToString) -> Failure {
+    Failure::new(reason, message.to_string())
+}
+
+/// An `INVALID` failure.
+pub fn invalid(message: impl ToString) -> Box<Failure> {
+    Box::new(rejected(Reason::Invalid, message))
+}
+
+/// No consumer has this name.
+pub fn unknown_consumer(name: &str) -> Failure {
+    rejected(Reason::UnknownConsumer, format!("no consumer {name:?} is registered: register it first"))
+}
+
+/// Fails if this member is not active in its cluster: its data may no longer be the log's, however fresh the response
+/// would be.
+pub fn ensure_active(shared: &Shared) -> Result<()> {
+    let handle = shared.handle();
+    let summary = handle.summary();
+    summary.inactive_reason().map_or(Ok(()), |why| Err(not_active(&summary.state, why).into()))
+}
+
+/// Fails if the log is demoted. For requests that wait or transfer data before they propose anything.
+pub fn ensure_writable(shared: &Shared) -> Result<()> {
+    let demotion = shared.handle().summary().demotion;
+    demotion.map_or(Ok(()), |demotion| Err(state_error(&ApplyError::Demoted(demotion)).into()))
+}
+
+/// Fails if another log has taken over. Readers would miss its erasures, and subscribers and workers would wait in vain.
+pub fn ensure_not_moved(shared: &Shared) -> Result<()> {
+    use synod_log::state_machine::DemotionPhase;
+    let Some(demotion) = shared.handle().summary().demotion else { return Ok(()) };
+    let advice = match demotion.phase {
+        DemotionPhase::Prepared => return Ok(()),
+        DemotionPhase::Committed => "It has every entry, so keep your positions",
+        DemotionPhase::Forced => "It may lack the newest entries, so your positions are not valid there",
+    };
+    Err(rejected(Reason::LogMoved, format!("{demotion}: connect to that log. {advice}")).into())
+}
+
+/// The status for what a listener rejects before the service sees it, in the same form as the service's errors.
+pub fn rejection_status(why: SocketRejection) -> Status {
+    let busy = rejected(Reason::Backpressure, why).retry_after(BACKPRESSURE_RETRY_HINT);
+    Status::from(match why {
+        SocketRejection::Connection(_) => rejected(Reason::Connections, why),
+        SocketRejection::User(_) | SocketRejection::UnknownUser => rejected(Reason::Uid, why),
+        SocketRejection::Requests | SocketRejection::Incoming => busy,
+        // This ends a response that has begun, so the operation may have been executed.
+        SocketRejection::Outgoing => Failure { outcome: Outcome::Unknown.into(), ..busy },
+        SocketRejection::Late => rejected(Reason::Stalled, why),
+        SocketRejection::Entries | SocketRejection::Body => rejected(Reason::RequestTooLarge, why),
+    })
+}
+
+/// The member is stopping.
+pub fn stopping() -> Failure {
+    rejected(Reason::Stopping, "this member is stopping: try again in a moment")
+        .retry_after(NO_LEADER_RETRY_HINT)
+}
+
+/// Converts a member's state for failures and for its status.
+pub fn state_to_proto(state: &MemberState) -> v1::MemberState {
+    match state {
+        MemberState::Uninitialized => v1::MemberState::Uninitialized,
+        MemberState::Joining => v1::MemberState::Joining,
+        MemberState::Recovering => v1::MemberState::Recovering,
+        MemberState::Active => v1::MemberState::Active,
+        MemberState::Quarantined(_) => v1::MemberState::Quarantined,
+        MemberState::Halted(_) => v1::MemberState::Halted,
+        MemberState::Removed => v1::MemberState::Removed,
+    }
+}
+
+/// The member is not active in a cluster.
+pub fn not_active(state: &MemberState, why: &str) -> Failure {
+    let state = state_to_proto(state).into();
+    Failure { state, ..rejected(Reason::NotActive, why) }
+}
+
+/// This member rejects a write that other members accept.
+pub fn impaired() -> Failure {
+    let message = "this member is behind the log, or its disk is full: retry, or use another member";
+    rejected(Reason::Behind, message).retry_after(IMPAIRED_RETRY_HINT)
+}
+
+/// This member has no working link to the leader; `None` if it has one, or there is no leader.
+pub fn leader_unreachable(summary: &StatusSummary) -> Option<Failure> {
+    let link = summary.broken_link.clone()?;
+    Some(request_error(&RequestError::LeaderUnreachable { link, is_unconfirmed_read: false }))
+}
+
+/// Too little disk space for appends.
+pub fn disk_full(why: DiskFull) -> Failure {
+    let whose = match why {
+        DiskFull::Own => "this member",
+        DiskFull::Leader => "the leader",
+        DiskFull::Backlog => {
+            let message = "a backlog of jobs has almost filled the disk, and the rest is kept for its workers: run more \
+                           workers, skip jobs with `synod queue update --after`, or make the volume larger";
+            return rejected(Reason::DiskFull, message);
+        }
+        DiskFull::Quorum => return rejected(Reason::DiskFull, Rejection::QuorumFull),
+    };
+    let message =
+        format!("the disk of {whose} is almost full: make the volume larger or shorten the retention");
+    rejected(Reason::DiskFull, message)
+}
+
+/// A request that exceeds its bounds.
+fn invalid_command(error: &CommandError) -> Failure {
+    match error {
+        CommandError::Empty => rejected(Reason::EmptyRequest, error),
+        CommandError::Key { .. }
+        | CommandError::Sequence
+        | CommandError::Name(_)
+        | CommandError::Header(_)
+        | CommandError::Query(_)
+        | CommandError::Queue(_)
+        | CommandError::Field(_)
+        | CommandError::ConditionTooExpensive
+        | CommandError::Marker
+        | CommandError::TooManyDeletions
+        | CommandError::DeletionShareUsed
+        | CommandError::Expiry => rejected(Reason::Invalid, error),
+        CommandError::Settings(_) | CommandError::Policy(_) => rejected(Reason::InvalidSettings, error),
+        CommandError::EntryTooLarge { .. } => rejected(Reason::EntryTooLarge, error),
+        CommandError::TooLarge { .. } | CommandError::TooManyTags { .. } => {
+            rejected(Reason::RequestTooLarge, error)
+        }
+    }
+}
+
+fn change_error(error: &ChangeRejected) -> Failure {
+    let reason = match error {
+        ChangeRejected::VersionConflict { .. } => Reason::VersionConflict,
+        ChangeRejected::Pending { .. } => Reason::ChangePending,
+        ChangeRejected::UnknownMember(_) => Reason::UnknownMember,
+        ChangeRejected::UsedMember(_) => Reason::UsedMember,
+        ChangeRejected::AlreadyVoter(_) => Reason::AlreadyVoter,
+        ChangeRejected::LastVoter(_) => Reason::LastVoter,
+        ChangeRejected::Name(_) => Reason::InvalidName,
+        ChangeRejected::TooMany => Reason::TooManyMembers,
+    };
+    rejected(reason, error)
+}
+
+/// A request whose session or idempotency key was rejected.
+pub fn identity_error(error: &IdentityRejected) -> Failure {
+    let reason = match error {
+        IdentityRejected::SessionExpired => Reason::SessionExpired,
+        IdentityRejected::SequenceGap { .. } => Reason::SequenceGap,
+        IdentityRejected::SequenceForgotten => Reason::SequenceForgotten,
+        IdentityRejected::Reused => Reason::KeyReused,
+        IdentityRejected::KeyExpired => Reason::KeyExpired,
+        IdentityRejected::TooManySessions => Reason::TooManySessions,
+    };
+    let expected_sequence = match error {
+        IdentityRejected::SequenceGap { expected } => Some(*expected),
+        _ => None,
+    };
+    Failure { expected_sequence, ..rejected(reason, error) }
+}
+
+fn state_error(error: &ApplyError) -> Failure {
+    let with_reason = |reason| rejected(reason, error);
+    match error {
+        ApplyError::Compacted { first } => compacted(*first, None),
+        ApplyError::BeyondTail { tail } => Failure { tail: Some(tail.0), ..with_reason(Reason::BeyondTail) },
+        ApplyError::NoSuchConsumer { .. } => with_reason(Reason::UnknownConsumer),
+        ApplyError::TooManyConsumers => with_reason(Reason::TooManyConsumers),
+        ApplyError::ConditionFailed { conflict } => {
+            let conflict = Some(conflict.0).filter(|index| *index > 0);
+            Failure { conflict, ..with_reason(Reason::ConditionFailed) }
+        }
+        ApplyError::Recheck => {
+            rejected(Reason::Behind, format!("{error}; if this lasts, see `synod status`"))
+                .retry_after(NO_LEADER_RETRY_HINT)
+        }
+        ApplyError::TooManyCheckpoints => with_reason(Reason::TooManyCheckpoints),
+        ApplyError::LeaseLost { .. } => with_reason(Reason::LeaseLost),
+        ApplyError::NoSuchQueue { .. } => with_reason(Reason::UnknownQueue),
+        ApplyError::QueueExists { .. } => with_reason(Reason::QueueExists),
+        ApplyError::TooManyQueues => with_reason(Reason::TooManyQueues),
+        ApplyError::LockLost => with_reason(Reason::LockLost),
+        ApplyError::TooManyLocks => with_reason(Reason::TooManyLocks),
+        ApplyError::TooManySchedules => with_reason(Reason::TooManySchedules),
+        ApplyError::StaleTick => with_reason(Reason::VersionConflict),
+        ApplyError::Demoted(_) => with_reason(Reason::Demoted).retry_after(DEMOTED_RETRY_HINT),
+        ApplyError::DemotionChange(_) => with_reason(Reason::DemotionConflict),
+        // These have rejections of their own.
+        ApplyError::Fenced { .. }
+        | ApplyError::Identity(_)
+        | ApplyError::Invalid(_)
+        | ApplyError::Settings(_) => rejection(&error.clone().into()),
+    }
+}
+
+/// A request that the core rejected.
+pub fn rejection(rejection: &Rejection) -> Failure {
+    let with_reason = |reason| rejected(reason, rejection);
+    match rejection {
+        Rejection::NoLeader => with_reason(Reason::NoLeader).retry_after(NO_LEADER_RETRY_HINT),
+        Rejection::NotConfirmed => with_reason(Reason::Deadline).retry_after(NO_LEADER_RETRY_HINT),
+        Rejection::OutcomeUnknown => with_reason(Reason::OutcomeUnknown),
+        Rejection::Fenced { epoch } => {
+            Failure { fencing_epoch: Some(epoch.0), ..with_reason(Reason::Fenced) }
+        }
+        Rejection::Backpressure => with_reason(Reason::Backpressure).retry_after(BACKPRESSURE_RETRY_HINT),
+        Rejection::QuorumFull => with_reason(Reason::DiskFull),
+        Rejection::Invalid(error) => invalid_command(error),
+        Rejection::Identity(error) => identity_error(error),
+        Rejection::Settings(SettingsError::VersionConflict { .. }) => with_reason(Reason::VersionConflict),
+        Rejection::Settings(_) => with_reason(Reason::InvalidSettings),
+        Rejection::State(error) => state_error(error),
+        Rejection::NotActive(state) => not_active(state, state.explanation()),
+        Rejection::Change(error) => change_error(error),
+        Rejection::NotCaughtUp { .. } => with_reason(Reason::NotCaughtUp),
+        Rejection::NotLeader { .. } => with_reason(Reason::NotLeader),
+        Rejection::OtherCluster { .. } => with_reason(Reason::OtherCluster),
+        Rejection::OtherGenesis => with_reason(Reason::OtherGenesis),
+        Rejection::NotListed(_) => with_reason(Reason::NotListed),
+        Rejection::Genesis(_) => with_reason(Reason::InvalidGenesis),
+        Rejection::FormatLevel { .. } => with_reason(Reason::FormatLevel),
+        Rejection::NotEveryMember { .. } => with_reason(Reason::NotEveryMember),
+        Rejection::Unreadable => with_reason(Reason::Unreadable),
+        Rejection::NotTransferred => with_reason(Reason::NotTransferred),
+    }
+}
+
+/// Converts an error of the driver. A stopping core may have proposed a request without responding to it.
+pub fn request_error(error: &RequestError) -> Failure {
+    match error {
+        RequestError::Rejected(inner) => rejection(inner),
+        RequestError::LeaderUnreachable { is_unconfirmed_read, .. } => {
+            let reason = if *is_unconfirmed_read { Reason::Deadline } else { Reason::NoLeader };
+            rejected(reason, error).retry_after(NO_LEADER_RETRY_HINT)
+        }
+        RequestError::Deadline => {
+            rejected(Reason::Deadline, "the deadline passed before this member could respond")
+        }
+        RequestError::Behind { applied } => {
+            let failure = rejected(Reason::Behind, error).retry_after(NO_LEADER_RETRY_HINT);
+            Failure { tail: Some(applied.0), ..failure }
+        }
+        RequestError::Stopping => stopping(),
+    }
+}
+
+impl From<RequestError> for Box<Failure> {
+    fn from(error: RequestError) -> Box<Failure> {
+        Box::new(request_error(&error))
+    }
+}
+
+impl From<Behind> for Box<Failure> {
+    fn from(behind: Behind) -> Box<Failure> {
+        let failure = rejected(Reason::Behind, behind).retry_after(NO_LEADER_RETRY_HINT);
+        Box::new(Failure { tail: Some(behind.through.0), ..failure })
+    }
+}
+
+impl From<ReadError> for Box<Failure> {
+    fn from(error: ReadError) -> Box<Failure> {
+        Box::new(match error {
+            ReadError::Compacted { first } => compacted(first, None),
+            ReadError::Incomplete { first } => rejected(
+                Reason::Compacted,
+                format!("{error}: read from index {first}, or set `retained_only`. {RULE_ADVICE}"),
+            ),
+            ReadError::Missed { .. } | ReadError::Lost { .. } => rejected(Reason::Compacted, error),
+            ReadError::Index(behind) => return behind.into(),
+            ReadError::Cold(ColdError::Lost { .. }) => rejected(Reason::Damaged, error),
+            ReadError::Pending | ReadError::File(_) | ReadError::Evicted(_) | ReadError::Cold(_) => {
+                rejected(Reason::Behind, error).retry_after(IMPAIRED_RETRY_HINT)
+            }
+            ReadError::Storage(error) => {
+                tracing::error!(%error, "the log cannot be read");
+                storage_error(&error)
+            }
+        })
+    }
+}
+
+/// An append that the core rejected.
+pub fn append_rejection(inner: &Rejection) -> Failure {
+    match inner {
+        Rejection::OutcomeUnknown => {
+            let message = "whether it was appended is not known: retry if it has an idempotency key or a session; \
+                        otherwise read the log first";
+            rejected(Reason::OutcomeUnknown, message)
+        }
+        Rejection::NoLeader => rejection(inner).retry_after(NEW_LEADER_RETRY_HINT),
+        Rejection::State(ApplyError::Compacted { first }) => {
+            let message = format!(
+                "the condition cannot be checked, because entries before index {first} were removed: pass the index \
+                 of a checkpoint or projection as `after`, or set `retained_only`. {RULE_ADVICE}"
+            );
+            Failure { message, ..compacted(*first, None) }
+        }
+        inner => rejection(inner),
+    }
+    .of_append()
+}
+
+/// Converts a driver error into the failure of an append, which also says whether it may have been appended.
+pub fn append_error(error: &RequestError) -> Failure {
+    match error {
+        // The core received the append, and may have proposed it.
+        RequestError::Deadline => {
+            let message = "the deadline passed, and whether it was appended is not known";
+            rejected(Reason::OutcomeUnknown, message)
+        }
+        RequestError::Rejected(inner) => append_rejection(inner),
+        error => request_error(error),
+    }
+    .of_append()
+}
+
+/// The requested entries were removed; `checkpoint` is the index of the newest checkpoint.
+pub fn compacted(first: Index, checkpoint: Option<Index>) -> Failure {
+    let begins = format!("the log begins at index {first} now; earlier entries were removed");
+    let message = match checkpoint {
+        Some(index) => {
+            format!("{begins}: load the checkpoint at index {index} and read the entries after it")
+        }
+        None => format!("{begins}: read from there, or set `retained_only`. {RULE_ADVICE}"),
+    };
+    let checkpoint = checkpoint.map(|index| index.0);
+    Failure { first_index: Some(first.0), checkpoint, ..rejected(Reason::Compacted, message) }
+}
+
+/// The failure of a request that continues from a consumer's position. Reading on from the first index, as `COMPACTED`
+/// otherwise advises, would keep what a missed tombstone has erased.
+pub fn of_consumer(name: &str, failure: Failure) -> Failure {
+    if failure.reason() != Reason::Compacted {
+        return failure;
+    }
+    let message = format!(
+        "the consumer {name:?} may have missed entries or deletions before index {}, as when its grant's retention hold has \
+         ended: rebuild what it maintains, or seek it to accept the gap",
+        failure.first_index()
+    );
+    Failure { message, ..failure }
+}
+
+/// The log cannot be read.
+pub fn storage_error(error: &StorageError) -> Failure {
+    match error {
+        error if error.is_damage() => rejected(Reason::Damaged, error),
+        // The error says nothing about the data on disk: a retry may succeed, here or at another member.
+        error => rejected(Reason::DiskUnavailable, error).retry_after(NO_LEADER_RETRY_HINT),
+    }
+}
+
+impl From<CheckpointError> for Box<Failure> {
+    fn from(error: CheckpointError) -> Box<Failure> {
+        if matches!(error, CheckpointError::Disk { .. }) {
+            tracing::error!(%error, "cannot store a checkpoint");
+        }
+        Box::new(checkpoint_error(&error))
+    }
+}
+
+fn checkpoint_error(error: &CheckpointError) -> Failure {
+    let with_reason = |reason| rejected(reason, error);
+    match error {
+        CheckpointError::Full { .. } | CheckpointError::ShareFull { .. } => with_reason(Reason::DiskFull),
+        CheckpointError::Disk { .. } => with_reason(Reason::Disk),
+        CheckpointError::Mismatch => with_reason(Reason::Mismatch),
+        CheckpointError::Offset { .. } => with_reason(Reason::Offset),
+        CheckpointError::BeyondTail { tail } => {
+            Failure { tail: Some(tail.0), ..with_reason(Reason::BeyondTail) }
+        }
+        CheckpointError::Compacted { first } => compacted(*first, None),
+        CheckpointError::Superseded { newest } => {
+            Failure { checkpoint: Some(newest.0), ..with_reason(Reason::Superseded) }
+        }
+        CheckpointError::Busy => with_reason(Reason::Backpressure).retry_after(BUSY_RETRY_HINT),
+        CheckpointError::TooSlow => with_reason(Reason::Stalled),
+        CheckpointError::Unknown => with_reason(Reason::NoCheckpoint),
+        CheckpointError::Behind => with_reason(Reason::Behind).retry_after(BUSY_RETRY_HINT),
+        CheckpointError::NoSource(_) => with_reason(Reason::NoSource),
+        CheckpointError::Request(error) => request_error(error),
+        CheckpointError::NotActive => with_reason(Reason::NotActive),
+        CheckpointError::Stopping => stopping(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A client decides by the state whether to wait for this member or to use another one.
+    #[test]
+    fn inactive_member_reports_its_state() {
+        let states = [MemberState::Uninitialized, MemberState::Recovering, MemberState::Removed];
+        for state in states {
+            let failure = rejection(&Rejection::NotActive(state.clone()));
+            assert_eq!(failure.state(), super::state_to_proto(&state));
+            assert!(!failure.message.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_request_that_cannot_reach_the_leader_names_the_link() {
+        let link = crate::replica::driver::BrokenLink { member: "n1".into(), leader: "n0".into() };
+        let error = RequestError::LeaderUnreachable { link: link.into(), is_unconfirmed_read: false };
+        let failure = append_error(&error);
+        assert_eq!((failure.reason(), failure.outcome()), (Reason::NoLeader, Outcome::NotAppended));
+        assert_eq!(failure.message, "n1 cannot reach the leader n0: retry, or use another member");
+    }
+}

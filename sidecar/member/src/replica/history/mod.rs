@@ -1,7 +1,0 @@
-//! History at this member: its files, and the applied state that lists them.
-
-pub(crate) mod applied;
-pub(crate) mod cold;
-mod read_ahead;
-pub(crate) mod store;
-pub(crate) mod tier;
