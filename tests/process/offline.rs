@@ -5,6 +5,7 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Output};
+use synod_log::query::TermKey;
 use synod_log::value::{self, Append, Fields, Operation, Origin, Value};
 use synod_log::{Genesis, SystemState};
 use synod_member::storage::{DIRECTORY, IndexExtent, Options, open, open_with};
@@ -273,7 +274,8 @@ fn a_lost_quorum_is_recovered_only_with_every_attestation() {
     // The new member starts, leads by itself and has every entry.
     let mut opened = open(&to, None).unwrap();
     assert_eq!(opened.state.member.to_string(), done["new_member"].as_str().unwrap());
-    let node = synod_paxos::Node::new(opened.state.clone(), synod_paxos::Instant(0), 1).unwrap();
+    let node =
+        synod_paxos::Node::new(opened.state.clone(), synod_paxos::Instant(0), 1, TermKey([7; 16])).unwrap();
     let system = node.system().unwrap();
     assert_eq!((system.last_index(), system.recoveries()), (Index(3), 1));
     assert_eq!(system.configurations().latest().voters().collect::<Vec<_>>(), [opened.state.member]);

@@ -368,7 +368,7 @@ fn with_condition(append: Append, wanted: v1::Condition, hasher: TermHasher) -> 
     let v1::Condition { fail_if, after, retained_only, exact } = wanted;
     let query = query(fail_if)?;
     let condition = Condition { retained_only, exact, ..Condition::new(&query, Index(after), hasher) };
-    Ok(append.and_condition(condition, query, hasher))
+    Ok(append.and_condition(condition, query))
 }
 
 fn set_state_token(append: &mut Append, token: u64) -> Result<()> {

@@ -11,7 +11,7 @@ use synod_proto::v1;
 
 /// Passes bytes through everything that a client's request passes on its way to the core.
 pub(crate) fn check_request(bytes: &[u8]) {
-    let hasher = TermHasher::Keyed(TermKey([7; 16]));
+    let hasher = TermHasher(TermKey([7; 16]));
     if let Ok(request) = v1::AppendRequest::decode(bytes)
         && let Ok(operation) = convert::append(request, hasher, || None)
     {

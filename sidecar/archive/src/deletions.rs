@@ -42,7 +42,6 @@ impl FoundDeletions {
         let gap = || Error::Gap("the archive has a gap after the target".to_owned());
         let starts = Vec::from_iter(catalog.runs().into_iter().flat_map(|run| run.starts));
         let start = *starts.iter().rfind(|start| **start < from).or(starts.first()).ok_or_else(gap)?;
-        let genesis = archive.get_genesis(catalog).await?;
         let mut replay = Replay::new(archive.get_state(catalog, start).await?);
         let mut reader = ObjectReader::new(archive, catalog, start);
         let mut observe = |effect: &Effect, state: &SystemState| {
@@ -52,7 +51,7 @@ impl FoundDeletions {
                     let is_erasure = entry.system_kind() == Some(SystemEntryKind::Erase);
                     let stream: String = entry.tags().collect();
                     if is_erasure {
-                        self.ledger.add(&Salt::new(&genesis, state), state, index, &stream);
+                        self.ledger.add(&Salt::new(state), state, index, &stream);
                     }
                     self.deletions.push(Deletion { index, stream, is_erasure });
                 }

@@ -124,7 +124,7 @@ impl ErasureSearch<'_> {
         }
         let mut tags = Vec::new();
         if !evidence.unapplied.is_empty() {
-            let salt = Salt::new(&self.archive.get_genesis(&listing.catalog).await?, self.restored);
+            let salt = Salt::new(self.restored);
             let mut matcher = Matcher::new(salt, &evidence.unapplied);
             // A checkpoint may have a stream whose entries have expired, so a known name always gets its tombstone.
             evidence.names.iter().for_each(|name| matcher.visit_tag(Index(0), name));

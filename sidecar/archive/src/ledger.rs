@@ -13,7 +13,7 @@ use synod_log::codec::{DecodeError, Reader};
 use synod_log::query::{NameDigest, TermHasher, erased_digests};
 use synod_log::state_machine::Effect;
 use synod_log::value::SystemEntryKind;
-use synod_log::{ClusterId, Genesis, Index, SystemState};
+use synod_log::{ClusterId, Index, SystemState};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Largest object of a ledger, in bytes: about 29 million records.
@@ -53,13 +53,9 @@ pub struct Ledger {
 pub(crate) struct Salt(hmac::Key);
 
 impl Salt {
-    pub(crate) fn new(genesis: &Genesis, state: &SystemState) -> Salt {
-        // A log of version 0.2 has no key, but the ids of its first members are random too.
-        let mut secret = Vec::from_iter(genesis.members.keys().flat_map(|member| member.0.to_le_bytes()));
-        if let TermHasher::Keyed(key) = state.hasher() {
-            secret.extend(key.0);
-        }
-        Salt(hmac::Key::new(hmac::HMAC_SHA256, &secret))
+    pub(crate) fn new(state: &SystemState) -> Salt {
+        let TermHasher(key) = state.hasher();
+        Salt(hmac::Key::new(hmac::HMAC_SHA256, &key.0))
     }
 
     pub(crate) fn hash(&self, stream: &NameDigest) -> u128 {

@@ -4,6 +4,7 @@ use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
 use crate::names::{self, NameError};
 use crate::settings::{self, Settings, SettingsError};
+use crate::terms::TermKey;
 use crate::types::{ClusterId, Digest, MemberId};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -117,6 +118,17 @@ impl Genesis {
             return Err(DecodeError::OutOfBounds { what: "genesis", found: count as u64 });
         }
         Ok(genesis)
+    }
+
+    /// The log's key until its first leader brings a random one. It stays in use only if a disaster recovery keeps entries, but loses
+    /// the slot with that key. Member ids are random too, although administrators can see them.
+    pub(crate) fn fallback_key(&self) -> TermKey {
+        let mut hash = Sha256::new();
+        for member in self.members.keys() {
+            hash.update(member.0.to_le_bytes());
+        }
+        let digest = hash.finalize();
+        TermKey(core::array::from_fn(|position| digest[position]))
     }
 
     /// The digest that members compare in every handshake.

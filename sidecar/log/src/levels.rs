@@ -4,7 +4,7 @@
 //! it was added, and nothing above the log's level is proposed or sent. The level rises by a log entry, once
 //! every member has said that it reads the next one.
 //!
-//! Level 9 is the oldest, and 10 adds the backfill of a queue. A further one, with one operation, exists for the tests of this mechanism
+//! Level 11 is the only one so far. A further one, with one operation, exists for the tests of this mechanism
 //! ([`Settings::TEST_FORMAT_LEVEL`]).
 //!
 //! Operations state their levels in `state_machine`. No such function has a catch-all arm: a new kind does not
@@ -13,13 +13,6 @@
 use crate::configuration::Change;
 use crate::settings::Settings;
 use crate::value::{Operation, Value};
-
-/// What to do with a log whose format is older than [`Settings::MIN_FORMAT_LEVEL`]; the end of an error message.
-pub const MIGRATION_ADVICE: &str = "To keep the entries, run the cluster with the program that wrote it, stop the writers, note the \
-    last index, and stop the leader with SIGTERM. Run that program's `synod export` on the leader's data directory, check that \
-    it ends at that index, and import its output into a new cluster with empty volumes \
-    (docs/guides/migrate.md, \"Import existing data\"). That carries over payloads, types, tags and headers, in order. It does \
-    not carry over indexes, times, idempotency keys, sessions, consumers, queues and their progress, checkpoints or settings";
 
 const BASE_LEVEL: u32 = Settings::MIN_FORMAT_LEVEL;
 
@@ -57,7 +50,6 @@ impl Value {
         match self {
             Value::NoOp
             | Value::LeaderStart { .. }
-            | Value::KeyedLeaderStart { .. }
             | Value::SnapshotPoint
             | Value::Trim { .. }
             | Value::Recovered { .. } => BASE_LEVEL,

@@ -75,11 +75,9 @@ pub mod settings;
 pub mod state_machine;
 pub mod stream_cache;
 mod terms;
-mod v0_2;
 mod violation;
 
 pub use genesis::Genesis;
-pub use levels::MIGRATION_ADVICE;
 pub use settings::{ElectionSettings, Settings};
 pub use state_machine::{ApplyError, Reply, SystemState, value};
 pub use synod_types as types;

@@ -51,8 +51,7 @@ pub fn wildcard_category(tag: &str) -> Option<&str> {
     tag.strip_suffix(":*").filter(|prefix| category_of(tag) == Some(prefix))
 }
 
-/// The terms of withdrawn jobs have all these bits, and no other term has. In a log without a [`TermKey`], a client could
-/// otherwise make a tag that cancels the job of another.
+/// The terms of withdrawn jobs have all these bits, and no other term has, so that a collision never cancels a job.
 const RESERVED: u64 = 0xff << 32;
 
 impl TermHash {
@@ -103,14 +102,9 @@ impl core::fmt::Debug for TermKey {
 }
 
 /// The function from names to terms. A log has one for all its life, also after a recovery or a restore, because its history
-/// files store terms (docs: decisions/0195).
+/// files store terms (docs: decisions/0195). It is SipHash-1-3, so that no client can choose a name that has the term of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TermHasher {
-    /// SipHash-1-3, so that no client can choose a name that has the term of another.
-    Keyed(TermKey),
-    /// The public function of a log that version 0.2 has created. A match of terms proves nothing there.
-    Unkeyed,
-}
+pub struct TermHasher(pub TermKey);
 
 /// The kinds of names. Equal names of different kinds have unrelated terms.
 #[derive(Clone, Copy)]
@@ -123,10 +117,11 @@ enum Domain {
 }
 
 impl TermHasher {
+    /// For a caller that has no name to hash, or no entry to compare the hash with.
+    pub const PLACEHOLDER: TermHasher = TermHasher(TermKey([0; 16]));
+
     fn hash(self, domain: Domain, name: &[u8]) -> TermHash {
-        let TermHasher::Keyed(TermKey(key)) = self else {
-            return TermHash::unreserved(crate::v0_2::hash_name(domain as u8, name));
-        };
+        let TermHasher(TermKey(key)) = self;
         let mut hasher = SipHasher13::new_with_key(&key);
         hasher.write(name);
         hasher.write_u8(domain as u8);

@@ -127,7 +127,10 @@ fn configuration_changes_round_trip_with_any_numbers() {
             }
         }
         assert_round_trips(&Value::Trim { through: Slot(number) });
-        assert_round_trips(&Value::LeaderStart { ballot: Ballot { round: number, member } });
+        assert_round_trips(&Value::LeaderStart {
+            ballot: Ballot { round: number, member },
+            key: synod_log::query::TermKey([255; 16]),
+        });
     }
 }
 

@@ -112,9 +112,8 @@ fn time() -> impl Strategy<Value = Option<Time>> {
 fn value() -> impl Strategy<Value = Value> {
     prop_oneof![
         Just(Value::NoOp),
-        ballot().prop_map(|ballot| Value::LeaderStart { ballot }),
         (ballot(), any::<[u8; 16]>())
-            .prop_map(|(ballot, key)| Value::KeyedLeaderStart { ballot, key: TermKey(key) }),
+            .prop_map(|(ballot, key)| Value::LeaderStart { ballot, key: TermKey(key) }),
         (ballot(), any::<u64>(), time(), prop::collection::vec(command(), 0..4)).prop_map(
             |(ballot, nanos, time, commands)| {
                 Value::Batch {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use synod_log::Genesis;
 use synod_log::configuration::{Change, ConfigurationEntry};
 use synod_log::history::{Content, HistoryFile, Lifetime, Outcome, Policy, Range, Rule, Selector};
+use synod_log::query::TermKey;
 use synod_log::settings::Settings;
 use synod_log::state_machine::SystemState;
 use synod_log::state_machine::history::{HistoryOperation, Progress, Report, Work};
@@ -155,7 +156,7 @@ fn values() -> Vec<Value> {
     };
     let mut values = vec![
         Value::NoOp,
-        Value::LeaderStart { ballot },
+        Value::LeaderStart { ballot, key: TermKey([7; 16]) },
         change(1, Change::AddLearner { member: MemberId(4), name: "log-4".into() }),
     ];
     for operation in operations() {
@@ -364,7 +365,7 @@ impl Recorder {
 
     fn start(&mut self, disk: DurableState) {
         let id = disk.member;
-        let node = Node::new(disk.clone(), Instant(0), id.0).expect("a readable disk");
+        let node = Node::new(disk.clone(), Instant(0), id.0, TermKey([7; 16])).expect("a readable disk");
         self.members.insert(id, (node, disk, Vec::new()));
         self.input(id.0, Input::ListedPeers(self.members.keys().copied().collect()));
         for other in self.members.keys().copied().filter(|other| *other != id).collect::<Vec<_>>() {

@@ -112,7 +112,9 @@ impl Rule {
             Lifetime::MaxAge(age) => require_duration(age, "maxAge"),
             Lifetime::MaxIdle(idle) => require_category("maxIdle").and(require_duration(idle, "maxIdle")),
             Lifetime::KeepLast(count) => {
-                require_category("keepLast").and(require(count > 0, "keepLast", "give at least 1"))
+                require_category("keepLast")?;
+                require(count > 0, "keepLast", "give at least 1")?;
+                require(count <= MAX_KEEP_LAST, "keepLast", "give at most 10,000, or use maxAge")
             }
         }
     }
@@ -198,15 +200,6 @@ impl Policy {
         }
         policy.grace_period = grace_period_ms.map_or(policy.grace_period, Duration::from_millis);
         policy.purge_within = purge_within_ms.map_or(policy.purge_within, Duration::from_millis);
-        // Checked only in a request, because the slots of version 0.2 may have larger counts.
-        for (position, rule) in policy.rules.iter().enumerate() {
-            let is_too_many = matches!(rule.lifetime, Lifetime::KeepLast(count) if count > MAX_KEEP_LAST);
-            require(
-                !is_too_many,
-                &format!("rules[{position}].keepLast"),
-                "give at most 10,000, or use maxAge",
-            )?;
-        }
         policy.validate().map(|()| policy)
     }
 

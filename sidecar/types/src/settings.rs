@@ -194,10 +194,10 @@ pub enum SettingsError {
 }
 
 impl Settings {
-    /// The newest format level, which new logs have. Version 0.1.0 and its predecessors used the levels up to 8.
-    pub const FORMAT_LEVEL: u32 = 10;
+    /// The newest format level, which new logs have. The versions before 0.4.0 used the levels up to 10.
+    pub const FORMAT_LEVEL: u32 = 11;
     /// The oldest format level that this program can read.
-    pub const MIN_FORMAT_LEVEL: u32 = 9;
+    pub const MIN_FORMAT_LEVEL: u32 = 11;
     /// A level that stands for that of the next version in tests of upgrades (docs: decisions/0144).
     pub const TEST_FORMAT_LEVEL: u32 = Settings::FORMAT_LEVEL + 1;
     /// The highest format level that this build can decode. Only a build with debug assertions has the test level.

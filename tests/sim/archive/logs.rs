@@ -15,6 +15,7 @@ use synod_log::value::{
 use synod_log::{
     Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, Slot, SystemState, Time,
 };
+use synod_sim::TERM_KEY;
 use synod_sim::run::{Effort, Keep, run_without_workloads};
 
 /// A second in the unit of [`Time`].
@@ -96,7 +97,7 @@ impl Log {
         let mut genesis = Genesis::new(ClusterId([id; 16]), members);
         change(&mut genesis);
         let mut log = Log::of(genesis);
-        log.push(&Value::LeaderStart { ballot: BALLOT });
+        log.push(&Value::LeaderStart { ballot: BALLOT, key: TERM_KEY });
         log
     }
 
@@ -196,6 +197,7 @@ impl Log {
     pub(super) fn elect(&mut self) {
         self.push(&Value::LeaderStart {
             ballot: Ballot { round: self.last().highest_ballot().round + 1, ..BALLOT },
+            key: TERM_KEY,
         });
     }
 

@@ -54,6 +54,6 @@ async fn erase_again(handle: &Handle, tag: String, index: Index, deadline: Insta
     let query = Query::new(vec![QueryItem { types: Vec::new(), tags: vec![tag] }]).ok()?;
     let append = Append { entries, ..Append::plain(Vec::new()) }
         .with_condition(Some(Condition::new(&query, index, handle.hasher())))
-        .with_names(query, handle.hasher());
+        .with_names(query);
     handle.propose_and_wait(Operation::Append(append), Some(deadline)).await.ok().map(drop)
 }

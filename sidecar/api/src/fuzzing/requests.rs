@@ -5,6 +5,7 @@ use bytes::{Buf, Bytes};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::configuration::{Change, ConfigurationEntry};
+use synod_log::query::TermKey;
 use synod_log::settings::{ElectionSettings, Limits, Retention};
 use synod_log::state_machine::SystemState;
 use synod_log::value::{
@@ -20,6 +21,8 @@ pub(super) struct RequestGenerator(Bytes);
 
 /// Largest number of values generated from one input.
 const MAX_VALUES: usize = 16;
+pub(super) const TERM_KEY: TermKey = TermKey([7; 16]);
+const BALLOT: Ballot = Ballot { round: u64::MAX, member: MemberId(u64::MAX) };
 
 impl RequestGenerator {
     /// Consumes the first byte; `None` if there is none.
@@ -178,10 +181,10 @@ impl RequestGenerator {
         }
     }
 
-    /// Values made of accepted requests, until the bytes are used up: changes and batches of requests.
+    /// A leader's start, and values made of accepted requests, until the bytes are used up: changes and batches of requests.
     pub(super) fn values(&mut self, state: &SystemState) -> Vec<Value> {
-        let mut values = Vec::new();
-        while self.0.has_remaining() && values.len() < MAX_VALUES {
+        let mut values = vec![Value::LeaderStart { ballot: BALLOT, key: TERM_KEY }];
+        while self.0.has_remaining() && values.len() <= MAX_VALUES {
             if self.byte().is_multiple_of(4) {
                 let (expected_version, operation) = (self.number(), [self.byte(); 16]);
                 let entry = ConfigurationEntry { expected_version, operation, change: self.change() };
@@ -196,10 +199,9 @@ impl RequestGenerator {
             let calls = (0..self.byte() % 4)
                 .map(|_| Command { origin, operation: self.operation(*state.settings()) });
             let calls = calls.filter(|call| call.validate().is_ok()).collect();
-            let ballot = Ballot { round: u64::MAX, member: MemberId(u64::MAX) };
             let fields = Fields::with_time(self.optional_number().map(Time));
             let advance = Duration::from_nanos(self.number());
-            values.push(Value::Batch { ballot, advance, fields, commands: calls });
+            values.push(Value::Batch { ballot: BALLOT, advance, fields, commands: calls });
         }
         values
     }

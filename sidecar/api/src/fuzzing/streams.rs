@@ -1,6 +1,7 @@
 //! Tags, conditions and operations on queues, locks and schedules with arbitrary content.
 
 use super::requests::RequestGenerator;
+use super::requests::TERM_KEY;
 use std::time::Duration;
 use synod_log::query::{Query, QueryItem, TermHash, TermHasher};
 use synod_log::state_machine::locks::{LockAction, LockOperation, LockRequest};
@@ -59,7 +60,7 @@ impl RequestGenerator {
         let condition = (options & 1 != 0).then(|| Condition {
             retained_only: options & 2 != 0,
             exact: options & 32 != 0,
-            ..Condition::new(&self.query(), Index(self.likely_number()), TermHasher::Unkeyed)
+            ..Condition::new(&self.query(), Index(self.likely_number()), TermHasher(TERM_KEY))
         });
         let ack = (options & 4 != 0).then(|| Acknowledgement {
             queue: self.common_name(),

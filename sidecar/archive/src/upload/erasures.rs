@@ -41,7 +41,7 @@ impl Uploader {
         for value in &slots.values {
             let effect = state.apply(state.applied().next(), value).map_err(Error::local)?;
             for (index, tag) in erasures_in(&effect) {
-                ledger.add(&Salt::new(&view.genesis, &state), &state, index, tag);
+                ledger.add(&Salt::new(&state), &state, index, tag);
             }
         }
         self.replay = Some(state);

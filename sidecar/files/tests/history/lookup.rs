@@ -7,7 +7,6 @@ use synod_files::history::{
 };
 use synod_log::history::Manifest;
 
-const HASHER: TermHasher = TermHasher::Unkeyed;
 /// The indexes that each file covers.
 const FILE_SPAN: u64 = 100_000;
 const WHOLE_LOG: Range = Range { after: Index(0), through: Index(1 << 40) };

@@ -10,8 +10,11 @@ use synod_files::history::{Cache, Direction, Error, FileReader, FileWriter, Impo
 use synod_files::index::{Item, Span};
 use synod_log::history::{HistoryFile, LocalCopy, Range, StreamSummary};
 use synod_log::query::TermHasher;
+use synod_log::query::TermKey;
 use synod_log::value::{Entry, LogEntry, SystemEntryKind};
 use synod_log::{Index, Time, limits};
+
+const HASHER: TermHasher = TermHasher(TermKey([7; 16]));
 
 type Entries = Vec<(Index, LogEntry)>;
 
@@ -45,7 +48,7 @@ fn entries(count: u64) -> Entries {
 
 fn try_write(dir: &Path, entries: &Entries, options: WriteOptions) -> Result<HistoryFile, Error> {
     let range = Range { after: Index(100), through: entries.last().unwrap().0.plus(5) };
-    let mut writer = FileWriter::create(dir, range, TermHasher::Unkeyed, options)?;
+    let mut writer = FileWriter::create(dir, range, HASHER, options)?;
     entries.iter().try_for_each(|(index, logged)| writer.push(*index, logged))?;
     writer.finish().map(|(content, layout)| HistoryFile::new(range, content, layout))
 }
@@ -149,17 +152,13 @@ fn searches_equal_a_scan() {
     let (_dir, _, reader) = write(&entries, &Cache::default());
     let terms: Vec<(u64, Vec<u64>)> = entries
         .iter()
-        .map(|(index, logged)| {
-            (index.0, logged.entry.terms(TermHasher::Unkeyed).map(|term| term.0).collect())
-        })
+        .map(|(index, logged)| (index.0, logged.entry.terms(HASHER).map(|term| term.0).collect()))
         .collect();
-    let tag = |name: String| TermHasher::Unkeyed.tag(name).0;
+    let tag = |name: String| HASHER.tag(name).0;
     for n in 0..30 {
-        let any_of =
-            (0..n % 3).map(|number| TermHasher::Unkeyed.event_type(format!("type-{number}")).0).collect();
-        let all_of = [tag(format!("user:é{}", 2 * n)), TermHasher::Unkeyed.category("order").0]
-            [(n % 2) as usize..]
-            .to_vec();
+        let any_of = (0..n % 3).map(|number| HASHER.event_type(format!("type-{number}")).0).collect();
+        let all_of =
+            [tag(format!("user:é{}", 2 * n)), HASHER.category("order").0][(n % 2) as usize..].to_vec();
         let items = [
             Item { any_of, all_of },
             Item { any_of: vec![], all_of: vec![tag(format!("order:{}", 2_500 * n))] },
@@ -245,7 +244,7 @@ fn every_damaged_byte_is_reported_by_a_read() {
         reader.types("").try_for_each(|read| read.map(drop))?;
         reader.tombstones(file.through).try_for_each(|read| read.map(drop))?;
         reader.time_from(Index(1))?;
-        let items = [Item { any_of: vec![TermHasher::Unkeyed.tag("order:1").0], all_of: vec![] }];
+        let items = [Item { any_of: vec![HASHER.tag("order:1").0], all_of: vec![] }];
         search(&reader, &items, Span { first: 1, last: 999 }, Direction::Forward).map(drop)
     };
     read_all().and_then(|()| synod_files::history::verify(dir.path(), &file)).unwrap();
@@ -294,7 +293,7 @@ fn evicted_file_serves_all_but_entries() {
     let (dir, file, _) = write(&entries, &Cache::default());
     synod_files::history::evict(dir.path(), &file).unwrap();
     let reader = FileReader::open(dir.path(), &file.digest, &Cache::default()).unwrap();
-    let items = [Item { any_of: vec![TermHasher::Unkeyed.category("order").0], all_of: vec![] }];
+    let items = [Item { any_of: vec![HASHER.category("order").0], all_of: vec![] }];
     assert_eq!(
         search(&reader, &items, Span { first: 1, last: 9_999 }, Direction::Forward).unwrap().len(),
         1_800
@@ -359,8 +358,7 @@ fn tables_take_at_most_14_bytes_for_an_entry() {
     const COUNT: u64 = 500_000;
     let (dir, after) = (tempfile::tempdir().unwrap(), Index(100_000_000));
     let range = Range { after, through: after.plus(COUNT) };
-    let mut writer =
-        FileWriter::create(dir.path(), range, TermHasher::Unkeyed, WriteOptions::default()).unwrap();
+    let mut writer = FileWriter::create(dir.path(), range, HASHER, WriteOptions::default()).unwrap();
     for n in 1..=COUNT {
         let entry =
             Entry::default().with_tags("placed", &[format!("order:{}", random(n) % 1_000_000)]).unwrap();

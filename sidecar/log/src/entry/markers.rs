@@ -95,10 +95,7 @@ impl Entry {
             terms.extend([TermHash::REDACTION, hasher.tag(tag).redaction()]);
             terms.extend(category_of(tag).map(|name| hasher.category(name).redaction()));
         }
-        // The files of version 0.2 lack these terms, and the postings of a file must follow from its entries.
-        if hasher != TermHasher::Unkeyed {
-            terms.extend(self.former_tags().iter().map(|digest| hasher.former_tag(digest)));
-        }
+        terms.extend(self.former_tags().iter().map(|digest| hasher.former_tag(digest)));
     }
 
     /// The entry's marker; `None` for an application's data.

@@ -134,13 +134,7 @@ impl<'a> Filter<'a> {
         }
         if visible.fields() != entry.fields() {
             self.outcome.last_changed = index;
-            let mut gap = Gap::changed(index);
-            // A log of version 0.2 has no postings for former tags, so the leader has appended no marker for this redaction.
-            let is_newly_redacted = visible.system_kind() != entry.system_kind();
-            if is_newly_redacted && self.hasher == TermHasher::Unkeyed && !entry.former_tags().is_empty() {
-                gap.redaction_marker = self.task.purge;
-            }
-            self.note_gap(entry, gap);
+            self.note_gap(entry, Gap::changed(index));
         }
         *entry = visible;
         true

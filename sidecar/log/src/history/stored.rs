@@ -132,18 +132,7 @@ impl<K: Stored + Ord, V: Stored> Stored for BTreeMap<K, V> {
     }
 }
 
-impl Stored for TermHasher {
-    fn write(&self, w: &mut Writer) {
-        w.bool(*self != TermHasher::Unkeyed);
-        if let TermHasher::Keyed(key) = self {
-            w.array(&key.0);
-        }
-    }
-
-    fn read(r: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(if r.bool()? { TermHasher::Keyed(TermKey(r.array()?)) } else { TermHasher::Unkeyed })
-    }
-}
+encoding!(type TermHasher, |hasher, w| w.array(&hasher.0.0), |r| r.array().map(TermKey).map(TermHasher));
 
 impl Stored for Selector {
     fn write(&self, w: &mut Writer) {

@@ -8,7 +8,7 @@ use super::source::{FirstMatch, Source, first_matches};
 use super::stream_state::StateFilter;
 use crate::history::Range;
 use crate::limits;
-use crate::query::{Query, QueryItem, TermHash, TermHasher, TermQuery};
+use crate::query::{Query, QueryItem, TermHash, TermQuery};
 use crate::types::{Index, RequestId};
 use crate::value::{Append, Condition, Entry, IndexCheck, JobCheck, SystemEntryKind};
 use alloc::collections::BTreeSet;
@@ -157,8 +157,7 @@ impl ConditionSearch {
         if must_find_version {
             return self.find_version_conflict(source, &terms, condition.after, budget);
         }
-        let first = source.first_match(&terms, checked.max(condition.after), budget)?;
-        self.skip_collisions(source, &terms, first, budget)
+        source.first_match(&terms, checked.max(condition.after), budget)
     }
 
     /// The first visible entry after `checked`, for the first item of the condition that has one.
@@ -171,12 +170,7 @@ impl ConditionSearch {
     ) -> Result<FirstMatch, S::Error> {
         for (position, item) in condition.fail_if.items.iter().enumerate() {
             let names = self.names.as_ref().and_then(|names| names.items.get(position));
-            let search = VisibleSearch {
-                source,
-                item,
-                names: names.filter(|_| source.hasher() == TermHasher::Unkeyed),
-                state: None,
-            };
+            let search = VisibleSearch { source, item, state: None };
             let floors = &source.history().removals.floors;
             let found = match (names, names.and_then(QueryItem::whole_stream)) {
                 // A stream that has not ended has its head, so neither `keepLast` nor a type's floor can make it empty.
@@ -200,10 +194,9 @@ impl ConditionSearch {
         version: Index,
         budget: &mut usize,
     ) -> Result<FirstMatch, S::Error> {
-        let [first, second] = source.first_two_matches(terms, version.previous(), budget)?;
-        match self.skip_collisions(source, terms, first, budget)? {
+        let [first, later] = source.first_two_matches(terms, version.previous(), budget)?;
+        match first {
             FirstMatch::Found(index) if index == version => {
-                let later = self.skip_collisions(source, terms, second, budget)?;
                 if later == FirstMatch::Clear && is_tombstone(source, version)? {
                     return Ok(FirstMatch::Found(Condition::UNKNOWN_VERSION));
                 }
@@ -212,28 +205,6 @@ impl ConditionSearch {
             FirstMatch::Clear => Ok(FirstMatch::Found(Condition::UNKNOWN_VERSION)),
             later_or_exhausted => Ok(later_or_exhausted),
         }
-    }
-
-    /// The first match of `terms`, from `candidate` on, that has the condition's names, if those must be compared.
-    fn skip_collisions<S: Source>(
-        &self,
-        source: &S,
-        terms: &TermQuery,
-        mut candidate: FirstMatch,
-        budget: &mut usize,
-    ) -> Result<FirstMatch, S::Error> {
-        let Some(names) = self.names.as_ref().filter(|_| source.hasher() == TermHasher::Unkeyed) else {
-            return Ok(candidate);
-        };
-        while let FirstMatch::Found(index) = candidate {
-            let Some(left) = budget.checked_sub(READ_COST) else { return Ok(FirstMatch::Exhausted) };
-            *budget = left;
-            if source.entry(index)?.is_some_and(|entry| names.matches(&entry)) {
-                break;
-            }
-            candidate = source.first_match(terms, index, budget)?;
-        }
-        Ok(candidate)
     }
 }
 
@@ -314,8 +285,6 @@ enum Candidate {
 struct VisibleSearch<'a, S> {
     source: &'a S,
     item: &'a QueryItem<TermHash>,
-    /// The same item with names, if a match of terms must be confirmed.
-    names: Option<&'a QueryItem>,
     /// The filter that each candidate must pass, with the item's names, if the start of the search does not decide that.
     state: Option<(&'a StateFilter, &'a QueryItem)>,
 }
@@ -366,8 +335,7 @@ impl<S: Source> VisibleSearch<'_, S> {
         let Some(left) = budget.checked_sub(READ_COST) else { return Ok(Candidate::Exhausted) };
         *budget = left;
         // An append should not depend on object storage, so a remote entry is read only if nothing else can tell.
-        if self.names.is_none()
-            && self.state.is_none()
+        if self.state.is_none()
             && self.source.is_remote(index)
             && let Some(candidate) = self.examine_unread(index, budget)?
         {
@@ -424,19 +392,13 @@ impl<S: Source> VisibleSearch<'_, S> {
     }
 
     fn names_tag(&self, tag: &str) -> bool {
-        match self.names {
-            Some(names) => names.tags.iter().any(|name| name == tag),
-            None => self.item.tags.contains(&self.source.hasher().tag(tag)),
-        }
+        self.item.tags.contains(&self.source.hasher().tag(tag))
     }
 
     /// Whether a candidate matches without the tags that deletions have taken from it.
     fn still_matches(&self, index: Index, visible: &Entry) -> bool {
         if let Some((state, names)) = self.state {
             return state.matches_item(names, index, visible);
-        }
-        if let Some(names) = self.names {
-            return names.matches(visible);
         }
         let has_term = |wanted: &TermHash| visible.terms(self.source.hasher()).any(|term| term == *wanted);
         self.item.tags.iter().all(has_term)

@@ -10,7 +10,7 @@
 use super::source::{Source, first_matches};
 use crate::entry::Entry;
 use crate::history::{Floors, Range, TypeFloors};
-use crate::query::{QueryItem, TermHash, TermHasher, TermQuery};
+use crate::query::{QueryItem, TermHash, TermQuery};
 use crate::types::Index;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -32,24 +32,8 @@ impl<S: Source> StreamIndex<'_, S> {
     }
 
     /// The stream's last `limit` entries in `range` that have `term`, newest first.
-    fn last_with(&self, term: TermHash, mut range: Range, limit: usize) -> Result<Vec<Index>, S::Error> {
-        let query = TermQuery::of(term);
-        if self.source.hasher() != TermHasher::Unkeyed {
-            return self.source.last_matches(&query, range, limit);
-        }
-        // In a log of version 0.2, a client can choose a tag that has the terms of another's stream.
-        let mut confirmed = Vec::new();
-        while confirmed.len() < limit
-            && let [index] = self.source.last_matches(&query, range, 1)?[..]
-        {
-            let is_own =
-                |entry: Entry| entry.has_tag(self.tag) && (term == self.term() || entry.is_tombstone());
-            if self.source.entry(index)?.is_some_and(is_own) {
-                confirmed.push(index);
-            }
-            range.through = index.previous();
-        }
-        Ok(confirmed)
+    fn last_with(&self, term: TermHash, range: Range, limit: usize) -> Result<Vec<Index>, S::Error> {
+        self.source.last_matches(&TermQuery::of(term), range, limit)
     }
 
     fn after(&self, after: Index) -> Range {

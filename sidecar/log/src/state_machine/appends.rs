@@ -10,7 +10,7 @@ use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::Entry;
 use crate::limits;
 use crate::owner::{GrantName, read_grant_name};
-use crate::query::{Query, TermHasher};
+use crate::query::Query;
 use crate::settings::Limits;
 use crate::types::{Index, SessionId, Slot};
 use alloc::boxed::Box;
@@ -26,7 +26,6 @@ const MINTED_AT: u8 = 4;
 const WITH_FIELDS: u8 = 8;
 const WITH_PRECONDITIONS: u8 = 16;
 const WITH_GRANT: u8 = 32;
-const CONFIRMS_BY_NAME: u8 = 64;
 const WITH_DELETION_SHARE: u8 = 128;
 
 /// Entries that share a slot and get consecutive indexes.
@@ -56,12 +55,10 @@ impl Append {
         self
     }
 
-    /// Returns this append with the query of its condition. Floors are found by name, and in a log whose terms clients can make
-    /// collide, a conflict is confirmed by name.
+    /// Returns this append with the query of its condition. Floors are found by name.
     #[must_use]
-    pub fn with_names(mut self, query: Query, hasher: TermHasher) -> Append {
+    pub fn with_names(mut self, query: Query) -> Append {
         if let Some(preconditions) = &mut self.preconditions {
-            preconditions.confirms_by_name = hasher == TermHasher::Unkeyed;
             preconditions.names = Some(Arc::new(query));
         }
         self
@@ -69,9 +66,9 @@ impl Append {
 
     /// Returns this append with one more condition, which was made of `query`.
     #[must_use]
-    pub fn and_condition(mut self, condition: Condition, query: Query, hasher: TermHasher) -> Append {
+    pub fn and_condition(mut self, condition: Condition, query: Query) -> Append {
         if self.condition().is_none() {
-            return self.with_condition(Some(condition)).with_names(query, hasher);
+            return self.with_condition(Some(condition)).with_names(query);
         }
         let further = FurtherCondition { condition, names: Some(Arc::new(query)), conflict: None };
         self.preconditions.get_or_insert_default().further.push(further);
@@ -303,9 +300,6 @@ impl Append {
 
 fn precondition_flags(preconditions: &Preconditions) -> u8 {
     let mut flags = WITH_PRECONDITIONS;
-    if preconditions.confirms_by_name {
-        flags |= CONFIRMS_BY_NAME;
-    }
     if preconditions.deletion_share.is_some() {
         flags |= WITH_DELETION_SHARE;
     }
@@ -314,7 +308,6 @@ fn precondition_flags(preconditions: &Preconditions) -> u8 {
 
 fn read_preconditions(flags: u8, r: &mut Reader) -> Result<Box<Preconditions>, DecodeError> {
     let mut preconditions = Box::new(Preconditions::read(r)?);
-    preconditions.confirms_by_name = flags & CONFIRMS_BY_NAME != 0;
     if flags & WITH_DELETION_SHARE != 0 {
         preconditions.deletion_share = Some(r.u8()?);
     }
@@ -435,8 +428,7 @@ impl SystemState {
         let withdrawn =
             append.withdrawal().map(|withdrawal| self.check_withdrawal(withdrawal)).transpose()?;
         if has_fields && append.entries.iter().any(|entry| entry.system_kind().is_some()) {
-            let version = append.condition().map(|condition| condition.after);
-            self.admit_tombstones(&append.entries, version, append.deletion_share())?;
+            self.admit_tombstones(&append.entries, append.deletion_share())?;
         }
         if let Some(ack) = append.ack() {
             self.queues.acknowledge(ack, self.log_time);

@@ -38,10 +38,6 @@ impl Append {
         Some((names.items.first()?.whole_stream()?, condition.after))
     }
 
-    fn confirms_by_name(&self) -> bool {
-        self.preconditions.as_ref().is_some_and(|preconditions| preconditions.confirms_by_name)
-    }
-
     /// Records the idempotency key, if there is one, in the first entry, so that the tag index remembers it.
     pub fn index_key(&mut self) {
         let Identity::Key { key, .. } = &self.identity else { return };
@@ -146,7 +142,7 @@ impl SystemState {
     /// Decides the append's conditions: returns the rejection of the first that fails, or `None` if all hold.
     pub(super) fn decide_condition(&self, append: &Append) -> Result<Option<Outcome>, Undecided> {
         for checked in append.checked_conditions() {
-            if let Some(rejection) = self.decide_one_condition(append, checked)? {
+            if let Some(rejection) = self.decide_one_condition(checked)? {
                 return Ok(Some(rejection));
             }
             if self.is_remembered_state_outdated(checked.condition) {
@@ -168,11 +164,7 @@ impl SystemState {
         is_truncated || !self.history.is_token_current(condition.state_token)
     }
 
-    fn decide_one_condition(
-        &self,
-        append: &Append,
-        checked: CheckedCondition<'_>,
-    ) -> Result<Option<Outcome>, Undecided> {
+    fn decide_one_condition(&self, checked: CheckedCondition<'_>) -> Result<Option<Outcome>, Undecided> {
         let condition = checked.condition;
         let (manifest, tail) = (&self.history.manifest, self.last_index);
         if condition.after > tail {
@@ -194,10 +186,9 @@ impl SystemState {
         }
         // Once a version is compacted, nobody can tell whether the stream had it. A load gives the last compacted index as the version
         // of a stream without entries.
-        let is_compacted = condition.after <= missing_through
-            || self.is_v0_2() && condition.after == manifest.last_expired_by_default;
+        let is_compacted = condition.after <= missing_through;
         let has_version = condition.exact && !is_compacted;
-        if let Some(conflict) = self.find_conflict(append, checked, has_version)? {
+        if let Some(conflict) = self.find_conflict(checked, has_version)? {
             return Ok(Some(Outcome::ConditionFailed { conflict }));
         }
         // The client has decided on the log up to `after`. A later match makes that out of date even if it has been removed since.
@@ -207,7 +198,7 @@ impl SystemState {
             let names = condition.footprint(self.hasher);
             let mut removed = self.history.removed_match(&names, false);
             let narrow = names.without_whole_streams();
-            if !narrow.matches_all() && !self.is_v0_2() {
+            if !narrow.matches_all() {
                 removed = removed.max(self.history.removals.gaps.changed_match(&narrow));
             }
             if removed > condition.after {
@@ -223,16 +214,12 @@ impl SystemState {
         if highest == Index(0) || condition.after > highest {
             return Index(0);
         }
-        if self.is_v0_2() {
-            return self.truncated_match_in_v0_2(condition);
-        }
         self.history.missing_match(&condition.footprint(self.hasher))
     }
 
     /// Continues the member's search to the end of the log. Fails if its result may be out of date.
     fn find_conflict(
         &self,
-        append: &Append,
         CheckedCondition { condition, check, .. }: CheckedCondition<'_>,
         has_version: bool,
     ) -> Result<Option<Index>, Undecided> {
@@ -257,7 +244,7 @@ impl SystemState {
                 let may_be_hidden =
                     is_below_a_floor(index) || reads_state && self.may_be_superseded(condition, index)?;
                 inject!(ExpiredEntryConflicts, may_be_hidden = false);
-                if append.confirms_by_name() || may_be_hidden { Err(Undecided) } else { Ok(found) }
+                if may_be_hidden { Err(Undecided) } else { Ok(found) }
             }
             Some(conflict) if conflict <= condition.after || conflict == Condition::UNSEARCHED => {
                 Err(Undecided)
@@ -315,7 +302,7 @@ impl SystemState {
     /// A stream that has ended has the version 0. If its tombstone counted too, the result would change with the purge.
     fn is_version_in_window(&self, query: &TermQuery, index: Index) -> Result<bool, Undecided> {
         let mut search = self.conflicts.search(index.previous())?;
-        let may_be_tombstone = index <= self.history.deletions.last_tombstone && !self.is_v0_2();
+        let may_be_tombstone = index <= self.history.deletions.last_tombstone;
         if may_be_tombstone && search.matches_at(&TermQuery::of(TermHash::TOMBSTONE), index)? {
             return Ok(false);
         }
@@ -381,8 +368,7 @@ impl SystemState {
         }
         // Also those after a condition that fails here, since that one may hold when the append is applied.
         let (conflict, further) = {
-            let mut conflicts =
-                append.checked_conditions().map(|checked| self.current_conflict(append, checked));
+            let mut conflicts = append.checked_conditions().map(|checked| self.current_conflict(checked));
             (conflicts.next().unwrap_or(Ok(None)), conflicts.collect::<Result<Vec<_>, _>>())
         };
         let (Ok(conflict), Ok(further)) = (conflict, further) else { return false };
@@ -396,13 +382,9 @@ impl SystemState {
     }
 
     /// The conflict to record for a condition in a check that reaches the end of the log.
-    fn current_conflict(
-        &self,
-        append: &Append,
-        checked: CheckedCondition<'_>,
-    ) -> Result<Option<Index>, Undecided> {
+    fn current_conflict(&self, checked: CheckedCondition<'_>) -> Result<Option<Index>, Undecided> {
         let is_truncated = || checked.condition.after < self.missing_match(checked.condition);
-        Ok(match self.decide_one_condition(append, checked)? {
+        Ok(match self.decide_one_condition(checked)? {
             Some(Outcome::ConditionFailed { conflict }) => Some(conflict),
             // A rule may be added before the append is applied, and then its range must be searched.
             Some(Outcome::Compacted { .. }) if is_truncated() => {

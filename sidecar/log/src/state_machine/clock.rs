@@ -119,7 +119,7 @@ impl SystemState {
     /// Whether [`ClockOperation::Rewind`] would take effect.
     pub fn can_rewind_clock(&self, time: Time) -> bool {
         let end = JobPosition { tick: due::tick_after(time), index: Index(0) };
-        time < self.due_clock && !self.is_v0_2() && !self.is_demoted() && self.queues.can_rewind(end)
+        time < self.due_clock && !self.is_demoted() && self.queues.can_rewind(end)
     }
 
     /// Schedules stay where they are: moving them back repeats the times of ticks, which an administrator must decide.

@@ -51,8 +51,7 @@ impl SystemState {
 
     /// The end of the log, without what retention does not count after `point`.
     fn counted_end(&self, point: &SnapshotPoint) -> SnapshotPoint {
-        let end = self.end_point();
-        self.overhead.as_ref().map_or(end, |overhead| overhead.discount(point, end))
+        self.overhead.discount(point, self.end_point())
     }
 
     /// Records since when each snapshot point is beyond the default retention, or the age of a rule.
@@ -142,9 +141,6 @@ impl SystemState {
     /// The index after which no deletion is purged. A replica must apply the deleted entries, so checkpoints hold a purge. A
     /// consumer never gets those entries, and holds only the tombstones.
     pub(super) fn purge_hold(&self) -> Index {
-        if self.is_v0_2() {
-            return self.reader_hold();
-        }
         let limits = self.checkpoints.holds().map(|(_, owner, index)| self.reader_limit(owner, index));
         limits.fold(self.last_index, Index::min)
     }

@@ -19,9 +19,7 @@ impl SystemState {
         self.chain.check_invariants(self.applied)?;
         self.trimming.check_invariants(&end)?;
         self.timeline.check_invariants(&end)?;
-        if let Some(overhead) = &self.overhead {
-            overhead.check_invariants(&end)?;
-        }
+        self.overhead.check_invariants(&end)?;
         self.sessions.check_invariants(self.last_index, self.log_time)?;
         self.conflicts.check_invariants(self.last_index, self.settings.conflict_window)?;
         self.keys.check_invariants(self.last_index, self.log_time)?;

@@ -58,7 +58,6 @@ pub mod queues;
 pub mod schedules;
 pub mod sessions;
 mod trimming;
-mod v0_2;
 pub mod value;
 mod withdrawals;
 
@@ -74,7 +73,6 @@ pub use holds::Holdings;
 pub use keys::IndexedKeys;
 pub use leaders::Leaders;
 pub use outcome::{ApplyError, CommandOutcome, Reply};
-pub use overhead::Overhead;
 pub use parts::MutableParts;
 pub use provenance::{Provenance, ProvenanceOperation, SpecRecord, Succession};
 pub use trimming::Trimming;
@@ -86,9 +84,8 @@ use crate::genesis::Genesis;
 use crate::history::stored::Stored;
 use crate::history::{Ages, Timeline};
 use crate::settings::{self, Limits, Settings, nanos};
-use crate::terms::{TermHasher, TermKey};
+use crate::terms::TermHasher;
 use crate::types::{Ballot, Index, MemberId, Slot, Time};
-use crate::v0_2::STATE_VERSION as V0_2_VERSION;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -97,13 +94,14 @@ use core::time::Duration;
 use grants::{HoldLimits, Owner, Share};
 use history::{Copies, DeletionShares, History};
 use locks::Locks;
+use overhead::Overhead;
 use queues::Queues;
 use schedules::Schedules;
 use sessions::Sessions;
 use value::{Command, CommandError, DemotionOperation, Entry, Operation, Value};
 
 /// Version of the encoding.
-const VERSION: u8 = 7;
+const VERSION: u8 = 8;
 /// Approximate disk space of a slot beside its value, in bytes.
 pub const SLOT_OVERHEAD_BYTES: u64 = 64;
 
@@ -137,7 +135,7 @@ pub struct SystemState {
     ages: Ages,
     history: History,
     deletion_shares: DeletionShares,
-    overhead: Option<Overhead>,
+    overhead: Overhead,
     archive: Option<ArchiveHold>,
     demotions: Demotions,
     copies: Copies,
@@ -162,8 +160,6 @@ struct Context {
     archived: Index,
     /// See [`JobFilter::earlier_deletions`](queues::JobFilter::earlier_deletions).
     unfollowed_deletion: Index,
-    /// Whether the operation is replayed as version 0.2 applied it.
-    is_v0_2: bool,
     last_index: Index,
 }
 
@@ -240,7 +236,7 @@ impl SystemState {
             leaders: Leaders::new(Vec::new()),
             recoveries: 0,
             sessions: Sessions::default(),
-            hasher: TermHasher::Unkeyed,
+            hasher: TermHasher(genesis.fallback_key()),
             conflicts: ConflictWindow::default(),
             keys: IndexedKeys::default(),
             queues: Queues::default(),
@@ -253,7 +249,7 @@ impl SystemState {
             ages: Ages::default(),
             history: History::default(),
             deletion_shares: DeletionShares::default(),
-            overhead: None,
+            overhead: Overhead::default(),
             archive: None,
             demotions: Demotions::default(),
             copies: Copies::default(),
@@ -283,16 +279,10 @@ impl SystemState {
         self.stored_bytes = self.stored_bytes.saturating_add(slot_bytes);
         let effect = match value {
             Value::NoOp => Effect::None,
-            Value::LeaderStart { ballot } => {
-                self.leaders.start(slot, ballot);
-                Effect::LeaderStart(ballot)
-            }
-            Value::KeyedLeaderStart { ballot, key } => {
+            Value::LeaderStart { ballot, key } => {
+                // A leader takes no request before its start is applied, so no name has been hashed without the key.
                 if self.final_hasher().is_none() {
-                    self.hasher = TermHasher::Keyed(key);
-                }
-                if self.is_v0_2() {
-                    self.leave_v0_2();
+                    self.hasher = TermHasher(key);
                 }
                 self.leaders.start(slot, ballot);
                 Effect::LeaderStart(ballot)
@@ -335,18 +325,8 @@ impl SystemState {
         (self.newest_leader().is_some() || self.last_index > Index(0)).then_some(self.hasher)
     }
 
-    /// The value with which a leader starts after this state. The first one brings the log's key. A leader takes no
-    /// request before its start is applied, so no name is hashed without the key. In a log of version 0.2, the same
-    /// value only marks where [`SystemState::overhead`] begins.
-    pub fn leader_start(&self, ballot: Ballot, key: Option<TermKey>) -> Value {
-        match key {
-            Some(key) if self.overhead.is_none() => Value::KeyedLeaderStart { ballot, key },
-            _ => Value::LeaderStart { ballot },
-        }
-    }
-
     fn record_overhead(&mut self, slot_bytes: u64, effect: &Effect) {
-        let Some(overhead) = &mut self.overhead else { return };
+        let overhead = &mut self.overhead;
         match effect {
             Effect::Batch { commands, entries, .. } => overhead.add_slot(slot_bytes, commands, entries),
             _ => overhead.add_slot(slot_bytes, &[], &[]),
@@ -448,7 +428,7 @@ impl SystemState {
             outcome::write_for_chain(&result, outcomes);
             command_outcomes.push(CommandOutcome { origin, result });
         }
-        if !entries.is_empty() && !self.is_v0_2() {
+        if !entries.is_empty() {
             self.ages.record(self.last_index, self.log_time);
         }
         inject!(BatchUnseen, self.index_entries(first, &entries));
@@ -459,7 +439,6 @@ impl SystemState {
         let manifest = &self.history.manifest;
         Context {
             share,
-            is_v0_2: self.is_v0_2(),
             now: self.log_time,
             limits: self.settings.limits,
             min_reader_position: manifest.min_reader_position(),
@@ -511,11 +490,7 @@ impl SystemState {
     pub fn encode(&self) -> Bytes {
         let mut w =
             Writer::with_capacity(512 + self.leaders.as_slice().len() * 24 + self.sessions.rows() * 96);
-        let fits_v0_2 = self.hasher == TermHasher::Unkeyed
-            && self.provenance.is_empty()
-            && self.overhead.is_none()
-            && self.deletion_shares.pending().next().is_none();
-        w.u8(if fits_v0_2 { V0_2_VERSION } else { VERSION });
+        w.u8(VERSION);
         settings::write(&self.settings, &mut w);
         w.u64(self.applied.0);
         w.u64(self.last_index.0);
@@ -544,13 +519,13 @@ impl SystemState {
         self.schedules.write(&mut w);
         self.timeline.write(&mut w);
         self.history.write(&mut w);
-        if !fits_v0_2 {
-            self.provenance.write(&mut w);
-            self.hasher.write(&mut w);
-            self.ages.write(&mut w);
-            self.overhead.write(&mut w);
-            self.deletion_shares.write(&mut w);
-        }
+
+        self.provenance.write(&mut w);
+        self.hasher.write(&mut w);
+        self.ages.write(&mut w);
+        self.overhead.write(&mut w);
+        self.deletion_shares.write(&mut w);
+
         // Most logs know of no copy, so this part is optional. It must stay the last one.
         if self.copies != Copies::default() {
             self.copies.write(&mut w);
@@ -565,8 +540,7 @@ impl SystemState {
     pub fn decode(bytes: Bytes) -> Result<SystemState, DecodeError> {
         let mut r = Reader::new(bytes.clone());
         let version = r.u8()?;
-        let is_v0_2 = version == V0_2_VERSION;
-        if version != VERSION && !is_v0_2 {
+        if version != VERSION {
             return Err(DecodeError::Unknown { what: "system state version", found: u64::from(version) });
         }
         let settings = settings::read(&mut r)?;
@@ -599,11 +573,11 @@ impl SystemState {
             schedules: Schedules::read(&mut r)?,
             timeline: Timeline::read(&mut r)?,
             history: History::read(&mut r)?,
-            provenance: if is_v0_2 { Provenance::default() } else { Provenance::read(&mut r)? },
-            hasher: if is_v0_2 { TermHasher::Unkeyed } else { Stored::read(&mut r)? },
-            ages: if is_v0_2 { Ages::default() } else { Stored::read(&mut r)? },
-            overhead: if is_v0_2 { None } else { Stored::read(&mut r)? },
-            deletion_shares: if is_v0_2 { DeletionShares::default() } else { Stored::read(&mut r)? },
+            provenance: Provenance::read(&mut r)?,
+            hasher: Stored::read(&mut r)?,
+            ages: Stored::read(&mut r)?,
+            overhead: Stored::read(&mut r)?,
+            deletion_shares: Stored::read(&mut r)?,
             copies: if r.is_at_end() { Copies::default() } else { Stored::read(&mut r)? },
         };
         r.end()?;

@@ -23,9 +23,9 @@ stored!(Totals: system_entries, bytes);
 
 /// The running totals of what retention does not count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Overhead {
+pub(super) struct Overhead {
     now: Totals,
-    /// The totals at each snapshot point that the state has. They were 0 at a point that version 0.2 has added.
+    /// The totals at each snapshot point that the state has.
     at_points: BTreeMap<Slot, Totals>,
 }
 stored!(Overhead: now, at_points);

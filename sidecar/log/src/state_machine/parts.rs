@@ -8,8 +8,8 @@ use super::queues::Queues;
 use super::schedules::Schedules;
 use super::sessions::Sessions;
 use super::{
-    ArchiveHold, Chain, Checkpoints, ConflictWindow, Consumers, Demotions, IndexedKeys, Leaders, Overhead,
-    SystemState, Timers, Trimming,
+    ArchiveHold, Chain, Checkpoints, ConflictWindow, Consumers, Demotions, IndexedKeys, Leaders, SystemState,
+    Timers, Trimming,
 };
 use crate::configuration::ConfigurationHistory;
 use crate::history::Timeline;
@@ -149,12 +149,6 @@ impl SystemState {
         &self.deletion_shares
     }
 
-    /// What retention does not count; `None` up to the [`Value::KeyedLeaderStart`], so that the slots of version 0.2 are
-    /// replayed as that version applied them.
-    pub fn overhead(&self) -> Option<&Overhead> {
-        self.overhead.as_ref()
-    }
-
     /// The trim hold of the log's archive; `None` if trims do not wait for one.
     pub fn archive(&self) -> Option<ArchiveHold> {
         self.archive
@@ -191,7 +185,6 @@ impl SystemState {
             timers: &mut self.timers,
             settings: &mut self.settings,
             configurations: &mut self.configurations,
-            hasher: &mut self.hasher,
             sessions: &mut self.sessions,
             consumers: &mut self.consumers,
             trimming: &mut self.trimming,
@@ -212,7 +205,6 @@ pub struct MutableParts<'a> {
     pub timers: &'a mut Timers,
     pub settings: &'a mut Settings,
     pub configurations: &'a mut ConfigurationHistory,
-    pub hasher: &'a mut TermHasher,
     pub sessions: &'a mut Sessions,
     pub consumers: &'a mut Consumers,
     pub trimming: &'a mut Trimming,

@@ -30,7 +30,7 @@ pub struct Condition {
     pub state_token: u64,
 }
 
-/// The flags of an encoded condition. Version 0.2.0 wrote only the first.
+/// The flags of an encoded condition.
 const EXACT: u8 = 1;
 const WITH_STATE_TOKEN: u8 = 2;
 
@@ -44,7 +44,7 @@ impl Condition {
     /// The condition that `last_index` is the last index of the log.
     pub fn at_tail(last_index: Index) -> Condition {
         // It has no name to hash.
-        Condition::new(&Query { items: Vec::new() }, last_index, TermHasher::Unkeyed)
+        Condition::new(&Query { items: Vec::new() }, last_index, TermHasher::PLACEHOLDER)
     }
 
     pub(super) fn footprint(&self, hasher: TermHasher) -> Footprint {
@@ -188,8 +188,6 @@ pub struct Preconditions {
     pub condition: Option<Condition>,
     /// Its other conditions. Most appends have none.
     pub further: Vec<FurtherCondition>,
-    /// Whether an entry with the condition's terms is a conflict only once a member has compared its names.
-    pub confirms_by_name: bool,
     /// The condition's query. The resolver keeps it, and does not propose it.
     pub names: Option<Arc<Query>>,
     /// Jobs that are acknowledged if and only if the entries are appended.
@@ -275,7 +273,6 @@ impl Preconditions {
 
     /// Encodes the part that the client chose.
     pub(super) fn write_request(&self, w: &mut Writer) {
-        // For up to one condition, this is the encoding of an option, which 0.2.0 wrote.
         w.varint(self.conditions().count() as u64);
         self.conditions().for_each(|condition| condition.write(w));
         w.option(self.ack.as_ref(), |w, ack| ack.write(w));

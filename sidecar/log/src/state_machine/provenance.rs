@@ -134,10 +134,6 @@ impl Provenance {
         Reply::Done
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        *self == Provenance::default()
-    }
-
     pub(super) fn write(&self, w: &mut Writer) {
         self.record.write(w);
         w.list(&self.succession.0, |w, log| w.array(&log.0));

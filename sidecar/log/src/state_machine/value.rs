@@ -34,13 +34,12 @@ const WITH_FIELDS: u8 = 2;
 const COMPACT: u8 = 3;
 
 const NO_OP: u8 = 0;
-const LEADER_START: u8 = 1;
 const BATCH: u8 = 2;
 const CONFIGURATION: u8 = 3;
 const SNAPSHOT_POINT: u8 = 4;
 const TRIM: u8 = 5;
 const RECOVERED: u8 = 6;
-const KEYED_LEADER_START: u8 = 7;
+const LEADER_START: u8 = 7;
 
 const ADD_LEARNER: u8 = 0;
 const PROMOTE: u8 = 1;
@@ -55,12 +54,7 @@ pub enum Value {
     LeaderStart {
         /// The leader's ballot.
         ballot: Ballot,
-    },
-    /// Takes the place of `LeaderStart` once in a log: see [`SystemState::leader_start`](crate::SystemState::leader_start).
-    KeyedLeaderStart {
-        /// The leader's ballot.
-        ballot: Ballot,
-        /// The log's key, unless it has had a leader before.
+        /// A random key. That of the log's first leader becomes the key of its terms (docs: decisions/0195).
         key: TermKey,
     },
     /// Clients' commands, in order.
@@ -115,9 +109,8 @@ impl Value {
         });
         match self {
             Value::NoOp => w.u8(NO_OP),
-            Value::LeaderStart { ballot } => write_ballot(LEADER_START, *ballot, &mut w),
-            Value::KeyedLeaderStart { ballot, key } => {
-                write_ballot(KEYED_LEADER_START, *ballot, &mut w);
+            Value::LeaderStart { ballot, key } => {
+                write_ballot(LEADER_START, *ballot, &mut w);
                 w.array(&key.0);
             }
             Value::Batch { ballot, advance, fields, commands } if !fields.is_empty() => {
@@ -206,11 +199,8 @@ impl Value {
         Ok(match r.u8()? {
             NO_OP => Value::NoOp,
             LEADER_START => {
-                Value::LeaderStart { ballot: Ballot { round: r.u64()?, member: MemberId(r.u64()?) } }
-            }
-            KEYED_LEADER_START => {
                 let ballot = Ballot { round: r.u64()?, member: MemberId(r.u64()?) };
-                Value::KeyedLeaderStart { ballot, key: TermKey(r.array()?) }
+                Value::LeaderStart { ballot, key: TermKey(r.array()?) }
             }
             BATCH => {
                 let ballot = Ballot { round: r.u64()?, member: MemberId(r.u64()?) };

@@ -117,9 +117,9 @@ impl StreamCache {
         self.through = through;
     }
 
-    /// Begins to cache streams, once the log has had a leader of this version.
+    /// Begins to cache streams, once the log has had a leader.
     pub fn enable_for(&mut self, state: &SystemState) {
-        self.hasher = state.final_hasher().filter(|_| !state.is_v0_2());
+        self.hasher = state.final_hasher();
     }
 
     /// Takes the next applied entries.

@@ -31,8 +31,6 @@ struct Log {
 impl Log {
     fn new([start, new, newer]: [u64; 3]) -> Log {
         let mut state = state(Limits::default());
-        let leader = Value::KeyedLeaderStart { ballot: BALLOT, key: TermKey([1; 16]) };
-        state.apply(state.applied().next(), &leader.encode()).unwrap();
         let wanted = [(start, "old"), (new, "new"), (newer, "newer")];
         let wanted =
             wanted.map(|(after, tag)| QueryVersion { after: Index(after), query: query(&[tag]) }).into();

@@ -18,7 +18,7 @@ pub(super) fn tagged(tags: &[&str]) -> Append {
 }
 
 pub(super) fn conditional(tags: &[&str], after: u64, retained_only: bool) -> Append {
-    let fail_if = query(tags).terms(TermHasher::Unkeyed);
+    let fail_if = query(tags).terms(HASHER);
     tagged(tags).with_condition(Some(Condition {
         categories: Vec::new(),
         fail_if,
@@ -31,7 +31,7 @@ pub(super) fn conditional(tags: &[&str], after: u64, retained_only: bool) -> App
 
 /// An append to a stream that expects its version.
 pub(super) fn versioned(stream: &str, version: u64) -> Append {
-    let fail_if = query(&[stream]).terms(TermHasher::Unkeyed);
+    let fail_if = query(&[stream]).terms(HASHER);
     tagged(&[stream]).with_condition(Some(Condition {
         categories: Vec::new(),
         fail_if,

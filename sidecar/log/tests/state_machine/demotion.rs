@@ -125,7 +125,7 @@ fn the_resolver_and_apply_reject_writes_and_answer_duplicates_alike() {
 #[test]
 fn a_used_key_is_searched_for_and_maintenance_continues() {
     let (mut state, mut resolver) = (state(Limits::default()), Resolver::default());
-    state.tamper().settings.deduplication_window = Duration::ZERO;
+    change_settings(&mut state, |settings| settings.deduplication_window = Duration::ZERO);
     let keyed = || append(key_identity("key", Some(0)), None, "x");
     let entry = apply(&mut state, Duration::ZERO, keyed()).1.remove(0);
     change(&mut state, Prepare(A)).unwrap();

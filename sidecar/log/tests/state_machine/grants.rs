@@ -11,8 +11,6 @@ use synod_log::value::{Checkpoint, CheckpointOperation, ClockOperation, Consumer
 /// A log whose first leader has started, so that its queues do not reserve rows as those of version 0.2 did.
 pub(super) fn state(limits: Limits) -> SystemState {
     let mut state = super::state(limits);
-    let start = Value::KeyedLeaderStart { ballot: BALLOT, key: synod_log::query::TermKey([1; 16]) };
-    state.apply(state.applied().next(), &start.encode()).unwrap();
     state
 }
 
@@ -69,7 +67,7 @@ fn outcomes_that_are_never_acknowledged_lock_nobody_out() {
 #[test]
 fn hold_ends_after_its_limit_and_is_not_renewed_by_a_new_consumer() {
     let (mut state, hour) = (state(Limits::default()), Duration::from_secs(3_600));
-    state.tamper().settings.retention.entries = Some(1);
+    change_settings(&mut state, |settings| settings.retention.entries = Some(1));
     command(&mut state, of("a", consumer("a/1".into()))).0.unwrap();
     run(&mut state, tagged(&[])).unwrap();
     assert!(!trim_all(&mut state));
@@ -97,7 +95,7 @@ fn hold_ends_after_its_limit_and_is_not_renewed_by_a_new_consumer() {
 #[test]
 fn restore_does_not_require_the_first_checkpoint_after_an_exceeded_hold() {
     let mut state = state(Limits::default());
-    state.tamper().settings.retention.bytes = Some(0);
+    change_settings(&mut state, |settings| settings.retention.bytes = Some(0));
     let save = |index| {
         let checkpoint = Checkpoint { index: Index(index), length: 1, digest: synod_log::Digest([0; 32]) };
         of("a", Operation::Checkpoint(CheckpointOperation::Save { name: "a/state".into(), checkpoint }))
@@ -127,7 +125,7 @@ fn entries_of_a_compact_batch_keep_their_grants() {
 #[test]
 fn dead_letter_beyond_the_hold_does_not_stop_its_queue() {
     let mut state = state(Limits::default());
-    state.tamper().settings.retention.bytes = Some(0);
+    change_settings(&mut state, |settings| settings.retention.bytes = Some(0));
     let limit = Operation::Grants(GrantOperation::SetHoldLimits([(name("a"), Duration::ZERO)].into()));
     for operation in [of("a", queue("jobs".into())), limit, Operation::Append(tagged(&["job"]))] {
         command(&mut state, operation).0.unwrap();
@@ -143,7 +141,7 @@ fn dead_letter_beyond_the_hold_does_not_stop_its_queue() {
 #[test]
 fn hold_on_a_due_timer_runs_and_is_reported() {
     let (mut state, hour) = (state(Limits::default()), Duration::from_secs(3_600));
-    state.tamper().settings.retention.entries = Some(1);
+    change_settings(&mut state, |settings| settings.retention.entries = Some(1));
     command(&mut state, of("a", queue("a/jobs".into()))).0.unwrap();
     let entries = vec![tagged(&["job"]).entries.remove(0).with_due(Due::At(Time(1)))];
     let mut timer = Operation::Append(Append { entries, ..tagged(&[]) });

@@ -1,11 +1,10 @@
 //! The bounds of history. `tests/sim/log/src/models` tests its decisions.
 
-use std::time::Duration;
+use super::*;
 use synod_log::history::{Policy, SnapshotPoint, Timeline, plan};
 use synod_log::settings::Retention;
-use synod_log::state_machine::Effect;
-use synod_log::value::{Append, CommandError, Entry, LogEntry, Operation, SystemEntryKind, Value};
-use synod_log::{ApplyError, Ballot, ClusterId, Genesis, Index, MemberId, Slot, SystemState, Time, limits};
+use synod_log::value::{LogEntry, SystemEntryKind};
+use synod_log::{Time, limits};
 
 #[test]
 fn timeline_underestimates_an_age_by_at_most_a_quarter() {
@@ -31,13 +30,11 @@ fn timeline_underestimates_an_age_by_at_most_a_quarter() {
 #[test]
 #[ignore = "suite: workspace"]
 fn pending_deletions_start_a_purge_and_are_bounded_without_growing_the_state() {
-    let mut state = SystemState::new(&Genesis::new(ClusterId([1; 16]), [(MemberId(1), "a".into())].into()));
+    let mut state = state(Limits::default());
     let entries = vec![Entry::tombstone("user:1", SystemEntryKind::Erase).unwrap(); limits::BATCH_ENTRIES];
-    let value = Value::internal_batch(
-        Ballot::ZERO,
-        [Operation::Append(Append { entries, ..Append::plain(Vec::new()) })],
-    )
-    .encode();
+    let value =
+        Value::internal_batch(BALLOT, [Operation::Append(Append { entries, ..Append::plain(Vec::new()) })])
+            .encode();
     let mut sizes = Vec::new();
     let error = loop {
         let Ok(Effect::Batch { mut commands, .. }) = state.apply(state.applied().next(), &value) else {
@@ -58,9 +55,8 @@ fn pending_deletions_start_a_purge_and_are_bounded_without_growing_the_state() {
 
 #[test]
 fn plan_counts_entries_that_have_no_snapshot_point_yet() {
-    let mut state = SystemState::new(&Genesis::new(ClusterId([1; 16]), [(MemberId(1), "a".into())].into()));
-    *state.tamper().last_index = Index(100);
-    *state.tamper().stored_bytes = 10_000;
+    let mut state = state(Limits::default());
+    command(&mut state, Operation::Append(Append::plain(vec![Bytes::from(vec![0; 1_000]); 100]))).0.unwrap();
     let removed = |entries, bytes, age| {
         let preview = state.preview(Policy::default(), &Retention { entries, bytes, age }, Time(100));
         let plan = plan::<()>(&preview, |visit| {
@@ -72,6 +68,6 @@ fn plan_counts_entries_that_have_no_snapshot_point_yet() {
     };
     assert_eq!(removed(None, None, None), 0);
     assert_eq!(removed(Some(10), None, None), 90);
-    assert_eq!(removed(None, Some(2_000), None), 80);
+    assert_eq!(removed(None, Some(state.stored_bytes() / 5), None), 80);
     assert_eq!(removed(None, None, Some(Duration::from_micros(30))), 70);
 }

@@ -44,11 +44,9 @@ fn finish_seal(state: &mut SystemState) {
 /// A valid state in which every part is in use.
 fn populated() -> SystemState {
     let mut state = with_jobs(3, 10);
-    state.tamper().settings.chain_interval = 8;
+    change_settings(&mut state, |settings| settings.chain_interval = 8);
     // Decoding allocates the whole window.
-    state.tamper().settings.conflict_window = 16;
-    let start = state.leader_start(BALLOT, Some(TermKey(Default::default())));
-    state.apply(state.applied().next(), &start.encode()).unwrap();
+    change_settings(&mut state, |settings| settings.conflict_window = 16);
     claim(&mut state, 2, 1);
     begin_seal(&mut state);
     finish_seal(&mut state);

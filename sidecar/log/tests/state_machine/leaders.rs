@@ -10,7 +10,7 @@ fn void_batch_is_not_cached() {
     let session = open(&mut state);
     let leader = Ballot { round: 2, member: MemberId(1) };
     let slot = state.applied().next();
-    state.apply(slot, &Value::LeaderStart { ballot: leader }.encode()).unwrap();
+    state.apply(slot, &Value::LeaderStart { ballot: leader, key: TERM_KEY }.encode()).unwrap();
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
     let command = Command { origin, operation: append(session_identity(session, 1), None, "a") };
     let batch = |ballot| Value::Batch {
@@ -31,7 +31,7 @@ fn void_batch_is_not_cached() {
 fn a_lower_leader_start_revives_no_batch() {
     let mut state = state(Limits::default());
     for ballot in [Ballot { round: 2, member: MemberId(1) }, BALLOT] {
-        state.apply(state.applied().next(), &Value::LeaderStart { ballot }.encode()).unwrap();
+        state.apply(state.applied().next(), &Value::LeaderStart { ballot, key: TERM_KEY }.encode()).unwrap();
     }
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
     let commands = vec![Command { origin, operation: append(Identity::None, None, "a") }];
@@ -51,7 +51,7 @@ fn fence_rejects_a_deposed_leader() {
     let start = |state: &mut SystemState, round: u64| {
         let ballot = Ballot { round, member: MemberId(1) };
         let slot = state.applied().next();
-        state.apply(slot, &Value::LeaderStart { ballot }.encode()).unwrap();
+        state.apply(slot, &Value::LeaderStart { ballot, key: TERM_KEY }.encode()).unwrap();
         slot
     };
     // Higher rounds would make the batches of this test void.

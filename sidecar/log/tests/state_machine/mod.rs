@@ -22,6 +22,7 @@ mod tenants;
 
 use bytes::Bytes;
 use std::time::Duration;
+use synod_log::query::{TermHasher, TermKey};
 use synod_log::settings::{Limits, SettingsError};
 use synod_log::state_machine::sessions::IdentityRejected;
 use synod_log::state_machine::{ApplyError, Effect, Reply};
@@ -36,11 +37,27 @@ use synod_log::{
 
 const BALLOT: Ballot = Ballot { round: 1, member: MemberId(1) };
 
+const TERM_KEY: TermKey = TermKey([1; 16]);
+const HASHER: TermHasher = TermHasher(TERM_KEY);
+
+fn genesis() -> Genesis {
+    Genesis::new(ClusterId([1; 16]), [(MemberId(1), "log-0".to_owned())].into())
+}
+
+/// A log whose first leader has started in slot 1.
 fn state(limits: Limits) -> SystemState {
     crate::mutants::enable();
-    let mut genesis = Genesis::new(ClusterId([1; 16]), [(MemberId(1), "log-0".to_owned())].into());
+    let mut genesis = genesis();
     genesis.settings.limits = limits;
-    SystemState::new(&genesis)
+    let mut state = SystemState::new(&genesis);
+    state.apply(Slot(1), &Value::LeaderStart { ballot: BALLOT, key: TERM_KEY }.encode()).unwrap();
+    state
+}
+
+fn change_settings(state: &mut SystemState, change: impl FnOnce(&mut Settings)) {
+    let mut settings = *state.settings();
+    change(&mut settings);
+    command(state, Operation::ChangeSettings { expected_version: settings.version, settings }).0.unwrap();
 }
 
 /// Applies a batch with one command. Returns the response and the entries that it added.

@@ -49,8 +49,6 @@ pub(super) fn with_jobs(count: usize, quota: u32) -> SystemState {
 #[test]
 fn empty_queues_reserve_nothing_and_their_limits_can_be_lowered() {
     let mut state = state(Limits::default());
-    let start = Value::KeyedLeaderStart { ballot: BALLOT, key: synod_log::query::TermKey([1; 16]) };
-    state.apply(state.applied().next(), &start.encode()).unwrap();
     for number in 0..limits::QUEUES {
         assert_eq!(create(&mut state, &number.to_string(), "job", 65_536), Ok(QueueReply::Created(true)));
     }

@@ -9,7 +9,7 @@ use synod_log::value::IndexCheck;
 /// A log of 20 entries, of which the conflict window has only the last 8.
 fn overrun_state() -> SystemState {
     let mut state = state(Limits::default());
-    state.tamper().settings.conflict_window = 8;
+    change_settings(&mut state, |settings| settings.conflict_window = 8);
     (0..20).for_each(|_| drop(run(&mut state, tagged(&["other"]))));
     state
 }

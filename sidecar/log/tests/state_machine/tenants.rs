@@ -2,11 +2,9 @@
 
 use super::*;
 use synod_log::limits;
-use synod_log::query::{Query, QueryItem, TermHasher, TermKey};
 use synod_log::state_machine::grants::Share;
 use synod_log::value::{ConsumerOperation, HistoryOperation, SystemEntryKind};
 
-const KEY: TermKey = TermKey([1; 16]);
 const OTHER_KEY: TermKey = TermKey([2; 16]);
 
 /// Applies the value, and continues from a snapshot.
@@ -17,24 +15,14 @@ fn choose(state: &mut SystemState, value: &Value) {
     *state = decoded;
 }
 
-fn started(key: Option<TermKey>) -> SystemState {
-    let mut state = state(Limits::default());
-    assert_eq!(state.final_hasher(), None);
-    let start = state.leader_start(BALLOT, key);
-    choose(&mut state, &start);
-    state
-}
-
 #[test]
 fn first_leader_fixes_the_hash_function_of_a_lineage() {
-    for (key, hasher) in [(Some(KEY), TermHasher::Keyed(KEY)), (None, TermHasher::Unkeyed)] {
-        let mut state = started(key);
-        recover(&mut state);
-        choose(&mut state, &Value::KeyedLeaderStart { ballot: BALLOT, key: OTHER_KEY });
-        assert_eq!(state.final_hasher(), Some(hasher));
-        assert_eq!(state.leader_start(BALLOT, Some(KEY)), Value::LeaderStart { ballot: BALLOT });
-    }
-    assert_eq!(format!("{KEY:?}"), format!("{OTHER_KEY:?}"));
+    assert_eq!(SystemState::new(&genesis()).final_hasher(), None);
+    let mut state = state(Limits::default());
+    recover(&mut state);
+    choose(&mut state, &Value::LeaderStart { ballot: BALLOT, key: OTHER_KEY });
+    assert_eq!(state.final_hasher(), Some(HASHER));
+    assert_eq!(format!("{TERM_KEY:?}"), format!("{OTHER_KEY:?}"));
 }
 
 #[test]
@@ -46,7 +34,7 @@ fn every_term_of_a_name_depends_on_the_key() {
     let mut append = Append { identity: key_identity("a", None), entries, preconditions: None };
     append.index_key();
     let mut terms = Vec::new();
-    for hasher in [KEY, OTHER_KEY].map(TermHasher::Keyed) {
+    for hasher in [TERM_KEY, OTHER_KEY].map(TermHasher) {
         terms.extend(append.entries.iter().flat_map(|entry| entry.terms(hasher)));
     }
     let distinct = std::collections::BTreeSet::from_iter(&terms);
@@ -55,23 +43,8 @@ fn every_term_of_a_name_depends_on_the_key() {
 }
 
 #[test]
-fn unkeyed_terms_alone_reject_no_append() {
-    let conflict = ApplyError::ConditionFailed { conflict: Index(1) };
-    for (key, expected) in [(Some(KEY), conflict), (None, ApplyError::Recheck)] {
-        let (mut state, tags) = (started(key), vec!["a:1".to_owned()]);
-        let entries = vec![Entry::default().with_tags("", &tags).unwrap()];
-        let query = Query::new(vec![QueryItem { types: Vec::new(), tags }]).unwrap();
-        let append = Append { entries, ..Append::plain(Vec::new()) }
-            .with_condition(Some(Condition::new(&query, Index(0), state.hasher())))
-            .with_names(query, state.hasher());
-        assert_eq!(command(&mut state, Operation::Append(append.clone())).0, appended_at(1, false));
-        assert_eq!(command(&mut state, Operation::Append(append)).0, Err(expected));
-    }
-}
-
-#[test]
 fn grant_at_its_share_of_deletions_starts_a_purge_that_frees_it() {
-    let mut state = started(Some(KEY));
+    let mut state = state(Limits::default());
     let delete = |state: &mut SystemState, grant: &str, count| {
         let entries = vec![Entry::tombstone("t:1", SystemEntryKind::Delete).unwrap(); count];
         let share = Share { grant: grant.to_owned().into(), percent: 1 };
@@ -102,8 +75,8 @@ fn grant_at_its_share_of_deletions_starts_a_purge_that_frees_it() {
 
 #[test]
 fn requests_count_for_retention_neither_alone_nor_beside_an_append() {
-    let mut state = started(Some(KEY));
-    state.tamper().settings.retention.bytes = Some(200);
+    let mut state = state(Limits::default());
+    change_settings(&mut state, |settings| settings.retention.bytes = Some(200));
     choose(&mut state, &Value::SnapshotPoint);
     let point = state.trimming().points[0];
     let request = Operation::Consumer(ConsumerOperation::Set { name: "x".repeat(250), index: Index(0) });

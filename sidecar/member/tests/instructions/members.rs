@@ -5,6 +5,7 @@ use super::phases;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use synod_log::Genesis;
+use synod_log::query::TermKey;
 use synod_member::storage::{IndexExtent, LogReader, LogStorage, Opened, Options, create, open_with};
 use synod_paxos::{
     Applied, ClusterId, DurableState, Incoming, Input, Instant, MemberId, Message, Node, Outgoing, Output,
@@ -45,8 +46,7 @@ impl Member {
         let Opened { state, mut storage, reader } = open_with(dir.path(), None, options).unwrap();
         storage.run_background_work();
         assert!(dir.path().join("log/wal-0").is_file(), "there is no WAL to measure");
-        let mut node = Node::new(state, Instant(0), member.0).unwrap();
-        node.offer_term_key(synod_log::query::TermKey([7; 16]));
+        let mut node = Node::new(state, Instant(0), member.0, TermKey([7; 16])).unwrap();
         Member {
             node,
             storage,

@@ -85,8 +85,8 @@ pub struct Node {
     has_tail_readers: bool,
     /// The newest format level that this member can read.
     readable_level: u32,
-    /// See [`Node::offer_term_key`].
-    term_key: Option<TermKey>,
+    /// The key that the log gets if this member is its first leader.
+    term_key: TermKey,
     /// The newest proposal that got no vote because this member could not apply it.
     unreadable: Option<(Ballot, Slot)>,
     /// Whether a chosen value could not be decoded; then this member is no longer active.
@@ -106,10 +106,11 @@ pub struct Node {
 impl Node {
     /// Starts a member from the contents of its disk, whose incarnation must have been raised durably before.
     /// `seed` must differ from start to start: the random timeouts and the handshake's nonce depend on it.
+    /// `term_key` must be random and secret: the log hashes names with it if this member is its first leader.
     ///
     /// # Errors
     /// Returns an error if the stored system state cannot be decoded.
-    pub fn new(disk: DurableState, now: Instant, seed: u64) -> Result<Node, DecodeError> {
+    pub fn new(disk: DurableState, now: Instant, seed: u64, term_key: TermKey) -> Result<Node, DecodeError> {
         let mut node = Node {
             shared: shared::Shared::new(&disk, seed)?,
             lifecycle: MemberState::Uninitialized,
@@ -132,7 +133,7 @@ impl Node {
             wall: Time(0),
             has_tail_readers: false,
             readable_level: Settings::MAX_FORMAT_LEVEL,
-            term_key: None,
+            term_key,
             unreadable: None,
             halted: false,
             election: election::Election::new(now, disk.incarnation),
@@ -187,11 +188,6 @@ impl Node {
     /// [`Settings::MAX_FORMAT_LEVEL`].
     pub fn set_readable_level(&mut self, level: u32) {
         self.readable_level = level.min(Settings::MAX_FORMAT_LEVEL);
-    }
-
-    /// Sets the random key that the log gets if this member is its first leader. A driver must call this before any input.
-    pub fn offer_term_key(&mut self, key: TermKey) {
-        self.term_key = Some(key);
     }
 
     /// The newest format level that this member reads.

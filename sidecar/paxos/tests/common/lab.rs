@@ -3,6 +3,7 @@
 use super::show;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
+use synod_log::query::TermKey;
 use synod_log::value::{Append, Command, Fields, Operation, Origin, Value};
 use synod_log::{Genesis, Reply, Settings};
 use synod_paxos::messages::{Counters, ViewId};
@@ -14,6 +15,7 @@ use synod_paxos::{
 
 /// The cluster of every test here.
 pub(crate) const CLUSTER: ClusterId = ClusterId([9; 16]);
+pub(crate) const TERM_KEY: TermKey = TermKey([7; 16]);
 /// The default heartbeat interval.
 const HEARTBEAT: Duration = Duration::from_millis(100);
 
@@ -127,7 +129,8 @@ impl Lab {
     pub(crate) fn start(&mut self, disk: DurableState) {
         self.starts += 1;
         let member = disk.member;
-        let mut node = Node::new(disk.clone(), self.now, self.starts).expect("a prepared disk is readable");
+        let mut node =
+            Node::new(disk.clone(), self.now, self.starts, TERM_KEY).expect("a prepared disk is readable");
         node.handle(self.now, Input::ListedPeers(self.members.keys().copied().collect()));
         let started = TestMember {
             node,

@@ -4,7 +4,7 @@ use super::{
     accept, append, batch, elect, inject, payload_texts, prepare, proposals, settle_among, stored_record,
     take_response_kind,
 };
-use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
+use crate::common::lab::{CLUSTER, Lab, TERM_KEY, accepted, ballot, m};
 use synod_log::state_machine::SystemState;
 use synod_log::value::Value;
 use synod_paxos::messages::Promise;
@@ -77,7 +77,7 @@ fn p2c_the_highest_numbered_proposal_of_a_majority_binds() {
             lab.campaign(1);
             let proposed = proposals(&mut lab, other, &[1, other]);
             let bound = holds(1).max(holds(other)).map(|(under, text)| batch(text, under));
-            let start = Value::LeaderStart { ballot: ballot(3, 1) };
+            let start = Value::LeaderStart { ballot: ballot(3, 1), key: TERM_KEY };
             let expected = bound.unwrap_or(start);
             assert_eq!(proposed.first(), Some(&(1, expected)), "case {case}, with {other}");
             cases += 1;
@@ -179,7 +179,7 @@ fn the_example_with_slots_135_to_140() {
         (136, Value::NoOp),
         (137, Value::NoOp),
         (140, batch("c140", old)),
-        (141, Value::LeaderStart { ballot: ballot(2, 1) }),
+        (141, Value::LeaderStart { ballot: ballot(2, 1), key: TERM_KEY }),
     ];
     assert_eq!(proposed, expected);
     assert_eq!(payload_texts(&mut lab, 1), ["c135", "c138", "c139", "c140"]);

@@ -3,7 +3,7 @@
 //! from 0, so slot n + 1 here is its slot n.
 
 use super::{batch, campaign_until_leader, payload_texts, proposals, run_heartbeats};
-use crate::common::lab::{Lab, accepted, ballot};
+use crate::common::lab::{Lab, TERM_KEY, accepted, ballot};
 use synod_log::value::Value;
 use synod_paxos::{DurableState, Message, Slot};
 
@@ -45,7 +45,7 @@ fn new_leader_reconciles_the_example_table() {
         (3, batch("C2", old)),
         (4, Value::NoOp),
         (5, batch("C4", old)),
-        (6, Value::LeaderStart { ballot: ballot(2, 1) }),
+        (6, Value::LeaderStart { ballot: ballot(2, 1), key: TERM_KEY }),
     ];
     assert_eq!(proposals(&mut lab, 3, &[1, 3]), expected);
     assert_eq!(payload_texts(&mut lab, 1), ["C0", "C1", "C2", "C4"]);
@@ -66,7 +66,7 @@ fn what_is_reported_chosen_is_learnt_and_not_proposed() {
         (3, batch("C2", old)),
         (4, Value::NoOp),
         (5, batch("C4", old)),
-        (6, Value::LeaderStart { ballot: ballot(2, 3) }),
+        (6, Value::LeaderStart { ballot: ballot(2, 3), key: TERM_KEY }),
     ];
     assert_eq!(proposals(&mut lab, 1, &[1, 3]), expected);
 }

@@ -1,7 +1,7 @@
 //! Copies of a member's volume (docs: protocol.md, "Identity and amnesia").
 
 use super::{append, payload_texts};
-use crate::common::lab::{CLUSTER, Lab, m};
+use crate::common::lab::{CLUSTER, Lab, TERM_KEY, m};
 use std::time::Duration;
 use synod_log::configuration::Change;
 use synod_paxos::status::{MemberState, Role};
@@ -19,7 +19,7 @@ fn a_copy_that_starts_beside_the_original_changes_nothing() {
     let before = [1, 3].map(|n| lab.member(n).disk.clone());
     let mut disk = lab.member(2).disk.clone();
     disk.boot();
-    let mut copy = Node::new(disk, lab.now, 99).unwrap();
+    let mut copy = Node::new(disk, lab.now, 99, TERM_KEY).unwrap();
     [1, 3].into_iter().for_each(|n| copy.handle(lab.now, Input::PeerConnected(m(n))));
     while let Some(output) = copy.poll_output(lab.now) {
         if let Output::Send(outgoing) = output {

@@ -1,6 +1,6 @@
 //! Changes of the membership: docs: protocol.md, "Configurations".
 
-use crate::common::lab::{CLUSTER, Lab, accepted, ballot, inject, m};
+use crate::common::lab::{CLUSTER, Lab, TERM_KEY, accepted, ballot, inject, m};
 use std::time::Duration;
 use synod_log::configuration::{Change, ConfigurationEntry};
 use synod_log::value::Value;
@@ -22,14 +22,14 @@ fn second_change_from_the_same_base_is_void() {
         let records = match member.0 {
             // It led, was cut off with a change in slot 3, and no other disk has that change.
             2 => vec![
-                accepted(1, first, &Value::LeaderStart { ballot: first }),
+                accepted(1, first, &Value::LeaderStart { ballot: first, key: TERM_KEY }),
                 accepted(3, first, &add(8, 8)),
             ],
             // The next leader started in slot 2. What it proposed in slot 3 reached no member; its change in
             // slot 4 did.
             _ => vec![
-                accepted(1, first, &Value::LeaderStart { ballot: first }),
-                accepted(2, second, &Value::LeaderStart { ballot: second }),
+                accepted(1, first, &Value::LeaderStart { ballot: first, key: TERM_KEY }),
+                accepted(2, second, &Value::LeaderStart { ballot: second, key: TERM_KEY }),
                 accepted(4, second, &add(9, 9)),
             ],
         };

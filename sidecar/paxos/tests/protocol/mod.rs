@@ -32,7 +32,7 @@ mod undecided;
 mod unreadable;
 mod watermarks;
 
-use crate::common::lab::{Lab, accepted, ballot, m};
+use crate::common::lab::{Lab, TERM_KEY, accepted, ballot, m};
 use bytes::Bytes;
 use std::time::Duration;
 use synod_log::Reply;
@@ -151,7 +151,7 @@ fn new_leader_reconciles_its_predecessors_slots() {
         (3, batch("C2", 1, 3)),
         (4, Value::NoOp),
         (5, batch("C4", 1, 3)),
-        (6, Value::LeaderStart { ballot: mine }),
+        (6, Value::LeaderStart { ballot: mine, key: TERM_KEY }),
     ];
     assert_eq!(proposed, expected);
     assert_eq!(payload_texts(&mut lab, 1), ["C0", "C1", "C2", "C4"]);
@@ -330,7 +330,7 @@ fn a_disk_restored_from_an_old_copy_is_quarantined() {
     lab.member(3).disk.incarnation = Incarnation(4);
     let mut disk = lab.member(3).disk.clone();
     disk.boot();
-    let node = synod_paxos::Node::new(disk.clone(), lab.now, 33).unwrap();
+    let node = synod_paxos::Node::new(disk.clone(), lab.now, 33, TERM_KEY).unwrap();
     lab.member(3).node = node;
     lab.member(3).disk = disk;
     lab.messages.clear();

@@ -1,7 +1,7 @@
 //! Rules of docs: protocol.md that none of the longer scenarios covers on its own.
 
 use super::{append, batch, payload_texts};
-use crate::common::lab::{CLUSTER, Lab, accepted, ballot, inject, m};
+use crate::common::lab::{CLUSTER, Lab, TERM_KEY, accepted, ballot, inject, m};
 use bytes::Bytes;
 use std::time::Duration;
 use synod_log::value::{Operation, Value};
@@ -308,7 +308,7 @@ fn a_report_that_comes_during_recovery_extends_it() {
 fn report_after_leader_start_is_not_adopted() {
     let mut lab = lab_with_candidate();
     inject(&mut lab, 2, 1, promise(ballot(1, 1), 0, 0, Vec::new()));
-    assert_eq!(value_proposed_in(&lab, 1), Some(Value::LeaderStart { ballot: ballot(1, 1) }));
+    assert_eq!(value_proposed_in(&lab, 1), Some(Value::LeaderStart { ballot: ballot(1, 1), key: TERM_KEY }));
     let late = accepted(2, ballot(0, 3), &batch("late", 0, 3));
     inject(&mut lab, 3, 1, promise(ballot(1, 1), 0, 0, vec![late]));
     lab.sync(1);
@@ -361,7 +361,7 @@ fn read_point_for_an_earlier_incarnation_is_ignored() {
 }
 
 fn chosen_leader_start(slot: u64, by: synod_paxos::Ballot) -> SlotRecord {
-    SlotRecord { chosen: true, ..accepted(slot, by, &Value::LeaderStart { ballot: by }) }
+    SlotRecord { chosen: true, ..accepted(slot, by, &Value::LeaderStart { ballot: by, key: TERM_KEY }) }
 }
 
 /// "Leader", rule 7: a LeaderStart of a higher ballot ends a leadership, whether a promise or catch-up brings it.

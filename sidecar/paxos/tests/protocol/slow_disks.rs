@@ -1,7 +1,7 @@
 //! A follower with a disk slower than the log keeps a bounded part of it in memory (docs: reliability.md,
 //! "Bounds"). A leader with such a disk transfers leadership (docs: protocol.md, "Leadership transfer").
 
-use crate::common::lab::{CLUSTER, Lab, ballot, inject, m};
+use crate::common::lab::{CLUSTER, Lab, TERM_KEY, ballot, inject, m};
 use bytes::Bytes;
 use std::time::Duration;
 use synod_log::value::{Append, Operation, Value};
@@ -79,7 +79,7 @@ fn accepts_beyond_the_backlog_limit_are_dropped() {
         lab.log.clear();
         lab.status(3).unwritten_bytes
     };
-    accept(1, &Value::LeaderStart { ballot: leader });
+    accept(1, &Value::LeaderStart { ballot: leader, key: TERM_KEY });
     let large = {
         let Value::Batch { ballot, advance, fields, mut commands } = super::batch("x", 1, 1) else {
             unreachable!("it is one")

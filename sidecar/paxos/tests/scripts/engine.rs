@@ -23,7 +23,7 @@
 //!
 //! `quiet` before a command hides what it prints.
 
-use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
+use crate::common::lab::{CLUSTER, Lab, TERM_KEY, accepted, ballot, m};
 use crate::common::show;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -298,7 +298,7 @@ fn prepare(disk: &mut DurableState, fact: &str) {
             let (slot, under) = (number(words[1]), parse_ballot(words[2]));
             let value = match words[3] {
                 "no-op" => Value::NoOp,
-                "start" => Value::LeaderStart { ballot: under },
+                "start" => Value::LeaderStart { ballot: under, key: TERM_KEY },
                 text => batch(text, under),
             };
             disk.records.insert(Slot(slot), accepted(slot, under, &value));

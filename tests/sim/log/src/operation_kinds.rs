@@ -51,7 +51,6 @@ tables! {
     fn value_kind(Value) in "value" {
         Value::NoOp => "no_op",
         Value::LeaderStart { .. } => "leader_start",
-        Value::KeyedLeaderStart { .. } => "keyed_leader_start",
         Value::Batch { .. } => "batch",
         Value::Configuration(..) => "configuration",
         Value::SnapshotPoint => "snapshot_point",

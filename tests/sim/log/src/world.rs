@@ -238,9 +238,8 @@ impl World {
         self.retirement.record_prefix(id, state.chosen_through);
         self.trims.on_start(id);
         member.fetched_at_start = state.fetched.last().map(SnapshotChunk::end);
-        let node = Node::new(state, clock.local_time(now), seed);
+        let node = Node::new(state, clock.local_time(now), seed, TERM_KEY);
         let mut node = node.expect("a simulated disk holds what the core wrote");
-        node.offer_term_key(TERM_KEY);
         node.set_bounds(self.bounds);
         node.set_tail_readers(seed.is_multiple_of(3));
         if !seed.is_multiple_of(4) {

@@ -9,6 +9,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::configuration::Change;
+use synod_log::query::TermKey;
 use synod_log::value::{Append, Operation};
 use synod_paxos::messages::{Counters, Nack, PreVote, PreVoteReply, ViewId};
 use synod_paxos::status::Role;
@@ -217,7 +218,8 @@ impl Member {
     /// # Panics
     /// Panics if an assertion of the core fails.
     pub fn build(first: &DurableState, event_chain: Option<&Arc<EventChain>>, recovery: bool) -> Member {
-        let node = Node::new(first.clone(), Instant(0), first.member.0).expect("the first disk is readable");
+        let node = Node::new(first.clone(), Instant(0), first.member.0, TermKey([7; 16]))
+            .expect("the first disk is readable");
         let disk = Disk {
             state: first.clone(),
             without_tail: recovery.then(|| first.clone()),
@@ -324,7 +326,7 @@ impl Member {
         self.disk.checkpoint();
         self.boots += 1;
         let seed = self.disk.state.member.0 + (self.boots << 32);
-        match Node::new(self.disk.state.clone(), self.now, seed) {
+        match Node::new(self.disk.state.clone(), self.now, seed, TermKey([7; 16])) {
             Ok(node) => self.node = node,
             Err(error) => self.disk.facts.broken = Some(format!("cannot restart: {error}")),
         }

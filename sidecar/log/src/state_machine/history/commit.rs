@@ -136,9 +136,6 @@ impl SystemState {
     }
 
     fn hidden(&self) -> Hidden {
-        if self.is_v0_2() {
-            return Hidden::default();
-        }
         let history = &self.history;
         let in_sweep = history.deletions.purge.map_or(Index(0), |purge| purge.cursor);
         Hidden {
@@ -258,11 +255,7 @@ impl SystemState {
     /// Marks the consumers that are behind a removed entry: they have exceeded their grant's hold limit, or a tombstone's deadline.
     fn overrun_consumers(&mut self, outcome: &Outcome) {
         let removed = &outcome.removed;
-        let missed = if self.is_v0_2() {
-            outcome.last_changed
-        } else {
-            removed.last_released.max(removed.last_overdue)
-        };
+        let missed = removed.last_released.max(removed.last_overdue);
         // In a log without rules, the consumer's next read fails with `COMPACTED` anyway.
         let do_reads_report_gap = self.history.rules.is_empty() && missed <= outcome.last_expired_by_default;
         if !do_reads_report_gap {
@@ -306,11 +299,9 @@ impl SystemState {
         self.keys.note_dropped(outcome.dropped_key);
         self.conflicts.evict_through(outcome.dropped_key);
         self.note_removal(outcome.last_changed, outcome.last_expired_by_default);
-        if !self.is_v0_2() {
-            let gaps = Arc::make_mut(&mut self.history.removals.gaps);
-            gaps.merge(&outcome.removed.gaps, self.history.manifest.change_count);
-            gaps.has_kept_by_rule |= outcome.removed.has_kept_by_rule;
-        }
+        let gaps = Arc::make_mut(&mut self.history.removals.gaps);
+        gaps.merge(&outcome.removed.gaps, self.history.manifest.change_count);
+        gaps.has_kept_by_rule |= outcome.removed.has_kept_by_rule;
         self.queues.drop_jobs(&outcome.dropped_jobs, &outcome.overrun, task.due_clock.is_some());
         self.queues.skip_removed(former_min_position, self.history.manifest.min_reader_position());
     }

@@ -163,7 +163,7 @@ impl SystemState {
         if let Some(hold) = self.archive {
             self.copies.unreachable.remove(&name(hold));
         }
-        self.copies.is_archive_unlisted = self.archive.is_some() && !self.is_v0_2();
+        self.copies.is_archive_unlisted = self.archive.is_some();
     }
 
     /// Makes the epochs and tokens after the next recovery continue from `time`.

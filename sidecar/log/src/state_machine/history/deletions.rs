@@ -57,12 +57,10 @@ pub struct PurgeStatus {
 }
 
 impl SystemState {
-    /// Checks the tombstones among entries that are appended unless this fails, and counts them. `version` is the one that
-    /// their append expects, and `share` that of its grant.
+    /// Checks the tombstones among entries that are appended unless this fails, and counts them. `share` is that of their grant.
     pub(crate) fn admit_tombstones(
         &mut self,
         entries: &[Entry],
-        version: Option<Index>,
         share: Option<Share>,
     ) -> Result<(), CommandError> {
         // Count on a copy, so that a rejected append changes nothing.
@@ -80,7 +78,6 @@ impl SystemState {
                     deletions.pending += 1;
                     deletions.waiting_since.get_or_insert(self.log_time);
                 }
-                Some(SystemEntryKind::Idle) if self.is_v0_2() && self.is_idle_in_v0_2(entry, version) => {}
                 Some(_) => return Err(CommandError::Marker),
             }
             deletions.last_tombstone = index;
@@ -91,9 +88,7 @@ impl SystemState {
         {
             return Err(CommandError::DeletionShareUsed);
         }
-        if !self.is_v0_2() {
-            self.begin_follow_up(entries);
-        }
+        self.begin_follow_up(entries);
         self.history.deletions = deletions;
         Ok(())
     }
@@ -152,7 +147,7 @@ impl SystemState {
     /// A purge removes the postings by which the leader finds the jobs and the other streams of a deleted one.
     fn awaits_follow_up(&self, purge: &Purge) -> bool {
         inject!(PurgeBeforeFollowUp, return false);
-        !self.is_v0_2() && self.history.removals.followed.through < purge.target
+        self.history.removals.followed.through < purge.target
     }
 
     /// Moves deletions on through the stages of their purge, as far as that needs no task.

@@ -107,9 +107,6 @@ impl SystemState {
 
     /// Brings the floors and the gaps in line with the rules in force.
     pub(super) fn follow_rules(&mut self) {
-        if self.is_v0_2() {
-            return;
-        }
         let history = &mut self.history;
         let truncated = history.truncated_through();
         let before = history.removals.floors.clone();

@@ -166,7 +166,7 @@ fn advance(floor: &mut Floor, lane: Lane, to: JobPosition, next_release: TimerRe
 impl SystemState {
     /// Whether a deletion lacks its redaction markers, or may have jobs that are not cancelled yet.
     pub fn has_unfollowed_deletions(&self) -> bool {
-        !self.is_v0_2() && self.history.removals.followed.through < self.history.deletions.last
+        self.history.removals.followed.through < self.history.deletions.last
     }
 
     /// Applies a step, and gives its markers their indexes. It fails with [`ApplyError::Recheck`] if its search is out of date.
@@ -257,7 +257,7 @@ impl SystemState {
         if markers.iter().any(|marker| marker.system_kind() != Some(kind)) {
             return Err(CommandError::Marker.into());
         }
-        if !is_current || self.is_v0_2() {
+        if !is_current {
             return Err(ApplyError::Recheck);
         }
         inject!(IdleMarkerUnconditional, return Ok(()));

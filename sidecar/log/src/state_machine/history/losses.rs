@@ -11,9 +11,6 @@ use alloc::vec::Vec;
 impl SystemState {
     /// Records a loss, before the manifest's watermarks rise. Nothing tells which streams had entries there, so it concerns all.
     pub(super) fn note_loss(&mut self, range: Range) {
-        if self.is_v0_2() {
-            return;
-        }
         let is_spared = |queue: &&Queue| {
             let had_jobs = self.oldest_pending(queue) < range.through || !queue.rows_in(range).is_empty();
             !had_jobs && !self.may_have_lost_jobs(queue)

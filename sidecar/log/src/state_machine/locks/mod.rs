@@ -242,7 +242,7 @@ impl Locks {
                 contender.has_other_requests |= match nonce {
                     Some(nonce) => core::mem::replace(&mut contender.request.nonce, nonce) != nonce,
                     // A client can read its token after a timeout. The renewal then promises it a whole TTL.
-                    None => !context.is_v0_2,
+                    None => true,
                 };
             }
             Change::Remove { position } => self.remove(name, &mut lock, |at, _| at == position),

@@ -66,7 +66,7 @@ impl Queue {
     /// The turn of a job that becomes ready in this group.
     pub(super) fn next_turn(&self, group: Option<TermHash>) -> u64 {
         inject!(GroupKeepsItsTurn, return 0);
-        if self.config.order_by.is_empty() || self.is_v0_2 {
+        if self.config.order_by.is_empty() {
             return 0;
         }
         let last_of_group = group.and_then(|group| self.jobs.last_ready_turn(group));
@@ -172,10 +172,8 @@ impl Queue {
         while has_room(self)
             && let Some(&job) = jobs.peek()
         {
-            let is_withdrawn = match self.is_withdrawn(job.index, segment.checked, log.conflicts) {
-                Ok(is_withdrawn) => is_withdrawn,
-                Err(Undecided) if self.is_v0_2 => return,
-                Err(Undecided) => break,
+            let Ok(is_withdrawn) = self.is_withdrawn(job.index, segment.checked, log.conflicts) else {
+                break;
             };
             jobs.next();
             if !is_withdrawn {
@@ -192,7 +190,7 @@ impl Queue {
         backlog.after = backlog.after.join(taken_through);
         self.jobs.set_backlog(group, backlog);
         inject!(RefillsStartAtFirstGroup, return);
-        if !self.is_v0_2 && backlog != range {
+        if backlog != range {
             self.last_refilled = group;
         }
     }
@@ -227,7 +225,7 @@ impl Queue {
             // An earlier one may have taken the last row, or its group.
             if self.can_admit(&timer, limit) {
                 self.expedited.remove(&timer.job.index);
-                self.add_row(timer.job.index, Job { is_expedited: !self.is_v0_2, ..Job::new(&timer.job) });
+                self.add_row(timer.job.index, Job { is_expedited: true, ..Job::new(&timer.job) });
             }
         }
     }

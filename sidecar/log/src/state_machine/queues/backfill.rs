@@ -31,7 +31,7 @@ impl Queues {
                 .all(|job| context.min_reader_position < job.index && job.index <= context.last_index);
         let needed_rows = backfill.jobs.iter().filter(|job| queue.has_missed(job)).count();
         let free_rows = self.row_limit(queue).0.saturating_sub(queue.used_rows());
-        is_current && is_in_log && needed_rows <= free_rows && !queue.is_v0_2
+        is_current && is_in_log && needed_rows <= free_rows
     }
 
     /// Applies all of the backfill or nothing, and returns which.

@@ -90,9 +90,9 @@ impl Queue {
     pub(super) fn note_marked_rows(&mut self, marked: &[Match]) {
         for Match { index, .. } in marked {
             if let Some(dead_letter) = self.dead_letters.get_mut(index) {
-                dead_letter.is_expedited = !self.is_v0_2;
+                dead_letter.is_expedited = true;
             } else if let Some(job) = self.jobs.remove(*index) {
-                self.jobs.insert(*index, Job { is_expedited: !self.is_v0_2, ..job });
+                self.jobs.insert(*index, Job { is_expedited: true, ..job });
             }
         }
     }

@@ -56,7 +56,7 @@ impl Queue {
         self.config.write(w);
         self.revision.write(w);
         self.filter.write(w);
-        write_extended(self.is_paused, &(!self.is_v0_2).then(|| self.extension()), w);
+        write_extended(self.is_paused, &Some(self.extension()), w);
         self.throttle.write(w);
         self.scanned.write(w);
         self.last_marker.write(w);
@@ -81,7 +81,6 @@ impl Queue {
             revision,
             filter,
             is_paused,
-            is_v0_2: extension.is_none(),
             throttle: Stored::read(r)?,
             scanned: Stored::read(r)?,
             last_marker: Stored::read(r)?,

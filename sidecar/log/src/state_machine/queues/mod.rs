@@ -34,7 +34,6 @@ mod outcomes;
 mod pool;
 mod positions;
 mod queue;
-mod v0_2;
 
 pub use super::outcome::{Lease, QueueReply, Receipt};
 pub use crate::entry::JobPosition;
@@ -76,7 +75,7 @@ pub struct Queues {
 /// The queue's share of the pool after a request of this client. Only its owner's requests carry that share.
 fn share_percent(queue: &Queue, context: &Context) -> u8 {
     match &context.share {
-        Some(share) if !queue.is_v0_2 && queue.owner == context.owner() => share.percent,
+        Some(share) if queue.owner == context.owner() => share.percent,
         _ => queue.share_percent,
     }
 }
@@ -309,28 +308,22 @@ impl Queues {
             if (&current.query, &current.order_by) != (&config.query, &config.order_by) {
                 return Err(ApplyError::QueueExists { name: name.into() });
             }
-            return self.complete_config(name, config, context);
+            return Ok(self.complete_config(name, config));
         }
         let own = self.by_name.values().filter(|queue| queue.owner == context.owner()).count();
         if !context.admits(own + 1, self.by_name.len() - own, limits::QUEUES) {
             return Err(ApplyError::TooManyQueues);
         }
-        let config = self.complete_config(name, config, context)?;
         context.check_retained(after.unwrap_or(context.min_reader_position))?;
         Ok(config)
     }
 
     /// Adds to a requested configuration what the queue keeps of its current one.
-    fn complete_config(
-        &self,
-        name: &str,
-        mut config: QueueConfig,
-        context: &Context,
-    ) -> Result<QueueConfig, ApplyError> {
+    fn complete_config(&self, name: &str, mut config: QueueConfig) -> QueueConfig {
         if let Some(queue) = self.by_name.get(name) {
             config.grant_version = config.grant_version.or(queue.config.grant_version);
         }
-        if context.is_v0_2 { self.reserve_in_v0_2(name, config, context) } else { Ok(config) }
+        config
     }
 
     /// Returns the configuration after the update; `None` if that is based on another revision.
@@ -351,7 +344,7 @@ impl Queues {
                 || update.may_drop_query,
             "a queue keeps 8 queries, and the oldest has unfinished jobs: finish or cancel them, and change `query` then",
         )?;
-        self.complete_config(name, update.config.clone(), context).map(Some)
+        Ok(Some(self.complete_config(name, update.config.clone())))
     }
 
     /// Returns false if the update is based on another revision.
@@ -419,7 +412,6 @@ impl Queues {
             after.unwrap_or(context.min_reader_position),
         );
         Arc::make_mut(&mut queue.filter).earlier_deletions = context.unfollowed_deletion;
-        queue.is_v0_2 = context.is_v0_2;
         queue.share_percent = share_percent(&queue, context);
         self.by_name.insert(name, queue);
         Ok(true)

@@ -24,9 +24,6 @@ const UPDATE: u8 = 62;
 const JOBS: u8 = 63;
 const BACKFILL: u8 = 64;
 
-/// The format level that has added backfills.
-const BACKFILL_LEVEL: u32 = 10;
-
 /// The highest index that can be stored.
 const MAX_INDEX: Index = Index(1 << 62);
 /// Upper bounds of encoded sizes, in bytes.
@@ -441,8 +438,8 @@ impl QueueOperation {
             | QueueAction::Claim { .. }
             | QueueAction::Settle(..)
             | QueueAction::Requeue(_)
+            | QueueAction::Backfill(_)
             | QueueAction::Discard(_) => Settings::MIN_FORMAT_LEVEL,
-            QueueAction::Backfill(_) => BACKFILL_LEVEL,
         }
     }
 

@@ -36,7 +36,7 @@ impl Queue {
         if self.row(index).is_some_and(|job| !job.is_cancelled) || self.expedited.contains_key(&index) {
             return None;
         }
-        let is_complete = !self.is_v0_2 && index >= self.outcomes_from();
+        let is_complete = index >= self.outcomes_from();
         Some(match self.outcomes.records.get(&index) {
             Some(Exception::Cancelled) => JobOutcome::Cancelled,
             Some(Exception::Discarded) => JobOutcome::Dead,
@@ -52,9 +52,6 @@ impl Queue {
 
     pub(super) fn record_outcome(&mut self, index: Index, exception: Exception) {
         inject!(CancellationUnrecorded, return);
-        if self.is_v0_2 {
-            return;
-        }
         self.outcomes.records.insert(index, exception);
         if self.outcomes.records.len() > limits::QUEUE_OUTCOMES
             && let Some((oldest, _)) = self.outcomes.records.pop_first()
@@ -66,8 +63,6 @@ impl Queue {
 
     /// Notes that jobs up to this index may end without a record.
     pub(super) fn forget_outcomes_through(&mut self, index: Index) {
-        if !self.is_v0_2 {
-            self.outcomes.incomplete_through = self.outcomes.incomplete_through.max(index);
-        }
+        self.outcomes.incomplete_through = self.outcomes.incomplete_through.max(index);
     }
 }

@@ -46,9 +46,6 @@ impl Queue {
         if self.has_too_many_dead_letters() {
             return 0;
         }
-        if self.is_v0_2 {
-            return max_in_flight.saturating_sub(self.jobs.used_rows());
-        }
         // Backoffs that end, and requeued dead letters, can take the queue above `max_in_flight`.
         max_in_flight.saturating_sub(self.jobs.in_flight()).min(limit.saturating_sub(self.used_rows()))
     }
@@ -59,9 +56,6 @@ impl Queue {
         let (jobs, max_in_flight) = (&self.jobs, self.config.max_in_flight as usize);
         if self.has_too_many_dead_letters() {
             return false;
-        }
-        if self.is_v0_2 {
-            return jobs.rows().len() < max_in_flight;
         }
         jobs.active() < max_in_flight && jobs.rows().len() + self.dead_letters.len() < limit
     }

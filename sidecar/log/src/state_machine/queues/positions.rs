@@ -43,9 +43,6 @@ impl Queue {
     }
 
     pub(super) fn check_seek(&self, update: &QueueUpdate, context: &Context) -> Result<(), ApplyError> {
-        if self.is_v0_2 && update.seek.is_some() {
-            return Err(ApplyError::Recheck);
-        }
         let changes_groups = update.config.order_by != self.config.order_by;
         let Some(Seek::After(after)) = update.seek else {
             let rule = "`order_by` changes only with a seek: pause the queue, and update it with both `order_by` and `after`";

@@ -102,7 +102,6 @@ pub struct Queue {
     pub(super) turn: u64,
     /// The group that has last taken jobs from its backlog.
     pub(crate) last_refilled: TermHash,
-    pub(super) is_v0_2: bool,
 }
 
 impl Queue {
@@ -137,7 +136,6 @@ impl Queue {
             scan_epoch: id,
             turn: 0,
             last_refilled: TermHash(u64::MAX),
-            is_v0_2: false,
         }
     }
 
@@ -146,7 +144,7 @@ impl Queue {
         if self.is_paused || self.throttle.until.is_some() {
             return 0;
         }
-        let mut limit = if self.is_v0_2 { usize::MAX } else { self.config.max_in_flight as usize };
+        let mut limit = self.config.max_in_flight as usize;
         if self.config.max_leased > 0 {
             limit = limit.min(self.config.max_leased as usize);
         }
@@ -162,13 +160,9 @@ impl Queue {
     /// The jobs in `range` that have rows and need their entries, ascending.
     ///
     /// A job that was cancelled while it ran does not. Its row outlives its entry, and counts against its group and
-    /// `max_leased` until its lease ends. Version 0.2 made no such exception, and a replay of its slots must lease the same jobs.
+    /// `max_leased` until its lease ends.
     fn unfinished_rows(&self, range: impl RangeBounds<Index>) -> impl Iterator<Item = &Index> {
-        self.jobs
-            .rows()
-            .range(range)
-            .filter(|(_, job)| !job.is_cancelled || self.is_v0_2)
-            .map(|(index, _)| index)
+        self.jobs.rows().range(range).filter(|(_, job)| !job.is_cancelled).map(|(index, _)| index)
     }
 
     /// The highest index that the queue no longer needs, except for timers without a row.
@@ -241,9 +235,9 @@ impl Queue {
         }
     }
 
-    /// Ends the leases of the jobs that were cancelled while they ran. Version 0.2 let them expire.
+    /// Ends the leases of the jobs that were cancelled while they ran.
     pub(super) fn drop_cancelled_rows(&mut self) {
-        let cancelled = self.jobs.rows().iter().filter(|(_, job)| job.is_cancelled && !self.is_v0_2);
+        let cancelled = self.jobs.rows().iter().filter(|(_, job)| job.is_cancelled);
         for index in Vec::from_iter(cancelled.map(|(index, _)| *index)) {
             self.jobs.remove(index);
         }

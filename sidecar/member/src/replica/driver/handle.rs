@@ -490,7 +490,7 @@ impl Handle {
     /// The hash function of the entries that are applied by now. Terms for later ones need [`Handle::final_hasher`].
     pub fn hasher(&self) -> TermHasher {
         // Without entries, any function finds the same.
-        self.final_hasher().unwrap_or(TermHasher::Unkeyed)
+        self.final_hasher().unwrap_or(TermHasher::PLACEHOLDER)
     }
 
     /// Whether this applied entry and all later ones are in memory.

@@ -94,8 +94,7 @@ pub enum Fatal {
 
 /// Starts the core with the randomness that it cannot draw itself.
 fn new_node(state: DurableState, readable_level: u32) -> Result<Node, Fatal> {
-    let mut node = Node::new(state, clock::now(), clock::random_seed()?)?;
-    node.offer_term_key(TermKey(clock::random_bytes()?));
+    let mut node = Node::new(state, clock::now(), clock::random_seed()?, TermKey(clock::random_bytes()?))?;
     limit_format_level(&mut node, readable_level)?;
     Ok(node)
 }

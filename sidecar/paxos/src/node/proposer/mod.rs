@@ -394,7 +394,7 @@ impl Node {
                 proposer.unreadable.clear();
                 proposer.undecided.clear();
                 let ballot = proposer.ballot;
-                self.propose(now, system.leader_start(ballot, self.term_key).encode());
+                self.propose(now, Value::LeaderStart { ballot, key: self.term_key }.encode());
                 true
             }
             Phase::Serving(_) => self.drive_serving_slot(now, slot),

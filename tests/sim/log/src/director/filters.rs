@@ -8,6 +8,7 @@ use super::{Event, FaultScheduler};
 use crate::coverage::MessageKind;
 use crate::faults::Fault;
 use crate::random::nanos;
+use crate::terms::TERM_KEY;
 use std::time::Duration;
 use synod_log::value::Value;
 use synod_paxos::messages::{Accept, Heartbeat};
@@ -98,7 +99,7 @@ impl FaultScheduler {
             return;
         };
         if let Message::Accept(Accept { slot, value, .. }) = &incoming.message
-            && Value::decode(value.clone()) == Ok(Value::LeaderStart { ballot: *ballot })
+            && Value::decode(value.clone()) == Ok(Value::LeaderStart { ballot: *ballot, key: TERM_KEY })
         {
             self.filters.start = Some(*slot);
         }

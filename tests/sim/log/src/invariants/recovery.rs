@@ -103,7 +103,7 @@ impl Recovery {
             .filter(|record| record.ballot < *ballot && !disk.damaged_slots().contains(slot));
         let best = own.map(report).max(candidacy.best.get(slot).copied());
         candidacy.started = value.len() < 48
-            && matches!(Value::decode(value.clone()), Ok(Value::LeaderStart { ballot: b } | Value::KeyedLeaderStart { ballot: b, .. }) if b == *ballot);
+            && matches!(Value::decode(value.clone()), Ok( Value::LeaderStart { ballot: b, .. }) if b == *ballot);
         match best {
             Some((_, under, hash)) if hash != xxh3_64(value) => violation(
                 "recovery proposes what was accepted last",

@@ -46,7 +46,7 @@ fn expected_state(log: &LogView<'_>, model: &RemovalModel, tag: &str) -> Option<
 fn version_condition(tag: &str, version: Index, state_token: u64) -> Append {
     let query = query_of(vec![tag.into()], Vec::new());
     let condition = Condition { exact: true, state_token, ..Condition::new(&query, version, HASHER) };
-    Append::plain(Vec::new()).and_condition(condition, query, HASHER)
+    Append::plain(Vec::new()).and_condition(condition, query)
 }
 
 /// What an SDK keeps of a stream.

@@ -46,7 +46,7 @@ impl Request {
         let condition = Condition { exact, retained_only, ..Condition::new(&query, after, HASHER) };
         Request {
             operation: Operation::Append(
-                append_of(entry).with_condition(Some(condition.clone())).with_names(query, HASHER),
+                append_of(entry).with_condition(Some(condition.clone())).with_names(query),
             ),
             intent: Intent { conditions: vec![(item, condition)], ..Intent::default() },
         }
@@ -57,7 +57,7 @@ impl Request {
         let Operation::Append(mut append) = self.operation else { return self };
         for (item, condition) in other.intent.conditions {
             let query = Query::new(vec![item.clone()]).expect("a query within its bounds");
-            append = append.and_condition(condition.clone(), query, HASHER);
+            append = append.and_condition(condition.clone(), query);
             self.intent.conditions.push((item, condition));
         }
         Request { operation: Operation::Append(append), intent: self.intent }

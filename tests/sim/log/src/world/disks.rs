@@ -6,6 +6,7 @@ use crate::disk_faults::DiskFault;
 use crate::faults::Fault;
 use crate::member::Member;
 use crate::real::{DiskError, ScrubFindings};
+use crate::terms::TERM_KEY;
 use crate::violation::{Violation, violation};
 use synod_paxos::{Input, Instant, MemberId, Node, Output, Slot};
 
@@ -148,7 +149,9 @@ impl World {
     /// Starts a second process on a copy of a member's volume, which dials every running member and then ends.
     pub fn start_copy(&mut self, id: MemberId, seed: u64) -> bool {
         let Some(member) = self.members.get(&id).filter(|m| !m.destroyed) else { return false };
-        let Ok(mut copy) = Node::new(member.disk.boot_copy(), Instant(0), seed) else { return false };
+        let Ok(mut copy) = Node::new(member.disk.boot_copy(), Instant(0), seed, TERM_KEY) else {
+            return false;
+        };
         self.coverage.count_fault(Fault::Cloned);
         self.trace.step(self.now, 21, id.0, seed);
         self.trace.line(self.now, || format!("a copy of {id:?} starts"));

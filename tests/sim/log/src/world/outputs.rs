@@ -277,7 +277,6 @@ impl World {
         match value {
             Value::NoOp => self.coverage.count_rule(Rule::NoOpChosen),
             Value::LeaderStart { .. }
-            | Value::KeyedLeaderStart { .. }
             | Value::SnapshotPoint
             | Value::Trim { .. }
             | Value::Recovered { .. } => {}

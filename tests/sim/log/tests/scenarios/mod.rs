@@ -46,7 +46,7 @@ impl Log {
         genesis.settings.retention.entries = Some(2);
         let (slots, files, worker) = Default::default();
         let mut log = Log { state: SystemState::new(&genesis), slots, files, worker, now: START };
-        log.choose(&Value::KeyedLeaderStart { ballot: BALLOT, key: TERM_KEY });
+        log.choose(&Value::LeaderStart { ballot: BALLOT, key: TERM_KEY });
         log
     }
 

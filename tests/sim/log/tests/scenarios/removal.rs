@@ -69,9 +69,7 @@ impl Log {
 
     fn conditional(&self, query: Query, after: u64) -> Append {
         let condition = Condition::new(&query, Index(after), self.state.hasher());
-        Append::plain(vec!["next".into()])
-            .with_condition(Some(condition))
-            .with_names(query, self.state.hasher())
+        Append::plain(vec!["next".into()]).with_condition(Some(condition)).with_names(query)
     }
 }
 

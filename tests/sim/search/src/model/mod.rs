@@ -233,7 +233,7 @@ impl Model {
         let own = facts.votes.iter().filter(|((_, under), _)| Some(*under) == facts.proposes);
         let spent = own.clone().any(|((slot, _), _)| slot.0 >= self.bounds.slots);
         let starts = |value: &Bytes| match Value::decode(value.clone()) {
-            Ok(Value::LeaderStart { ballot }) => Some(ballot) == facts.proposes,
+            Ok(Value::LeaderStart { ballot, .. }) => Some(ballot) == facts.proposes,
             _ => false,
         };
         let settled = spent || own.clone().any(|(_, value)| starts(value));

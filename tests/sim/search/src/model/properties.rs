@@ -91,7 +91,7 @@ fn applied_is_chosen(model: &Model, chosen: &Chosen, state: &State) -> bool {
 fn validity_holds(state: &State) -> bool {
     state.votes().all(|(_, _, ballot, value)| match Value::decode(value.clone()) {
         Ok(Value::NoOp | Value::Configuration(_)) => true,
-        Ok(Value::LeaderStart { ballot: started }) => started <= ballot,
+        Ok(Value::LeaderStart { ballot: started, .. }) => started <= ballot,
         Ok(Value::Batch { commands, .. }) => commands.iter().all(|command| match &command.operation {
             Operation::Append(append) => {
                 append.entries.iter().all(|e| e.payload.len() as u64 == command.origin.member.0)
