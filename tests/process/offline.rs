@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Output};
 use synod_log::query::TermKey;
-use synod_log::value::{self, Append, Fields, Operation, Origin, Value};
+use synod_log::value::{self, Append, Operation, Origin, Value};
 use synod_log::{Genesis, SystemState};
 use synod_member::storage::{DIRECTORY, IndexExtent, Options, open, open_with};
 use synod_paxos::{
@@ -40,8 +40,7 @@ fn batch(slot: u64, entry: &str) -> SlotRecord {
     let append = Append::plain(vec![Bytes::from(entry.to_owned())]);
     let calls = vec![value::Command { origin, operation: Operation::Append(append) }];
     let value =
-        Value::Batch { ballot, advance: std::time::Duration::ZERO, fields: Fields::NONE, commands: calls }
-            .encode();
+        Value::Batch { ballot, advance: std::time::Duration::ZERO, time: None, commands: calls }.encode();
     let checksum = slot_record::checksum(CLUSTER, Slot(slot), ballot, &value);
     SlotRecord { slot: Slot(slot), ballot, chosen: true, value, checksum }
 }

@@ -22,7 +22,7 @@ use synod_files::history::{Cache, Direction, FileReader};
 use synod_log::history::{HistoryFile, LocalCopy, Range};
 use synod_log::query::{NameDigest, digest_tag, name_digest};
 use synod_log::state_machine::DemotionPhase;
-use synod_log::value::{Append, Entry, Fields, HistoryOperation, Operation, SystemEntryKind, Value};
+use synod_log::value::{Append, Entry, HistoryOperation, Operation, SystemEntryKind, Value};
 use synod_log::{ClusterId, Index, Slot, SystemState, limits};
 
 /// Number of tombstones in one slot.
@@ -66,8 +66,8 @@ impl ErasurePlan {
             }
             operations.push(HistoryOperation::Purge.into());
             let mut value = Value::internal_batch(state.highest_ballot(), operations);
-            if let Value::Batch { fields, .. } = &mut value {
-                *fields = Fields::with_time(Some(state.entry_time()));
+            if let Value::Batch { time, .. } = &mut value {
+                *time = state.entry_time().for_entry();
             }
             values.push(value);
         }

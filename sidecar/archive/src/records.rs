@@ -306,12 +306,12 @@ impl LogView {
             w.u32(self.recoveries);
             write_members(&self.members, w);
             w.u64(self.trimmed.0);
-            self.manifest.encode(w);
+            w.derived(&*self.manifest);
             self.end.write(w);
             w.list(&self.points, |w, (slot, index)| [slot.0, index.0].into_iter().for_each(|n| w.u64(n)));
-            self.checkpoints.write(w);
+            w.derived(&self.checkpoints);
             w.u64(self.trim_limit.0);
-            self.demotions.write(w);
+            w.derived(&self.demotions);
             w.u64(self.last_deletion.0);
             w.option(self.copy_of, |w, source| w.array(&source.0));
         })
@@ -329,12 +329,12 @@ impl LogView {
                 recoveries: r.u32()?,
                 members: read_members(r)?,
                 trimmed: Slot(r.position("slot")?),
-                manifest: Arc::new(Manifest::decode(r)?),
+                manifest: Arc::new(r.derived()?),
                 end: Position::read(r)?,
                 points: r.list("snapshot points", limits::SNAPSHOT_POINTS, 16, point)?,
-                checkpoints: Checkpoints::read(r)?,
+                checkpoints: r.derived()?,
                 trim_limit: Index(r.u64()?),
-                demotions: Demotions::read(r)?,
+                demotions: r.derived()?,
                 last_deletion: Index(r.position("index")?),
                 copy_of: r.option(|r| r.array().map(ClusterId))?,
             })

@@ -24,8 +24,7 @@ macro_rules! impl_minus {
 }
 impl_minus!(u64, usize, Duration);
 
-/// The log time `span` after `now`. It saturates at the latest time that can be stored, about 584 years, so that a state never
-/// differs from its snapshot.
+/// The log time `span` after `now`. It saturates at about 584 years, so that adding a validated duration cannot overflow.
 pub(crate) fn log_time_after(now: Duration, span: Duration) -> Duration {
     Duration::from_nanos(nanos(now.saturating_add(span)))
 }

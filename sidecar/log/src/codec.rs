@@ -1,9 +1,7 @@
-//! Little-endian encoding of what the core stores: values, system state, genesis.
-//!
-//! Peer messages are protobuf. Everything that is stored or digested is encoded here, because its bytes must
-//! never change and must be the same on every member.
+//! Little-endian bytes, for the formats that are written by hand: batches of appends, the WAL, history files and the archive.
+//! Commands and the replicated state have a [derived encoding](crate::encoding).
 
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use bytes::{Buf, Bytes};
 
@@ -38,12 +36,21 @@ pub enum DecodeError {
         /// The number.
         found: u64,
     },
-    /// Rows are out of order or repeated; no version writes that.
-    #[error("rows are out of order, or one is given twice")]
-    OutOfOrder,
+    /// A derived encoding has a field or a variant that this program does not know, or is not canonical.
+    #[error("unknown field or variant: written by a newer version?")]
+    UnknownField,
+    /// The bytes do not have the structure of their type, or break one of its rules.
+    #[error("malformed: {0}")]
+    Malformed(String),
     /// A text is not valid UTF-8.
     #[error("a name is not UTF-8")]
     NotUtf8,
+}
+
+impl DecodeError {
+    pub(crate) fn malformed(why: impl ToString) -> DecodeError {
+        DecodeError::Malformed(why.to_string())
+    }
 }
 
 /// Decodes shared bytes. Slices of them are shared, not copied.
@@ -63,6 +70,20 @@ impl Reader {
             None | Some(0) => Ok(()),
             Some(missing) => Err(DecodeError::Short { missing }),
         }
+    }
+
+    pub(crate) fn remaining(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// Consumes these bytes if they come next, and returns whether they did.
+    #[inline]
+    pub(crate) fn skip_prefix(&mut self, prefix: &[u8]) -> bool {
+        let is_next = self.bytes.starts_with(prefix);
+        if is_next {
+            self.bytes.advance(prefix.len());
+        }
+        is_next
     }
 
     /// Reads one byte.
@@ -242,6 +263,10 @@ impl Writer {
     /// Returns an empty writer with space for `capacity` bytes.
     pub fn with_capacity(capacity: usize) -> Writer {
         Writer { bytes: Vec::with_capacity(capacity) }
+    }
+
+    pub(crate) fn buffer(&mut self) -> &mut Vec<u8> {
+        &mut self.bytes
     }
 
     /// Writes one byte.

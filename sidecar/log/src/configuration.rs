@@ -1,7 +1,6 @@
 //! Configurations, which say who votes in which slot, and their history (docs: protocol.md,
 //! "Configurations").
 
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::genesis::Genesis;
 use crate::limits;
 use crate::names::{self, NameError};
@@ -10,13 +9,16 @@ use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
+use minicbor::{Decode, Encode};
 
 /// A member as a configuration lists it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct ConfiguredMember {
     /// The name that it was added under, for people; never used as an identity.
+    #[n(0)]
     pub name: String,
     /// Whether it is a voter; otherwise it is a learner.
+    #[n(1)]
     pub voter: bool,
 }
 
@@ -24,19 +26,25 @@ pub struct ConfiguredMember {
 pub type OperationId = [u8; 16];
 
 /// The voters and learners from a slot on.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Configuration {
     /// 1 for the genesis, raised by 1 with each change.
+    #[n(0)]
     pub version: u64,
     /// The slot of the entry that created it; 0 for the genesis.
+    #[n(1)]
     pub slot: Slot,
     /// The first slot that it governs: `slot + alpha`; 1 for the genesis.
+    #[n(2)]
     pub effective_from: Slot,
     /// All members.
+    #[n(3)]
     pub members: BTreeMap<MemberId, ConfiguredMember>,
     /// The operation that created it; zeros for the genesis.
+    #[cbor(n(4), with = "minicbor::bytes")]
     pub operation: OperationId,
     /// The member that this configuration removed from the previous one, if any.
+    #[n(5)]
     pub removed: Option<(MemberId, String)>,
 }
 
@@ -69,23 +77,31 @@ impl Configuration {
 }
 
 /// The change in a configuration entry, which concerns one member.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
 pub enum Change {
     /// Adds a new learner.
+    #[n(0)]
     AddLearner {
         /// Its id, which was never used in this cluster.
+        #[n(0)]
         member: MemberId,
         /// Its name.
+        #[n(1)]
         name: String,
     },
     /// Makes a learner a voter.
+    #[n(1)]
     Promote {
         /// The learner.
+        #[n(0)]
         member: MemberId,
     },
     /// Removes a voter or learner permanently.
+    #[n(2)]
     Remove {
         /// The member to remove.
+        #[n(0)]
         member: MemberId,
     },
 }
@@ -102,13 +118,16 @@ impl Change {
 }
 
 /// The content of a configuration entry.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct ConfigurationEntry {
     /// The configuration version that the change is based on.
+    #[n(0)]
     pub expected_version: u64,
     /// Identifies the change, so that a retry gets the outcome of the first attempt.
+    #[cbor(n(1), with = "minicbor::bytes")]
     pub operation: OperationId,
     /// The change to make.
+    #[n(2)]
     pub change: Change,
 }
 
@@ -162,11 +181,14 @@ pub enum ChangeRejected {
 }
 
 /// All configurations since the genesis, in the order of their versions; never empty.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct ConfigurationHistory {
+    #[n(0)]
     alpha: u64,
+    #[n(1)]
     all: Vec<Configuration>,
     /// Every removed id, with the slot of the entry that removed it.
+    #[n(2)]
     removed: BTreeMap<MemberId, Slot>,
 }
 
@@ -372,62 +394,5 @@ impl ConfigurationHistory {
         while self.all.len() > 1 && self.latest().effective_from > slot.next() {
             self.all.pop();
         }
-    }
-
-    pub(crate) fn encode(&self, w: &mut Writer) {
-        w.u64(self.alpha);
-        w.length(self.all.len());
-        for c in &self.all {
-            w.u64(c.version);
-            w.u64(c.slot.0);
-            w.u64(c.effective_from.0);
-            w.array(&c.operation);
-            w.length(c.members.len());
-            for (id, m) in &c.members {
-                w.u64(id.0);
-                w.bool(m.voter);
-                w.bytes(m.name.as_bytes());
-            }
-            w.bool(c.removed.is_some());
-            if let Some((id, name)) = &c.removed {
-                w.u64(id.0);
-                w.bytes(name.as_bytes());
-            }
-        }
-        w.length(self.removed.len());
-        for (id, slot) in &self.removed {
-            w.u64(id.0);
-            w.u64(slot.0);
-        }
-    }
-
-    pub(crate) fn decode(r: &mut Reader) -> Result<ConfigurationHistory, DecodeError> {
-        let alpha = r.u64()?;
-        let count = r.length("configurations", limits::HISTORY, 40)?;
-        let mut all = Vec::with_capacity(count);
-        for _ in 0..count {
-            let (version, slot, effective_from) = (r.u64()?, Slot(r.u64()?), Slot(r.u64()?));
-            let operation = r.array()?;
-            let mut members = BTreeMap::new();
-            for _ in 0..r.length("members", limits::MEMBERS, 13)? {
-                let id = MemberId(r.u64()?);
-                let voter = r.bool()?;
-                members.insert(id, ConfiguredMember { name: r.text("name", limits::NAME_BYTES)?, voter });
-            }
-            let removed = if r.bool()? {
-                Some((MemberId(r.u64()?), r.text("name", limits::NAME_BYTES)?))
-            } else {
-                None
-            };
-            all.push(Configuration { version, slot, effective_from, members, operation, removed });
-        }
-        if all.is_empty() {
-            return Err(DecodeError::OutOfBounds { what: "configurations", found: 0 });
-        }
-        let mut removed = BTreeMap::new();
-        for _ in 0..r.length("removed members", usize::MAX, 16)? {
-            removed.insert(MemberId(r.u64()?), Slot(r.u64()?));
-        }
-        Ok(ConfigurationHistory { alpha, all, removed })
     }
 }

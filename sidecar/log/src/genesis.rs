@@ -1,6 +1,7 @@
 //! The first configuration, which `Initialize` sends to every bootstrap member.
 
-use crate::codec::{DecodeError, Reader, Writer};
+use crate::codec::DecodeError;
+use crate::encoding;
 use crate::limits;
 use crate::names::{self, NameError};
 use crate::settings::{self, Settings, SettingsError};
@@ -9,19 +10,24 @@ use crate::types::{ClusterId, Digest, MemberId};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use bytes::Bytes;
+use minicbor::{Decode, Encode};
 use sha2::{Digest as _, Sha256};
 
 /// The cluster id, its bootstrap members, alpha, and the first settings: format level, limits, election timing
 /// (docs: protocol.md, "Configurations").
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Genesis {
     /// The id of the new cluster.
+    #[n(0)]
     pub cluster: ClusterId,
     /// The bootstrap voters and their names, between 1 and [`limits::MEMBERS`].
+    #[n(1)]
     pub members: BTreeMap<MemberId, String>,
     /// A configuration entry chosen in slot i governs the slots from i + alpha on.
+    #[n(2)]
     pub alpha: u32,
     /// The settings in force until a log entry changes them.
+    #[n(3)]
     pub settings: Settings,
 }
 
@@ -85,16 +91,7 @@ impl Genesis {
 
     /// Encodes the genesis for storage, transfer and digest.
     pub fn encode(&self) -> Bytes {
-        let mut w = Writer::with_capacity(128 + self.members.len() * 40);
-        settings::write(&self.settings, &mut w);
-        w.array(&self.cluster.0);
-        w.u32(self.alpha);
-        w.length(self.members.len());
-        for (member, name) in &self.members {
-            w.u64(member.0);
-            w.bytes(name.as_bytes());
-        }
-        w.finish()
+        encoding::encode(self)
     }
 
     /// Decodes the output of [`Genesis::encode`].
@@ -102,21 +99,9 @@ impl Genesis {
     /// # Errors
     /// Returns an error if the bytes are not a genesis, or one beyond the bounds.
     pub fn decode(bytes: Bytes) -> Result<Genesis, DecodeError> {
-        let mut r = Reader::new(bytes);
-        let settings = settings::read(&mut r)?;
-        let cluster = ClusterId(r.array()?);
-        let alpha = r.u32()?;
-        let count = r.length("members", limits::MEMBERS, 12)?;
-        let mut members = BTreeMap::new();
-        for _ in 0..count {
-            let member = MemberId(r.u64()?);
-            members.insert(member, r.text("name", limits::NAME_BYTES)?);
-        }
-        r.end()?;
-        let genesis = Genesis { cluster, members, alpha, settings };
-        if genesis.members.len() != count || genesis.check_readable().is_err() {
-            return Err(DecodeError::OutOfBounds { what: "genesis", found: count as u64 });
-        }
+        let genesis: Genesis = encoding::decode(bytes)?;
+        settings::check_decoded(&genesis.settings)?;
+        genesis.check_readable().map_err(DecodeError::malformed)?;
         Ok(genesis)
     }
 

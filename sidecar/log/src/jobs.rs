@@ -9,17 +9,22 @@ use crate::types::Index;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
+use minicbor::{Decode, Encode};
 
 /// An entry that is a job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Match {
     /// Its index.
+    #[n(0)]
     pub index: Index,
     /// See [`JobPosition::tick`].
+    #[n(1)]
     pub tick: u64,
     /// Its ordered group. Groups whose hashes collide are ordered as one.
+    #[n(2)]
     pub group: Option<TermHash>,
     /// Its size in bytes, which bounds the response to a claim.
+    #[n(3)]
     pub bytes: u32,
 }
 
@@ -31,11 +36,13 @@ impl Match {
 }
 
 /// A position in each lane.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Cursor {
     /// It has passed the ordinary jobs up to this index.
+    #[n(0)]
     pub index: Index,
     /// It has passed the timers up to this position.
+    #[n(1)]
     pub timer: JobPosition,
 }
 
@@ -77,13 +84,16 @@ impl Cursor {
 }
 
 /// The jobs of one group that its queue's scan has skipped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Backlog {
     /// The group's own cursor.
+    #[n(0)]
     pub after: Cursor,
     /// The queue's cursor when it last skipped a job of the group.
+    #[n(1)]
     pub through: Cursor,
     /// Their number, with those that were deleted since.
+    #[n(2)]
     pub jobs: u64,
 }
 
@@ -94,38 +104,48 @@ impl Backlog {
 }
 
 /// A queue's query for a range of the log, which ends where the next one begins.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct QueryVersion {
     /// It applies to the entries after this index.
+    #[n(0)]
     pub after: Index,
     /// The query.
+    #[n(1)]
     pub query: Query,
 }
 
 /// The timers that a queue had passed when the due clock was rewound. Its scan comes to them a second time.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct FiredTimers {
     /// The end of the log at the rewind.
+    #[n(0)]
     pub(crate) last_index: Index,
     /// The queue's cursor.
+    #[n(1)]
     pub(crate) through: JobPosition,
     /// The cursors of the groups that were behind it.
+    #[n(2)]
     pub(crate) groups: BTreeMap<TermHash, JobPosition>,
 }
 
 /// Decides which entries are the jobs of a queue.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct JobFilter {
     /// At most [`QUEUE_QUERIES`](crate::limits::QUEUE_QUERIES), oldest first.
+    #[n(0)]
     pub versions: Vec<QueryVersion>,
     /// The tag prefix of its groups; empty for none.
+    #[n(1)]
     pub order_by: String,
     /// Whether an entry is still a job after an erasure has redacted it.
+    #[n(2)]
     pub runs_redacted: bool,
     /// The last deletion before the queue's creation, if its follow-up was unfinished then; otherwise 0. The queue never had the
     /// jobs that such deletions take.
+    #[n(3)]
     pub earlier_deletions: Index,
     /// At most [`CLOCK_REWINDS`](crate::limits::CLOCK_REWINDS).
+    #[n(4)]
     pub fired: Vec<FiredTimers>,
 }
 

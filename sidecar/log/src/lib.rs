@@ -59,6 +59,7 @@ mod arithmetic;
 pub mod codec;
 pub mod configuration;
 pub mod due;
+pub mod encoding;
 mod entry;
 pub mod genesis;
 pub mod history;

@@ -8,7 +8,7 @@ use core::time::Duration;
 pub const BATCH_ENTRIES: usize = 4_096;
 /// Maximum size of an encoded value, in bytes: a full batch in which each entry has its own command with the
 /// longest grant, and the longest name or key.
-pub const VALUE_BYTES: usize = BATCH_BYTES + BATCH_ENTRIES * 432 + BATCH_FIELDS_BYTES + 1_024;
+pub const VALUE_BYTES: usize = BATCH_BYTES + BATCH_ENTRIES * 432 + 2_048;
 /// Maximum number of headers of one entry.
 pub const HEADERS: usize = 32;
 /// Maximum length of a header's name, in bytes; the minimum is 1.
@@ -85,8 +85,6 @@ pub const SCHEDULES: usize = 256;
 pub const CRON_BYTES: usize = 255;
 /// Maximum size of a schedule's entry, in bytes.
 pub const SCHEDULE_ENTRY_BYTES: usize = 8 << 10;
-/// Maximum size of a batch's optional fields, encoded, in bytes.
-pub const BATCH_FIELDS_BYTES: usize = 1_024;
 /// Maximum number of commands of one session whose outcomes are remembered until the client confirms that it has
 /// them.
 pub const SESSION_WINDOW: usize = 4_096;
@@ -133,3 +131,5 @@ pub const GAP_NAMES: usize = 1_024;
 pub const FORMER_RULES: usize = 16;
 /// Maximum number of deletions that await their purge. Each member has them in memory.
 pub const TOMBSTONES: u64 = 1 << 20;
+/// Maximum value of a stored position or counter. Real ones never get near it; a larger one could overflow when it is raised.
+pub const COUNTER: u64 = 1 << 62;

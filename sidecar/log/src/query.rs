@@ -1,6 +1,5 @@
 //! Queries over the types and tags of entries, as in the Dynamic Consistency Boundary specification (dcb.events).
 
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::{Entry, SystemEntryKind};
 use crate::limits;
 use crate::terms::check_name;
@@ -8,20 +7,24 @@ pub use crate::terms::{NameDigest, digest_tag, erased_digests, name_digest};
 pub use crate::terms::{QueryError, TermHash, TermHasher, TermKey, category_of, wildcard_category};
 use alloc::string::String;
 use alloc::vec::Vec;
+use minicbor::{Decode, Encode};
 
 /// One alternative of a query. At least one of its lists is not empty.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct QueryItem<T = String> {
     /// The entry has any of these types; empty for any type.
+    #[n(0)]
     pub types: Vec<T>,
     /// The entry has all of these tags; `order:*` stands for any tag of the category `order`.
+    #[n(1)]
     pub tags: Vec<T>,
 }
 
 /// Selects the entries that match any of its items, or every entry if it has none.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Query<T = String> {
     /// At most [`limits::QUERY_ITEMS`] items, with at most [`limits::QUERY_TERMS`] types and tags together.
+    #[n(0)]
     pub items: Vec<QueryItem<T>>,
 }
 
@@ -49,31 +52,6 @@ impl<T> Query<T> {
             0..=limits::TAGS => Ok(()),
             found => Err(QueryError::TooManyTags { found }),
         })
-    }
-
-    pub(crate) fn write(&self, w: &mut Writer, write: impl Fn(&mut Writer, &T)) {
-        w.varint(self.items.len() as u64);
-        for list in self.items.iter().flat_map(|item| [&item.types, &item.tags]) {
-            w.varint(list.len() as u64);
-            list.iter().for_each(|term| write(w, term));
-        }
-    }
-
-    pub(crate) fn read(
-        r: &mut Reader,
-        read: impl Fn(&mut Reader) -> Result<T, DecodeError>,
-    ) -> Result<Query<T>, DecodeError> {
-        let list = |r: &mut Reader| {
-            (0..r.short_length("terms", limits::QUERY_TERMS, 1)?).map(|_| read(r)).collect::<Result<_, _>>()
-        };
-        let items = (0..r.short_length("query items", limits::QUERY_ITEMS, 2)?)
-            .map(|_| Ok(QueryItem { types: list(r)?, tags: list(r)? }))
-            .collect::<Result<_, DecodeError>>()?;
-        let query = Query { items };
-        match query.check_shape() {
-            Ok(()) => Ok(query),
-            Err(_) => Err(DecodeError::OutOfBounds { what: "query", found: query.term_count() as u64 }),
-        }
     }
 }
 

@@ -4,13 +4,15 @@ use crate::limits;
 use crate::types::Index;
 use alloc::string::String;
 use core::hash::Hasher as _;
+use minicbor::{Decode, Encode};
 use sha2::{Digest as _, Sha256};
 use siphasher::sip::SipHasher13;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The hash of a tag, a type or an idempotency key: what the conflict window and the tag index store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TermHash(pub u64);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[cbor(transparent)]
+pub struct TermHash(#[n(0)] pub u64);
 
 /// The first half of a name's SHA-256. Unlike a [`TermHash`], nobody can make it equal that of another's name.
 pub type NameDigest = [u8; 16];
@@ -92,8 +94,9 @@ impl TermHash {
 }
 
 /// The secret with which a log hashes names. Anyone who knows it can search for names that collide.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub struct TermKey(pub [u8; 16]);
+#[derive(Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(transparent)]
+pub struct TermKey(#[cbor(n(0), with = "minicbor::bytes")] pub [u8; 16]);
 
 impl core::fmt::Debug for TermKey {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
@@ -103,8 +106,9 @@ impl core::fmt::Debug for TermKey {
 
 /// The function from names to terms. A log has one for all its life, also after a recovery or a restore, because its history
 /// files store terms (docs: decisions/0195). It is SipHash-1-3, so that no client can choose a name that has the term of another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TermHasher(pub TermKey);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(transparent)]
+pub struct TermHasher(#[n(0)] pub TermKey);
 
 /// The kinds of names. Equal names of different kinds have unrelated terms.
 #[derive(Clone, Copy)]

@@ -10,8 +10,8 @@ use synod_log::configuration::{Change, ConfigurationEntry};
 use synod_log::settings::{ElectionSettings, Limits, Retention};
 use synod_log::state_machine::SystemState;
 use synod_log::value::{
-    Append, Checkpoint, CheckpointOperation, Command, Condition, ConsumerOperation, Entry, Fields,
-    HeaderError, Identity, Operation, Origin, SessionOperation, Value,
+    Append, Checkpoint, CheckpointOperation, Command, Condition, ConsumerOperation, Entry, HeaderError,
+    Identity, Operation, Origin, SessionOperation, Value,
 };
 use synod_log::{
     Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Slot,
@@ -52,7 +52,7 @@ fn round_trips_if_valid(operation: Operation) -> bool {
         assert_round_trips(&Value::Batch {
             ballot: BALLOT,
             advance: Duration::from_nanos(u64::MAX),
-            fields: Fields::with_time(Some(Time(u64::MAX))),
+            time: Time(u64::MAX).for_entry(),
             commands: vec![command],
         });
     }
@@ -224,8 +224,8 @@ fn headers_are_bounded_in_each_field() {
 #[test]
 fn any_valid_time_round_trips() {
     for number in boundary_values(&[Time::LATEST.0]) {
-        let fields = Fields::with_time(Some(Time(number)));
-        let value = Value::Batch { ballot: BALLOT, advance: Duration::ZERO, fields, commands: Vec::new() };
+        let time = Time(number).for_entry();
+        let value = Value::Batch { ballot: BALLOT, advance: Duration::ZERO, time, commands: Vec::new() };
         assert_round_trips(&value);
         let retained = (number > 0).then(|| Time(number).min(Time::LATEST));
         assert_eq!(value.time(), retained);
@@ -342,7 +342,7 @@ fn full_batch_with_the_longest_names_round_trips() {
     assert_round_trips(&Value::Batch {
         ballot: BALLOT,
         advance: Duration::ZERO,
-        fields: Fields::with_time(Some(Time::LATEST)),
+        time: Some(Time::LATEST),
         commands,
     });
     let member = |n| (MemberId(n), name.clone());
@@ -365,10 +365,7 @@ fn full_tables_accept_rows_after_a_removal() {
     }
     fn run(state: &mut SystemState, operation: Operation) {
         let commands = vec![command(operation)];
-        apply(
-            state,
-            &Value::Batch { ballot: BALLOT, advance: Duration::ZERO, fields: Fields::NONE, commands },
-        );
+        apply(state, &Value::Batch { ballot: BALLOT, advance: Duration::ZERO, time: None, commands });
     }
     fn change(state: &mut SystemState, change: Change) {
         let expected_version = state.configurations().latest().version;

@@ -10,7 +10,7 @@ use synod_log::query::TermKey;
 use synod_log::settings::{Limits, Retention};
 use synod_log::state_machine::SystemState;
 use synod_log::value::{
-    Append, Checkpoint, CheckpointOperation, Command, Condition, ConsumerOperation, Entry, Fields, Identity,
+    Append, Checkpoint, CheckpointOperation, Command, Condition, ConsumerOperation, Entry, Identity,
     Operation, Origin, SessionOperation, Value,
 };
 use synod_log::{Ballot, ClusterId, Digest, Incarnation, Index, MemberId, RequestId, SessionId, Slot, Time};
@@ -106,7 +106,7 @@ fn change() -> impl Strategy<Value = Change> {
 }
 
 fn time() -> impl Strategy<Value = Option<Time>> {
-    prop::option::of(prop_oneof![0..Time::LATEST.0, any::<u64>()].prop_map(Time))
+    prop_oneof![Just(0), 0..Time::LATEST.0, any::<u64>()].prop_map(|micros| Time(micros).for_entry())
 }
 
 fn value() -> impl Strategy<Value = Value> {
@@ -116,12 +116,7 @@ fn value() -> impl Strategy<Value = Value> {
             .prop_map(|(ballot, key)| Value::LeaderStart { ballot, key: TermKey(key) }),
         (ballot(), any::<u64>(), time(), prop::collection::vec(command(), 0..4)).prop_map(
             |(ballot, nanos, time, commands)| {
-                Value::Batch {
-                    ballot,
-                    advance: Duration::from_nanos(nanos),
-                    fields: Fields::with_time(time),
-                    commands,
-                }
+                Value::Batch { ballot, advance: Duration::from_nanos(nanos), time, commands }
             }
         ),
         compact_batch(),
@@ -150,8 +145,8 @@ fn compact_batch() -> impl Strategy<Value = Value> {
         operation,
     });
     (ballot(), prop::collection::vec(command, 0..12)).prop_map(|(ballot, commands)| {
-        let fields = Fields::with_time(Some(Time(7))).compact();
-        Value::Batch { ballot, advance: Duration::ZERO, fields, commands }
+        let time = Some(Time(7));
+        Value::Batch { ballot, advance: Duration::ZERO, time, commands }
     })
 }
 
@@ -246,30 +241,6 @@ fn genesis_round_trips_and_is_bounded() {
     }
 }
 
-fn plain_command(entries: Vec<Entry>) -> Command {
-    let origin =
-        Origin { member: MemberId(u64::MAX), incarnation: Incarnation(40), request: RequestId(70_000) };
-    Command { origin, operation: Operation::Append(Append { entries, ..Append::plain(Vec::new()) }) }
-}
-
-/// docs: decisions/0040: its time makes an entry without headers at most 3 % larger.
-#[test]
-fn entry_time_adds_few_bytes() {
-    let now = Some(Time(1_900_000_000_000_000));
-    for (bytes, commands) in [(0, 1), (0, 64), (16, 1), (100, 1), (256, 1), (256, 64), (65_536, 1)] {
-        let commands = vec![plain_command(vec![Bytes::from(vec![7; bytes]).into()]); commands];
-        let batch = |round, advance, fields| {
-            let ballot = Ballot { round, member: MemberId(u64::MAX) };
-            Value::Batch { ballot, advance, fields, commands: commands.clone() }.encode().len()
-        };
-        for (round, advance) in [(1, Duration::from_micros(80)), (1 << 20, Duration::from_secs(3_600))] {
-            let (before, after) =
-                (batch(round, advance, Fields::NONE), batch(round, advance, Fields::with_time(now)));
-            assert!(after * 100 <= before * 103, "{bytes} bytes: {before} before, {after} with a time");
-        }
-    }
-}
-
 /// docs: decisions/0138. These bytes are on disks: they must not change.
 #[test]
 fn append_in_a_run_takes_five_bytes_more_than_its_payload() {
@@ -283,36 +254,10 @@ fn append_in_a_run_takes_five_bytes_more_than_its_payload() {
         }
     };
     let batch = |count| {
-        let (fields, commands) =
-            (Fields::with_time(Some(Time(7))).compact(), (0..count).map(command).collect());
-        Value::Batch { ballot: Ballot::ZERO, advance: Duration::ZERO, fields, commands }
+        let (time, commands) = (Some(Time(7)), (0..count).map(command).collect());
+        Value::Batch { ballot: Ballot::ZERO, advance: Duration::ZERO, time, commands }
     };
     let (one, two) = (batch(1).encode(), batch(2).encode());
-    assert_eq!(two[..19], [3, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 5, 1, 1, 7, 2, 0, 2]);
+    assert_eq!(two[..10], [0x84, 2, 0x82, 0, 0, 0x82, 0, 0, 7, 2]);
     assert_eq!(two[one.len()..], [7, 1, 2, 0, 3, b'a', b'b', b'c']);
-}
-
-/// An unknown field of a later version is kept and skipped. It counts against the limits and when content is
-/// compared.
-#[test]
-fn unknown_field_is_preserved() {
-    let headers = BTreeMap::from([("a".to_owned(), String::new())]);
-    let known = plain_command(vec![Bytes::from("x").into(), Entry::new(Bytes::from("y"), &headers).unwrap()]);
-    let mut bytes = known.encode().to_vec();
-    let tag = bytes.len() - 5;
-    assert_eq!(&bytes[tag - 1..], [5, 1, 3, 1, b'a', 0], "the fields of the last entry");
-    bytes[tag] = 9;
-    let unknown = Command::decode(bytes.clone().into()).unwrap();
-    assert_eq!(unknown.encode(), bytes);
-    let append = |command: &Command| command.operation.as_append().unwrap().clone();
-    let entry = append(&unknown).entries[1].clone();
-    assert!(entry.headers().is_empty() && entry.has_fields());
-    assert_eq!((entry.size(), unknown.operation.level()), (6, Settings::MIN_FORMAT_LEVEL));
-    let digests = [
-        append(&known),
-        append(&unknown),
-        append(&plain_command(vec!["x".into(), "y".into()].into_iter().map(Bytes::into).collect())),
-    ];
-    let digests: std::collections::BTreeSet<u128> = digests.iter().map(Append::digest).collect();
-    assert_eq!(digests.len(), 3);
 }

@@ -13,8 +13,8 @@ use synod_log::settings::Settings;
 use synod_log::state_machine::SystemState;
 use synod_log::state_machine::history::{HistoryOperation, Progress, Report, Work};
 use synod_log::value::{
-    Append, Command, Condition, ConsumerOperation, DemotionOperation, Entry, Fields, Identity, Operation,
-    Origin, SessionOperation, SystemEntryKind, Value,
+    Append, Command, Condition, ConsumerOperation, DemotionOperation, Entry, Identity, Operation, Origin,
+    SessionOperation, SystemEntryKind, Value,
 };
 use synod_paxos::{
     AdminCommand, Ballot, ClusterId, DurableState, Incarnation, Index, Input, Instant, MemberId, Node,
@@ -45,8 +45,8 @@ pub(crate) fn all_seeds() -> Vec<Seed> {
         }
     }
     let commands = operations().into_iter().flat_map(|operation| vec![command(operation); 2]).collect();
-    let fields = Fields::with_time(Some(Time(1))).compact();
-    let compact = Value::Batch { ballot: Ballot::ZERO, advance: Duration::ZERO, fields, commands };
+    let time = Some(Time(1));
+    let compact = Value::Batch { ballot: Ballot::ZERO, advance: Duration::ZERO, time, commands };
     seeds.push(("value", "seed-compact".into(), compact.encode().to_vec()));
     let single = Genesis { members: BTreeMap::from([(MemberId(9), "alone".to_owned())]), ..genesis() };
     let other = Genesis { alpha: 2, ..genesis() };
@@ -163,13 +163,13 @@ fn values() -> Vec<Value> {
         values.push(Value::Batch {
             ballot,
             advance: Duration::from_millis(5),
-            fields: Fields::NONE,
+            time: None,
             commands: vec![command(operation)],
         });
     }
     let both: Vec<Command> = operations().into_iter().map(command).collect();
-    for fields in [Fields::NONE, Fields::with_time(Some(Time(1_900_000_000_000_000)))] {
-        values.push(Value::Batch { ballot, advance: Duration::ZERO, fields, commands: both.clone() });
+    for time in [None, Some(Time(1_900_000_000_000_000))] {
+        values.push(Value::Batch { ballot, advance: Duration::ZERO, time, commands: both.clone() });
     }
     values.extend((0..64).map(|_| Value::NoOp));
     values.extend([

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 use synod_log::Genesis;
-use synod_log::value::{Append, Command, Entry, Fields, LogEntry, Operation, Origin, Value};
+use synod_log::value::{Append, Command, Entry, LogEntry, Operation, Origin, Value};
 use synod_member::storage::{IndexExtent, Opened, Options, StorageError, open_on};
 use synod_paxos::{
     Ballot, ClusterId, DurableState, Incarnation, Index, MemberId, RequestId, Slot, SlotRecord,
@@ -40,9 +40,9 @@ fn batch(slot: u64, chosen: u64) -> SlotRecord {
     let headers = (0..slot % 3).map(|n| (format!("h{n}"), slot.to_string())).collect();
     let headed = Entry::new(entry(2 * slot), &headers).unwrap();
     let append = Append { entries: vec![entry(2 * slot - 1).into(), headed], ..Append::plain(Vec::new()) };
-    let fields = Fields::with_time(Some(Time(slot)));
+    let time = Some(Time(slot));
     let commands = vec![Command { origin, operation: Operation::Append(append) }];
-    let value = Value::Batch { ballot, advance: Duration::ZERO, fields, commands }.encode();
+    let value = Value::Batch { ballot, advance: Duration::ZERO, time, commands }.encode();
     let checksum = slot_record::checksum(CLUSTER, Slot(slot), ballot, &value);
     SlotRecord { slot: Slot(slot), ballot, chosen: slot <= chosen, value, checksum }
 }

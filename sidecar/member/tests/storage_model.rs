@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 use synod_log::Genesis;
-use synod_log::value::{Append, Command, Condition, Fields, Operation, Origin, Value};
+use synod_log::value::{Append, Command, Condition, Operation, Origin, Value};
 use synod_member::storage::{DIRECTORY, IndexExtent, Opened, Options, StorageError, open, open_with};
 use synod_paxos::messages::Counters;
 use synod_paxos::{
@@ -150,7 +150,7 @@ fn batch(slot: u64, expected: Option<u64>, entries: &[&str]) -> SlotRecord {
         Append::plain(vec![Bytes::from("never")]).with_condition(Some(Condition::at_tail(Index(99))));
     let added = Append::plain(entries).with_condition(expected.map(Index).map(Condition::at_tail));
     let commands = vec![command(rejected), command(added)];
-    let value = Value::Batch { ballot, advance: Duration::ZERO, fields: Fields::NONE, commands }.encode();
+    let value = Value::Batch { ballot, advance: Duration::ZERO, time: None, commands }.encode();
     let checksum = slot_record::checksum(CLUSTER, slot, ballot, &value);
     SlotRecord { slot, ballot, chosen: true, value, checksum }
 }

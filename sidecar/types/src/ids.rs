@@ -2,6 +2,7 @@
 
 use core::fmt;
 use core::str::FromStr;
+use minicbor::{Decode, Encode};
 use uuid::Uuid;
 
 /// The text is not a valid id of its kind.
@@ -32,8 +33,9 @@ impl fmt::Display for Hex<'_> {
 }
 
 /// Identity of one data directory: random, minted when an empty volume is first started. Never 0.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct MemberId(pub u64);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[cbor(transparent)]
+pub struct MemberId(#[n(0)] pub u64);
 
 impl MemberId {
     /// No member; the member part of [`Ballot::ZERO`].
@@ -63,8 +65,9 @@ impl fmt::Debug for MemberId {
 }
 
 /// Identity of one log and its members: a UUID, new at every bootstrap and every forced recovery.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ClusterId(pub [u8; 16]);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[cbor(transparent)]
+pub struct ClusterId(#[cbor(n(0), with = "minicbor::bytes")] pub [u8; 16]);
 
 impl FromStr for ClusterId {
     type Err = ParseError;
@@ -87,8 +90,9 @@ impl fmt::Debug for ClusterId {
 }
 
 /// SHA-256 of an encoded genesis, a value, or a checkpoint.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Digest(pub [u8; 32]);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[cbor(transparent)]
+pub struct Digest(#[cbor(n(0), with = "minicbor::bytes")] pub [u8; 32]);
 
 impl FromStr for Digest {
     type Err = ParseError;
@@ -121,15 +125,16 @@ impl fmt::Debug for Digest {
 macro_rules! counter {
     ($(#[$doc:meta])* $name:ident, $short:literal) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-        pub struct $name(pub u64);
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode)]
+        #[cbor(transparent)]
+        pub struct $name(#[n(0)] pub u64);
 
         impl $name {
-            /// The next higher number.
+            /// The next higher number. It saturates, since a number from outside can be the highest.
             #[inline]
             #[must_use]
             pub fn next(self) -> Self {
-                Self(self.0 + 1)
+                self.plus(1)
             }
 
             /// The next lower number; 0 stays 0.
@@ -208,11 +213,13 @@ counter!(
 
 /// A proposer's number. Ballots are totally ordered, and each belongs to one member, so equal ballots have
 /// equal values (*Paxos Made Simple*, section 2.2).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Ballot {
     /// Raised for every attempt to lead.
+    #[n(0)]
     pub round: u64,
     /// The member that leads under this ballot.
+    #[n(1)]
     pub member: MemberId,
 }
 
@@ -245,12 +252,18 @@ impl fmt::Debug for Ballot {
 
 /// Wall-clock time at the leader when an entry was proposed: microseconds since the beginning of 1970 (UTC).
 /// Only due times depend on it, and never on one member's clock (docs: decisions/0166).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Time(pub u64);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode)]
+#[cbor(transparent)]
+pub struct Time(#[n(0)] pub u64);
 
 impl Time {
     /// The end of the year 9999, the last time that a calendar with four-digit years can show.
     pub const LATEST: Time = Time(253_402_300_799_999_999);
+
+    /// This time as an entry can have it: at most [`Time::LATEST`], and none for 0, which stands for a clock that was never read.
+    pub fn for_entry(self) -> Option<Time> {
+        (self > Time(0)).then_some(self.min(Time::LATEST))
+    }
 }
 
 /// Nanoseconds on the member's own monotonic clock, which also counts suspended time.

@@ -6,6 +6,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 
 /// Maximum number of types and categories in all rules together.
 pub const SELECTORS: usize = 256;
@@ -16,44 +17,57 @@ pub const NAME_BYTES: usize = 255;
 pub const MAX_KEEP_LAST: u64 = 10_000;
 
 /// The entries that a rule governs.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
 pub enum Selector {
     /// Entries of these types, whatever their streams.
-    Types(Vec<String>),
+    #[n(0)]
+    Types(#[n(0)] Vec<String>),
     /// The streams of this category: `order` for `order:17`.
-    Category(String),
+    #[n(1)]
+    Category(#[n(0)] String),
 }
 
 /// How long a rule keeps its entries. Durations are in log time, from 1 s to 100 years.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
 pub enum Lifetime {
     /// Until they are deleted.
+    #[n(0)]
     Forever,
     /// For this long after each was appended.
-    MaxAge(Duration),
+    #[n(1)]
+    MaxAge(#[n(0)] Duration),
     /// The whole stream, for this long after its last entry. Only for a category.
-    MaxIdle(Duration),
+    #[n(2)]
+    MaxIdle(#[n(0)] Duration),
     /// This many of the newest entries of each stream, at least 1. Only for a category.
-    KeepLast(u64),
+    #[n(3)]
+    KeepLast(#[n(0)] u64),
 }
 
 /// One retention rule.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Rule {
     /// What it governs.
+    #[n(0)]
     pub selector: Selector,
     /// What it keeps.
+    #[n(1)]
     pub lifetime: Lifetime,
 }
 
 /// The retention rules of a log. Entries without a rule have the [default](crate::settings::Retention).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Policy {
     /// At most one rule for each type and each category.
+    #[n(0)]
     pub rules: Vec<Rule>,
     /// For how long after a change the former rules still protect their entries. Default 1 h.
+    #[n(1)]
     pub grace_period: Duration,
     /// The time within which erased entries leave every volume. Default 7 days.
+    #[n(2)]
     pub purge_within: Duration,
 }
 

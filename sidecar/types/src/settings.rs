@@ -3,6 +3,7 @@
 //! configuration, never a flag).
 
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 
 /// Maximum size of an application entry, in bytes: its payload plus its headers as they are stored.
 pub const ENTRY_BYTES: usize = 1 << 20;
@@ -25,12 +26,14 @@ const MIN_HEARTBEAT: Duration = Duration::from_millis(20);
 const MAX_ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Election timing. It is replicated, so that all members use the same.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct ElectionSettings {
     /// Interval of the leader's heartbeats; at least 20 ms. Default 100 ms.
+    #[n(0)]
     pub heartbeat: Duration,
     /// How long a follower waits for a silent leader before it campaigns, and the longest lease; 10
     /// heartbeats to 60 s. Default 1 s.
+    #[n(1)]
     pub timeout: Duration,
 }
 
@@ -55,16 +58,20 @@ impl ElectionSettings {
 }
 
 /// Limits that decide how an entry is applied. They lie within the bounds above.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Limits {
     /// Maximum payload of an entry, in bytes. The default, [`ENTRY_BYTES`], is also the highest
     /// value.
+    #[n(0)]
     pub entry_bytes: u32,
     /// Maximum payload of a call, in bytes. The default, [`BATCH_BYTES`], is also the highest value.
+    #[n(1)]
     pub request_bytes: u32,
     /// Maximum number of sessions, remembered calls and idempotency keys together. Default 100,000.
+    #[n(2)]
     pub session_rows: u32,
     /// A session expires when it was not used for this long, in log time. Default 1 h.
+    #[n(3)]
     pub session_idle: Duration,
 }
 
@@ -80,44 +87,58 @@ impl Default for Limits {
 }
 
 /// The default retention, for entries without a rule. Those beyond any of these bounds may be removed; without a bound none are.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Retention {
     /// Number of newest entries to keep.
+    #[n(0)]
     pub entries: Option<u64>,
     /// Bytes of the newest entries to keep, as their slots store them.
+    #[n(1)]
     pub bytes: Option<u64>,
     /// Maximum age of the entries to keep, in log time.
+    #[n(2)]
     pub age: Option<Duration>,
 }
 
 /// The settings in force after an applied slot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Settings {
     /// 1 in the genesis, raised by 1 with each change.
+    #[n(0)]
     pub version: u64,
     /// Election timing.
+    #[n(1)]
     pub election: ElectionSettings,
     /// Whether leaders read locally under a lease. Default false, since leases trust the rates of clocks.
+    #[n(2)]
     pub leases: bool,
     /// How far the clock rates of two members may differ, in percent. The leader shortens its leases by it.
     /// Default 5, at most 20.
+    #[n(3)]
     pub clock_drift_percent: u32,
     /// Limits of entries, calls and sessions.
+    #[n(4)]
     pub limits: Limits,
     /// What the log keeps.
+    #[n(5)]
     pub retention: Retention,
     /// Entries with an idempotency key are kept for at least this long, in log time, whatever the retention. Default
     /// 10 minutes.
+    #[n(6)]
     pub deduplication_window: Duration,
     /// Number of terms in the conflict window. The default, [`CONFLICT_WINDOW`], is also the highest value; simulations
     /// lower it.
+    #[n(7)]
     pub conflict_window: u32,
     /// Bytes of slots after which their entries are sealed into a history file; at most a sixteenth of the volume counts.
     /// The default, [`SEAL_BYTES`], is also the highest value.
+    #[n(8)]
     pub seal_bytes: u64,
     /// Number of slots between two points at which members compare their chains. Default 1,024.
+    #[n(9)]
     pub chain_interval: u32,
     /// The format level that entries may use; it never falls.
+    #[n(10)]
     pub format_level: u32,
 }
 
@@ -161,7 +182,7 @@ pub enum SettingsError {
     /// The idle timeout of sessions is out of range.
     #[error("the idle time of a session must be between 1 s and 100 years")]
     SessionIdle,
-    /// A retention whose value is reserved for "no bound", or too long.
+    /// A retention that is out of range.
     #[error("a retention must be below 2^64 - 1 entries or bytes, and at most 100 years")]
     Retention,
     /// A deduplication window that is too long.
@@ -211,7 +232,6 @@ impl Settings {
     pub fn validate(&self) -> Result<(), SettingsError> {
         self.election.validate()?;
         self.check_readable()?;
-        // The maximum of each type is stored for "no bound", and durations are stored in nanoseconds.
         let Retention { entries, bytes, age } = self.retention;
         let counts = [entries, bytes].into_iter().flatten();
         if counts.max() == Some(u64::MAX) || age.is_some_and(|age| age > MAX_DURATION) {

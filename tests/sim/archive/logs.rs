@@ -10,13 +10,13 @@ use synod_archive::{Error, LogView, Position, Result, Source, Target};
 use synod_log::history::{Content, FileKey, HistoryFile, Layout, Range};
 use synod_log::state_machine::Effect;
 use synod_log::value::{
-    Append, Checkpoint, CheckpointOperation, Command, Fields, LogEntry, Operation, Origin, Value,
+    Append, Checkpoint, CheckpointOperation, Command, LogEntry, Operation, Origin, Value,
 };
 use synod_log::{
     Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, Slot, SystemState, Time,
 };
-use synod_sim::TERM_KEY;
 use synod_sim::run::{Effort, Keep, run_without_workloads};
+use synod_sim::terms::TERM_KEY;
 
 /// A second in the unit of [`Time`].
 pub(super) const SECOND: u64 = 1_000_000;
@@ -135,11 +135,11 @@ impl Log {
         let origin =
             Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(self.end().0) };
         let commands = operations.into_iter().map(|operation| Command { origin, operation }).collect();
-        let fields = Fields::with_time(Some(self.clock.max(self.last().entry_time())));
+        let time = Some(self.clock.max(self.last().entry_time()));
         self.push(&Value::Batch {
             ballot: self.last().highest_ballot(),
             advance: Duration::from_secs(1),
-            fields,
+            time,
             commands,
         })
     }

@@ -9,7 +9,7 @@ use synod_log::query::TermKey;
 use synod_log::settings::{ElectionSettings, Limits, Retention};
 use synod_log::state_machine::SystemState;
 use synod_log::value::{
-    Append, Checkpoint, CheckpointOperation, Command, Condition, ConsumerOperation, Entry, Fields, Identity,
+    Append, Checkpoint, CheckpointOperation, Command, Condition, ConsumerOperation, Entry, Identity,
     Operation, Origin, SessionOperation, Value,
 };
 use synod_log::{
@@ -199,9 +199,9 @@ impl RequestGenerator {
             let calls = (0..self.byte() % 4)
                 .map(|_| Command { origin, operation: self.operation(*state.settings()) });
             let calls = calls.filter(|call| call.validate().is_ok()).collect();
-            let fields = Fields::with_time(self.optional_number().map(Time));
+            let time = self.optional_number().and_then(|micros| Time(micros).for_entry());
             let advance = Duration::from_nanos(self.number());
-            values.push(Value::Batch { ballot: BALLOT, advance, fields, commands: calls });
+            values.push(Value::Batch { ballot: BALLOT, advance, time, commands: calls });
         }
         values
     }

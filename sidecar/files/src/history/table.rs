@@ -64,7 +64,7 @@ impl<T: Record> Block for Node<T> {
             records.push(T::read(records.last(), &mut columns)?);
         }
         if records.is_empty() || !records.is_sorted_by(|one, next| one.compare(next).is_lt()) {
-            return Err(DecodeError::OutOfOrder);
+            return Err(DecodeError::Malformed("the keys of a block are out of order".into()));
         }
         let children = if height == 0 { 0 } else { count };
         let children = (0..children).map(|_| Pointer::read(&mut r)).collect::<Result<_, _>>()?;

@@ -1,24 +1,23 @@
-//! Optional fields of a batch and of an entry: each has a tag, a length and bytes.
+//! The optional fields of an entry: each has a tag, a length and bytes.
 //!
-//! An unknown field from a later version is kept unchanged and skipped, so a new field needs no new encoding.
-//! If no decision that members must make alike depends on it, it needs no new format level
-//! (docs: decisions/0040). In every version its bytes count against the limits and when content is compared,
-//! except those of an idempotency key, and of a trace in comparisons.
+//! A new field takes the next tag, and needs a new format level: an unknown one is an error. The bytes of the fields count against the
+//! limits and when content is compared, except those of an idempotency key, and of a trace in comparisons.
 
+use super::LAST_TAG;
 use crate::codec::{DecodeError, Reader, Writer};
 use bytes::Bytes;
 
 /// Fields in ascending order of their tags; may be empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Fields {
+pub(crate) struct Fields {
     encoded: Bytes,
     /// The [`bit`] of each tag. An entry is asked for a dozen rare fields on its way into the log, and this answers without parsing.
     present: u16,
 }
 
-/// The tags of later versions share the highest bit.
 const fn bit(tag: u8) -> u16 {
-    1 << if tag < 15 { tag } else { 15 }
+    const { assert!((LAST_TAG as u32) < u16::BITS) };
+    1 << tag
 }
 
 /// The first field's tag and bytes, and the rest; `None` if there is no valid one.
@@ -40,12 +39,7 @@ fn split_field(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 
 impl Fields {
     /// No fields.
-    pub const NONE: Fields = Fields { encoded: Bytes::new(), present: 0 };
-
-    /// Returns fields with a single one.
-    pub(super) fn one(tag: u8, bytes: &[u8]) -> Fields {
-        Fields::NONE.with(tag, Some(bytes))
-    }
+    pub(crate) const NONE: Fields = Fields { encoded: Bytes::new(), present: 0 };
 
     /// Encodes fields that are in ascending order, and take about `capacity` bytes.
     pub(super) fn encode<'a>(fields: impl Iterator<Item = (u8, &'a [u8])>, capacity: usize) -> Fields {
@@ -64,12 +58,12 @@ impl Fields {
     }
 
     /// Size of the encoded fields, in bytes.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.encoded.len()
     }
 
     /// Whether there is no field.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.encoded.is_empty()
     }
 
@@ -128,6 +122,9 @@ impl Fields {
             let Some((tag, _, next)) = split_field(rest) else {
                 return Err(DecodeError::OutOfBounds { what: "optional field", found: rest.len() as u64 });
             };
+            if tag > LAST_TAG {
+                return Err(DecodeError::Unknown { what: "field of an entry", found: tag.into() });
+            }
             if tag <= last {
                 return Err(DecodeError::OutOfBounds { what: "order of fields", found: u64::from(tag) });
             }

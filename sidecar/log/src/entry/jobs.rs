@@ -8,13 +8,16 @@ use crate::terms::TermHash;
 use crate::types::{Index, Time};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use minicbor::{Decode, Encode};
 
 /// The place of a job in the order of its queue's scan.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct JobPosition {
     /// The tick at which it is due; 0 if it is no timer.
+    #[n(0)]
     pub tick: u64,
     /// The index of its entry.
+    #[n(1)]
     pub index: Index,
 }
 

@@ -5,12 +5,12 @@ mod jobs;
 mod markers;
 mod tags;
 
-pub use fields::Fields;
 pub use jobs::JobPosition;
 pub use markers::SystemEntryKind;
 pub use tags::KeyRecord;
 
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::encoding::{Decoded, Encoded};
 use crate::limits;
 use crate::owner::Owner;
 use crate::types::Time;
@@ -18,6 +18,10 @@ use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use bytes::Bytes;
+use fields::Fields;
+use minicbor::bytes::ByteSlice;
+use minicbor::encode::Write;
+use minicbor::{Decode, Decoder, Encode, Encoder};
 
 /// Tag of an entry's headers.
 const HEADERS: u8 = 1;
@@ -35,10 +39,8 @@ const WITHDRAWN: u8 = 8;
 const REDACTED_STREAM: u8 = 9;
 /// Tag of the empty field that marks the report of a job's death.
 const DEATH_REPORT: u8 = 10;
-/// Tag of a batch's time.
-const TIME_TAG: u8 = 1;
-/// Tag of the empty field that selects the compact encoding of a batch's commands.
-const COMPACT_TAG: u8 = 2;
+/// The highest tag that this version knows.
+const LAST_TAG: u8 = DEATH_REPORT;
 
 /// The header with the caller's trace span. A retried append has another span, so this header does not count
 /// when content is compared.
@@ -271,49 +273,17 @@ fn read_headers(bytes: Bytes) -> Result<BTreeMap<String, String>, DecodeError> {
     }
 }
 
-impl Fields {
-    /// Returns the fields of a batch whose entries have this time; no fields without a time.
-    pub fn with_time(time: Option<Time>) -> Fields {
-        let Some(time) = time.filter(|time| *time > Time(0)) else { return Fields::NONE };
-        let mut w = Writer::default();
-        w.varint(time.min(Time::LATEST).0);
-        Fields::one(TIME_TAG, &w.finish())
-    }
-
-    /// Returns the fields of a batch whose commands are encoded compactly. A batch without a time
-    /// has no such encoding.
-    #[must_use]
-    pub fn compact(self) -> Fields {
-        if self.is_empty() { self } else { self.with(COMPACT_TAG, Some(&[])) }
-    }
-
-    /// Whether these fields of a batch select the compact encoding.
-    pub(crate) fn is_compact(&self) -> bool {
-        self.find(COMPACT_TAG).is_some()
+/// For the entry of a schedule, which has no grant. Appended entries are encoded with their append.
+impl<C> Encode<C> for Entry {
+    fn encode<W: Write>(&self, e: &mut Encoder<W>, _: &mut C) -> Encoded<W> {
+        e.array(2)?.bytes(&self.payload)?.bytes(self.fields.bytes())?.ok()
     }
 }
 
-/// The time in the fields of a batch.
-pub(crate) fn batch_time(fields: &Fields) -> Option<Time> {
-    fields.get(TIME_TAG).and_then(|bytes| read_time(bytes).ok())
-}
-
-/// Decodes the fields of a batch and checks that the time is a valid one.
-pub(crate) fn read_batch_fields(r: &mut Reader) -> Result<Fields, DecodeError> {
-    let fields = Fields::read(r, limits::BATCH_FIELDS_BYTES)?;
-    match fields.get(TIME_TAG) {
-        Some(bytes) => read_time(bytes).map(|_| fields),
-        // The time is the first field, and batches without fields use the other encoding.
-        None => Err(DecodeError::OutOfBounds { what: "fields of a batch", found: 0 }),
-    }
-}
-
-fn read_time(bytes: Bytes) -> Result<Time, DecodeError> {
-    let mut r = Reader::new(bytes);
-    let found = r.varint()?;
-    r.end()?;
-    match found {
-        1.. if found <= Time::LATEST.0 => Ok(Time(found)),
-        _ => Err(DecodeError::OutOfBounds { what: "time", found }),
+impl<C> Decode<'_, C> for Entry {
+    fn decode(d: &mut Decoder<'_>, _: &mut C) -> Decoded<Entry> {
+        let (payload, fields): (&ByteSlice, &ByteSlice) = d.decode()?;
+        Entry::from_parts(Bytes::copy_from_slice(payload), Bytes::copy_from_slice(fields), None)
+            .map_err(minicbor::decode::Error::message)
     }
 }

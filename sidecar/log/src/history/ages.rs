@@ -4,30 +4,32 @@
 //! exponential histogram. An entry takes the time of the last append in its bucket, so it can look younger than it is, but never
 //! older. With `maxAge: 10m` it looks younger by at most 12 s, and a year of appends takes about a thousand buckets.
 
-use super::stored::stored;
 use crate::types::Index;
 use crate::violation::{Violation, ensure};
 use alloc::vec::Vec;
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 
 /// A bucket spans at most this long, or one part in [`BUCKETS_PER_AGE`] of its age if that is longer.
 const MIN_SPAN: Duration = Duration::from_millis(500);
 const BUCKETS_PER_AGE: u32 = 50;
 
 /// The entries after those of the previous bucket, and the log times of the first and the last of them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 struct Bucket {
+    #[n(0)]
     through: Index,
+    #[n(1)]
     first: Duration,
+    #[n(2)]
     last: Duration,
 }
-stored!(Bucket: through, first, last);
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Ages {
+    #[n(0)]
     buckets: Vec<Bucket>,
 }
-stored!(Ages: buckets);
 
 impl Ages {
     /// Records that the entries up to `through` are appended at log time `now`.
@@ -52,7 +54,7 @@ impl Ages {
     }
 
     fn count_older(&self, age: Duration, now: Duration) -> usize {
-        self.buckets.partition_point(|bucket| bucket.last + age <= now)
+        self.buckets.partition_point(|bucket| bucket.last.saturating_add(age) <= now)
     }
 
     /// The entries up to this index have reached `age`.
@@ -62,7 +64,7 @@ impl Ages {
 
     /// The log time at which the cutoff rises next; `None` if all entries have reached `age`.
     pub(crate) fn next_cutoff(&self, age: Duration, now: Duration) -> Option<Duration> {
-        Some(self.buckets.get(self.count_older(age, now))?.last + age)
+        Some(self.buckets.get(self.count_older(age, now))?.last.saturating_add(age))
     }
 
     pub(crate) fn check_invariants(&self, last_index: Index, now: Duration) -> Result<(), Violation> {

@@ -4,7 +4,6 @@
 //! entries that are hidden already, so a seal or a rewrite never changes what an application reads.
 
 use super::rules::Rules;
-use super::stored::stored;
 use crate::entry::JobPosition;
 use crate::limits;
 use crate::terms::category_of;
@@ -14,6 +13,7 @@ use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 
 /// The floor of each type that has one.
 pub(crate) type TypeFloors = BTreeMap<String, Index>;
@@ -22,35 +22,43 @@ pub(crate) type TypeFloors = BTreeMap<String, Index>;
 ///
 /// A handler needs time to act on a timer, so a timer counts as activity when it is due. Due times are wall-clock times, and
 /// ages are log time. So the log notes which timers are due now, and releases them when `maxIdle` has passed since.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct TimerRelease {
     /// The streams of the timers up to this position have been examined.
+    #[n(0)]
     pub(crate) scanned: JobPosition,
     /// The timers up to this position were due at the log time `noted_at`.
+    #[n(1)]
     pub(crate) due: JobPosition,
+    #[n(2)]
     pub(crate) noted_at: Duration,
 }
-stored!(TimerRelease: scanned, due, noted_at);
 
 /// The expiry of one type or category.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Floor {
     /// The entries up to this index have expired. It only rises, and outlives its rule.
+    #[n(0)]
     pub index: Index,
     /// The most lenient of its rules in force; `None` if it has none.
+    #[n(1)]
     pub rule: Option<Lifetime>,
     /// The streams that expire with the entries up to this index have their markers. It is `index`, except after a loss.
+    #[n(2)]
     pub(crate) age_scanned: Index,
     /// The same for `maxIdle`, except for the streams that have timers.
+    #[n(3)]
     pub(crate) idle_scanned: Index,
+    #[n(4)]
     pub(crate) timers: TimerRelease,
     /// The newest expiry marker that may be in this category.
+    #[n(5)]
     pub(crate) last_marker: Index,
     /// Set while the category has `keepLast`, whose streams a type's rule does not shorten. These are the floors from before,
     /// so that the rule brings nothing back.
+    #[n(6)]
     pub(crate) frozen: Option<TypeFloors>,
 }
-stored!(Floor: index, rule, age_scanned, idle_scanned, timers, last_marker, frozen);
 
 impl Floor {
     /// The number of entries that each stream keeps, if that is limited.
@@ -60,20 +68,24 @@ impl Floor {
 }
 
 /// All floors of a log: at most [`limits::FLOORS`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Floors {
     /// By type.
+    #[n(0)]
     pub types: BTreeMap<String, Floor>,
     /// By category.
+    #[n(1)]
     pub categories: BTreeMap<String, Floor>,
     /// Raised with every change.
+    #[n(2)]
     pub(crate) version: u64,
     /// The log's last index at the last change. A state read must not end before it, or it would miss markers.
+    #[n(3)]
     pub changed_at: Index,
     /// The newest expiry marker that may be in a category without a row.
+    #[n(4)]
     pub(crate) last_other_marker: Index,
 }
-stored!(Floors: types, categories, version, changed_at, last_other_marker);
 
 /// The lifetime that keeps whatever one of the rules in force keeps. `selects` finds the rule in each set.
 fn most_lenient(rules: &Rules, selects: impl Fn(&Selector) -> bool) -> Option<Lifetime> {

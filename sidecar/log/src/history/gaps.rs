@@ -4,33 +4,40 @@
 //! The log cannot remember each removed entry. It remembers the highest removed index for each name, which can only overstate a gap.
 
 use super::floors::{Floor, Floors};
-use super::stored::stored;
 use crate::limits;
 use crate::query::{Query, TermQuery};
 use crate::terms::{TermHash, TermHasher, category_of};
 use crate::types::Index;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use minicbor::{Decode, Encode};
 
 /// The highest index of each kind of removal, among the entries with one name.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Gap {
     /// Removed or changed for any reason.
+    #[n(0)]
     pub(crate) changed: Index,
     /// Expired, other than by `keepLast`. For a category, the entries that expired only by their type do not count.
+    #[n(1)]
     pub(crate) expired: Index,
     /// For a category: expired only by its type.
+    #[n(2)]
     pub(crate) hole: Index,
     /// Removed by a rule that has since been loosened, so that the floors no longer show it.
+    #[n(3)]
     pub(crate) by_former_rule: Index,
     /// Dropped system entries, by kind.
+    #[n(4)]
     pub(crate) expiry_marker: Index,
+    #[n(5)]
     pub(crate) tombstone: Index,
+    #[n(6)]
     pub(crate) redaction_marker: Index,
     /// The manifest's `change_count` after the last removal of an expired entry or an expiry marker.
+    #[n(7)]
     pub(super) stamp: u64,
 }
-stored!(Gap: changed, expired, hole, by_former_rule, expiry_marker, tombstone, redaction_marker, stamp);
 
 impl Gap {
     pub(crate) fn changed(index: Index) -> Gap {
@@ -54,30 +61,20 @@ impl Gap {
 }
 
 /// Gaps by the term of a type or a category. Tags without a category have the empty one.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct GapTable {
     /// At most [`limits::GAP_NAMES`], beside the names that have rules.
+    #[n(0)]
     rows: BTreeMap<TermHash, Gap>,
     /// Shared by all names without a row.
+    #[n(1)]
     others: Gap,
     /// Of all categories together.
+    #[n(2)]
     any_stream: Gap,
 }
-stored!(GapTable: rows, others, any_stream);
 
 impl GapTable {
-    /// A table for a log of which only the last removed index is known.
-    pub(crate) fn unknown_through(index: Index) -> GapTable {
-        let all = Gap {
-            expired: index,
-            expiry_marker: index,
-            tombstone: index,
-            redaction_marker: index,
-            ..Gap::changed(index)
-        };
-        GapTable { rows: BTreeMap::new(), others: all, any_stream: all }
-    }
-
     fn get(&self, name: TermHash) -> Gap {
         self.rows.get(&name).copied().unwrap_or(self.others)
     }
@@ -165,25 +162,31 @@ impl ItemNames {
 }
 
 /// The entries that are missing from the log.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Gaps {
+    #[n(0)]
     pub(crate) table: GapTable,
     /// For each name with a rule: the default retention may have removed its entries up to this index, before it had the rule.
     /// It is 0 once an administrator has accepted that.
+    #[n(1)]
     pub(crate) protected_after: BTreeMap<TermHash, Index>,
     /// The highest index that the default retention has removed. `None` until the first loss: the manifest's watermark, which
     /// counts losses too, is the same until then.
+    #[n(2)]
     pub(crate) truncated_through: Option<Index>,
     /// The highest index that was ever lost.
+    #[n(3)]
     pub(crate) lost_through: Index,
     /// The highest lost index whose loss no administrator has accepted.
+    #[n(4)]
     pub unaccepted_loss: Index,
     /// The ids of the queues that had no unfinished job among those entries.
+    #[n(5)]
     pub(crate) spared_queues: Vec<u64>,
     /// Whether a rule has kept an entry that the default retention would have removed, or may yet remove.
+    #[n(6)]
     pub has_kept_by_rule: bool,
 }
-stored!(Gaps: table, protected_after, truncated_through, lost_through, unaccepted_loss, spared_queues, has_kept_by_rule);
 
 impl Gaps {
     /// Adds what a task has removed. `stamp` is the manifest's new `change_count`.

@@ -3,9 +3,9 @@
 //! State reads hide such entries, so a rewrite only frees space. It copies the whole file, and with tiering it downloads and uploads
 //! it. So a few replaced rows beside a megabyte of events wait for a deadline.
 
-use super::stored::stored;
 use crate::types::Index;
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 
 /// A file with at most this many bytes of entries is rewritten for any gain.
 pub(super) const SMALL_FILE_BYTES: u64 = 64 << 10;
@@ -20,14 +20,15 @@ pub(super) fn is_worth_rewriting(freed: u64, total: u64) -> bool {
 }
 
 /// Tells from the dictionaries alone whether a file is worth reading. The default says that it always is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(super) struct GarbageEstimate {
     /// At least this many of its entries must have become obsolete...
+    #[n(0)]
     pub(super) threshold: u64,
     /// ...by entries after this index.
+    #[n(1)]
     pub(super) read_through: Index,
 }
-stored!(GarbageEstimate: threshold, read_through);
 
 /// The number and the bytes of the entries that may become obsolete, by the logarithm of their size.
 #[derive(Debug, Default)]

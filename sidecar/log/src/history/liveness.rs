@@ -4,25 +4,28 @@
 
 use super::floors::Floors;
 use super::rules::Rules;
-use super::stored::stored;
 use super::timeline::Timeline;
 use crate::entry::{Entry, JobPosition};
 use crate::types::Index;
 use crate::types::retention::Lifetime;
 use alloc::sync::Arc;
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 
 /// The part of the replicated state at one slot by which retention decides.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Liveness {
     /// Log time.
+    #[n(0)]
     pub(crate) now: Duration,
+    #[n(1)]
     pub(crate) timeline: Timeline,
+    #[cbor(n(2), with = "crate::encoding::shared")]
     pub(crate) rules: Arc<Rules>,
     /// The default retention keeps the entries after this index.
+    #[n(3)]
     pub(crate) default_cutoff: Index,
 }
-stored!(Liveness: now, timeline, rules, default_cutoff);
 
 /// What retention does with an entry. The order of the variants matters: an entry in several streams gets the greatest of their
 /// decisions, so it expires only if it has expired in all of them.

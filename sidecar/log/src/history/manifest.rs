@@ -1,23 +1,23 @@
 //! The manifest: the files that hold the sealed entries.
 
 use super::garbage::GarbageEstimate;
-use super::stored::{Stored, stored};
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
 use crate::types::{Digest, Index};
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 
 /// The indexes `(after, through]`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Range {
     /// The index before the first.
+    #[n(0)]
     pub after: Index,
     /// The last index.
+    #[n(1)]
     pub through: Index,
 }
-stored!(Range: after, through);
 
 impl Range {
     /// Whether the index is in the range.
@@ -53,8 +53,9 @@ pub struct Content {
 
 /// The key that encrypts a file in the archive. It follows from the file's bytes, and not from their digest (docs:
 /// decisions/0162).
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub struct FileKey(pub [u8; 32]);
+#[derive(Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(transparent)]
+pub struct FileKey(#[cbor(n(0), with = "minicbor::bytes")] pub [u8; 32]);
 
 impl core::fmt::Debug for FileKey {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
@@ -63,16 +64,18 @@ impl core::fmt::Debug for FileKey {
 }
 
 /// What is needed to use a file without having all of it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Layout {
     /// The length of the blocks of entries, after which the tables begin.
+    #[n(0)]
     pub data_bytes: u64,
     /// The SHA-256 of the bytes from there on.
+    #[n(1)]
     pub tables: Digest,
     /// The SHA-256 of the file followed by `synod history key`.
+    #[n(2)]
     pub key: FileKey,
 }
-stored!(Layout: data_bytes, tables, key);
 
 impl Default for Layout {
     fn default() -> Layout {
@@ -81,15 +84,20 @@ impl Default for Layout {
 }
 
 /// The copy of a file on which members may rely in place of their own (docs: tiering.md).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
 pub enum RemoteCopy {
     /// There is none, although the archive may have the file as a backup.
+    #[n(0)]
     None,
     /// It was verified under a former cluster id. A restore has copied it; after a recovery, the uploader does.
+    #[n(1)]
     Inherited,
     /// It was read back from the archive of the trim hold.
+    #[n(2)]
     Verified,
     /// It has been found missing or damaged since.
+    #[n(3)]
     Damaged,
 }
 
@@ -104,35 +112,12 @@ pub enum LocalCopy {
     Whole,
 }
 
-impl Stored for FileKey {
-    fn write(&self, w: &mut Writer) {
-        w.array(&self.0);
-    }
-
-    fn read(r: &mut Reader) -> Result<Self, DecodeError> {
-        r.array().map(FileKey)
-    }
-}
-
-impl Stored for RemoteCopy {
-    fn write(&self, w: &mut Writer) {
-        w.u8(*self as u8);
-    }
-
-    fn read(r: &mut Reader) -> Result<Self, DecodeError> {
-        let (all, found) = ([Self::None, Self::Inherited, Self::Verified, Self::Damaged], r.u8()?);
-        all.get(usize::from(found))
-            .copied()
-            .ok_or(DecodeError::Unknown { what: "remote copy", found: found.into() })
-    }
-}
-
 /// A set of queue ids in 64 bits. Like a Bloom filter, it may report a queue that was not inserted, but never misses one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct QueueSet {
+    #[n(0)]
     bits: u64,
 }
-stored!(QueueSet: bits);
 
 impl QueueSet {
     pub(crate) fn insert(&mut self, queue: u64) {
@@ -146,34 +131,45 @@ impl QueueSet {
 
 /// What kept a file's entries when it was last examined, so that its next rewrite is scheduled without reading it. The
 /// default says that it must be examined.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Expiry {
     /// The version of the rules by which the file was examined; `None` if it never was.
+    #[n(0)]
     pub(crate) rules_version: Option<u64>,
     /// The log time of the examination.
+    #[n(1)]
     pub(crate) examined_at: Duration,
     /// The log time at which all entries with a `maxAge` have expired, or the first is overdue by half of its age.
+    #[n(2)]
     pub(crate) due_at: Option<Duration>,
     /// From the first to the last entry that the default retention keeps.
+    #[n(3)]
     pub(crate) kept_by_default: Option<Range>,
     /// From the first to the last expired entry that a consumer or checkpoint holds.
+    #[n(4)]
     pub(crate) held_by_readers: Option<Range>,
     /// From the first to the last expired entry that is an unfinished job.
+    #[n(5)]
     pub(crate) held_by_queues: Option<Range>,
     /// The number of those jobs.
+    #[n(6)]
     pub(crate) job_count: u64,
     /// For each of those jobs, one queue that holds it.
+    #[n(7)]
     pub(crate) queues: QueueSet,
     /// If `maxIdle` or `keepLast` keeps entries: the index up to which their streams were known.
+    #[n(8)]
     pub(crate) streams_through: Option<Index>,
     /// The last entry with the record of an idempotency key; 0 if there is none.
+    #[n(9)]
     pub(crate) last_key: Index,
     /// Whether a deletion has taken a tag from an entry. The file's dictionary no longer lists the entry for that stream, but a
     /// later erasure of the stream must still redact it. A redaction marker sets this too: it names a stream without being in it.
+    #[n(10)]
     pub has_former_tags: bool,
+    #[n(11)]
     pub(super) estimate: GarbageEstimate,
 }
-stored!(Expiry: rules_version, examined_at, due_at, kept_by_default, held_by_readers, held_by_queues, job_count, queues, streams_through, last_key; has_former_tags + estimate;);
 
 impl Expiry {
     /// Whether the file is examined again and again, because no deadline tells when its entries can go.
@@ -183,30 +179,39 @@ impl Expiry {
 }
 
 /// A file as the manifest lists it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct HistoryFile {
     /// It has all remaining entries after this index...
+    #[n(0)]
     pub after: Index,
     /// ...up to this one.
+    #[n(1)]
     pub through: Index,
     /// Its length in bytes.
+    #[n(2)]
     pub length: u64,
     /// Its SHA-256.
+    #[n(3)]
     pub digest: Digest,
     /// The first version of the manifest that lists it.
+    #[n(4)]
     pub version: u64,
     /// Its number of entries.
+    #[n(5)]
     pub entries: u64,
     /// Their size without compression, in bytes.
+    #[n(6)]
     pub entry_bytes: u64,
     /// When it is to be rewritten.
+    #[n(7)]
     pub expiry: Expiry,
     /// Its parts, and its key.
+    #[n(8)]
     pub layout: Layout,
     /// Its copy in object storage.
+    #[n(9)]
     pub remote: RemoteCopy,
 }
-stored!(HistoryFile: after, through, length, digest, version, entries, entry_bytes, expiry, layout, remote);
 
 impl HistoryFile {
     /// Returns a file that is not listed, counted or examined yet.
@@ -264,39 +269,32 @@ impl HistoryFile {
 /// | `last_expired_by_default` | 50 | Which reads get `COMPACTED`? |
 /// | `empty_through()` | 20 | Where does the first file begin? |
 /// | `min_reader_position()` | 20 | Where may a new consumer or queue begin? |
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Manifest {
     /// Raised with each new file.
+    #[n(0)]
     pub version: u64,
     /// At most [`limits::HISTORY_FILES`], ascending and disjoint. No entry remains between them.
+    #[n(1)]
     pub files: Vec<HistoryFile>,
     /// The entries up to this index are in the files, or removed.
+    #[n(2)]
     pub sealed_through: Index,
     /// The highest index that the default retention has removed, or that was lost. Earlier entries may remain.
+    #[n(3)]
     pub last_expired_by_default: Index,
     /// The highest index whose entry was removed or changed for any reason.
+    #[n(4)]
     pub last_changed: Index,
     /// Raised whenever entries are removed or changed, so that apply can tell whether a member's search is out of date.
+    #[n(5)]
     pub change_count: u64,
     /// The deletions up to this index are applied to the files, and their tombstones are dropped.
+    #[n(6)]
     pub purged_through: Index,
 }
-stored!(Manifest: version, files, sealed_through, last_expired_by_default, last_changed, change_count, purged_through);
 
 impl Manifest {
-    /// Encodes the manifest.
-    pub fn encode(&self, w: &mut Writer) {
-        self.write(w);
-    }
-
-    /// Decodes the output of [`Manifest::encode`].
-    ///
-    /// # Errors
-    /// If the bytes are not a manifest.
-    pub fn decode(r: &mut Reader) -> Result<Manifest, DecodeError> {
-        Manifest::read(r)
-    }
-
     /// No entry up to this index remains.
     pub fn empty_through(&self) -> Index {
         self.files.first().map_or(self.sealed_through, |file| file.after)

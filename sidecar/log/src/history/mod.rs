@@ -33,7 +33,6 @@ mod manifest;
 mod plan;
 mod rules;
 mod storage;
-pub(crate) mod stored;
 mod streams;
 mod task;
 mod timeline;
@@ -43,7 +42,6 @@ pub use crate::types::retention::{Lifetime, Policy, PolicyError, Rule, Selector}
 pub(crate) use ages::Ages;
 pub use floors::{Floor, Floors};
 pub(crate) use floors::{TimerRelease, TypeFloors};
-pub(crate) use gaps::GapTable;
 pub use gaps::{Footprint, Gaps};
 pub use liveness::Liveness;
 pub use manifest::{Content, Expiry, FileKey, HistoryFile, Layout, LocalCopy, Manifest, Range, RemoteCopy};

@@ -1,6 +1,5 @@
 //! The rules in force: the current ones, and those that still protect entries during their grace period.
 
-use super::stored::stored;
 use crate::arithmetic::Minus;
 use crate::limits;
 use crate::settings::Retention;
@@ -8,30 +7,35 @@ use crate::types::retention::{Lifetime, Policy, Rule};
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 
 /// Rules that were replaced.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct FormerRules {
     /// The rules.
+    #[n(0)]
     pub rules: Vec<Rule>,
     /// The default retention beside them.
+    #[n(1)]
     pub retention: Retention,
     /// The log time at which they were replaced.
+    #[n(2)]
     pub since: Duration,
 }
-stored!(FormerRules: rules, retention, since);
 
 /// An entry is removed only if the policy and all former rules remove it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Rules {
     /// The newest policy.
+    #[n(0)]
     pub policy: Policy,
     /// Oldest first; at most [`limits::FORMER_RULES`].
+    #[n(1)]
     pub former: Vec<FormerRules>,
     /// Raised whenever the rules in force change.
+    #[n(2)]
     pub version: u64,
 }
-stored!(Rules: policy, former, version);
 
 impl Rules {
     /// The current rules, then the former ones.

@@ -4,9 +4,7 @@ use super::floors::Floors;
 use super::gaps::GapTable;
 use super::liveness::Liveness;
 use super::manifest::{HistoryFile, Range};
-use super::stored::{Stored, read_extended, stored, write_extended};
 use super::timeline::SnapshotPoint;
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::Entry;
 use crate::jobs::{Backlog, Cursor, JobFilter};
 use crate::terms::{TermHash, TermHasher};
@@ -16,25 +14,33 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 
 /// The unfinished jobs of one queue within a task's range.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct QueueHold {
+    #[n(0)]
     pub(crate) id: u64,
     /// The jobs after this cursor are unfinished, and so are those in the backlogs of groups.
+    #[n(1)]
     pub(crate) scanned: Cursor,
+    #[n(2)]
     pub(crate) backlogs: BTreeMap<TermHash, Backlog>,
     /// The earliest of all these cursors.
+    #[n(3)]
     pub(crate) min_cursor: Cursor,
+    #[cbor(n(4), with = "crate::encoding::shared")]
     pub(crate) filter: Arc<JobFilter>,
     /// Its jobs and dead letters, ascending.
+    #[n(5)]
     pub(crate) rows: Vec<Index>,
     /// Its grant has held the entries up to this index for as long as it may, so its jobs among them may be removed.
+    #[n(6)]
     pub(crate) overdue_through: Index,
     /// Timers from this tick on are held even so: the hold on a timer begins only when it is due.
+    #[n(7)]
     pub(crate) first_held_tick: u64,
 }
-stored!(QueueHold: id, scanned, backlogs, min_cursor, filter, rows, overdue_through, first_held_tick);
 
 impl QueueHold {
     pub(super) fn has_row(&self, index: Index) -> bool {
@@ -64,97 +70,96 @@ impl QueueHold {
 }
 
 /// What readers no longer see when a task begins.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Hidden {
+    #[cbor(n(0), with = "crate::encoding::shared")]
     pub(crate) floors: Arc<Floors>,
     /// The tombstones of deletions up to this index have nothing left to hide.
+    #[n(1)]
     pub(crate) swept_through: Index,
 }
-stored!(Hidden: floors, swept_through);
 
 /// The replacement of a range of slots or files by at most one file, with all that it needs of the replicated state.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Task {
     /// Unique within the log.
+    #[n(0)]
     pub id: u64,
     /// The entries that it reads.
+    #[n(1)]
     pub range: Range,
     /// The snapshot point at which a seal ends; `None` for a rewrite.
+    #[n(2)]
     pub seal: Option<SnapshotPoint>,
     /// It applies the deletions up to this index, and drops their tombstones; 0 unless it is part of a purge.
+    #[n(3)]
     pub purge: Index,
+    #[n(4)]
     pub(crate) liveness: Liveness,
+    #[n(5)]
     pub(crate) hidden: Hidden,
     /// Consumers and checkpoints hold the entries after this index.
+    #[n(6)]
     pub(crate) reader_hold: Index,
+    #[n(7)]
     pub(crate) queues: Vec<QueueHold>,
     /// The due clock, if the log may have unfinished timers.
+    #[n(8)]
     pub(crate) due_clock: Option<Time>,
     /// See [`SystemState::released_timers`](crate::SystemState::released_timers).
+    #[n(9)]
     pub(crate) released_timers: BTreeMap<String, Index>,
+    #[n(10)]
     pub(crate) deduplication_window: Duration,
     /// Whether the input must be read even if neither a purge nor a rule for streams changes it.
+    #[n(11)]
     pub(crate) is_expiry_due: bool,
     /// The version of the settings and the id of the newest queue, to notice changes.
+    #[n(12)]
     pub(crate) settings_version: u64,
+    #[n(13)]
     pub(crate) newest_queue: u64,
 }
-stored!(Task: id, range, seal, purge, liveness, reader_hold, queues, due_clock, released_timers, deduplication_window; is_expiry_due + hidden; settings_version, newest_queue);
 
 /// What readers must learn of a task's removals.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Removed {
+    #[n(0)]
     pub(crate) gaps: GapTable,
     /// The highest index that was removed because no consumer needed it.
+    #[n(1)]
     pub(crate) last_released: Index,
     /// The highest tombstone that was dropped at its deadline, although a consumer needed it.
+    #[n(2)]
     pub(crate) last_overdue: Index,
     /// See [`Gaps::has_kept_by_rule`](super::Gaps::has_kept_by_rule).
+    #[n(3)]
     pub(crate) has_kept_by_rule: bool,
 }
-stored!(Removed: gaps, last_released, last_overdue, has_kept_by_rule);
 
 /// The result of a task.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Outcome {
     /// The file with the remaining entries, if there are any. It is the input if nothing has changed.
+    #[n(0)]
     pub file: Option<HistoryFile>,
     /// The highest index that was removed or changed; 0 if there is none.
+    #[n(1)]
     pub(crate) last_changed: Index,
     /// The highest index that the default retention removed.
+    #[n(2)]
     pub(crate) last_expired_by_default: Index,
     /// The highest index whose key record was dropped.
+    #[n(3)]
     pub(crate) dropped_key: Index,
     /// The rows of queues whose entries are gone.
+    #[n(4)]
     pub(crate) dropped_jobs: Vec<Index>,
     /// By the id of its queue, the last unfinished job that has expired because its grant's hold was overdue.
+    #[n(5)]
     pub(crate) overrun: BTreeMap<u64, Index>,
+    #[n(6)]
     pub(crate) removed: Removed,
-}
-
-impl Stored for Outcome {
-    fn write(&self, w: &mut Writer) {
-        write_extended(self.file.is_some(), &self.removed, w);
-        self.file.iter().for_each(|file| file.write(w));
-        self.last_changed.write(w);
-        self.last_expired_by_default.write(w);
-        self.dropped_key.write(w);
-        self.dropped_jobs.write(w);
-        self.overrun.write(w);
-    }
-
-    fn read(r: &mut Reader) -> Result<Self, DecodeError> {
-        let (has_file, removed) = read_extended(r)?;
-        Ok(Outcome {
-            file: if has_file { Some(Stored::read(r)?) } else { None },
-            last_changed: Stored::read(r)?,
-            last_expired_by_default: Stored::read(r)?,
-            dropped_key: Stored::read(r)?,
-            dropped_jobs: Stored::read(r)?,
-            overrun: Stored::read(r)?,
-            removed,
-        })
-    }
 }
 
 impl Outcome {

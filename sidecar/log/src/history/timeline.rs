@@ -4,27 +4,30 @@
 //! log, as in an exponential histogram (Datar et al., SIAM J. Comput. 31(6), 2002). An entry takes the time of the next such
 //! point, so it can look younger than it is, but never older.
 
-use super::stored::stored;
 use crate::limits;
 use crate::settings::{Retention, nanos};
 use crate::types::{Index, Slot};
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 
 /// A slot at which every member takes a snapshot, with the position of the log there.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct SnapshotPoint {
     /// The slot.
+    #[n(0)]
     pub slot: Slot,
     /// The last index at that slot.
+    #[n(1)]
     pub index: Index,
     /// The size of all slots up to it, in bytes.
+    #[n(2)]
     pub stored_bytes: u64,
     /// Log time at that slot.
+    #[n(3)]
     pub log_time: Duration,
 }
-stored!(SnapshotPoint: slot, index, stored_bytes, log_time);
 
 impl SnapshotPoint {
     /// The entries, bytes and nanoseconds from here to `later`. They saturate, because `later` may be an estimate of the log's end
@@ -54,14 +57,15 @@ impl SnapshotPoint {
 }
 
 /// At most [`limits::TIMELINE_POINTS`] snapshot points, ascending.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Timeline {
+    #[n(0)]
     points: Vec<SnapshotPoint>,
     /// A point is *due* if retention may remove entries up to it. For each due point, this has the log time since which it is.
     /// The limits of grants' holds count from then.
+    #[n(1)]
     due_since: Vec<Duration>,
 }
-stored!(Timeline: points, due_since);
 
 impl Timeline {
     /// The points, ascending.

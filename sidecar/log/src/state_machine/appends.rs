@@ -6,30 +6,21 @@ use super::outcome::{ApplyError, CommandError, QueueReply, Reply};
 use super::preconditions::{Condition, FurtherCondition, Preconditions, Stub};
 use super::queues::Acknowledgement;
 use super::sessions::{CachedOutcome, Identity, IdentityRejected, Outcome};
-use crate::codec::{DecodeError, Reader, Writer};
+use crate::codec::Writer;
 use crate::entry::Entry;
 use crate::limits;
-use crate::owner::{GrantName, read_grant_name};
+use crate::owner::GrantName;
 use crate::query::Query;
 use crate::settings::Limits;
-use crate::types::{Index, SessionId, Slot};
+use crate::types::{Index, Slot};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3Default;
 
-// The flags in the first byte of an encoded append.
-const WITH_SESSION: u8 = 1;
-const WITH_KEY: u8 = 2;
-const MINTED_AT: u8 = 4;
-const WITH_FIELDS: u8 = 8;
-const WITH_PRECONDITIONS: u8 = 16;
-const WITH_GRANT: u8 = 32;
-const WITH_DELETION_SHARE: u8 = 128;
-
 /// Entries that share a slot and get consecutive indexes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Append {
     /// How duplicates of this command are detected.
     pub identity: Identity,
@@ -221,97 +212,6 @@ impl Append {
         }
         Ok(())
     }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        let identity = match &self.identity {
-            Identity::None => 0,
-            Identity::Session { .. } => WITH_SESSION,
-            Identity::Key { minted_at, .. } => WITH_KEY | if minted_at.is_some() { MINTED_AT } else { 0 },
-        };
-        let with_fields = self.has_fields();
-        let preconditions = self.preconditions.as_deref().map_or(0, precondition_flags);
-        let grant = if self.grant().is_some() { WITH_GRANT } else { 0 };
-        w.u8(identity | preconditions | grant | if with_fields { WITH_FIELDS } else { 0 });
-        if let Some(grant) = self.grant() {
-            w.short_bytes(grant.as_bytes());
-        }
-        if let Some(preconditions) = &self.preconditions {
-            preconditions.write(w);
-            if let Some(percent) = preconditions.deletion_share {
-                w.u8(percent);
-            }
-        }
-        match &self.identity {
-            Identity::None => {}
-            Identity::Session { session, sequence, acknowledged } => {
-                w.u64(session.0);
-                w.u64(*sequence);
-                w.u64(*acknowledged);
-            }
-            Identity::Key { key, minted_at } => {
-                w.bytes(key);
-                if let Some(index) = minted_at {
-                    w.u64(index.0);
-                }
-            }
-        }
-        w.length(self.entries.len());
-        for entry in &self.entries {
-            w.bytes(&entry.payload);
-            if with_fields {
-                entry.fields().write(w);
-            }
-        }
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<Append, DecodeError> {
-        let flags = r.u8()?;
-        let unknown = || DecodeError::Unknown { what: "append flags", found: u64::from(flags) };
-        let grant = if flags & WITH_GRANT != 0 { Some(read_grant_name(r)?) } else { None };
-        let preconditions =
-            if flags & WITH_PRECONDITIONS != 0 { Some(read_preconditions(flags, r)?) } else { None };
-        let of_preconditions = preconditions.as_deref().map_or(0, precondition_flags);
-        let with_fields = flags & WITH_FIELDS != 0;
-        let identity = match flags & !(WITH_FIELDS | WITH_GRANT | of_preconditions) {
-            0 => Identity::None,
-            WITH_SESSION => {
-                Identity::Session { session: SessionId(r.u64()?), sequence: r.u64()?, acknowledged: r.u64()? }
-            }
-            WITH_KEY => Identity::Key { key: r.bytes("key", limits::KEY_BYTES)?, minted_at: None },
-            other if other == WITH_KEY | MINTED_AT => {
-                let key = r.bytes("key", limits::KEY_BYTES)?;
-                Identity::Key { key, minted_at: Some(Index(r.u64()?)) }
-            }
-            _ => return Err(unknown()),
-        };
-        let count = r.length("entries", limits::BATCH_ENTRIES, 4)?;
-        let mut entries = Vec::with_capacity(count);
-        for _ in 0..count {
-            entries.push(Entry::read(r, with_fields)?);
-        }
-        let mut append = Append { identity, entries, preconditions };
-        if let Some(grant) = &grant {
-            append.set_grant(grant);
-        }
-        // Each append has only one valid encoding.
-        if append.has_fields() == with_fields { Ok(append) } else { Err(unknown()) }
-    }
-}
-
-fn precondition_flags(preconditions: &Preconditions) -> u8 {
-    let mut flags = WITH_PRECONDITIONS;
-    if preconditions.deletion_share.is_some() {
-        flags |= WITH_DELETION_SHARE;
-    }
-    flags
-}
-
-fn read_preconditions(flags: u8, r: &mut Reader) -> Result<Box<Preconditions>, DecodeError> {
-    let mut preconditions = Box::new(Preconditions::read(r)?);
-    if flags & WITH_DELETION_SHARE != 0 {
-        preconditions.deletion_share = Some(r.u8()?);
-    }
-    Ok(preconditions)
 }
 
 impl SystemState {

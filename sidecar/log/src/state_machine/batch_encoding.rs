@@ -12,9 +12,10 @@ use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::Entry;
 use crate::limits;
 use crate::owner::Owner;
-use crate::types::{RequestId, SessionId};
+use crate::types::{Incarnation, MemberId, RequestId, SessionId};
 use alloc::vec;
 use alloc::vec::Vec;
+use bytes::Bytes;
 
 /// The origin has the member and the incarnation of the previous command.
 const SAME_MEMBER: u8 = 1;
@@ -25,7 +26,9 @@ const PAYLOAD_ONLY: u8 = 2;
 const SAME_SESSION: u8 = 4;
 
 /// The smallest encoded command, in bytes: flags, a request id and an empty payload.
-pub(super) const MIN_COMMAND_BYTES: usize = 3;
+const MIN_COMMAND_BYTES: usize = 3;
+/// The derived encoding of [`Operation::Append`], which the hot path recognizes without the decoder.
+const APPEND: [u8; 2] = [0x81, 0];
 
 /// What the earlier commands of a batch have named.
 #[derive(Default)]
@@ -122,6 +125,7 @@ impl DeltaState {
 }
 
 pub(super) fn write(commands: &[Command], w: &mut Writer) {
+    w.varint(commands.len() as u64);
     let mut deltas = DeltaState::default();
     for command in commands {
         deltas.write(command, w);
@@ -129,7 +133,8 @@ pub(super) fn write(commands: &[Command], w: &mut Writer) {
     }
 }
 
-pub(super) fn read(r: &mut Reader, count: usize) -> Result<Vec<Command>, DecodeError> {
+pub(super) fn read(r: &mut Reader) -> Result<Vec<Command>, DecodeError> {
+    let count = r.short_length("commands", limits::BATCH_ENTRIES, MIN_COMMAND_BYTES)?;
     let (mut deltas, mut commands) = (DeltaState::default(), Vec::with_capacity(count));
     for _ in 0..count {
         let command = deltas.read(r)?;
@@ -148,4 +153,81 @@ fn write_difference(base: u64, number: u64, w: &mut Writer) {
 fn read_difference(base: u64, r: &mut Reader) -> Result<u64, DecodeError> {
     let zigzag = r.varint()?;
     Ok(base.wrapping_add((zigzag >> 1) ^ (zigzag & 1).wrapping_neg()))
+}
+
+impl Command {
+    /// Whether every member can decode this command unchanged.
+    pub fn is_readable(&self) -> bool {
+        Command::decode(self.encode()).is_ok_and(|read| read == *self)
+    }
+
+    /// Encodes the command alone, as it is forwarded.
+    pub fn encode(&self) -> Bytes {
+        let mut w = Writer::with_capacity(self.encoded_bytes());
+        self.origin.write(&mut w);
+        self.operation.write(&mut w);
+        w.finish()
+    }
+
+    /// Decodes the output of [`Command::encode`].
+    ///
+    /// # Errors
+    /// Returns an error if the bytes are not a command within its bounds.
+    pub fn decode(bytes: Bytes) -> Result<Command, DecodeError> {
+        let mut r = Reader::new(bytes);
+        let command =
+            Command { origin: Origin::read(&mut r)?, operation: Operation::read(&mut r)? }.within_bounds()?;
+        r.end()?;
+        Ok(command)
+    }
+
+    /// Returns a decoded command if it is within the bounds of the decoder.
+    fn within_bounds(self) -> Result<Command, DecodeError> {
+        self.operation.check_readable().map_err(DecodeError::malformed)?;
+        Ok(self)
+    }
+}
+
+impl Origin {
+    fn write(&self, w: &mut Writer) {
+        w.u64(self.member.0);
+        w.u64(self.incarnation.0);
+        w.u64(self.request.0);
+    }
+
+    fn read(r: &mut Reader) -> Result<Origin, DecodeError> {
+        Ok(Origin {
+            member: MemberId(r.u64()?),
+            incarnation: Incarnation(r.u64()?),
+            request: RequestId(r.u64()?),
+        })
+    }
+}
+
+impl Operation {
+    fn write(&self, w: &mut Writer) {
+        match self {
+            Operation::Append(_) => w.array(&APPEND),
+            _ => w.derived(self),
+        }
+        if let Some(append) = self.as_append() {
+            append.write(w);
+        }
+    }
+
+    fn read(r: &mut Reader) -> Result<Operation, DecodeError> {
+        if r.skip_prefix(&APPEND) {
+            return Append::read(r).map(Operation::Append);
+        }
+        let mut operation: Operation = r.derived()?;
+        if let Some(append) = operation.as_append_mut() {
+            *append = Append::read(r)?;
+        }
+        match &operation {
+            Operation::TestOnly if !cfg!(debug_assertions) => return Err(DecodeError::UnknownField),
+            Operation::ChangeSettings { settings, .. } => crate::settings::check_decoded(settings)?,
+            _ => {}
+        }
+        Ok(operation)
+    }
 }

@@ -1,23 +1,26 @@
 //! The hash chain over the applied slots, by which members detect divergence (docs: protocol.md, "Integrity").
 
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::types::{Index, Slot};
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
+use minicbor::{Decode, Encode};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed, xxh3_128};
 
 /// Number of chain points that are retained for comparison.
 const MAX_CHAIN_POINTS: usize = 8;
 
 /// The chain's newest value, and its recent values at regular slots.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Chain {
     /// The chain at the last applied slot.
+    #[n(0)]
     pub head: u128,
     /// The chain at the newest slots at which members compare it, ascending.
+    #[n(1)]
     pub points: Vec<(Slot, u128)>,
     /// The history digest: the wrapping sum of [`Chain::summand`] over the applied slots (incremental hashing, after Bellare
     /// and Micciancio). Unlike `head`, its value at another slot follows from the values in between, without a replay.
+    #[n(2)]
     pub digest: u64,
 }
 
@@ -67,20 +70,5 @@ impl Chain {
             "its points are out of order, or after slot {applied}"
         );
         Ok(())
-    }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        w.array(&self.head.to_le_bytes());
-        w.list(&self.points, |w, (slot, chain)| {
-            w.u64(slot.0);
-            w.array(&chain.to_le_bytes());
-        });
-        w.u64(self.digest);
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<Chain, DecodeError> {
-        let head = u128::from_le_bytes(r.array()?);
-        let point = |r: &mut Reader| Ok((Slot(r.u64()?), u128::from_le_bytes(r.array()?)));
-        Ok(Chain { head, points: r.list("chain points", MAX_CHAIN_POINTS, 24, point)?, digest: r.u64()? })
     }
 }

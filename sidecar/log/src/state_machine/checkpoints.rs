@@ -1,9 +1,8 @@
 //! The applications' checkpoints, by name. The log is not trimmed past the newest one of any name.
 
 use super::Context;
-use super::grants::{Owner, read_owner, write_owner};
+use super::grants::Owner;
 use super::outcome::{ApplyError, CommandError, Reply};
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::types::{Digest, Index};
 use crate::violation::{Violation, ensure, ensure_le};
 use crate::{limits, names};
@@ -11,60 +10,58 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-
-const SAVE: u8 = 6;
-const REPLACE: u8 = 12;
-const DELETE: u8 = 13;
-const PRUNE: u8 = 14;
+use minicbor::{Decode, Encode};
 
 /// An application's state at an index, as the log lists it. Its bytes are stored outside the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Checkpoint {
     /// The last entry that the state includes.
+    #[n(0)]
     pub index: Index,
     /// Length of the state, in bytes.
+    #[n(1)]
     pub length: u64,
     /// The SHA-256 of the state.
+    #[n(2)]
     pub digest: Digest,
 }
 
-impl Checkpoint {
-    fn write(&self, w: &mut Writer) {
-        w.u64(self.index.0);
-        w.u64(self.length);
-        w.array(&self.digest.0);
-    }
-
-    fn read(r: &mut Reader) -> Result<Checkpoint, DecodeError> {
-        Ok(Checkpoint { index: Index(r.u64()?), length: r.u64()?, digest: Digest(r.array()?) })
-    }
-}
-
 /// An operation on the checkpoints of one name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
 pub enum CheckpointOperation {
     /// Lists a state that an application has saved, in place of any at its index.
+    #[n(0)]
     Save {
         /// 1 to [`limits::NAME_BYTES`] bytes.
+        #[n(0)]
         name: String,
         /// Its index must be in the log.
+        #[n(1)]
         checkpoint: Checkpoint,
     },
     /// Removes the name and its checkpoints.
+    #[n(1)]
     Delete {
         /// The name.
+        #[n(0)]
         name: String,
     },
     /// Removes all but the newest checkpoint of the name, to make room for the next.
+    #[n(2)]
     Prune {
         /// The name.
+        #[n(0)]
         name: String,
     },
     /// Corrects the list of an existing name after states were lost. Only a restore writes this.
+    #[n(3)]
     Replace {
         /// The name.
+        #[n(0)]
         name: String,
         /// The states that exist. Without any, the name is removed.
+        #[n(1)]
         checkpoints: Vec<Checkpoint>,
     },
 }
@@ -80,58 +77,31 @@ impl CheckpointOperation {
     }
 
     pub(super) fn validate(&self) -> Result<(), CommandError> {
+        if matches!(self, Self::Replace { checkpoints, .. } if checkpoints.len() > limits::CHECKPOINTS) {
+            return Err(CommandError::Field("a name has at most 8 checkpoints"));
+        }
         Ok(names::check(self.name())?)
     }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        w.u8(match self {
-            Self::Save { .. } => SAVE,
-            Self::Delete { .. } => DELETE,
-            Self::Prune { .. } => PRUNE,
-            Self::Replace { .. } => REPLACE,
-        });
-        w.bytes(self.name().as_bytes());
-        match self {
-            Self::Save { checkpoint, .. } => checkpoint.write(w),
-            Self::Delete { .. } | Self::Prune { .. } => {}
-            Self::Replace { checkpoints, .. } => w.list(checkpoints, |w, checkpoint| checkpoint.write(w)),
-        }
-    }
-
-    pub(super) fn read(tag: u8, r: &mut Reader) -> Result<Self, DecodeError> {
-        let name = read_name(r)?;
-        Ok(match tag {
-            SAVE => Self::Save { name, checkpoint: Checkpoint::read(r)? },
-            DELETE => Self::Delete { name },
-            PRUNE => Self::Prune { name },
-            REPLACE => Self::Replace { name, checkpoints: read_list(r)? },
-            _ => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
-        })
-    }
-}
-
-fn read_name(r: &mut Reader) -> Result<String, DecodeError> {
-    r.text("checkpoint name", limits::NAME_BYTES)
-}
-
-fn read_list(r: &mut Reader) -> Result<Vec<Checkpoint>, DecodeError> {
-    r.list("checkpoints", limits::CHECKPOINTS, 48, Checkpoint::read)
 }
 
 /// The checkpoints of one name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 struct Series {
     /// Who saved the first one.
+    #[cbor(n(0), with = "crate::encoding::shared")]
     owner: Owner,
     /// Trims up to this index may not have waited for it.
+    #[n(1)]
     trimmed_at_start: Index,
     /// Ascending by index; 1 to [`limits::CHECKPOINTS`].
+    #[n(2)]
     checkpoints: Vec<Checkpoint>,
 }
 
 /// The newest checkpoints of each name. It is copied on write, so a clone is cheap to make and to compare with its source.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Checkpoints(Arc<BTreeMap<String, Series>>);
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[cbor(transparent)]
+pub struct Checkpoints(#[cbor(n(0), with = "crate::encoding::shared")] Arc<BTreeMap<String, Series>>);
 
 impl Checkpoints {
     /// The checkpoints of a name, ascending by index.
@@ -267,31 +237,5 @@ impl Checkpoints {
             }
         }
         Ok(())
-    }
-
-    /// Encodes the lists.
-    pub fn write(&self, w: &mut Writer) {
-        w.list(self.0.iter(), |w, (name, series)| {
-            w.bytes(name.as_bytes());
-            write_owner(&series.owner, w);
-            w.u64(series.trimmed_at_start.0);
-            w.list(&series.checkpoints, |w, checkpoint| checkpoint.write(w));
-        });
-    }
-
-    /// Decodes the output of [`Checkpoints::write`].
-    ///
-    /// # Errors
-    /// Returns an error if the bytes are not lists within their bounds.
-    pub fn read(r: &mut Reader) -> Result<Checkpoints, DecodeError> {
-        let series = |r: &mut Reader| {
-            let (name, owner, trimmed_at_start) = (read_name(r)?, read_owner(r)?, Index(r.u64()?));
-            Ok((name, Series { owner, trimmed_at_start, checkpoints: read_list(r)? }))
-        };
-        let all: Vec<(String, Series)> = r.list("checkpoint names", limits::CHECKPOINT_NAMES, 16, series)?;
-        match all.is_sorted_by(|(one, _), (next, _)| one < next) {
-            true => Ok(Checkpoints(Arc::new(all.into_iter().collect()))),
-            false => Err(DecodeError::OutOfOrder),
-        }
     }
 }

@@ -3,36 +3,32 @@
 use super::SystemState;
 use super::outcome::ApplyError;
 use super::queues::Queue;
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::due;
 use crate::entry::{Entry, JobPosition};
-use crate::history::stored::{Stored, stored};
 use crate::jobs::Cursor;
 use crate::limits;
 use crate::types::{Index, Time};
 use alloc::sync::Arc;
 use core::time::Duration;
-
-const ADVANCE: u8 = 128;
-const SLEEP_V0_2: u8 = 129;
-const SLEEP: u8 = 130;
-const REWIND: u8 = 131;
+use minicbor::{Decode, Encode};
 
 /// The cursor of an idle queue follows the due clock in steps of this many ticks, about a minute.
 pub const TIMER_STEP: u64 = 1_024;
 
 /// A summary of all timers that were ever appended.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Timers {
     /// The highest index of a timer; 0 if there is none.
+    #[n(0)]
     pub last_index: Index,
     /// The highest tick of a timer.
+    #[n(1)]
     pub last_tick: u64,
     /// No waiting timer has an earlier tick; `None` if none waits. While this tick is due, the next one is unknown, and the
     /// leader advances the clock with each heartbeat.
+    #[n(2)]
     pub next_tick: Option<u64>,
 }
-stored!(Timers: last_index, last_tick, next_tick);
 
 impl Timers {
     /// Whether a queue whose jobs come after `start` may have a timer after this position.
@@ -42,59 +38,28 @@ impl Timers {
 }
 
 /// An operation on the due clock. No client can request one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
 pub enum ClockOperation {
     /// A majority of the voters has reached this time. The leader fills it in.
-    Advance(Time),
+    #[n(0)]
+    Advance(#[n(0)] Time),
     /// A majority of the voters has not passed this time, although the due clock has: their clocks were wrong.
-    Rewind(Time),
+    #[n(1)]
+    Rewind(#[n(0)] Time),
     /// Reports the result of a search for the next timer.
+    #[n(2)]
     Sleep {
         /// The tick at which the search began. A rewind to an earlier one voids the report.
+        #[n(0)]
         from: u64,
         /// See [`Timers::next_tick`].
+        #[n(1)]
         until: Option<u64>,
         /// The end of the search. A later timer voids the report.
+        #[n(2)]
         checked: Index,
     },
-}
-
-impl ClockOperation {
-    pub(super) fn write(&self, w: &mut Writer) {
-        match self {
-            ClockOperation::Advance(time) => {
-                w.u8(ADVANCE);
-                time.write(w);
-            }
-            ClockOperation::Rewind(time) => {
-                w.u8(REWIND);
-                time.write(w);
-            }
-            ClockOperation::Sleep { from, until, checked } => {
-                w.u8(if *from == 0 { SLEEP_V0_2 } else { SLEEP });
-                if *from > 0 {
-                    from.write(w);
-                }
-                until.write(w);
-                checked.write(w);
-            }
-        }
-    }
-
-    pub(super) fn read(tag: u8, r: &mut Reader) -> Result<ClockOperation, DecodeError> {
-        match tag {
-            ADVANCE => Time::read(r).map(ClockOperation::Advance),
-            REWIND => Time::read(r).map(ClockOperation::Rewind),
-            SLEEP | SLEEP_V0_2 => {
-                let from = if tag == SLEEP { u64::read(r)? } else { 0 };
-                if tag == SLEEP && from == 0 {
-                    return Err(DecodeError::OutOfBounds { what: "tick", found: 0 });
-                }
-                Ok(ClockOperation::Sleep { from, until: Stored::read(r)?, checked: Index::read(r)? })
-            }
-            _ => Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
-        }
-    }
 }
 
 impl SystemState {

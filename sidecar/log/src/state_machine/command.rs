@@ -1,6 +1,4 @@
 //! A client's command, and the dispatch of its operation to the state machine that owns it.
-//!
-//! An encoded operation begins with a one-byte tag. [`Operation::read_tagged`] assigns the tags to the machines.
 
 use super::SystemState;
 use super::appends::Append;
@@ -17,23 +15,14 @@ use super::provenance::ProvenanceOperation;
 use super::queues::{LogEnd, QueueAction, QueueOperation};
 use super::schedules::{ScheduleAction, ScheduleOperation};
 use super::sessions::SessionOperation;
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::due::ClockReading;
+use crate::encoding::Decoded;
 use crate::entry::Entry;
-use crate::history::stored::Stored;
-use crate::settings::{self, Settings};
-use crate::types::{Incarnation, MemberId, RequestId, Slot};
+use crate::settings::Settings;
+use crate::types::Slot;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use bytes::Bytes;
-
-const APPEND: u8 = 0;
-const CHANGE_SETTINGS: u8 = 5;
-const FENCED_APPEND: u8 = 9;
-const MARKERS: u8 = 15;
-const FORCE_TRIM: u8 = 72;
-const GRANTED: u8 = 88;
-const TEST_ONLY: u8 = 255;
+use minicbor::{Decode, Decoder, Encode};
 
 /// A client's request, as the log stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,63 +33,100 @@ pub struct Command {
     pub operation: Operation,
 }
 
-/// The operation of a command. Its outcome is decided when it is applied.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The operation of a command. Its outcome is decided when it is applied. An [`Append`] in it is encoded after it.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
 pub enum Operation {
     /// Appends entries.
-    Append(Append),
+    #[n(0)]
+    Append(#[cbor(skip)] Append),
     /// Appends entries, unless a later leadership than `fence` has started.
+    #[n(1)]
     FencedAppend {
         /// The fencing epoch of the leadership that the client relies on. In the log: the slot of its LeaderStart.
+        #[n(0)]
         fence: Slot,
         /// The entries.
+        #[cbor(skip)]
         append: Append,
     },
     /// A step of the leader's follow-up work, together with the expiry or redaction markers that it needs.
+    #[n(2)]
     Markers {
         /// The step.
+        #[n(0)]
         step: Box<FollowUp>,
         /// The markers, without an identity or a condition.
+        #[cbor(skip)]
         append: Append,
     },
     /// Opens or closes a session.
-    Session(SessionOperation),
+    #[n(3)]
+    Session(#[n(0)] SessionOperation),
     /// Registers, moves or removes a consumer.
-    Consumer(ConsumerOperation),
+    #[n(4)]
+    Consumer(#[n(0)] ConsumerOperation),
     /// Replaces the settings, if they are still at a version (compare-and-swap).
+    #[n(5)]
     ChangeSettings {
         /// The settings version that the change is based on.
+        #[n(0)]
         expected_version: u64,
         /// The complete new settings; their `version` is ignored.
+        #[n(1)]
         settings: Settings,
     },
     /// Saves or deletes checkpoints of an application.
-    Checkpoint(CheckpointOperation),
+    #[n(6)]
+    Checkpoint(#[n(0)] CheckpointOperation),
     /// Changes the trim hold of the archive.
-    Archive(ArchiveOperation),
+    #[n(7)]
+    Archive(#[n(0)] ArchiveOperation),
     /// Stops or resumes the writes of clients.
-    Demotion(DemotionOperation),
+    #[n(8)]
+    Demotion(#[n(0)] DemotionOperation),
     /// Creates, deletes or works on a queue.
-    Queue(Box<QueueOperation>),
+    #[n(9)]
+    Queue(#[n(0)] Box<QueueOperation>),
     /// Acquires, renews or releases a lock.
-    Lock(Box<LockOperation>),
+    #[n(10)]
+    Lock(#[n(0)] Box<LockOperation>),
     /// Creates, changes or deletes a schedule.
-    Schedule(Box<ScheduleOperation>),
+    #[n(11)]
+    Schedule(#[n(0)] Box<ScheduleOperation>),
     /// Records that the log begins after this snapshot point, whatever holds back a trim: a recovery or a restore has left out
     /// the entries up to it. Only a leader proposes it.
-    ForceTrim(Slot),
+    #[n(12)]
+    ForceTrim(#[n(0)] Slot),
     /// A remote client's operation that may add rows to a table; see [`Operation::with_grant`].
-    Granted(Share, Box<Operation>),
+    #[n(13)]
+    Granted(#[n(0)] Share, #[cbor(n(1), decode_with = "decode_granted")] Box<Operation>),
     /// Limits or releases what grants hold.
-    Grants(GrantOperation),
+    #[n(14)]
+    Grants(#[n(0)] GrantOperation),
     /// Advances the due clock, or says when it must advance next.
-    Clock(ClockOperation),
+    #[n(15)]
+    Clock(#[n(0)] ClockOperation),
     /// Changes the retention rules or the history files.
-    History(Box<HistoryOperation>),
+    #[n(16)]
+    History(#[n(0)] Box<HistoryOperation>),
     /// Records a switchover, or what the spec owns.
-    Provenance(ProvenanceOperation),
+    #[n(17)]
+    Provenance(#[n(0)] ProvenanceOperation),
     /// Does nothing, and needs [`Settings::TEST_FORMAT_LEVEL`]. No client can request it, and a release cannot decode it.
+    #[n(255)]
     TestOnly,
+}
+
+/// Decodes the operation inside [`Operation::Granted`]. It cannot be another `Granted`, or hostile input could overflow the stack.
+fn decode_granted<C>(d: &mut Decoder<'_>, context: &mut C) -> Decoded<Box<Operation>> {
+    const GRANTED: i64 = 13;
+    let mut ahead = d.clone();
+    ahead.array()?;
+    if ahead.i64()? == GRANTED {
+        return Err(minicbor::decode::Error::message("an operation has two grants"));
+    }
+    d.decode_with(context)
 }
 
 impl From<HistoryOperation> for Operation {
@@ -349,7 +375,7 @@ impl Operation {
     }
 
     /// Checks the bounds of the decoder, which are wider than those of [`Command::validate`].
-    fn check_readable(&self) -> Result<(), CommandError> {
+    pub(super) fn check_readable(&self) -> Result<(), CommandError> {
         match self {
             Operation::Append(append)
             | Operation::FencedAppend { append, .. }
@@ -364,103 +390,24 @@ impl Operation {
                 }
                 _ => Ok(()),
             },
-            Operation::Granted(_, operation) => operation.check_readable(),
+            Operation::Granted(_, operation) if !operation.may_add_rows() => {
+                Err(CommandError::Field("this operation takes no grant"))
+            }
+            Operation::Granted(share, operation) => {
+                share.validate()?;
+                operation.check_readable()
+            }
+            Operation::Grants(operation) => operation.validate(),
+            Operation::Provenance(operation) => operation.validate(),
             Operation::Checkpoint(operation) => operation.validate(),
             Operation::ChangeSettings { settings, .. } => Ok(settings.check_readable()?),
             Operation::Session(_)
             | Operation::ForceTrim(_)
             | Operation::TestOnly
             | Operation::Demotion(_)
-            | Operation::Grants(_)
-            | Operation::Provenance(_)
             | Operation::Clock(_)
             | Operation::Archive(_) => Ok(()),
         }
-    }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        match self {
-            Operation::Append(append) => {
-                w.u8(APPEND);
-                append.write(w);
-            }
-            Operation::FencedAppend { fence, append } => {
-                w.u8(FENCED_APPEND);
-                w.u64(fence.0);
-                append.write(w);
-            }
-            Operation::Markers { step, append } => {
-                w.u8(MARKERS);
-                step.write(w);
-                append.write(w);
-            }
-            Operation::Session(operation) => operation.write(w),
-            Operation::Consumer(operation) => operation.write(w),
-            Operation::ChangeSettings { expected_version, settings } => {
-                w.u8(CHANGE_SETTINGS);
-                w.u64(*expected_version);
-                settings::write(settings, w);
-            }
-            Operation::Checkpoint(operation) => operation.write(w),
-            Operation::Archive(operation) => operation.write(w),
-            Operation::Demotion(operation) => operation.write(w),
-            Operation::Queue(operation) => operation.write(w),
-            Operation::Lock(operation) => operation.write(w),
-            Operation::Schedule(operation) => operation.write(w),
-            Operation::Granted(share, operation) => {
-                w.u8(GRANTED);
-                share.write(w);
-                operation.write(w);
-            }
-            Operation::Grants(operation) => operation.write(w),
-            Operation::Provenance(operation) => operation.write(w),
-            Operation::History(operation) => operation.write(w),
-            Operation::Clock(operation) => operation.write(w),
-            Operation::TestOnly => w.u8(TEST_ONLY),
-            Operation::ForceTrim(through) => {
-                w.u8(FORCE_TRIM);
-                w.u64(through.0);
-            }
-        }
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<Operation, DecodeError> {
-        let tag = r.u8()?;
-        if tag != GRANTED {
-            return Operation::read_tagged(tag, r);
-        }
-        let (share, tag) = (Share::read(r)?, r.u8()?);
-        match Operation::read_tagged(tag, r)? {
-            operation if operation.may_add_rows() => Ok(Operation::Granted(share, Box::new(operation))),
-            _ => Err(DecodeError::Unknown { what: "operation with a share", found: tag.into() }),
-        }
-    }
-
-    /// Each machine takes the tags of its new operations from its range. Tags from 198 on are free for new machines.
-    fn read_tagged(tag: u8, r: &mut Reader) -> Result<Operation, DecodeError> {
-        Ok(match tag {
-            APPEND => Operation::Append(Append::read(r)?),
-            FENCED_APPEND => Operation::FencedAppend { fence: Slot(r.u64()?), append: Append::read(r)? },
-            MARKERS => Operation::Markers { step: Box::new(Stored::read(r)?), append: Append::read(r)? },
-            tag @ (1 | 2 | 8 | 16..32) => Operation::Session(SessionOperation::read(tag, r)?),
-            tag @ (3 | 4 | 7 | 10 | 11 | 32..48) => Operation::Consumer(ConsumerOperation::read(tag, r)?),
-            CHANGE_SETTINGS => {
-                Operation::ChangeSettings { expected_version: r.u64()?, settings: settings::read(r)? }
-            }
-            tag @ (6 | 12..=14) => Operation::Checkpoint(CheckpointOperation::read(tag, r)?),
-            FORCE_TRIM => Operation::ForceTrim(Slot(r.u64()?)),
-            TEST_ONLY if cfg!(debug_assertions) => Operation::TestOnly,
-            tag @ 48..56 => Operation::Archive(ArchiveOperation::read(tag, r)?),
-            tag @ 56..72 => Operation::Queue(Box::new(QueueOperation::read(tag, r)?)),
-            tag @ 80..88 => Operation::Demotion(DemotionOperation::read(tag, r)?),
-            tag @ 88..96 => Operation::Grants(GrantOperation::read(tag, r)?),
-            tag @ 96..128 => HistoryOperation::read(tag, r)?.into(),
-            tag @ 160..176 => Operation::Lock(Box::new(LockOperation::read(tag, r)?)),
-            tag @ 176..184 => Operation::Schedule(Box::new(ScheduleOperation::read(tag, r)?)),
-            tag @ 194..198 => Operation::Provenance(ProvenanceOperation::read(tag, r)?),
-            tag @ 128..136 => Operation::Clock(ClockOperation::read(tag, r)?),
-            tag => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
-        })
     }
 }
 
@@ -487,61 +434,5 @@ impl Command {
     /// Returns the first limit that is exceeded, or that there is no entry.
     pub fn validate(&self) -> Result<(), CommandError> {
         self.operation.validate()
-    }
-
-    /// Whether every member can decode this command unchanged.
-    pub fn is_readable(&self) -> bool {
-        Command::decode(self.encode()).is_ok_and(|read| read == *self)
-    }
-
-    /// Encodes the command alone, as it is forwarded.
-    pub fn encode(&self) -> Bytes {
-        let mut w = Writer::with_capacity(self.encoded_bytes());
-        self.write(&mut w);
-        w.finish()
-    }
-
-    /// Decodes the output of [`Call::encode`].
-    ///
-    /// # Errors
-    /// Returns an error if the bytes are not a command within its bounds.
-    pub fn decode(bytes: Bytes) -> Result<Command, DecodeError> {
-        let mut r = Reader::new(bytes);
-        let command = Command::read(&mut r)?;
-        r.end()?;
-        Ok(command)
-    }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        self.origin.write(w);
-        self.operation.write(w);
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<Command, DecodeError> {
-        Command { origin: Origin::read(r)?, operation: Operation::read(r)? }.within_bounds()
-    }
-
-    /// Returns a decoded command if it is within the bounds of the decoder.
-    pub(super) fn within_bounds(self) -> Result<Command, DecodeError> {
-        match self.operation.check_readable() {
-            Ok(()) => Ok(self),
-            Err(_) => Err(DecodeError::OutOfBounds { what: "command", found: self.payload_bytes() as u64 }),
-        }
-    }
-}
-
-impl Origin {
-    pub(super) fn write(&self, w: &mut Writer) {
-        w.u64(self.member.0);
-        w.u64(self.incarnation.0);
-        w.u64(self.request.0);
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<Origin, DecodeError> {
-        Ok(Origin {
-            member: MemberId(r.u64()?),
-            incarnation: Incarnation(r.u64()?),
-            request: RequestId(r.u64()?),
-        })
     }
 }

@@ -2,14 +2,15 @@
 //! yet (docs: protocol.md, "Conditions and keys"). It follows FoundationDB's resolver (Zhou et al., SIGMOD 2021,
 //! section 2.4.2).
 
-use crate::codec::{DecodeError, Reader, Writer};
+use crate::encoding::{Decoded, Encoded};
 use crate::entry::Entry;
-use crate::limits;
 use crate::query::{QueryItem, TermHash, TermHasher, TermQuery};
 use crate::types::Index;
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use minicbor::encode::Write;
+use minicbor::{Decode, Decoder, Encode, Encoder};
 
 /// Maximum number of steps of one search, so that no request can stall apply.
 const SEARCH_STEPS: usize = 16_384;
@@ -123,44 +124,69 @@ impl ConflictWindow {
         Ok(Search { window: self, after, steps: SEARCH_STEPS })
     }
 
-    pub(super) fn check_invariants(&self, last_index: Index, capacity: u32) -> Result<(), Violation> {
+    pub(super) fn check_bounds(&self, capacity: u32) -> Result<(), Violation> {
         const PART: &str = "conflict window";
         ensure_le!(PART, self.postings.len(), capacity as usize);
-        ensure!(PART, self.postings.iter().is_sorted_by_key(|posting| posting.index), "it is out of order");
-        let (first_indexed, last_indexed) = self.indexed_range();
-        ensure_le!(PART, first_indexed, last_indexed);
-        ensure_le!(PART, last_indexed, last_index);
         if let Some(oldest) = self.postings.front() {
             ensure!(PART, oldest.index > self.start, "entry {} is evicted only in part", oldest.index);
         }
         Ok(())
     }
 
-    pub(super) fn write(&self, w: &mut Writer) {
-        w.u64(self.first_indexed.0);
-        inject!(SnapshotWithoutWindow, {
-            w.u64(0);
-            return w.length(0);
-        });
-        w.u64(self.start.0);
-        let mut previous = self.start;
-        w.list(&self.postings, |w, posting| {
-            w.u64(posting.term.0);
-            w.varint(posting.index.0 - core::mem::replace(&mut previous, posting.index).0);
-        });
+    pub(super) fn check_invariants(&self, last_index: Index, capacity: u32) -> Result<(), Violation> {
+        const PART: &str = "conflict window";
+        self.check_bounds(capacity)?;
+        ensure!(PART, self.postings.iter().is_sorted_by_key(|posting| posting.index), "it is out of order");
+        let (first_indexed, last_indexed) = self.indexed_range();
+        ensure_le!(PART, first_indexed, last_indexed);
+        ensure_le!(PART, last_indexed, last_index);
+        Ok(())
     }
+}
 
-    pub(super) fn read(r: &mut Reader, capacity: u32) -> Result<ConflictWindow, DecodeError> {
-        let (first_indexed, start) = (Index(r.position("index")?), Index(r.position("index")?));
-        let mut window = ConflictWindow { first_indexed, start, ..ConflictWindow::default() };
+/// A window as it is encoded. It is most of a typical snapshot, and distances take less space than indexes.
+#[derive(Encode, Decode)]
+struct StoredWindow {
+    #[n(0)]
+    start: Index,
+    #[n(1)]
+    first_indexed: Index,
+    /// The term of each posting.
+    #[n(2)]
+    terms: Vec<TermHash>,
+    /// How far each posting's index is after that of the previous one, or after `start`.
+    #[n(3)]
+    distances: Vec<u64>,
+}
+
+impl<C> Encode<C> for ConflictWindow {
+    fn encode<W: Write>(&self, e: &mut Encoder<W>, _: &mut C) -> Encoded<W> {
+        let mut stored = StoredWindow {
+            start: self.start,
+            first_indexed: self.first_indexed,
+            terms: Vec::new(),
+            distances: Vec::new(),
+        };
+        inject!(SnapshotWithoutWindow, return e.encode(StoredWindow { start: Index(0), ..stored })?.ok());
+        let mut previous = self.start;
+        for posting in &self.postings {
+            stored.terms.push(posting.term);
+            stored.distances.push(posting.index.0 - previous.0);
+            previous = posting.index;
+        }
+        e.encode(stored)?.ok()
+    }
+}
+
+/// The postings are not chained until [`ConflictWindow::resize`], because the capacity is among the settings.
+impl<C> Decode<'_, C> for ConflictWindow {
+    fn decode(d: &mut Decoder<'_>, _: &mut C) -> Decoded<Self> {
+        let StoredWindow { start, first_indexed, terms, distances } = d.decode()?;
+        let mut window = ConflictWindow { start, first_indexed, ..ConflictWindow::default() };
         let mut index = start;
-        for _ in 0..r.length("conflict window", limits::CONFLICT_WINDOW.min(capacity as usize), 9)? {
-            let term = TermHash(r.u64()?);
-            index = Index(index.0.checked_add(r.varint()?).ok_or(DecodeError::OutOfOrder)?);
-            if index == start {
-                return Err(DecodeError::OutOfOrder);
-            }
-            window.link(term, index, capacity);
+        for (term, distance) in terms.into_iter().zip(distances) {
+            index = index.plus(distance);
+            window.postings.push_back(Posting { term, index, previous: 0 });
         }
         Ok(window)
     }

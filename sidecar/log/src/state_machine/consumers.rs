@@ -1,63 +1,72 @@
 //! Consumers: named positions in the log, past which it is not trimmed (docs: socket.md, "Consumers").
 
 use super::Context;
-use super::grants::{Owner, read_owner, write_owner};
+use super::grants::Owner;
 use super::outcome::{ApplyError, CommandError, Reply};
 use crate::arithmetic::Minus;
-use crate::codec::{DecodeError, Reader, Writer};
-use crate::history::stored::Stored;
 use crate::limits;
 use crate::names::{self, NameError};
-use crate::settings::{Settings, nanos};
+use crate::settings::Settings;
 use crate::types::Index;
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use core::time::Duration;
-
-const SET: u8 = 3;
-const REMOVE: u8 = 4;
-const ADVANCE: u8 = 7;
-const SEEK: u8 = 10;
-const LEASE: u8 = 11;
+use minicbor::{Decode, Encode};
 
 /// An operation on a consumer.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
 pub enum ConsumerOperation {
     /// Registers a consumer or moves it forward; it never moves back. The log is not trimmed past it.
+    #[n(0)]
     Set {
         /// Its name, 1 to [`limits::NAME_BYTES`] bytes.
+        #[n(0)]
         name: String,
         /// The last index that its owner has processed.
+        #[n(1)]
         index: Index,
     },
     /// Moves a registered consumer forward. A removed consumer stays removed.
+    #[n(1)]
     Advance {
         /// Its name.
+        #[n(0)]
         name: String,
         /// The last index that its owner has processed.
+        #[n(1)]
         index: Index,
     },
     /// Moves a registered consumer to any index in the log, also back.
+    #[n(2)]
     Seek {
         /// Its name.
+        #[n(0)]
         name: String,
         /// The last index that its owner now counts as processed.
+        #[n(1)]
         index: Index,
     },
     /// Like [`Self::Set`], and removes the consumer when its owner was inactive for `expiry` of log
     /// time.
+    #[n(3)]
     Lease {
         /// Its name.
+        #[n(0)]
         name: String,
         /// The last index that its owner has processed.
+        #[n(1)]
         index: Index,
         /// A duration within [`limits::CONSUMER_EXPIRY`]; zero: the consumer no longer expires.
+        #[n(2)]
         expiry: Duration,
     },
     /// Removes a consumer.
+    #[n(4)]
     Remove {
         /// Its name.
+        #[n(0)]
         name: String,
     },
 }
@@ -103,58 +112,32 @@ impl ConsumerOperation {
             bytes => Err(NameError::TooLong { bytes }.into()),
         }
     }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        let (tag, numbers): (u8, &[u64]) = match self {
-            Self::Set { index, .. } => (SET, &[index.0]),
-            Self::Advance { index, .. } => (ADVANCE, &[index.0]),
-            Self::Seek { index, .. } => (SEEK, &[index.0]),
-            Self::Lease { index, expiry, .. } => (LEASE, &[index.0, nanos(*expiry)]),
-            Self::Remove { .. } => (REMOVE, &[]),
-        };
-        w.u8(tag);
-        w.bytes(self.name().as_bytes());
-        numbers.iter().for_each(|number| w.u64(*number));
-    }
-
-    pub(super) fn read(tag: u8, r: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(match tag {
-            SET => Self::Set { name: read_name(r)?, index: Index(r.u64()?) },
-            ADVANCE => Self::Advance { name: read_name(r)?, index: Index(r.u64()?) },
-            SEEK => Self::Seek { name: read_name(r)?, index: Index(r.u64()?) },
-            LEASE => Self::Lease {
-                name: read_name(r)?,
-                index: Index(r.u64()?),
-                expiry: Duration::from_nanos(r.u64()?),
-            },
-            REMOVE => Self::Remove { name: read_name(r)? },
-            _ => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
-        })
-    }
-}
-
-fn read_name(r: &mut Reader) -> Result<String, DecodeError> {
-    r.text("consumer", limits::NAME_BYTES)
 }
 
 /// When a consumer is removed, in log time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 struct Lease {
+    #[n(0)]
     expiry: Duration,
     /// Log time of the last operation on the consumer.
+    #[n(1)]
     renewed: Duration,
 }
 
 /// The registered consumers.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Consumers {
     /// The last index that each has processed, by name.
+    #[n(0)]
     pub positions: BTreeMap<String, Index>,
     /// The leases of those that expire.
+    #[n(1)]
     leases: BTreeMap<String, Lease>,
     /// The grants that registered them; local clients are left out.
+    #[cbor(n(2), with = "crate::encoding::shared")]
     owners: BTreeMap<String, Owner>,
     /// For those that have exceeded their grant's retention hold: the last index that was removed ahead of them.
+    #[n(3)]
     overrun: BTreeMap<String, Index>,
 }
 
@@ -305,37 +288,5 @@ impl Consumers {
             ensure_le!(PART, lease.renewed, log_time);
         }
         Ok(())
-    }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        w.list(&self.positions, |w, (name, index)| {
-            w.bytes(name.as_bytes());
-            w.u64(index.0);
-        });
-        w.list(&self.leases, |w, (name, lease)| {
-            w.bytes(name.as_bytes());
-            w.u64(nanos(lease.expiry));
-            w.u64(nanos(lease.renewed));
-        });
-        w.list(&self.owners, |w, (name, owner)| {
-            w.bytes(name.as_bytes());
-            write_owner(owner, w);
-        });
-        self.overrun.write(w);
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<Consumers, DecodeError> {
-        let positions =
-            r.list("consumers", limits::CONSUMERS, 12, |r| Ok((read_name(r)?, Index(r.u64()?))))?;
-        let leases = r.list("consumer leases", limits::CONSUMERS, 20, |r| {
-            let name = read_name(r)?;
-            Ok((
-                name,
-                Lease { expiry: Duration::from_nanos(r.u64()?), renewed: Duration::from_nanos(r.u64()?) },
-            ))
-        })?;
-        let owners =
-            r.list("consumer owners", limits::CONSUMERS, 5, |r| Ok((read_name(r)?, read_owner(r)?)))?;
-        Ok(Consumers { positions, leases, owners, overrun: Stored::read(r)? })
     }
 }

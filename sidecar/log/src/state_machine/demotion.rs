@@ -9,39 +9,39 @@
 //!
 //! A switchover is a two-phase commit in the source's log, so that an abort and the successor's promotion cannot race.
 
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
 use crate::types::{ClusterId, Index};
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 use core::fmt;
-
-const PREPARE: u8 = 80;
-const COMMIT: u8 = 81;
-const ABORT: u8 = 82;
-const FORCE: u8 = 83;
-const RESUME: u8 = 84;
-const RESET: u8 = 85;
+use minicbor::{Decode, Encode};
 
 /// How far a demotion has come. The log rejects writes in each phase.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
 pub enum DemotionPhase {
     /// A switchover has begun, and can be aborted.
+    #[n(0)]
     Prepared = 0,
     /// The successor may take over as soon as it has replayed this.
+    #[n(1)]
     Committed = 1,
     /// The successor has taken over without waiting for this log.
+    #[n(2)]
     Forced = 2,
 }
 
 /// Why a log accepts no writes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Demotion {
     /// Its phase.
+    #[n(0)]
     pub phase: DemotionPhase,
     /// The log that takes over.
+    #[n(1)]
     pub successor: ClusterId,
     /// The last index that the successor has of this log.
+    #[n(2)]
     pub index: Index,
 }
 
@@ -64,26 +64,6 @@ impl Demotion {
             DemotionPhase::Committed | DemotionPhase::Forced => "write to that log",
         }
     }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        w.u8(self.phase as u8);
-        w.array(&self.successor.0);
-        w.u64(self.index.0);
-    }
-
-    fn read(r: &mut Reader) -> Result<Demotion, DecodeError> {
-        let phase = match r.u8()? {
-            0 => DemotionPhase::Prepared,
-            1 => DemotionPhase::Committed,
-            2 => DemotionPhase::Forced,
-            found => return Err(DecodeError::Unknown { what: "demotion phase", found: found.into() }),
-        };
-        Ok(Demotion { phase, successor: read_id(r)?, index: Index(r.u64()?) })
-    }
-}
-
-fn read_id(r: &mut Reader) -> Result<ClusterId, DecodeError> {
-    r.array().map(ClusterId)
 }
 
 /// Why a [`DemotionOperation`] changed nothing.
@@ -101,63 +81,44 @@ pub enum DemotionRejected {
 }
 
 /// A change of the demotion. Each names the successor, and is idempotent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
 pub enum DemotionOperation {
     /// Stops writes for a switchover. The successor is no longer dismissed.
-    Prepare(ClusterId),
+    #[n(0)]
+    Prepare(#[n(0)] ClusterId),
     /// Lets the successor of a prepared demotion take over.
-    Commit(ClusterId),
+    #[n(1)]
+    Commit(#[n(0)] ClusterId),
     /// Ends a prepared demotion.
-    Abort(ClusterId),
+    #[n(2)]
+    Abort(#[n(0)] ClusterId),
     /// Stops writes, unless the successor is dismissed. Replaces a prepared demotion, and no other.
+    #[n(3)]
     Force {
         /// The log that has taken over.
+        #[n(0)]
         successor: ClusterId,
         /// See [`Demotion::index`].
+        #[n(1)]
         index: Index,
     },
     /// Dismisses the successor, and ends its demotion in any phase.
-    Resume(ClusterId),
+    #[n(4)]
+    Resume(#[n(0)] ClusterId),
     /// Forgets the demotion and the dismissed successors, which are those of the source. Only a restore writes this.
+    #[n(5)]
     Reset,
 }
 
-impl DemotionOperation {
-    pub(super) fn write(self, w: &mut Writer) {
-        let (tag, successor) = match self {
-            Self::Prepare(successor) => (PREPARE, successor),
-            Self::Commit(successor) => (COMMIT, successor),
-            Self::Abort(successor) => (ABORT, successor),
-            Self::Force { successor, .. } => (FORCE, successor),
-            Self::Resume(successor) => (RESUME, successor),
-            Self::Reset => return w.u8(RESET),
-        };
-        w.u8(tag);
-        w.array(&successor.0);
-        if let Self::Force { index, .. } = self {
-            w.u64(index.0);
-        }
-    }
-
-    pub(super) fn read(tag: u8, r: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(match tag {
-            PREPARE => Self::Prepare(read_id(r)?),
-            COMMIT => Self::Commit(read_id(r)?),
-            ABORT => Self::Abort(read_id(r)?),
-            FORCE => Self::Force { successor: read_id(r)?, index: Index(r.u64()?) },
-            RESUME => Self::Resume(read_id(r)?),
-            RESET => Self::Reset,
-            _ => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
-        })
-    }
-}
-
 /// The log's relation to its successors.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Demotions {
     /// `None` if the log accepts writes.
+    #[n(0)]
     pub current: Option<Demotion>,
     /// Successors that cannot force a demotion: the newest [`limits::DISMISSED_SUCCESSORS`], oldest first.
+    #[n(1)]
     pub dismissed: Vec<ClusterId>,
 }
 
@@ -219,22 +180,5 @@ impl Demotions {
             ensure!(PART, index == last_index, "writes stopped at {index}, but the log ends at {last_index}");
         }
         Ok(())
-    }
-
-    /// Encodes both fields.
-    pub fn write(&self, w: &mut Writer) {
-        w.option(self.current, |w, current| current.write(w));
-        w.list(&self.dismissed, |w, successor| w.array(&successor.0));
-    }
-
-    /// Decodes the output of [`Demotions::write`].
-    ///
-    /// # Errors
-    /// Returns an error if the bytes are not such an encoding.
-    pub fn read(r: &mut Reader) -> Result<Demotions, DecodeError> {
-        Ok(Demotions {
-            current: r.option(Demotion::read)?,
-            dismissed: r.list("dismissed successors", limits::DISMISSED_SUCCESSORS, 16, read_id)?,
-        })
     }
 }

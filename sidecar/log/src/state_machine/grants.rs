@@ -5,30 +5,41 @@
 //! the leader replicates the limits of holds.
 
 pub use crate::owner::{GrantName, Owner};
-pub(super) use crate::owner::{read_owner, write_owner};
 
-use crate::codec::{DecodeError, Reader, Writer};
+use super::outcome::CommandError;
 use crate::limits;
-use crate::owner::read_grant_name;
-use crate::settings::nanos;
 use crate::violation::{Violation, ensure_le};
 use alloc::collections::BTreeMap;
 use core::time::Duration;
-
-const SET_HOLD_LIMITS: u8 = 89;
-const RELEASE: u8 = 90;
+use minicbor::{Decode, Encode};
 
 /// A grant, and its share of each table.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Share {
     /// The grant.
+    #[cbor(n(0), with = "crate::encoding::shared")]
     pub grant: GrantName,
     /// 1 to 100: the part of the rows that all others leave free. Below 100 a table always has room for one more owner
     /// (dynamic thresholds, after Choudhury and Hahne).
+    #[n(1)]
     pub percent: u8,
 }
 
+fn check_grant_name(name: &GrantName) -> Result<(), CommandError> {
+    if name.is_empty() || name.len() > limits::GRANT_NAME_BYTES {
+        return Err(CommandError::Field("the name of a grant has 1 to 63 bytes"));
+    }
+    Ok(())
+}
+
 impl Share {
+    pub(super) fn validate(&self) -> Result<(), CommandError> {
+        if !(1..=100).contains(&self.percent) {
+            return Err(CommandError::Field("the share of a grant must be between 1 and 100 percent"));
+        }
+        check_grant_name(&self.grant)
+    }
+
     /// The rows that an owner with this share may have, in a table in which others have `others`.
     pub(super) fn rows(share: Option<&Share>, others: usize, capacity: usize) -> usize {
         // The capacity of a table can be lowered below its rows.
@@ -40,85 +51,54 @@ impl Share {
     pub(super) fn part(free: usize, percent: usize) -> usize {
         (free * percent / 100).max(usize::from(free > 1))
     }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        w.short_bytes(self.grant.as_bytes());
-        w.u8(self.percent);
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<Share, DecodeError> {
-        match (read_grant_name(r)?, r.u8()?) {
-            (grant, percent @ 1..=100) => Ok(Share { grant, percent }),
-            (_, found) => Err(DecodeError::OutOfBounds { what: "share", found: found.into() }),
-        }
-    }
 }
 
 /// An administrative operation on grants. Each is idempotent.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
 pub enum GrantOperation {
     /// Replaces the limits of retention holds, at most [`limits::GRANTS`]. Other grants have none.
-    SetHoldLimits(BTreeMap<GrantName, Duration>),
+    #[n(0)]
+    SetHoldLimits(#[cbor(n(0), with = "crate::encoding::shared")] BTreeMap<GrantName, Duration>),
     /// Deletes the sessions, consumers, queues, locks, schedules and checkpoints that a grant has created.
-    Release(GrantName),
+    #[n(1)]
+    Release(#[cbor(n(0), with = "crate::encoding::shared")] GrantName),
 }
 
 impl GrantOperation {
+    pub(super) fn validate(&self) -> Result<(), CommandError> {
+        match self {
+            Self::SetHoldLimits(holds) if holds.len() > limits::GRANTS => {
+                Err(CommandError::Field("a log has at most 256 grants"))
+            }
+            Self::SetHoldLimits(holds) => holds.keys().try_for_each(check_grant_name),
+            Self::Release(grant) => check_grant_name(grant),
+        }
+    }
+
     /// An upper bound of the encoded size beyond that of any command, in bytes.
     pub(super) fn size(&self) -> usize {
         match self {
-            Self::SetHoldLimits(holds) => holds.len() * (limits::GRANT_NAME_BYTES + 9),
+            Self::SetHoldLimits(holds) => holds.len() * (limits::GRANT_NAME_BYTES + 17),
             Self::Release(_) => 0,
         }
     }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        match self {
-            Self::SetHoldLimits(holds) => {
-                w.u8(SET_HOLD_LIMITS);
-                w.list(holds, |w, (grant, limit)| {
-                    w.short_bytes(grant.as_bytes());
-                    w.u64(nanos(*limit));
-                });
-            }
-            Self::Release(grant) => {
-                w.u8(RELEASE);
-                w.short_bytes(grant.as_bytes());
-            }
-        }
-    }
-
-    pub(super) fn read(tag: u8, r: &mut Reader) -> Result<Self, DecodeError> {
-        match tag {
-            SET_HOLD_LIMITS => {
-                let holds: alloc::vec::Vec<_> =
-                    r.list("holds", limits::GRANTS, 10, |r| Ok((read_grant_name(r)?, read_duration(r)?)))?;
-                match holds.is_sorted_by(|a, b| a.0 < b.0) {
-                    true => Ok(Self::SetHoldLimits(holds.into_iter().collect())),
-                    false => Err(DecodeError::OutOfOrder),
-                }
-            }
-            RELEASE => read_grant_name(r).map(Self::Release),
-            _ => Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
-        }
-    }
-}
-
-fn read_duration(r: &mut Reader) -> Result<Duration, DecodeError> {
-    r.u64().map(Duration::from_nanos)
 }
 
 /// How long a grant may hold back retention.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) struct HoldLimit {
+    #[n(0)]
     pub(super) limit: Duration,
     /// The log time at which the limit was set or restarted. Earlier time does not count, so that an alert comes before any trim.
+    #[n(1)]
     pub(super) since: Duration,
 }
 
 /// The grants whose retention holds are limited.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HoldLimits(BTreeMap<GrantName, HoldLimit>);
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[cbor(transparent)]
+pub struct HoldLimits(#[cbor(n(0), with = "crate::encoding::shared")] BTreeMap<GrantName, HoldLimit>);
 
 impl HoldLimits {
     /// The limits, as [`GrantOperation::SetHoldLimits`] has them.
@@ -148,20 +128,5 @@ impl HoldLimits {
             ensure_le!(PART, hold.since, log_time);
         }
         Ok(())
-    }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        w.list(&self.0, |w, (grant, hold)| {
-            w.short_bytes(grant.as_bytes());
-            w.u64(nanos(hold.limit));
-            w.u64(nanos(hold.since));
-        });
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<HoldLimits, DecodeError> {
-        let read = |r: &mut Reader| {
-            Ok((read_grant_name(r)?, HoldLimit { limit: read_duration(r)?, since: read_duration(r)? }))
-        };
-        r.list("holds", limits::GRANTS, 18, read).map(HoldLimits)
     }
 }

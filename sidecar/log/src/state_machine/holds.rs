@@ -58,7 +58,8 @@ impl SystemState {
     pub(super) fn update_due_points(&mut self) {
         let age = self.history.rules.shortest_age();
         let due = self.timeline.points().partition_point(|point| {
-            self.exceeds_retention(point, 1) || age.is_some_and(|age| point.log_time + age <= self.log_time)
+            self.exceeds_retention(point, 1)
+                || age.is_some_and(|age| point.log_time.saturating_add(age) <= self.log_time)
         });
         self.timeline.set_due(due, self.log_time);
     }

@@ -4,6 +4,7 @@
 use super::SystemState;
 use crate::violation::{Violation, ensure, ensure_le};
 use crate::{due, limits};
+use core::time::Duration;
 
 impl SystemState {
     /// Checks the invariants of every part, and those between the parts, in a time that is about linear in the state's size.
@@ -32,6 +33,19 @@ impl SystemState {
         self.demotions.check_invariants(self.last_index)?;
         self.check_timer_invariants()?;
         self.check_history_invariants()
+    }
+
+    /// Checks the few invariants without which a decoded state is unsafe to use. The decoder does not check all: a state that
+    /// violates another one must still load, or a bug would keep every member from starting.
+    pub(super) fn check_bounds(&self) -> Result<(), Violation> {
+        const PART: &str = "state";
+        for counter in [self.applied.0, self.last_index.0, self.stored_bytes, self.entry_time.0] {
+            ensure_le!(PART, counter, limits::COUNTER);
+        }
+        ensure_le!(PART, self.log_time, Duration::from_nanos(u64::MAX));
+        ensure!(PART, !self.configurations.all().is_empty(), "it has no configuration");
+        self.conflicts.check_bounds(self.settings.conflict_window)?;
+        self.queues.check_bounds()
     }
 
     fn check_timer_invariants(&self) -> Result<(), Violation> {

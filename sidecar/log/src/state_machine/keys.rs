@@ -2,28 +2,31 @@
 //! window, and to know which keys may have been trimmed (docs: protocol.md, "Conditions and keys").
 
 use crate::arithmetic::Minus;
-use crate::codec::{DecodeError, Reader, Writer};
-use crate::limits;
-use crate::settings::nanos;
 use crate::types::Index;
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 
 /// A keyed entry: its index and its log time.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 struct KeyedEntry {
+    #[n(0)]
     index: Index,
+    #[n(1)]
     time: Duration,
 }
 
 /// The newest keyed entry of the log, and the newest one before each snapshot point.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct IndexedKeys {
+    #[n(0)]
     newest: KeyedEntry,
     /// Ascending.
+    #[n(1)]
     before_points: Vec<KeyedEntry>,
     /// The newest keyed entry that was trimmed.
+    #[n(2)]
     trimmed: Index,
 }
 
@@ -83,26 +86,5 @@ impl IndexedKeys {
         let is_ordered = all.is_sorted_by(|one, next| one.index <= next.index && one.time <= next.time);
         ensure!(PART, is_ordered, "their entries are out of order");
         Ok(())
-    }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        let write = |w: &mut Writer, keyed: &KeyedEntry| {
-            w.u64(keyed.index.0);
-            w.u64(nanos(keyed.time));
-        };
-        write(w, &self.newest);
-        w.list(&self.before_points, write);
-        w.u64(self.trimmed.0);
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<IndexedKeys, DecodeError> {
-        let read = |r: &mut Reader| {
-            Ok(KeyedEntry { index: Index(r.position("index")?), time: Duration::from_nanos(r.u64()?) })
-        };
-        Ok(IndexedKeys {
-            newest: read(r)?,
-            before_points: r.list("keyed entries", limits::SNAPSHOT_POINTS + 1, 16, read)?,
-            trimmed: Index(r.position("index")?),
-        })
     }
 }

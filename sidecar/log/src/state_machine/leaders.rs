@@ -5,10 +5,10 @@
 //! slots: the leader converts a fence when it proposes the append, so that members of any version apply it alike.
 
 use super::SystemState;
-use crate::codec::{DecodeError, Reader, Writer};
-use crate::types::{Ballot, MemberId, Slot};
+use crate::types::{Ballot, Slot};
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
+use minicbor::{Decode, Encode};
 
 /// Maximum number of leaderships in the history.
 const MAX_LEADERSHIPS: usize = 1_024;
@@ -21,10 +21,12 @@ pub(super) fn epoch_slot(epoch: Slot) -> Slot {
 }
 
 /// The newest LeaderStart entries.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Leaders {
+    #[n(0)]
     starts: Vec<(Slot, Ballot)>,
-    /// The highest ballot in `starts`. It is cached because every batch needs it, and is not encoded.
+    /// The highest ballot in `starts`. It is cached because every batch needs it.
+    #[n(1)]
     highest: Ballot,
 }
 
@@ -57,20 +59,6 @@ impl Leaders {
             ensure_le!(PART, ballot, self.highest);
         }
         Ok(())
-    }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        w.list(&self.starts, |w, (slot, ballot)| {
-            w.u64(slot.0);
-            w.u64(ballot.round);
-            w.u64(ballot.member.0);
-        });
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<Leaders, DecodeError> {
-        let start =
-            |r: &mut Reader| Ok((Slot(r.u64()?), Ballot { round: r.u64()?, member: MemberId(r.u64()?) }));
-        r.list("leaders", MAX_LEADERSHIPS, 24, start).map(Leaders::new)
     }
 }
 

@@ -29,6 +29,7 @@
 //! A new machine also needs a variant of [`Operation`] in `command`, a field here with a getter in
 //! `parts`, and a line in `invariants`.
 
+mod append_encoding;
 mod appends;
 mod archive;
 mod batch_encoding;
@@ -78,12 +79,12 @@ pub use provenance::{Provenance, ProvenanceOperation, SpecRecord, Succession};
 pub use trimming::Trimming;
 
 use crate::arithmetic::log_time_after;
-use crate::codec::{DecodeError, Reader, Writer};
+use crate::codec::{DecodeError, Writer};
 use crate::configuration::{ChangeRejected, Configuration, ConfigurationHistory, OperationId};
+use crate::encoding;
 use crate::genesis::Genesis;
-use crate::history::stored::Stored;
 use crate::history::{Ages, Timeline};
-use crate::settings::{self, Limits, Settings, nanos};
+use crate::settings::{self, Limits, Settings};
 use crate::terms::TermHasher;
 use crate::types::{Ballot, Index, MemberId, Slot, Time};
 use alloc::collections::BTreeMap;
@@ -94,53 +95,85 @@ use core::time::Duration;
 use grants::{HoldLimits, Owner, Share};
 use history::{Copies, DeletionShares, History};
 use locks::Locks;
+use minicbor::{Decode, Encode};
 use overhead::Overhead;
 use queues::Queues;
 use schedules::Schedules;
 use sessions::Sessions;
 use value::{Command, CommandError, DemotionOperation, Entry, Operation, Value};
 
-/// Version of the encoding.
-const VERSION: u8 = 8;
 /// Approximate disk space of a slot beside its value, in bytes.
 pub const SLOT_OVERHEAD_BYTES: u64 = 64;
 
 /// The state after every slot up to `applied`. Each field is described at its getter, and
 /// [`SystemState::check_invariants`] says how the fields relate.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SystemState {
+    #[n(0)]
     applied: Slot,
+    #[n(1)]
     last_index: Index,
+    #[n(2)]
     stored_bytes: u64,
+    #[n(3)]
     log_time: Duration,
+    #[n(4)]
     entry_time: Time,
+    #[n(5)]
     due_clock: Time,
+    #[n(6)]
     timers: Timers,
+    #[n(7)]
     released_timers: BTreeMap<String, Index>,
+    #[n(8)]
     settings: Settings,
+    #[n(9)]
     configurations: ConfigurationHistory,
+    #[n(10)]
     leaders: Leaders,
+    #[n(11)]
     recoveries: u32,
+    #[n(12)]
     sessions: Sessions,
+    #[n(13)]
     hasher: TermHasher,
+    #[n(14)]
     conflicts: ConflictWindow,
+    #[n(15)]
     keys: IndexedKeys,
+    #[n(16)]
     queues: Queues,
+    #[n(17)]
     locks: Locks,
+    #[n(18)]
     schedules: Schedules,
+    #[n(19)]
     consumers: Consumers,
+    #[n(20)]
     checkpoints: Checkpoints,
+    #[n(21)]
     trimming: Trimming,
+    #[n(22)]
     timeline: Timeline,
+    #[n(23)]
     ages: Ages,
+    #[n(24)]
     history: History,
+    #[n(25)]
     deletion_shares: DeletionShares,
+    #[n(26)]
     overhead: Overhead,
+    #[n(27)]
     archive: Option<ArchiveHold>,
+    #[n(28)]
     demotions: Demotions,
+    #[n(29)]
     copies: Copies,
+    #[n(30)]
     hold_limits: HoldLimits,
+    #[n(31)]
     provenance: Provenance,
+    #[n(32)]
     chain: Chain,
 }
 
@@ -488,101 +521,23 @@ impl SystemState {
 
     /// Encodes the state, as it is stored and as a snapshot contains it.
     pub fn encode(&self) -> Bytes {
-        let mut w =
-            Writer::with_capacity(512 + self.leaders.as_slice().len() * 24 + self.sessions.rows() * 96);
-        w.u8(VERSION);
-        settings::write(&self.settings, &mut w);
-        w.u64(self.applied.0);
-        w.u64(self.last_index.0);
-        w.u64(self.stored_bytes);
-        w.u64(nanos(self.log_time));
-        w.u64(self.entry_time.0);
-        self.due_clock.write(&mut w);
-        self.timers.write(&mut w);
-        self.released_timers.write(&mut w);
-        self.chain.write(&mut w);
-        self.configurations.encode(&mut w);
-        self.leaders.write(&mut w);
-        w.u32(self.recoveries);
-        self.consumers.write(&mut w);
-        self.checkpoints.write(&mut w);
-        self.trimming.write(&mut w);
-        self.sessions.write(&mut w);
-        self.conflicts.write(&mut w);
-        self.keys.write(&mut w);
-        self.queues.write(&mut w);
-        w.bool(self.archive.is_some());
-        self.archive.iter().for_each(|hold| hold.write(&mut w));
-        self.demotions.write(&mut w);
-        self.hold_limits.write(&mut w);
-        self.locks.write(&mut w);
-        self.schedules.write(&mut w);
-        self.timeline.write(&mut w);
-        self.history.write(&mut w);
-
-        self.provenance.write(&mut w);
-        self.hasher.write(&mut w);
-        self.ages.write(&mut w);
-        self.overhead.write(&mut w);
-        self.deletion_shares.write(&mut w);
-
-        // Most logs know of no copy, so this part is optional. It must stay the last one.
-        if self.copies != Copies::default() {
-            self.copies.write(&mut w);
-        }
-        w.finish()
+        encoding::encode(self)
     }
 
     /// Decodes the output of [`SystemState::encode`].
     ///
     /// # Errors
-    /// Returns an error if the bytes are not the one valid encoding of a system state, in a known version.
+    /// Returns an error if the bytes are not the one valid encoding of a system state, or have an unknown field.
     pub fn decode(bytes: Bytes) -> Result<SystemState, DecodeError> {
-        let mut r = Reader::new(bytes.clone());
-        let version = r.u8()?;
-        if version != VERSION {
-            return Err(DecodeError::Unknown { what: "system state version", found: u64::from(version) });
-        }
-        let settings = settings::read(&mut r)?;
-        // Fields are evaluated in the order in which they are written here.
-        let state = SystemState {
-            applied: Slot(r.position("slot")?),
-            last_index: Index(r.position("index")?),
-            stored_bytes: r.position("stored bytes")?,
-            log_time: Duration::from_nanos(r.u64()?),
-            settings,
-            entry_time: Time(r.position("time")?),
-            due_clock: Time::read(&mut r)?,
-            timers: Timers::read(&mut r)?,
-            released_timers: Stored::read(&mut r)?,
-            chain: Chain::read(&mut r)?,
-            configurations: ConfigurationHistory::decode(&mut r)?,
-            leaders: Leaders::read(&mut r)?,
-            recoveries: r.u32()?,
-            consumers: Consumers::read(&mut r)?,
-            checkpoints: Checkpoints::read(&mut r)?,
-            trimming: Trimming::read(&mut r)?,
-            sessions: Sessions::read(&mut r)?,
-            conflicts: ConflictWindow::read(&mut r, settings.conflict_window)?,
-            keys: IndexedKeys::read(&mut r)?,
-            queues: Queues::read(&mut r)?,
-            archive: r.bool()?.then(|| ArchiveHold::read(&mut r)).transpose()?,
-            demotions: Demotions::read(&mut r)?,
-            hold_limits: HoldLimits::read(&mut r)?,
-            locks: Locks::read(&mut r)?,
-            schedules: Schedules::read(&mut r)?,
-            timeline: Timeline::read(&mut r)?,
-            history: History::read(&mut r)?,
-            provenance: Provenance::read(&mut r)?,
-            hasher: Stored::read(&mut r)?,
-            ages: Stored::read(&mut r)?,
-            overhead: Stored::read(&mut r)?,
-            deletion_shares: Stored::read(&mut r)?,
-            copies: if r.is_at_end() { Copies::default() } else { Stored::read(&mut r)? },
-        };
-        r.end()?;
-        // Each state has only one valid encoding: a repeated session would make its tables
-        // inconsistent.
-        if state.encode() == bytes { Ok(state) } else { Err(DecodeError::OutOfOrder) }
+        let mut state: SystemState = encoding::decode(bytes)?;
+        settings::check_decoded(&state.settings)?;
+        state.check_bounds().map_err(DecodeError::malformed)?;
+
+        // Indexes and counts are not stored, so they cannot disagree with their tables.
+        state.sessions.rebuild_indexes();
+        state.locks.rebuild_indexes();
+        state.queues.rebuild_indexes();
+        state.conflicts.resize(state.settings.conflict_window);
+        Ok(state)
     }
 }

@@ -15,6 +15,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 
 /// The member and request that a command came from. That member answers the client when the command is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,11 +88,13 @@ pub enum Reply {
 }
 
 /// A fencing token for one attempt at a job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Receipt {
     /// The job's entry.
+    #[n(0)]
     pub index: Index,
     /// Unique among all leases of all queues of the log; never 0.
+    #[n(1)]
     pub token: u64,
 }
 
@@ -391,7 +394,7 @@ pub enum CommandError {
     /// An operation on a queue breaks this rule.
     #[error("{0}")]
     Queue(&'static str),
-    /// A field of a lock or a schedule breaks this rule.
+    /// A field of another operation breaks this rule.
     #[error("{0}")]
     Field(&'static str),
 }
@@ -443,7 +446,7 @@ pub(super) fn write_for_chain(result: &Result<Reply, ApplyError>, w: &mut Writer
         Err(ApplyError::LockLost | ApplyError::StaleTick) => w.u8(21),
         Ok(Reply::Demotion { current, .. }) => {
             w.u8(12);
-            w.option(*current, |w, current| current.write(w));
+            w.derived(current);
         }
         Err(ApplyError::Demoted(_)) => w.u8(13),
         Err(ApplyError::Fenced { epoch }) => {

@@ -6,29 +6,31 @@
 use super::outcome::{CommandOutcome, Reply};
 use crate::entry::{Entry, SystemEntryKind};
 use crate::history::SnapshotPoint;
-use crate::history::stored::stored;
 use crate::types::{Index, Slot};
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::{BTreeMap, BTreeSet};
+use minicbor::{Decode, Encode};
 
 /// What an entry counts beside its size, in a slot that also has other requests.
 const ENTRY_FRAMING_BYTES: u64 = 4;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 struct Totals {
+    #[n(0)]
     system_entries: u64,
+    #[n(1)]
     bytes: u64,
 }
-stored!(Totals: system_entries, bytes);
 
 /// The running totals of what retention does not count.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Overhead {
+    #[n(0)]
     now: Totals,
     /// The totals at each snapshot point that the state has.
+    #[n(1)]
     at_points: BTreeMap<Slot, Totals>,
 }
-stored!(Overhead: now, at_points);
 
 impl Overhead {
     /// Records a slot of this size, in which `commands` have added `entries`.

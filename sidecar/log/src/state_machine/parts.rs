@@ -174,16 +174,11 @@ impl SystemState {
         &self.chain
     }
 
-    /// Bypasses apply. Only for mutants, and for tests that prepare or damage a state.
+    /// Bypasses apply. Only for mutants, and for tests that damage a state.
     #[doc(hidden)]
     pub fn tamper(&mut self) -> MutableParts<'_> {
         MutableParts {
-            applied: &mut self.applied,
             last_index: &mut self.last_index,
-            stored_bytes: &mut self.stored_bytes,
-            log_time: &mut self.log_time,
-            timers: &mut self.timers,
-            settings: &mut self.settings,
             configurations: &mut self.configurations,
             sessions: &mut self.sessions,
             consumers: &mut self.consumers,
@@ -198,12 +193,7 @@ impl SystemState {
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct MutableParts<'a> {
-    pub applied: &'a mut Slot,
     pub last_index: &'a mut Index,
-    pub stored_bytes: &'a mut u64,
-    pub log_time: &'a mut Duration,
-    pub timers: &'a mut Timers,
-    pub settings: &'a mut Settings,
     pub configurations: &'a mut ConfigurationHistory,
     pub sessions: &'a mut Sessions,
     pub consumers: &'a mut Consumers,

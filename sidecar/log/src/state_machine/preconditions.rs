@@ -1,17 +1,16 @@
-//! What must hold for an append to take effect, and its encoding.
+//! What must hold for an append to take effect.
 
 use super::locks::LockToken;
 use super::outcome::CommandError;
 use super::queues::{Acknowledgement, Withdrawal};
 use super::schedules::Tick;
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::history::Footprint;
-use crate::history::stored::Stored;
 use crate::limits;
 use crate::query::{Query, TermHash, TermHasher, TermQuery};
 use crate::types::Index;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use minicbor::{Decode, Encode};
 
 /// No entry after `after` may match `fail_if`. If `after` is 0, only the entries that a state read returns count.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,10 +28,6 @@ pub struct Condition {
     /// The [token](super::history::History::state_token) of the remembered state that has this version; 0 for none.
     pub state_token: u64,
 }
-
-/// The flags of an encoded condition.
-const EXACT: u8 = 1;
-const WITH_STATE_TOKEN: u8 = 2;
 
 impl Condition {
     /// The conflict of an `exact` condition whose entry at `after` does not match, if no later entry does.
@@ -69,32 +64,6 @@ impl Condition {
             state_token: 0,
         }
     }
-
-    fn write(&self, w: &mut Writer) {
-        self.fail_if.write(w, |w, term| w.u64(term.0));
-        w.varint(self.categories.len() as u64);
-        self.categories.iter().for_each(|terms| write_terms(w, terms));
-        w.varint(self.after.0);
-        w.bool(self.retained_only);
-        let has_token = self.state_token != 0;
-        w.u8(if self.exact { EXACT } else { 0 } | if has_token { WITH_STATE_TOKEN } else { 0 });
-        if has_token {
-            w.varint(self.state_token);
-        }
-    }
-
-    fn read(r: &mut Reader) -> Result<Condition, DecodeError> {
-        let fail_if = Query::read(r, |r| Ok(TermHash(r.u64()?)))?;
-        let items = r.short_length("query items", limits::QUERY_ITEMS, 1)?;
-        let categories = (0..items).map(|_| read_terms(r)).collect::<Result<_, _>>()?;
-        let (after, retained_only, flags) = (Index(r.varint()?), r.bool()?, r.u8()?);
-        let has_token = flags & WITH_STATE_TOKEN != 0;
-        let state_token = if has_token { r.varint()? } else { 0 };
-        if flags > EXACT | WITH_STATE_TOKEN || has_token && state_token == 0 {
-            return Err(DecodeError::Unknown { what: "condition flags", found: u64::from(flags) });
-        }
-        Ok(Condition { fail_if, categories, after, retained_only, exact: flags & EXACT != 0, state_token })
-    }
 }
 
 /// A condition after an append's first. All are searched in the same view of the log, so they share the rest of the [`IndexCheck`].
@@ -116,21 +85,14 @@ pub(crate) struct CheckedCondition<'a> {
     pub(crate) check: IndexCheck,
 }
 
-fn write_terms(w: &mut Writer, terms: &[TermHash]) {
-    w.varint(terms.len() as u64);
-    terms.iter().for_each(|term| w.u64(term.0));
-}
-
-fn read_terms(r: &mut Reader) -> Result<Vec<TermHash>, DecodeError> {
-    (0..r.short_length("terms", limits::QUERY_TERMS, 8)?).map(|_| r.u64().map(TermHash)).collect()
-}
-
 /// What a member has found of the entries of an acknowledgement's jobs, up to the `through` of the [`IndexCheck`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct JobCheck {
     /// A job whose entry is gone or redacted.
+    #[n(0)]
     pub deleted: Option<Index>,
     /// The terms of the tombstones that may delete another; at most [`limits::QUERY_TERMS`].
+    #[n(1)]
     pub tombstones: Vec<TermHash>,
 }
 
@@ -148,37 +110,26 @@ pub struct IndexCheck {
 }
 
 /// Why an append is stored without its entries. It has one empty entry instead, which is never added to the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
 pub enum Stub {
     /// The leader expects it to be rejected, or to be a duplicate in its session. Otherwise it needs a recheck.
+    #[n(0)]
     Rejected {
         /// The digest of the whole append, which its session remembers.
+        #[n(0)]
         digest: u128,
     },
     /// Its key is that of these entries. Only its acknowledgement remains to be applied.
+    #[n(1)]
     Duplicate {
         /// The index of the first entry.
+        #[n(0)]
         first: Index,
         /// The index of the last entry.
+        #[n(1)]
         last: Index,
     },
-}
-
-impl Stub {
-    fn write(self, w: &mut Writer) {
-        w.bool(matches!(self, Stub::Rejected { .. }));
-        match self {
-            Stub::Rejected { digest } => w.array(&digest.to_le_bytes()),
-            Stub::Duplicate { first, last } => [first, last].iter().for_each(|index| w.u64(index.0)),
-        }
-    }
-
-    fn read(r: &mut Reader) -> Result<Stub, DecodeError> {
-        Ok(match r.bool()? {
-            true => Stub::Rejected { digest: u128::from_le_bytes(r.array()?) },
-            false => Stub::Duplicate { first: Index(r.u64()?), last: Index(r.u64()?) },
-        })
-    }
 }
 
 /// What must hold for an append to take effect, beyond its fence.
@@ -225,7 +176,7 @@ impl Preconditions {
         }))
     }
 
-    fn conditions(&self) -> impl Iterator<Item = &Condition> {
+    pub(super) fn conditions(&self) -> impl Iterator<Item = &Condition> {
         self.checked_conditions().map(|checked| checked.condition)
     }
 
@@ -244,9 +195,9 @@ impl Preconditions {
     pub(super) fn size(&self) -> usize {
         let tokens = self.conditions().filter(|condition| condition.state_token != 0).count();
         let condition = 22 * self.condition_terms() + 32 * self.further.len() + 10 * tokens;
-        let jobs = self.jobs.as_ref().map_or(0, |jobs| 8 * jobs.tombstones.len());
+        let jobs = self.jobs.as_ref().map_or(0, |jobs| 9 * jobs.tombstones.len());
         let lock = self.lock.as_ref().map_or(0, |lock| lock.name.len() + 12);
-        let tick = self.tick.as_ref().map_or(0, |tick| tick.name.len() + 28);
+        let tick = self.tick.as_ref().map_or(0, |tick| tick.name.len() + 32);
         condition
             + lock
             + tick
@@ -269,55 +220,5 @@ impl Preconditions {
         self.lock.iter().try_for_each(|lock| crate::names::check(&lock.name))?;
         self.withdrawal.iter().try_for_each(Withdrawal::validate)?;
         self.ack.iter().try_for_each(Acknowledgement::validate)
-    }
-
-    /// Encodes the part that the client chose.
-    pub(super) fn write_request(&self, w: &mut Writer) {
-        w.varint(self.conditions().count() as u64);
-        self.conditions().for_each(|condition| condition.write(w));
-        w.option(self.ack.as_ref(), |w, ack| ack.write(w));
-        w.option(self.lock.as_ref(), |w, lock| lock.write(w));
-    }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        self.write_request(w);
-        w.option(self.tick.as_ref(), |w, tick| tick.write(w));
-        w.varint(self.check.change_count);
-        w.varint(self.check.through.0);
-        w.option(self.check.conflict, |w, index| w.varint(index.0));
-        for further in &self.further {
-            w.option(further.conflict, |w, index| w.varint(index.0));
-        }
-        w.option(self.jobs.as_ref(), |w, jobs| {
-            w.option(jobs.deleted, |w, index| w.varint(index.0));
-            write_terms(w, &jobs.tombstones);
-        });
-        w.option(self.first_checked, |w, index| w.varint(index.0));
-        self.withdrawal.write(w);
-        w.option(self.stub, |w, stub| stub.write(w));
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<Preconditions, DecodeError> {
-        let index = |r: &mut Reader| Ok(Index(r.varint()?));
-        let count = r.short_length("conditions", limits::CONDITIONS, 5)?;
-        let condition = (count > 0).then(|| Condition::read(r)).transpose()?;
-        let further: Vec<Condition> = (1..count).map(|_| Condition::read(r)).collect::<Result<_, _>>()?;
-        Ok(Preconditions {
-            condition,
-            ack: r.option(Acknowledgement::read)?,
-            lock: r.option(LockToken::read)?,
-            tick: r.option(Tick::read)?,
-            check: IndexCheck { change_count: r.varint()?, through: index(r)?, conflict: r.option(index)? },
-            further: further
-                .into_iter()
-                .map(|condition| Ok(FurtherCondition { condition, names: None, conflict: r.option(index)? }))
-                .collect::<Result<_, DecodeError>>()?,
-            jobs: r.option(|r| Ok(JobCheck { deleted: r.option(index)?, tombstones: read_terms(r)? }))?,
-            first_checked: r.option(index)?,
-            withdrawal: Stored::read(r)?,
-            stub: r.option(Stub::read)?,
-            // The others are among the flags of the append.
-            ..Preconditions::default()
-        })
     }
 }

@@ -7,36 +7,38 @@ use super::Context;
 use super::grants::{GrantName, Share};
 use super::outcome::{ApplyError, Reply};
 use crate::arithmetic::Minus;
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
-use crate::settings::{Limits, Settings, nanos};
+use crate::settings::{Limits, Settings};
 use crate::types::{Index, SessionId};
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
-
-const OPEN: u8 = 1;
-const CLOSE: u8 = 2;
-const OPEN_AS: u8 = 8;
+use minicbor::{Decode, Encode};
 
 /// Outcomes leave one part in this many of a share free, so that clients which never acknowledge lock no new one out.
 const OPEN_RESERVE_DIVISOR: usize = 8;
 
 /// An operation on a session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
 pub enum SessionOperation {
     /// Opens a session under an id that the log assigns.
+    #[n(0)]
     Open,
     /// Opens a session under a random id from the client's member, so that it cannot be guessed.
+    #[n(1)]
     OpenAs {
         /// The session's id, never 0.
+        #[n(0)]
         session: SessionId,
     },
     /// Closes a session.
+    #[n(2)]
     Close {
         /// The session to close.
+        #[n(0)]
         session: SessionId,
     },
 }
@@ -46,25 +48,6 @@ impl SessionOperation {
         match self {
             Self::Open | Self::OpenAs { .. } | Self::Close { .. } => Settings::MIN_FORMAT_LEVEL,
         }
-    }
-
-    pub(super) fn write(self, w: &mut Writer) {
-        let (tag, session) = match self {
-            Self::Open => return w.u8(OPEN),
-            Self::OpenAs { session } => (OPEN_AS, session),
-            Self::Close { session } => (CLOSE, session),
-        };
-        w.u8(tag);
-        w.u64(session.0);
-    }
-
-    pub(super) fn read(tag: u8, r: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(match tag {
-            OPEN => Self::Open,
-            OPEN_AS => Self::OpenAs { session: SessionId(r.u64()?) },
-            CLOSE => Self::Close { session: SessionId(r.u64()?) },
-            _ => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
-        })
     }
 }
 
@@ -94,43 +77,70 @@ pub enum Identity {
 }
 
 /// The outcome of an append, remembered if the command is in a session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
 pub(super) enum Outcome {
     /// The entries were appended at these indexes.
+    #[n(0)]
     Appended {
         /// The index of the first entry.
+        #[n(0)]
         first: Index,
         /// The index of the last entry.
+        #[n(1)]
         last: Index,
     },
     /// Nothing was appended, because the entry at `conflict` matches the condition.
-    ConditionFailed { conflict: Index },
+    #[n(1)]
+    ConditionFailed {
+        #[n(0)]
+        conflict: Index,
+    },
     /// Nothing was appended, because the condition covers entries before `first`, which were trimmed.
-    Compacted { first: Index },
+    #[n(2)]
+    Compacted {
+        #[n(0)]
+        first: Index,
+    },
     /// Nothing was appended, because the condition starts after `tail`, the last index.
-    BeyondTail { tail: Index },
+    #[n(3)]
+    BeyondTail {
+        #[n(0)]
+        tail: Index,
+    },
     /// Nothing was appended, because the receipt of the job at `index` is not valid.
-    LeaseLost { index: Index },
+    #[n(4)]
+    LeaseLost {
+        #[n(0)]
+        index: Index,
+    },
     /// Nothing was appended, because the lock's token is not the current one.
+    #[n(5)]
     LockLost,
 }
 
 /// An outcome, with the [`digest`](super::appends::Append::digest) of its append.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) struct CachedOutcome {
+    #[n(0)]
     pub(super) digest: u128,
+    #[n(1)]
     pub(super) outcome: Outcome,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 struct Session {
     /// The grant that opened it.
+    #[n(0)]
     share: Option<Share>,
     /// Log time of the session's last command.
+    #[n(1)]
     used: Duration,
     /// Sequence number of the session's last command.
+    #[n(2)]
     last: u64,
     /// Commands whose outcomes the client has not yet confirmed.
+    #[n(3)]
     commands: BTreeMap<u64, CachedOutcome>,
 }
 
@@ -143,14 +153,19 @@ struct Usage {
 
 /// The table of sessions. Invariant: `rows` counts sessions and their commands. The table exceeds its limit by at most
 /// one row per session.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Sessions {
+    #[n(0)]
     last_id: u64,
+    #[n(1)]
     open: BTreeMap<SessionId, Session>,
+    #[cbor(skip)]
     rows: usize,
     /// Sessions in the order of their last use; derived.
+    #[cbor(skip)]
     by_use: BTreeSet<(Duration, SessionId)>,
     /// The grants that have a session; derived.
+    #[cbor(skip)]
     by_grant: BTreeMap<GrantName, Usage>,
 }
 
@@ -176,6 +191,12 @@ impl Sessions {
         let Usage { sessions, outcomes } = self.by_grant.get(grant).copied().unwrap_or_default();
         // A session counts twice, because it always keeps its newest outcome.
         (2 * sessions + outcomes, Share::rows(share, self.rows.minus(sessions + outcomes), capacity))
+    }
+
+    pub(super) fn rebuild_indexes(&mut self) {
+        for (id, session) in core::mem::take(&mut self.open) {
+            self.insert(id, session);
+        }
     }
 
     fn insert(&mut self, id: SessionId, session: Session) {
@@ -349,50 +370,6 @@ impl Sessions {
         ensure!(PART, rebuilt == *self, "their counts and indexes differ from their rows");
         Ok(())
     }
-
-    /// Encodes the table.
-    pub(super) fn write(&self, w: &mut Writer) {
-        w.u64(self.last_id);
-        w.length(self.open.len());
-        for (id, session) in &self.open {
-            w.u64(id.0);
-            w.option(session.share.as_ref(), |w, share| share.write(w));
-            w.u64(nanos(session.used));
-            w.u64(session.last);
-            w.length(session.commands.len());
-            for (sequence, cached) in &session.commands {
-                w.u64(*sequence);
-                cached.write(w);
-            }
-        }
-    }
-
-    /// Decodes the table. Rows out of order and repeated numbers are detected by the caller, since a system
-    /// state has only one encoding.
-    pub(super) fn read(r: &mut Reader) -> Result<Sessions, DecodeError> {
-        let mut sessions = Sessions { last_id: r.position("session")?, ..Sessions::default() };
-        for _ in 0..r.length("sessions", limits::SESSION_ROWS, 28)? {
-            let (id, share) = (SessionId(r.u64()?), r.option(Share::read)?);
-            let (used, last) = (Duration::from_nanos(r.u64()?), r.u64()?);
-            let mut commands = BTreeMap::new();
-            for _ in 0..r.length("remembered commands", limits::SESSION_WINDOW, 41)? {
-                commands.insert(r.u64()?, CachedOutcome::read(r)?);
-            }
-            sessions.insert(id, Session { share, used, last, commands });
-        }
-        Ok(sessions)
-    }
-}
-
-impl CachedOutcome {
-    fn write(&self, w: &mut Writer) {
-        w.array(&self.digest.to_le_bytes());
-        self.outcome.write(w);
-    }
-
-    fn read(r: &mut Reader) -> Result<CachedOutcome, DecodeError> {
-        Ok(CachedOutcome { digest: u128::from_le_bytes(r.array()?), outcome: Outcome::read(r)? })
-    }
 }
 
 impl Outcome {
@@ -404,32 +381,6 @@ impl Outcome {
             Outcome::BeyondTail { tail } => Err(ApplyError::BeyondTail { tail }),
             Outcome::LeaseLost { index } => Err(ApplyError::LeaseLost { index }),
             Outcome::LockLost => Err(ApplyError::LockLost),
-        }
-    }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        let (kind, first, second) = match *self {
-            Outcome::Appended { first, last } => (0, first, last),
-            Outcome::ConditionFailed { conflict } => (2, conflict, Index(0)),
-            Outcome::Compacted { first } => (3, first, Index(0)),
-            Outcome::BeyondTail { tail } => (4, tail, Index(0)),
-            Outcome::LeaseLost { index } => (5, index, Index(0)),
-            Outcome::LockLost => (7, Index(0), Index(0)),
-        };
-        w.u8(kind);
-        w.u64(first.0);
-        w.u64(second.0);
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<Outcome, DecodeError> {
-        match (r.u8()?, r.u64()?, r.u64()?) {
-            (0, first, last) => Ok(Outcome::Appended { first: Index(first), last: Index(last) }),
-            (2, conflict, 0) => Ok(Outcome::ConditionFailed { conflict: Index(conflict) }),
-            (3, first, 0) => Ok(Outcome::Compacted { first: Index(first) }),
-            (4, tail, 0) => Ok(Outcome::BeyondTail { tail: Index(tail) }),
-            (5, index, 0) => Ok(Outcome::LeaseLost { index: Index(index) }),
-            (7, 0, 0) => Ok(Outcome::LockLost),
-            (found, ..) => Err(DecodeError::Unknown { what: "outcome", found: u64::from(found) }),
         }
     }
 }

@@ -1,21 +1,22 @@
 //! Trimming: the snapshot points of the log, and the one at which it begins (docs: protocol.md, "Snapshots").
 
 use crate::history::SnapshotPoint;
-use crate::history::stored::stored;
 use crate::limits;
 use crate::types::Slot;
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
+use minicbor::{Decode, Encode};
 
 /// Where the log begins, and where it may begin next.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Trimming {
     /// The snapshot point to which the log was trimmed.
+    #[n(0)]
     pub base: SnapshotPoint,
     /// Snapshot points to which the log may be trimmed: ascending, above `base`.
+    #[n(1)]
     pub points: Vec<SnapshotPoint>,
 }
-stored!(Trimming: base, points);
 
 impl Trimming {
     /// The snapshot point above `base` that is at `slot`.

@@ -12,77 +12,76 @@ pub use super::history::HistoryOperation;
 pub use super::outcome::{CommandError, Origin};
 pub use super::preconditions::{Condition, FurtherCondition, IndexCheck, JobCheck, Preconditions, Stub};
 pub use super::sessions::{Identity, SessionOperation};
-pub use crate::entry::{Entry, Fields, HeaderError, KeyRecord, LogEntry, SystemEntryKind, TRACE};
+pub use crate::entry::{Entry, HeaderError, KeyRecord, LogEntry, SystemEntryKind, TRACE};
 
 use super::batch_encoding;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::configuration::{Change, ConfigurationEntry};
+use crate::limits;
 use crate::terms::TermKey;
 use crate::types::{Ballot, Incarnation, MemberId, RequestId, Slot, Time};
-use crate::{entry, limits};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::ops::RangeInclusive;
 use core::time::Duration;
-
-/// Version of the encoding; the first byte of every value.
-const VERSION: u8 = 1;
-/// Version of the encoding of a batch with optional fields.
-const WITH_FIELDS: u8 = 2;
-/// Version of the encoding of a batch whose commands are compact.
-const COMPACT: u8 = 3;
-
-const NO_OP: u8 = 0;
-const BATCH: u8 = 2;
-const CONFIGURATION: u8 = 3;
-const SNAPSHOT_POINT: u8 = 4;
-const TRIM: u8 = 5;
-const RECOVERED: u8 = 6;
-const LEADER_START: u8 = 7;
-
-const ADD_LEARNER: u8 = 0;
-const PROMOTE: u8 = 1;
-const REMOVE: u8 = 2;
+use minicbor::{Decode, Encode};
 
 /// The value that a slot decides.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
 pub enum Value {
     /// Fills a slot that has no other value; no effect.
+    #[n(0)]
     NoOp,
     /// The first new entry of a leader; its slot is the fencing epoch.
+    #[n(1)]
     LeaderStart {
         /// The leader's ballot.
+        #[n(0)]
         ballot: Ballot,
         /// A random key. That of the log's first leader becomes the key of its terms (docs: decisions/0195).
+        #[n(1)]
         key: TermKey,
     },
     /// Clients' commands, in order.
+    #[n(2)]
     Batch {
         /// The ballot of the leader that took the commands. After a LeaderStart of a higher ballot the batch is
         /// void (docs: decisions/0002).
+        #[n(0)]
         ballot: Ballot,
         /// How far the batch advances log time: the leader's clock since its previous batch. For its first
         /// batch, the time since it saw an earlier leader's last one applied, or 0.
+        #[n(1)]
         advance: Duration,
-        /// Optional fields, see [`Value::time`].
-        fields: Fields,
-        /// The commands.
+        /// When it was proposed, by the leader's wall clock; at most [`Time::LATEST`]. It becomes the time of its entries.
+        #[n(2)]
+        time: Option<Time>,
+        /// The commands, which are encoded after the other fields.
+        #[cbor(skip)]
         commands: Vec<Command>,
     },
     /// A membership change.
-    Configuration(ConfigurationEntry),
+    #[n(3)]
+    Configuration(#[n(0)] ConfigurationEntry),
     /// Every member takes a snapshot of its system state at this slot, to which the log may be trimmed later.
+    #[n(4)]
     SnapshotPoint,
     /// Slots up to a snapshot point may be deleted.
+    #[n(5)]
     Trim {
         /// The slot of the snapshot point.
+        #[n(0)]
         through: Slot,
     },
     /// A quorum was lost permanently: from the next slot on only these members vote (docs: protocol.md, "Disaster
     /// recovery"). Only a recovery creates this value; no leader proposes it.
+    #[n(6)]
     Recovered {
         /// The new cluster's voters and their names.
+        #[n(0)]
         members: BTreeMap<MemberId, String>,
     },
 }
@@ -92,7 +91,7 @@ impl Value {
     pub fn internal_batch(ballot: Ballot, operations: impl IntoIterator<Item = Operation>) -> Value {
         let origin = Origin { member: MemberId::NONE, incarnation: Incarnation(0), request: RequestId(0) };
         let commands = operations.into_iter().map(|operation| Command { origin, operation }).collect();
-        Value::Batch { ballot, advance: Duration::ZERO, fields: Fields::NONE, commands }
+        Value::Batch { ballot, advance: Duration::ZERO, time: None, commands }
     }
 
     /// Encodes the value as it is proposed, stored and chained.
@@ -102,63 +101,9 @@ impl Value {
             _ => 64,
         };
         let mut w = Writer::with_capacity(64 + payload);
-        w.u8(match self {
-            Value::Batch { fields, .. } if fields.is_compact() => COMPACT,
-            Value::Batch { fields, .. } if !fields.is_empty() => WITH_FIELDS,
-            _ => VERSION,
-        });
-        match self {
-            Value::NoOp => w.u8(NO_OP),
-            Value::LeaderStart { ballot, key } => {
-                write_ballot(LEADER_START, *ballot, &mut w);
-                w.array(&key.0);
-            }
-            Value::Batch { ballot, advance, fields, commands } if !fields.is_empty() => {
-                w.u8(BATCH);
-                w.varint(ballot.round);
-                w.u64(ballot.member.0);
-                w.varint(crate::settings::nanos(*advance));
-                fields.write(&mut w);
-                w.varint(commands.len() as u64);
-                match fields.is_compact() {
-                    true => batch_encoding::write(commands, &mut w),
-                    false => commands.iter().for_each(|command| command.write(&mut w)),
-                }
-            }
-            Value::Batch { ballot, advance, fields: _, commands } => {
-                write_ballot(BATCH, *ballot, &mut w);
-                w.u64(crate::settings::nanos(*advance));
-                w.length(commands.len());
-                commands.iter().for_each(|command| command.write(&mut w));
-            }
-            Value::Configuration(entry) => {
-                w.u8(CONFIGURATION);
-                w.u64(entry.expected_version);
-                w.array(&entry.operation);
-                let (kind, member) = match &entry.change {
-                    Change::AddLearner { member, .. } => (ADD_LEARNER, member),
-                    Change::Promote { member } => (PROMOTE, member),
-                    Change::Remove { member } => (REMOVE, member),
-                };
-                w.u8(kind);
-                w.u64(member.0);
-                if let Change::AddLearner { name, .. } = &entry.change {
-                    w.bytes(name.as_bytes());
-                }
-            }
-            Value::SnapshotPoint => w.u8(SNAPSHOT_POINT),
-            Value::Trim { through } => {
-                w.u8(TRIM);
-                w.u64(through.0);
-            }
-            Value::Recovered { members } => {
-                w.u8(RECOVERED);
-                w.length(members.len());
-                for (member, name) in members {
-                    w.u64(member.0);
-                    w.bytes(name.as_bytes());
-                }
-            }
+        w.derived(self);
+        if let Value::Batch { commands, .. } = self {
+            batch_encoding::write(commands, &mut w);
         }
         w.finish()
     }
@@ -184,107 +129,46 @@ impl Value {
     /// Returns an error if the bytes are not a value that this program knows.
     pub fn decode(bytes: Bytes) -> Result<Value, DecodeError> {
         let mut r = Reader::new(bytes);
-        let version = r.u8()?;
-        let value = match version {
-            VERSION => Value::read(&mut r)?,
-            WITH_FIELDS | COMPACT => Value::read_with_fields(&mut r, version == COMPACT)?,
-            _ => return Err(DecodeError::Unknown { what: "value version", found: u64::from(version) }),
-        };
+        let mut value: Value = r.derived()?;
+        value.check_bounds()?;
+        if let Value::Batch { commands, .. } = &mut value {
+            *commands = batch_encoding::read(&mut r)?;
+        }
         r.end()?;
         Ok(value)
     }
 
-    /// Decodes the rest of a value without optional fields.
-    fn read(r: &mut Reader) -> Result<Value, DecodeError> {
-        Ok(match r.u8()? {
-            NO_OP => Value::NoOp,
-            LEADER_START => {
-                let ballot = Ballot { round: r.u64()?, member: MemberId(r.u64()?) };
-                Value::LeaderStart { ballot, key: TermKey(r.array()?) }
+    fn check_bounds(&self) -> Result<(), DecodeError> {
+        let check = |what, found: usize, bounds: RangeInclusive<usize>| {
+            if bounds.contains(&found) {
+                Ok(())
+            } else {
+                Err(DecodeError::OutOfBounds { what, found: found as u64 })
             }
-            BATCH => {
-                let ballot = Ballot { round: r.u64()?, member: MemberId(r.u64()?) };
-                let advance = Duration::from_nanos(r.u64()?);
-                let count = r.length("calls", limits::BATCH_ENTRIES, 25)?;
-                Value::Batch { ballot, advance, fields: Fields::NONE, commands: read_commands(r, count)? }
+        };
+        let check_name = |name: &String| check("name", name.len(), 0..=limits::NAME_BYTES);
+        match self {
+            Value::Batch { time: Some(time), .. } if *time > Time::LATEST => {
+                Err(DecodeError::OutOfBounds { what: "time", found: time.0 })
             }
-            CONFIGURATION => {
-                let expected_version = r.u64()?;
-                let operation = r.array()?;
-                let kind = r.u8()?;
-                let member = MemberId(r.u64()?);
-                let change = match kind {
-                    ADD_LEARNER => Change::AddLearner { member, name: r.text("name", limits::NAME_BYTES)? },
-                    PROMOTE => Change::Promote { member },
-                    REMOVE => Change::Remove { member },
-                    found => return Err(DecodeError::Unknown { what: "change", found: u64::from(found) }),
-                };
-                Value::Configuration(ConfigurationEntry { expected_version, operation, change })
+            Value::Configuration(ConfigurationEntry { change: Change::AddLearner { name, .. }, .. }) => {
+                check_name(name)
             }
-            SNAPSHOT_POINT => Value::SnapshotPoint,
-            TRIM => Value::Trim { through: Slot(r.u64()?) },
-            RECOVERED => {
-                let mut members = BTreeMap::new();
-                for _ in 0..r.length("members", limits::MEMBERS, 12)? {
-                    let member = MemberId(r.u64()?);
-                    // Each value has only one valid encoding, because the bytes of rows are compared and
-                    // chained.
-                    if members.last_key_value().is_some_and(|(last, _)| member <= *last) {
-                        return Err(DecodeError::OutOfBounds { what: "order of members", found: member.0 });
-                    }
-                    members.insert(member, r.text("name", limits::NAME_BYTES)?);
-                }
-                if members.is_empty() {
-                    return Err(DecodeError::OutOfBounds { what: "members", found: 0 });
-                }
-                Value::Recovered { members }
+            Value::Recovered { members } => {
+                check("members", members.len(), 1..=limits::MEMBERS)?;
+                members.values().try_for_each(check_name)
             }
-            found => return Err(DecodeError::Unknown { what: "entry kind", found: u64::from(found) }),
-        })
-    }
-
-    /// Decodes the rest of a value with optional fields: a batch whose numbers have variable length.
-    fn read_with_fields(r: &mut Reader, is_compact: bool) -> Result<Value, DecodeError> {
-        match r.u8()? {
-            BATCH => {
-                let ballot = Ballot { round: r.varint()?, member: MemberId(r.u64()?) };
-                let advance = Duration::from_nanos(r.varint()?);
-                let fields = entry::read_batch_fields(r)?;
-                if fields.is_compact() != is_compact {
-                    return Err(DecodeError::OutOfBounds { what: "fields of a batch", found: 0 });
-                }
-                let smallest = if is_compact { batch_encoding::MIN_COMMAND_BYTES } else { 25 };
-                let count = r.short_length("calls", limits::BATCH_ENTRIES, smallest)?;
-                let commands =
-                    if is_compact { batch_encoding::read(r, count)? } else { read_commands(r, count)? };
-                Ok(Value::Batch { ballot, advance, fields, commands })
-            }
-            found => Err(DecodeError::Unknown { what: "entry kind", found: u64::from(found) }),
+            _ => Ok(()),
         }
     }
 
     /// When the value was proposed, by the leader's wall clock; `None` if it has no time.
     pub fn time(&self) -> Option<Time> {
         match self {
-            Value::Batch { fields, .. } => entry::batch_time(fields),
+            Value::Batch { time, .. } => *time,
             _ => None,
         }
     }
-}
-
-/// Writes the kind of a value, and its ballot.
-fn write_ballot(kind: u8, ballot: Ballot, w: &mut Writer) {
-    w.u8(kind);
-    w.u64(ballot.round);
-    w.u64(ballot.member.0);
-}
-
-fn read_commands(r: &mut Reader, count: usize) -> Result<Vec<Command>, DecodeError> {
-    let mut commands = Vec::with_capacity(count);
-    for _ in 0..count {
-        commands.push(Command::read(r)?);
-    }
-    Ok(commands)
 }
 
 /// Returns the entries that a batch added to the log: all but those of the commands in `skipped`, which are

@@ -6,7 +6,7 @@ use super::*;
 use proptest::prelude::*;
 use synod_log::Time;
 use synod_log::history::Range;
-use synod_log::query::{Query, TermKey};
+use synod_log::query::Query;
 use synod_log::resolver::{ClaimDemand, ClaimStep, JobPage, Lookahead, QueueProgress};
 use synod_log::state_machine::queues::{
     Backfill, JobFilter, JobPosition, Match, QueryVersion, Queue, QueueAction, QueueConfig, QueueReply,
@@ -30,7 +30,7 @@ struct Log {
 
 impl Log {
     fn new([start, new, newer]: [u64; 3]) -> Log {
-        let mut state = state(Limits::default());
+        let state = state(Limits::default());
         let wanted = [(start, "old"), (new, "new"), (newer, "newer")];
         let wanted =
             wanted.map(|(after, tag)| QueryVersion { after: Index(after), query: query(&[tag]) }).into();

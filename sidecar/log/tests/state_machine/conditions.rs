@@ -1,7 +1,7 @@
 //! Conditions and indexed keys: the cases that the simulator reaches rarely or never.
 
 use super::*;
-use synod_log::query::{Query, QueryItem, TermHasher};
+use synod_log::query::{Query, QueryItem};
 use synod_log::value::IndexCheck;
 
 pub(super) fn query(tags: &[&str]) -> Query {

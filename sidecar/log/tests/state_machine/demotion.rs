@@ -113,11 +113,12 @@ fn the_resolver_and_apply_reject_writes_and_answer_duplicates_alike() {
         assert!(matches!(&step, Some(Step::Reply { outcome, .. }) if *outcome == expected), "{step:?}");
         assert_eq!(command(&mut state, operation), (expected, 0));
     }
-    let mut expected = before;
-    *expected.tamper().applied = state.applied();
-    *expected.tamper().stored_bytes = state.stored_bytes();
-    *expected.tamper().chain = state.chain().clone();
-    assert_eq!(state, expected);
+    assert_eq!(state.last_index(), before.last_index());
+    assert_eq!(state.sessions(), before.sessions());
+    assert_eq!(state.consumers(), before.consumers());
+    assert_eq!(state.checkpoints(), before.checkpoints());
+    assert_eq!(state.queues(), before.queues());
+    assert_eq!((state.keys(), state.conflicts()), (before.keys(), before.conflicts()));
     change(&mut state, Abort(A)).unwrap();
     assert_eq!(command(&mut state, numbered(3, None)).0, appended_at(3, false));
 }

@@ -10,8 +10,7 @@ use synod_log::value::{Checkpoint, CheckpointOperation, ClockOperation, Consumer
 
 /// A log whose first leader has started, so that its queues do not reserve rows as those of version 0.2 did.
 pub(super) fn state(limits: Limits) -> SystemState {
-    let mut state = super::state(limits);
-    state
+    super::state(limits)
 }
 
 fn name(grant: &str) -> GrantName {
@@ -116,8 +115,8 @@ fn entries_of_a_compact_batch_keep_their_grants() {
     let commands = grants
         .map(|grant| Command { origin, operation: of(grant, append(Identity::None, None, "x")) })
         .into();
-    let fields = Fields::with_time(Some(synod_log::Time(1))).compact();
-    let batch = Value::Batch { ballot: BALLOT, advance: Duration::ZERO, fields, commands };
+    let time = Some(synod_log::Time(1));
+    let batch = Value::Batch { ballot: BALLOT, advance: Duration::ZERO, time, commands };
     let entries = synod_log::value::entries_added(batch.encode_checked().unwrap(), &[]).unwrap();
     assert!(entries.iter().map(|logged| logged.entry.grant.as_deref().map_or("", String::as_str)).eq(grants));
 }

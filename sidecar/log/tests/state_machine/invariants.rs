@@ -7,7 +7,6 @@ use super::*;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use synod_log::history::{Content, HistoryFile, Layout, Lifetime, Outcome, Policy, Rule, Selector};
-use synod_log::query::TermKey;
 use synod_log::state_machine::MutableParts;
 use synod_log::state_machine::grants::Share;
 use synod_log::state_machine::history::{HistoryOperation, Report, Work};
@@ -42,7 +41,7 @@ fn finish_seal(state: &mut SystemState) {
 }
 
 /// A valid state in which every part is in use.
-fn populated() -> SystemState {
+pub(super) fn populated() -> SystemState {
     let mut state = with_jobs(3, 10);
     change_settings(&mut state, |settings| settings.chain_interval = 8);
     // Decoding allocates the whole window.

@@ -16,7 +16,7 @@ fn void_batch_is_not_cached() {
     let batch = |ballot| Value::Batch {
         ballot,
         advance: Duration::ZERO,
-        fields: Fields::NONE,
+        time: None,
         commands: vec![command.clone()],
     };
     assert_eq!(state.apply(Slot(slot.0 + 1), &batch(BALLOT).encode()), Ok(Effect::None));
@@ -35,7 +35,7 @@ fn a_lower_leader_start_revives_no_batch() {
     }
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
     let commands = vec![Command { origin, operation: append(Identity::None, None, "a") }];
-    let batch = Value::Batch { ballot: BALLOT, advance: Duration::ZERO, fields: Fields::NONE, commands };
+    let batch = Value::Batch { ballot: BALLOT, advance: Duration::ZERO, time: None, commands };
     let from_snapshot = SystemState::decode(state.encode()).unwrap();
     for mut state in [state, from_snapshot] {
         let effect = state.apply(state.applied().next(), &batch.encode()).unwrap();

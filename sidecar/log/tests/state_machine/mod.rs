@@ -8,6 +8,7 @@ mod consumers;
 mod coordination;
 mod demotion;
 mod dry_run;
+mod encoding;
 mod grants;
 mod history;
 mod invariants;
@@ -27,8 +28,7 @@ use synod_log::settings::{Limits, SettingsError};
 use synod_log::state_machine::sessions::IdentityRejected;
 use synod_log::state_machine::{ApplyError, Effect, Reply};
 use synod_log::value::{
-    Append, Command, CommandError, Condition, Entry, Fields, Identity, Operation, Origin, SessionOperation,
-    Value,
+    Append, Command, CommandError, Condition, Entry, Identity, Operation, Origin, SessionOperation, Value,
 };
 use synod_log::{
     Ballot, ClusterId, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Slot,
@@ -67,12 +67,8 @@ fn apply(
     operation: Operation,
 ) -> (Result<Reply, ApplyError>, Vec<Entry>) {
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
-    let value = Value::Batch {
-        ballot: BALLOT,
-        advance,
-        fields: Fields::NONE,
-        commands: vec![Command { origin, operation }],
-    };
+    let value =
+        Value::Batch { ballot: BALLOT, advance, time: None, commands: vec![Command { origin, operation }] };
     let slot = state.applied().next();
     let effect = state.apply(slot, &value.encode());
     // Checking each slot would make the tests that fill a table quadratic.

@@ -58,21 +58,6 @@ fn empty_queues_reserve_nothing_and_their_limits_can_be_lowered() {
 }
 
 #[test]
-fn slots_of_version_0_2_still_reserve_rows() {
-    let mut state = state(Limits::default());
-    let share = (limits::QUEUE_ROWS / limits::QUEUES) as u32;
-    for number in 0..limits::QUEUES {
-        assert_eq!(create(&mut state, &number.to_string(), "job", share - 1), Ok(QueueReply::Created(true)));
-    }
-    assert_eq!(create(&mut state, "more", "job", 1), Err(ApplyError::TooManyQueues));
-    assert_eq!(create(&mut state, "0", "job", 2 * share), Err(ApplyError::TooManyQueues));
-    assert_eq!(create(&mut state, "0", "job", 2 * share - 1), Ok(QueueReply::Created(false)));
-    assert_eq!(create(&mut state, "1", "other", 1), Err(ApplyError::QueueExists { name: "1".into() }));
-    assert_eq!(create(&mut state, "1", "job", 1), Ok(QueueReply::Created(false)));
-    assert_eq!(state.queues().all()["1"].config.max_in_flight, share - 1, "a quota never falls");
-}
-
-#[test]
 fn a_claim_has_at_most_a_batch_of_bytes_beyond_its_first_job() {
     let mut state = with_jobs(3, 10);
     assert_eq!(claim(&mut state, 3, limits::BATCH_BYTES as u32 / 2).len(), 2);

@@ -131,7 +131,7 @@ fn a_snapshot_with_a_session_twice_is_rejected() {
     let mut bytes = state.encode().to_vec();
     let second = bytes.windows(8).position(|window| window == ids[1].to_le_bytes()).unwrap();
     bytes[second..second + 8].copy_from_slice(&ids[0].to_le_bytes());
-    assert_eq!(SystemState::decode(bytes.into()), Err(synod_log::codec::DecodeError::OutOfOrder));
+    assert_eq!(SystemState::decode(bytes.into()), Err(synod_log::codec::DecodeError::UnknownField));
 }
 
 /// A session's id is drawn at random by its member, so it cannot be guessed from another one.

@@ -26,7 +26,7 @@ fn limits_and_settings_are_replicated() {
     let value = Value::Batch {
         ballot: BALLOT,
         advance: Duration::ZERO,
-        fields: Fields::NONE,
+        time: None,
         commands: vec![Command { origin, operation: change }],
     };
     let slot = state.applied().next();

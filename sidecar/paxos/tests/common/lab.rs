@@ -4,7 +4,7 @@ use super::show;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use synod_log::query::TermKey;
-use synod_log::value::{Append, Command, Fields, Operation, Origin, Value};
+use synod_log::value::{Append, Command, Operation, Origin, Value};
 use synod_log::{Genesis, Reply, Settings};
 use synod_paxos::messages::{Counters, ViewId};
 use synod_paxos::status::Role;
@@ -64,7 +64,7 @@ pub(crate) fn batch(text: &str, ballot: Ballot) -> Value {
     let origin = Origin { member: ballot.member, incarnation: Incarnation(1), request: RequestId(1) };
     let operation = Operation::Append(Append::plain(vec![text.to_owned().into()]));
     let commands = vec![Command { origin, operation }];
-    Value::Batch { ballot, advance: Duration::ZERO, fields: Fields::NONE, commands }
+    Value::Batch { ballot, advance: Duration::ZERO, time: None, commands }
 }
 
 /// Returns a record as an acceptor stores it.

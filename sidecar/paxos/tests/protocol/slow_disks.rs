@@ -81,11 +81,11 @@ fn accepts_beyond_the_backlog_limit_are_dropped() {
     };
     accept(1, &Value::LeaderStart { ballot: leader, key: TERM_KEY });
     let large = {
-        let Value::Batch { ballot, advance, fields, mut commands } = super::batch("x", 1, 1) else {
+        let Value::Batch { ballot, advance, time, mut commands } = super::batch("x", 1, 1) else {
             unreachable!("it is one")
         };
         commands[0].operation = Operation::Append(Append::plain(vec![Bytes::from(vec![7; LARGE])]));
-        Value::Batch { ballot, advance, fields, commands }
+        Value::Batch { ballot, advance, time, commands }
     };
     let most = (2..=100).map(|slot| accept(slot, &large)).max().unwrap();
     assert!(most > bounds::ACCEPT_BACKLOG_BYTES / 2, "{most}");

@@ -99,11 +99,11 @@ fn appends_saturate_a_slow_link() {
 #[test]
 fn candidate_wins_despite_a_long_backlog() {
     let large = || {
-        let Value::Batch { ballot, advance, fields, mut commands } = batch("x", 1, 3) else {
+        let Value::Batch { ballot, advance, time, mut commands } = batch("x", 1, 3) else {
             unreachable!("it is one")
         };
         commands[0].operation = Operation::Append(Append::plain(vec![Bytes::from(vec![7; MEGABYTE])]));
-        Value::Batch { ballot, advance, fields, commands }
+        Value::Batch { ballot, advance, time, commands }
     };
     let mut lab = Lab::new(3, |member, disk| {
         disk.promised = ballot(1, 3);

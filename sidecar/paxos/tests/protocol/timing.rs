@@ -6,7 +6,7 @@ use std::time::Duration;
 use synod_log::genesis::GenesisError;
 use synod_log::settings::SettingsError;
 use synod_log::state_machine::{ApplyError, Effect};
-use synod_log::value::{Command, ConsumerOperation, Fields, Operation, Origin, Value};
+use synod_log::value::{Command, ConsumerOperation, Operation, Origin, Value};
 use synod_log::{ElectionSettings, Genesis, Settings, SystemState};
 use synod_paxos::status::Role;
 use synod_paxos::{AdminCommand, Ballot, Incarnation, Index, RequestId, Slot};
@@ -51,8 +51,7 @@ fn election_bounds_are_checked_at_apply() {
     let settings = Settings { election: timing(1, 5), ..*state.settings() };
     let origin = Origin { member: m(1), incarnation: Incarnation(1), request: RequestId(1) };
     let commands = vec![Command { origin, operation: change(1, settings) }];
-    let value =
-        Value::Batch { ballot: Ballot::ZERO, advance: Duration::ZERO, fields: Fields::NONE, commands };
+    let value = Value::Batch { ballot: Ballot::ZERO, advance: Duration::ZERO, time: None, commands };
     let Ok(Effect::Batch { commands, .. }) = state.apply(Slot(1), &value.encode()) else { panic!("a batch") };
     assert_eq!(commands[0].result, Err(ApplyError::Settings(SettingsError::Election)));
 }

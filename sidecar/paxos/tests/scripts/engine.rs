@@ -28,7 +28,7 @@ use crate::common::show;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::configuration::Change;
-use synod_log::value::{Append, Command, Condition, Fields, Operation, Origin, Value};
+use synod_log::value::{Append, Command, Condition, Operation, Origin, Value};
 use synod_paxos::messages::LeaderTransfer;
 use synod_paxos::{
     AdminCommand, Ballot, Consistency, DurableState, Incarnation, Incoming, Index, Input, RequestId, Slot,
@@ -312,12 +312,7 @@ fn batch(text: &str, under: Ballot) -> Value {
     let origin = Origin { member: under.member, incarnation: Incarnation(1), request: RequestId(1) };
     let entries = vec![bytes::Bytes::from(text.to_string())];
     let command = Command { origin, operation: Operation::Append(Append::plain(entries)) };
-    Value::Batch {
-        ballot: under,
-        advance: std::time::Duration::ZERO,
-        fields: Fields::NONE,
-        commands: vec![command],
-    }
+    Value::Batch { ballot: under, advance: std::time::Duration::ZERO, time: None, commands: vec![command] }
 }
 
 #[test]

@@ -4,8 +4,7 @@
 //! validates its outcome against the current state, as in optimistic concurrency control.
 
 use super::operation::{Report, Work};
-use crate::codec::Writer;
-use crate::history::stored::Stored;
+use crate::encoding;
 use crate::history::{Hidden, HistoryFile, Liveness, Manifest, Outcome, Range, RemoteCopy, Task};
 use crate::limits;
 use crate::state_machine::SystemState;
@@ -27,9 +26,7 @@ enum CommitConflict {
 }
 
 fn digest(outcome: &Outcome) -> Digest {
-    let mut w = Writer::default();
-    outcome.write(&mut w);
-    Digest(Sha256::digest(w.finish()).into())
+    Digest(Sha256::digest(encoding::encode(outcome)).into())
 }
 
 /// Replaces the files in `range` by a task's output.

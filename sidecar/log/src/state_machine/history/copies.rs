@@ -3,14 +3,13 @@
 //! A purge cannot clear these copies. They are in the replicated state so that every member's status names them, also while
 //! the object store is down.
 
-use crate::codec::{DecodeError, Reader, Writer};
-use crate::history::stored::{Stored, stored};
 use crate::state_machine::{ArchiveHold, SystemState};
 use crate::types::{ClusterId, Index, MemberId, Time};
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 
 /// The start of 2026, from which [`epoch_ticks`] counts.
 const FIRST_TICK: Time = Time(1_767_225_600_000_000);
@@ -19,16 +18,18 @@ const MICROS_PER_TICK: u64 = 250;
 const MAX_TICKS: u64 = 1 << 43;
 
 /// An archive or a standby.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct KnownCopy {
     /// Whether it is the volume of a standby.
+    #[n(0)]
     pub is_standby: bool,
     /// The URL of the directory of archives in which it was found.
+    #[n(1)]
     pub location: String,
     /// It has nothing of what was deleted up to this index.
+    #[n(2)]
     pub clean_through: Index,
 }
-stored!(KnownCopy: is_standby, location, clean_through);
 
 impl KnownCopy {
     /// The name of the copy that stands for the cloned volumes which have forked the archive.
@@ -41,67 +42,72 @@ impl KnownCopy {
 }
 
 /// What a listing of the log's directory of archives has found.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Inventory {
     /// The URL of that directory.
+    #[n(0)]
     pub location: String,
     /// The URL of the log's own archive.
+    #[n(1)]
     pub own_archive: String,
     /// The newest deletion when the listing began.
+    #[n(2)]
     pub through: Index,
     /// How long the archives there keep what the log has removed; `None`: for ever.
+    #[n(3)]
     pub keep: Option<Duration>,
     /// The other archives by their URLs, and the standbys by their ids.
+    #[n(4)]
     pub copies: BTreeMap<String, KnownCopy>,
 }
-stored!(Inventory: location, own_archive, through, keep, copies);
 
 /// What a restore records at the end of the new log.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct RestoreRecord {
     /// The log that was restored.
+    #[n(0)]
     pub source: ClusterId,
     /// The new log.
+    #[n(1)]
     pub cluster: ClusterId,
     /// The URL of the directory with the source's archive.
+    #[n(2)]
     pub location: String,
     /// Whether the new log runs beside its source, instead of replacing it.
+    #[n(3)]
     pub is_copy: bool,
 }
-stored!(RestoreRecord: source, cluster, location, is_copy);
 
 /// The copies that a log knows of.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Copies {
     /// The log of which this one is itself a copy. A recovery keeps that role, and a takeover ends it.
+    #[n(0)]
     pub copy_of: Option<ClusterId>,
     /// The last inventory.
+    #[n(1)]
     pub inventory: Option<Inventory>,
     /// Copies in other directories, which no inventory can check. They stay until an administrator confirms their end.
+    #[n(2)]
     pub unreachable: BTreeMap<String, KnownCopy>,
     /// The standbys that were confirmed as destroyed since the last inventory, whose reports are to be deleted.
+    #[n(3)]
     pub destroyed_standbys: Vec<String>,
     /// The log time of the first inventory after the last purge, from which the backup's `keep` counts.
+    #[n(4)]
     pub purged_at: Duration,
     /// The last deletion of that purge.
+    #[n(5)]
     pub purged_through: Index,
     /// The former members whose volumes no longer count.
+    #[n(6)]
     destroyed_volumes: Vec<MemberId>,
     /// Whether this log has begun its archive since the last inventory.
+    #[n(7)]
     is_archive_unlisted: bool,
     /// By recovery count, what a restore or a recovery has added to the slots in fencing epochs.
+    #[n(8)]
     epoch_offsets: BTreeMap<u32, u64>,
-}
-stored!(Copies: copy_of, inventory, unreachable, destroyed_standbys, purged_at, purged_through, destroyed_volumes, is_archive_unlisted, epoch_offsets);
-
-impl Stored for ClusterId {
-    fn write(&self, w: &mut Writer) {
-        w.array(&self.0);
-    }
-
-    fn read(r: &mut Reader) -> Result<Self, DecodeError> {
-        r.array().map(ClusterId)
-    }
 }
 
 /// A wall-clock time on the scale of fencing epochs.

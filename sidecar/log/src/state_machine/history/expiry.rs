@@ -54,7 +54,7 @@ impl SystemState {
         let Some(Lifetime::MaxIdle(idle)) = floor.rule else { return None };
         let scanned = floor.timers.scanned;
         let may_have_due_timers = self.timers.may_follow(Index(0), scanned) && scanned < self.due_end().timer;
-        may_have_due_timers.then(|| floor.timers.noted_at + idle)
+        may_have_due_timers.then(|| floor.timers.noted_at.saturating_add(idle))
     }
 
     /// The cursors that are behind. A step of one makes the searches of the others out of date, so they take turns.

@@ -4,9 +4,8 @@
 //! from a cursor in the replicated state, and proposes a step that advances the cursor together with the markers that it has found. A
 //! step is rejected if the state has changed under its search, so any leader can resume the work, and no step takes effect twice.
 
-use crate::codec::{DecodeError, Reader, Writer};
+use crate::encoding;
 use crate::entry::{Entry, JobPosition, SystemEntryKind};
-use crate::history::stored::{Stored, stored};
 use crate::history::{Floor, TimerRelease};
 use crate::state_machine::SystemState;
 use crate::state_machine::outcome::{ApplyError, CommandError};
@@ -14,79 +13,87 @@ use crate::types::Index;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-
-const DELETIONS: u8 = 0;
-const EXPIRY: u8 = 1;
-const DEATHS: u8 = 2;
+use minicbor::{Decode, Encode};
 
 /// Which cursor of a type or a category an expiry advances.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
 pub enum Lane {
     /// The floor of a type.
+    #[n(0)]
     TypeAge,
     /// The floor of a category.
+    #[n(1)]
     CategoryAge,
     /// The search for the idle streams of a category.
+    #[n(2)]
     Idle,
     /// The search for those whose timers have delayed their end.
+    #[n(3)]
     Timers,
 }
 
-impl Stored for Lane {
-    fn write(&self, w: &mut Writer) {
-        w.u8(*self as u8);
-    }
-
-    fn read(r: &mut Reader) -> Result<Self, DecodeError> {
-        let (all, found) = ([Lane::TypeAge, Lane::CategoryAge, Lane::Idle, Lane::Timers], r.u8()?);
-        all.get(usize::from(found)).copied().ok_or(DecodeError::Unknown { what: "lane", found: found.into() })
-    }
-}
-
 /// How far deletions are followed up.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct DeletionCursor {
     /// All deletions up to this index are.
+    #[n(0)]
     pub through: Index,
     /// A deletion at the next index is followed up for its entries up to this one.
+    #[n(1)]
     pub entry: Index,
 }
-stored!(DeletionCursor: through, entry);
 
 /// One step. `checked` is the last index that its search has seen.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
 pub enum FollowUp {
     /// Advances a cursor of a type or a category.
+    #[n(0)]
     Expiry {
         /// The cursor.
+        #[n(0)]
         lane: Lane,
         /// The type or the category.
+        #[n(1)]
         name: String,
         /// The version of the floors by which the search has decided.
+        #[n(2)]
         version: u64,
         /// The new position. Its tick is 0, except for timers.
+        #[n(3)]
         to: JobPosition,
         /// The end of the search.
+        #[n(4)]
         checked: Index,
     },
     /// Advances the cursor of deletions.
+    #[n(1)]
     Deletions {
         /// The position at which the search began.
+        #[n(0)]
         from: DeletionCursor,
         /// The new position.
+        #[n(1)]
         to: DeletionCursor,
         /// The entries that these deletions have redacted.
+        #[n(2)]
         redacted: Vec<Index>,
         /// The end of the search.
+        #[n(3)]
         checked: Index,
     },
     /// Reports new dead letters. Its entries are the applications' own, and no markers.
+    #[n(2)]
     Deaths {
         /// The revision of their queue.
+        #[n(0)]
         revision: u64,
         /// The dead letters.
+        #[n(1)]
         jobs: Vec<Index>,
         /// The end of the search.
+        #[n(2)]
         checked: Index,
     },
 }
@@ -94,60 +101,7 @@ pub enum FollowUp {
 impl FollowUp {
     /// The encoded size, in bytes.
     pub(crate) fn size(&self) -> usize {
-        let mut w = Writer::default();
-        self.write(&mut w);
-        w.finish().len()
-    }
-}
-
-impl Stored for FollowUp {
-    fn write(&self, w: &mut Writer) {
-        match self {
-            FollowUp::Deaths { revision, jobs, checked } => {
-                w.u8(DEATHS);
-                revision.write(w);
-                jobs.write(w);
-                checked.write(w);
-            }
-            FollowUp::Expiry { lane, name, version, to, checked } => {
-                w.u8(EXPIRY);
-                lane.write(w);
-                name.write(w);
-                version.write(w);
-                to.write(w);
-                checked.write(w);
-            }
-            FollowUp::Deletions { from, to, redacted, checked } => {
-                w.u8(DELETIONS);
-                from.write(w);
-                to.write(w);
-                redacted.write(w);
-                checked.write(w);
-            }
-        }
-    }
-
-    fn read(r: &mut Reader) -> Result<Self, DecodeError> {
-        // Fields are evaluated in the order in which they are written here.
-        Ok(match r.u8()? {
-            EXPIRY => FollowUp::Expiry {
-                lane: Lane::read(r)?,
-                name: String::read(r)?,
-                version: u64::read(r)?,
-                to: Stored::read(r)?,
-                checked: Index::read(r)?,
-            },
-            DELETIONS => FollowUp::Deletions {
-                from: Stored::read(r)?,
-                to: Stored::read(r)?,
-                redacted: Stored::read(r)?,
-                checked: Index::read(r)?,
-            },
-            DEATHS => {
-                FollowUp::Deaths { revision: u64::read(r)?, jobs: Vec::read(r)?, checked: Index::read(r)? }
-            }
-            found => return Err(DecodeError::Unknown { what: "follow-up", found: found.into() }),
-        })
+        encoding::encode(self).len()
     }
 }
 

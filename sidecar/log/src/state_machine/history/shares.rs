@@ -1,24 +1,26 @@
 //! Each grant's part of the deletions that await their purge (docs: remote-access.md, "Quotas").
 
 use crate::arithmetic::Minus;
-use crate::history::stored::stored;
 use crate::limits;
 use crate::state_machine::grants::{GrantName, Share};
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::BTreeMap;
+use minicbor::{Decode, Encode};
 
 /// A revoked grant keeps its row until the purge, so there may be more rows than grants.
 const MAX_ROWS: usize = 4 * limits::GRANTS;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 struct Row {
+    #[n(0)]
     pending: u64,
     /// Those of them that the purge in progress removes.
+    #[n(1)]
     in_purge: u64,
     /// The grant's share at its last deletion.
+    #[n(2)]
     percent: u32,
 }
-stored!(Row: pending, in_purge, percent);
 
 impl Row {
     /// The deletions that the grant may have, while the log has `total`.
@@ -30,11 +32,11 @@ impl Row {
 }
 
 /// The pending deletions of each grant that has any.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct DeletionShares {
+    #[cbor(n(0), with = "crate::encoding::shared")]
     rows: BTreeMap<GrantName, Row>,
 }
-stored!(DeletionShares: rows);
 
 impl DeletionShares {
     /// Each grant, with its number of pending deletions.

@@ -2,7 +2,6 @@
 
 use super::removals::Removals;
 use crate::configuration::Configuration;
-use crate::history::stored::stored;
 use crate::history::{
     Footprint, HistoryFile, LocalCopy, Manifest, Range, RemoteCopy, Rules, SnapshotPoint, Task,
 };
@@ -10,76 +9,96 @@ use crate::types::{Digest, Index, MemberId, Slot};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 
 /// What a member has reported of its volume.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Progress {
     /// It has stored each listed file up to this version of the manifest.
+    #[n(0)]
     pub version: u64,
     /// Whether it has lost one of them since. That stops no trim, or a file that is lost everywhere would fill the disks.
+    #[n(1)]
     pub has_damage: bool,
     /// Its volume has no byte of what was deleted up to this index.
+    #[n(2)]
     pub cleared_through: Index,
     /// The last [`Tiering::epoch`] in which it had all that was [required](History::required).
+    #[n(3)]
     pub epoch: u64,
 }
-stored!(Progress: version, has_damage, cleared_through, epoch);
 
 /// The settings of tiering.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Tiering {
     /// Whether members may evict verified files.
+    #[n(0)]
     pub is_enabled: bool,
     /// The most data of such files that a member keeps, in bytes; `None`: what its volume allows.
+    #[n(1)]
     pub local_bytes: Option<u64>,
     /// Raised whenever tiering is turned on or off.
+    #[n(2)]
     pub epoch: u64,
     /// The epoch of the last completed recall. A report from before it may have counted tables as files.
+    #[n(3)]
     pub recalled: u64,
 }
-stored!(Tiering: is_enabled, local_bytes, epoch, recalled);
 
 /// One sweep over the files, oldest first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Purge {
     /// It applies the deletions up to this index.
+    #[n(0)]
     pub target: Index,
     /// It has passed the entries up to this index.
+    #[n(1)]
     pub cursor: Index,
     /// The log time at which it may begin.
+    #[n(2)]
     pub not_before: Duration,
     /// The number of its tombstones.
+    #[n(3)]
     pub count: u64,
     /// The log time of the oldest.
+    #[n(4)]
     pub since: Duration,
 }
-stored!(Purge: target, cursor, not_before, count, since);
 
 /// The progress of deletions. Its size does not depend on their number.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Deletions {
     /// The newest deletion.
+    #[n(0)]
     pub last: Index,
     /// The newest tombstone of any kind.
+    #[n(1)]
     pub last_tombstone: Index,
     /// The number of deletions that the files do not reflect yet.
+    #[n(2)]
     pub pending: u64,
     /// The log time of the oldest deletion that no purge has taken.
+    #[n(3)]
     pub waiting_since: Option<Duration>,
     /// The log time of the oldest deletion that a sweep has passed, until every member has cleared its volume.
+    #[n(4)]
     pub clearing_since: Option<Duration>,
     /// The sweep in progress.
+    #[n(5)]
     pub purge: Option<Purge>,
     /// The slot at which the last sweep ended. Earlier slots and snapshots may have deleted bytes.
+    #[n(6)]
     pub swept_at: Slot,
     /// No retained slot or snapshot, and no listed file, has what was deleted up to this index.
+    #[n(7)]
     pub trimmed: Index,
     /// The same for the objects in the archive of the trim hold.
+    #[n(8)]
     pub archive_purged: Index,
     /// How often a file was given up that may have had pending tombstones. Each member then reloads its table.
+    #[n(9)]
     pub losses: u64,
 }
-stored!(Deletions: last, last_tombstone, pending, waiting_since, clearing_since, purge, swept_at, trimmed, archive_purged, losses);
 
 impl Deletions {
     /// The log time of the oldest deletion that is not purged from every volume.
@@ -89,37 +108,49 @@ impl Deletions {
 }
 
 /// The manifest, the rules, and the work on them. Its large parts are shared, so a clone is cheap to make and to compare.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct History {
     /// The files.
+    #[cbor(n(0), with = "crate::encoding::shared")]
     pub manifest: Arc<Manifest>,
     /// The snapshot point at which the last seal ended. The log may be trimmed up to it.
+    #[n(1)]
     pub sealed_point: SnapshotPoint,
     /// The retention rules.
+    #[cbor(n(2), with = "crate::encoding::shared")]
     pub rules: Arc<Rules>,
     /// The task in progress.
+    #[cbor(n(3), with = "crate::encoding::shared")]
     pub task: Option<Arc<Task>>,
     /// The digest of each member's outcome of that task; `None` if it has failed.
+    #[n(4)]
     pub(super) reports: BTreeMap<MemberId, Option<Digest>>,
     /// The id of the newest task.
+    #[n(5)]
     pub last_task: u64,
     /// The range of the newest task, if it was abandoned.
+    #[n(6)]
     pub failed: Option<Range>,
     /// Whether the last seal was abandoned because it removed too much. The next one then removes nothing, so that no client
     /// can keep the log from being sealed.
+    #[n(7)]
     pub(super) was_seal_outdated: bool,
     /// What each member has reported.
+    #[n(8)]
     pub progress: BTreeMap<MemberId, Progress>,
     /// The archive of the trim hold has the listed files up to this version.
+    #[n(9)]
     pub archived: u64,
     /// Deletions and their purge.
+    #[n(10)]
     pub deletions: Deletions,
     /// Whether files are evicted to the archive.
+    #[n(11)]
     pub tiering: Tiering,
     /// What has expired, and what is missing.
+    #[n(12)]
     pub removals: Removals,
 }
-stored!(History: manifest, sealed_point, rules, task, reports, last_task, failed; was_seal_outdated + removals; progress, archived, deletions, tiering);
 
 impl History {
     /// Raised whenever entries are removed, changed or hidden, so that apply can tell whether a member's search is out of date.

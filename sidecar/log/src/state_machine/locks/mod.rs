@@ -11,29 +11,31 @@ pub use changes::{HolderChange, HolderChanges};
 pub use operation::{LockAction, LockOperation, LockRequest, LockToken};
 
 use super::Context;
-use super::grants::{Owner, read_owner, write_owner};
+use super::grants::Owner;
 use super::outcome::{ApplyError, Reply};
 use crate::arithmetic::log_time_after;
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
-use crate::settings::nanos;
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
-use bytes::Bytes;
 use core::ops::Bound;
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 
 /// A holder or a waiter.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 struct Contender {
     /// Its first request, with the nonce of its last.
+    #[n(0)]
     request: LockRequest,
+    #[cbor(n(1), with = "crate::encoding::shared")]
     owner: Owner,
+    #[n(2)]
     expires_at: Duration,
     /// Whether it has had several RPCs, including renewals. One may then have reported the acquisition that another abandons.
+    #[n(3)]
     has_other_requests: bool,
 }
 
@@ -41,34 +43,15 @@ impl Contender {
     fn renew(&mut self, now: Duration) {
         self.expires_at = log_time_after(now, self.request.ttl);
     }
-
-    fn write(&self, w: &mut Writer) {
-        self.request.write(w);
-        write_owner(&self.owner, w);
-        w.u64(nanos(self.expires_at));
-        w.bool(self.has_other_requests);
-    }
-
-    fn read(r: &mut Reader) -> Result<Contender, DecodeError> {
-        Ok(Contender {
-            request: copied(&LockRequest::read(r)?),
-            owner: read_owner(r)?,
-            expires_at: Duration::from_nanos(r.u64()?),
-            has_other_requests: r.bool()?,
-        })
-    }
 }
 
-/// A clone would keep the whole batch or snapshot in memory.
-fn copied(request: &LockRequest) -> LockRequest {
-    LockRequest { value: Bytes::copy_from_slice(&request.value), ..request.clone() }
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 struct Lock {
     /// The token of the first contender.
+    #[n(0)]
     token: u64,
     /// In the order of their arrival.
+    #[n(1)]
     contenders: Vec<Contender>,
 }
 
@@ -93,15 +76,20 @@ enum Change<'a> {
 }
 
 /// The locks that are held.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Locks {
+    #[n(0)]
     by_name: BTreeMap<String, Lock>,
     /// The newest token of any lock, so that a free lock needs no row.
+    #[n(1)]
     last_token: u64,
     /// The next expiry in each lock. Derived.
+    #[cbor(skip)]
     expiries: BTreeSet<(Duration, String)>,
     /// The number of contenders of each owner that has any. Derived.
+    #[cbor(skip)]
     rows: BTreeMap<Owner, usize>,
+    #[cbor(skip)]
     changes: HolderChanges,
 }
 
@@ -132,6 +120,16 @@ impl Locks {
     /// The recent arrivals and ends of holders.
     pub fn changes(&self) -> &HolderChanges {
         &self.changes
+    }
+
+    pub(super) fn rebuild_indexes(&mut self) {
+        for (name, lock) in &self.by_name {
+            self.expiries.extend(lock.next_expiry().map(|expiry| (expiry, name.clone())));
+            for contender in &lock.contenders {
+                *self.rows.entry(contender.owner.clone()).or_default() += 1;
+            }
+        }
+        self.forget_changes();
     }
 
     fn forget_changes(&mut self) {
@@ -227,7 +225,7 @@ impl Locks {
         match change {
             Change::None => {}
             Change::Add(request) => {
-                let (request, owner) = (copied(request), context.owner());
+                let (request, owner) = (request.clone(), context.owner());
                 *self.rows.entry(owner.clone()).or_default() += 1;
                 let mut contender =
                     Contender { request, owner, expires_at: context.now, has_other_requests: false };
@@ -347,29 +345,5 @@ impl Locks {
         ensure!(PART, expiries == self.expiries && rows == self.rows, "their indexes differ from their rows");
         ensure_le!(PART, rows.values().sum::<usize>(), limits::LOCK_ROWS);
         Ok(())
-    }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        w.u64(self.last_token);
-        w.list(&self.by_name, |w, (name, lock)| {
-            w.short_bytes(name.as_bytes());
-            w.u64(lock.token);
-            w.list(&lock.contenders, |w, contender| contender.write(w));
-        });
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<Locks, DecodeError> {
-        let mut locks = Locks { last_token: r.u64()?, ..Locks::default() };
-        for _ in 0..r.length("locks", limits::LOCK_ROWS, 13)? {
-            let (name, token) = (operation::read_name(r)?, r.u64()?);
-            let contenders: Vec<Contender> =
-                r.list("waiters", limits::LOCK_WAITERS + 1, 28, Contender::read)?;
-            for contender in &contenders {
-                *locks.rows.entry(contender.owner.clone()).or_default() += 1;
-            }
-            locks.store(&name, Lock { token, contenders });
-        }
-        locks.forget_changes();
-        Ok(locks)
     }
 }

@@ -1,9 +1,7 @@
 //! The configuration of a queue.
 
 use super::grant_version::GrantVersion;
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::Entry;
-use crate::history::stored::Stored;
 use crate::limits;
 use crate::query::Query;
 use crate::settings::nanos;
@@ -11,17 +9,11 @@ use crate::state_machine::outcome::CommandError;
 use crate::types::Index;
 use alloc::string::String;
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3_600);
 pub(super) const LEASE_RULE: &str = "`lease` must be between 1 s and 24 h";
-
-// The flags of an encoded configuration.
-const BLOCKS_ON_DEAD_LETTER: u8 = 1;
-const NEEDS_GRANT: u8 = 2;
-const HAS_GRANT_VERSION: u8 = 4;
-const RUNS_REDACTED: u8 = 8;
-const HAS_POLICIES: u8 = 16;
 
 pub(super) fn require(holds: bool, rule: &'static str) -> Result<(), CommandError> {
     if holds { Ok(()) } else { Err(CommandError::Queue(rule)) }
@@ -33,41 +25,58 @@ fn jitter(job: Index, attempts: u32, range: Duration) -> Duration {
 }
 
 /// The configuration of a queue. Durations are in log time.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct QueueConfig {
     /// The entries that are jobs; at most [`limits::QUEUE_QUERY_BYTES`].
+    #[n(0)]
     pub query: Query,
     /// A tag prefix that puts jobs into groups; empty for none.
+    #[n(1)]
     pub order_by: String,
     /// Maximum number of one group's jobs that are leased or retrying. Only with 1 do they run in order.
+    #[n(2)]
     pub max_per_group: u32,
     /// The type of the entry that reports a new dead letter; empty for none.
+    #[n(3)]
     pub dead_letter_type: String,
     /// How long a worker has for a job; within [`limits::QUEUE_LEASE`].
+    #[n(4)]
     pub lease: Duration,
     /// Number of attempts after which a job becomes a dead letter.
+    #[n(5)]
     pub max_attempts: u32,
     /// The delay after the first failed attempt; it doubles with each further one.
+    #[n(6)]
     pub backoff: Duration,
     /// The longest such delay.
+    #[n(7)]
     pub max_backoff: Duration,
     /// Number of leased and available jobs at which the queue takes no further ones from the log.
+    #[n(8)]
     pub max_in_flight: u32,
     /// Number of dead letters at which the queue takes no further jobs from the log.
+    #[n(9)]
     pub max_dead_letters: u32,
     /// The longest run of one attempt, within [`limits::JOB_TIMEOUT`]; see [`QueueConfig::attempt_timeout`].
+    #[n(10)]
     pub timeout: Option<Duration>,
     /// Maximum number of leased jobs; 0 for no limit.
+    #[n(11)]
     pub max_leased: u32,
     /// Maximum number of leases in 1,000 seconds; 0 for no limit.
+    #[n(12)]
     pub millirate: u32,
     /// Whether a group waits behind its dead letter.
+    #[n(13)]
     pub blocks_on_dead_letter: bool,
     /// Whether a job runs without its payload after an erasure, instead of being cancelled.
+    #[n(14)]
     pub runs_redacted: bool,
     /// Whether a grant that is limited to categories has declared the query, which is then too wide without that grant.
+    #[n(15)]
     pub needs_grant: bool,
     /// The newest version of the owner's grant that a member has loaded, if the query depends on it.
+    #[n(16)]
     pub grant_version: Option<GrantVersion>,
 }
 
@@ -126,11 +135,6 @@ impl QueueConfig {
         jitter(job, attempts, self.longest_delay(attempts).min(self.lease))
     }
 
-    /// Whether it has options that version 0.2 could not encode.
-    fn has_policies(&self) -> bool {
-        self.max_per_group != 1 || !self.dead_letter_type.is_empty()
-    }
-
     pub(super) fn validate(&self) -> Result<(), CommandError> {
         self.query.check_shape()?;
         let is_quota = |quota: u32| (1..=limits::QUEUE_ROWS).contains(&(quota as usize));
@@ -172,70 +176,5 @@ impl QueueConfig {
             (self.millirate <= 1_000_000_000, "`rate` must be at most 1,000,000"),
         ];
         rules.into_iter().try_for_each(|(holds, rule)| require(holds, rule))
-    }
-}
-
-impl Stored for QueueConfig {
-    fn write(&self, w: &mut Writer) {
-        self.query.write(w, |w, name| w.short_bytes(name.as_bytes()));
-        w.short_bytes(self.order_by.as_bytes());
-        [self.lease, self.backoff, self.max_backoff].into_iter().for_each(|span| w.u64(nanos(span)));
-        [self.max_attempts, self.max_in_flight, self.max_dead_letters].into_iter().for_each(|n| w.u32(n));
-        self.timeout.write(w);
-        self.max_leased.write(w);
-        self.millirate.write(w);
-        let blocks = if self.blocks_on_dead_letter { BLOCKS_ON_DEAD_LETTER } else { 0 };
-        let needs_grant = if self.needs_grant { NEEDS_GRANT } else { 0 };
-        let has_version = if self.grant_version.is_some() { HAS_GRANT_VERSION } else { 0 };
-        let runs_redacted = if self.runs_redacted { RUNS_REDACTED } else { 0 };
-        let has_policies = if self.has_policies() { HAS_POLICIES } else { 0 };
-        w.u8(blocks | needs_grant | has_version | runs_redacted | has_policies);
-        if self.has_policies() {
-            self.max_per_group.write(w);
-            self.dead_letter_type.write(w);
-        }
-        if let Some(version) = &self.grant_version {
-            version.write(w);
-        }
-    }
-
-    fn read(r: &mut Reader) -> Result<QueueConfig, DecodeError> {
-        let mut config = QueueConfig {
-            query: Query::read(r, |r| r.short_text("type or tag", limits::TAG_BYTES))?,
-            order_by: r.short_text("tag prefix", limits::TAG_BYTES)?,
-            lease: Duration::from_nanos(r.u64()?),
-            backoff: Duration::from_nanos(r.u64()?),
-            max_backoff: Duration::from_nanos(r.u64()?),
-            max_attempts: r.u32()?,
-            max_in_flight: r.u32()?,
-            max_dead_letters: r.u32()?,
-            timeout: Stored::read(r)?,
-            max_leased: u32::read(r)?,
-            millirate: u32::read(r)?,
-            max_per_group: 1,
-            dead_letter_type: String::new(),
-            blocks_on_dead_letter: false,
-            runs_redacted: false,
-            needs_grant: false,
-            grant_version: None,
-        };
-        let flags = r.u8()?;
-        if flags & HAS_POLICIES != 0 {
-            (config.max_per_group, config.dead_letter_type) = (u32::read(r)?, String::read(r)?);
-        }
-        let has_policies = if config.has_policies() { HAS_POLICIES } else { 0 };
-        if flags & !(BLOCKS_ON_DEAD_LETTER | NEEDS_GRANT | HAS_GRANT_VERSION | RUNS_REDACTED | has_policies)
-            != 0
-        {
-            return Err(DecodeError::Unknown { what: "queue flags", found: flags.into() });
-        }
-        config.blocks_on_dead_letter = flags & BLOCKS_ON_DEAD_LETTER != 0;
-        config.runs_redacted = flags & RUNS_REDACTED != 0;
-        config.needs_grant = flags & NEEDS_GRANT != 0;
-        if flags & HAS_GRANT_VERSION != 0 {
-            config.grant_version = Some(GrantVersion::read(r)?);
-        }
-        config.validate().map_err(|_| DecodeError::OutOfBounds { what: "queue", found: 0 })?;
-        Ok(config)
     }
 }

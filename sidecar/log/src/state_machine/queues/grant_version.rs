@@ -4,20 +4,23 @@
 //! job 10 of a newly granted category, and another would skip job 11. So the queue records the newest version that any member
 //! has loaded, and a member with an older one does not search.
 
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::types::{ClusterId, Time};
+use minicbor::{Decode, Encode};
 
 /// A recorded time that is further in the future is disregarded, or it would stop the queue until then.
 const MAX_CLOCK_SKEW_MICROS: u64 = 10 * 60 * 1_000_000;
 
 /// Identifies the categories that a grant may read according to one access file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct GrantVersion {
     /// The log whose member has loaded the file. The files of a restored log are unrelated to those of its source.
+    #[n(0)]
     pub log: ClusterId,
     /// A hash of the categories.
+    #[n(1)]
     pub categories: u64,
     /// The modification time of the file.
+    #[n(2)]
     pub modified: Time,
 }
 
@@ -48,15 +51,5 @@ impl GrantVersion {
         }
         let is_from_wrong_clock = recorded.modified.0 > now.0 + MAX_CLOCK_SKEW_MICROS;
         if is_from_wrong_clock { GrantFreshness::Newer } else { GrantFreshness::Outdated }
-    }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        w.array(&self.log.0);
-        w.u64(self.categories);
-        w.u64(self.modified.0);
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<GrantVersion, DecodeError> {
-        Ok(GrantVersion { log: ClusterId(r.array()?), categories: r.u64()?, modified: Time(r.u64()?) })
     }
 }

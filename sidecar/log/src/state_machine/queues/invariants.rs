@@ -13,6 +13,16 @@ use alloc::format;
 const PART: &str = "queues";
 
 impl Queues {
+    /// What the decoder checks.
+    pub(in crate::state_machine) fn check_bounds(&self) -> Result<(), Violation> {
+        ensure_le!(PART, self.last_token, limits::COUNTER);
+        for (name, queue) in &self.by_name {
+            ensure_le!(PART, queue.acknowledged.max(queue.cancelled), limits::COUNTER);
+            ensure!(PART, queue.config.validate().is_ok(), "{name} has an invalid configuration");
+        }
+        Ok(())
+    }
+
     /// `end` is the log's [`due_end`](crate::SystemState::due_end).
     pub(in crate::state_machine) fn check_invariants(&self, end: Cursor) -> Result<(), Violation> {
         ensure_le!(PART, self.by_name.len(), limits::QUEUES);

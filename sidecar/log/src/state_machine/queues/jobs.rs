@@ -8,6 +8,7 @@ use crate::types::Index;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::Bound;
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 
 /// A job's turn and index, which give the order of leases.
 type Rank = (u64, Index);
@@ -80,27 +81,40 @@ impl Candidates {
 }
 
 /// Jobs by index, and backlogs by group. All other fields are derived from them.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Jobs {
+    #[n(0)]
     rows: BTreeMap<Index, Job>,
+    #[n(1)]
     backlogs: BTreeMap<TermHash, Backlog>,
     /// See [`QueueConfig::max_per_group`](super::QueueConfig::max_per_group).
+    #[cbor(skip)]
     max_per_group: usize,
     /// The groups that have a backlog and wait for nothing but its next job.
+    #[cbor(skip)]
     idle: BTreeSet<TermHash>,
     /// Number of those that have no job in `rows`.
+    #[cbor(skip)]
     bare_idle: usize,
     /// The sum of the groups' `followers`.
+    #[cbor(skip)]
     followers: usize,
     /// Number of backlogs whose groups have no job in `rows`.
+    #[cbor(skip)]
     bare_backlogs: usize,
     /// Number of jobs in all backlogs.
+    #[cbor(skip)]
     blocked: u64,
+    #[cbor(skip)]
     cancelled: usize,
+    #[cbor(skip)]
     candidates: Candidates,
     /// The log time at which each lease or backoff ends.
+    #[cbor(skip)]
     deadlines: BTreeSet<(Duration, Index)>,
+    #[cbor(skip)]
     groups: BTreeMap<TermHash, Group>,
+    #[cbor(skip)]
     leased: usize,
 }
 

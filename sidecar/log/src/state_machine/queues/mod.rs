@@ -23,7 +23,6 @@ mod admission;
 mod backfill;
 mod config;
 mod control;
-mod encoding;
 mod exceptions;
 mod grant_version;
 mod invariants;
@@ -54,7 +53,6 @@ pub use queue::{Expedited, Queue};
 use super::Context;
 use super::outcome::ApplyError;
 use crate::arithmetic::log_time_after;
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::history::Range;
 use crate::limits;
 use crate::types::Index;
@@ -62,13 +60,16 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 
 /// All queues of the log.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Queues {
+    #[n(0)]
     by_name: BTreeMap<String, Queue>,
     /// The last number that was given to a queue, a revision or a lease. None is used twice, so a receipt of a deleted queue is not
     /// valid in its successor.
+    #[n(1)]
     last_token: u64,
 }
 
@@ -95,6 +96,12 @@ impl Queues {
     pub fn next_due(&self) -> Option<Duration> {
         let ends = |queue: &Queue| [queue.jobs.next_deadline().map(|(due, _)| due), queue.throttle.until];
         self.by_name.values().flat_map(ends).flatten().min()
+    }
+
+    pub(super) fn rebuild_indexes(&mut self) {
+        for queue in self.by_name.values_mut() {
+            queue.jobs = queue.rebuilt_jobs();
+        }
     }
 
     pub(super) fn remove(&mut self, name: &str) {
@@ -449,21 +456,5 @@ impl Queues {
         for receipt in &ack.receipts {
             queue.settle(*receipt, &Settlement::Ack, now);
         }
-    }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        w.u64(self.last_token);
-        w.list(&self.by_name, |w, (name, queue)| {
-            w.short_bytes(name.as_bytes());
-            queue.write(w);
-        });
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<Queues, DecodeError> {
-        Ok(Queues {
-            last_token: r.position("token")?,
-            by_name: r
-                .list("queues", limits::QUEUES, 64, |r| Ok((operation::read_name(r)?, Queue::read(r)?)))?,
-        })
     }
 }

@@ -1,11 +1,9 @@
-//! The operations on queues, their replies and their encodings.
+//! The operations on queues, and their bounds.
 
 use super::config::{LEASE_RULE, QueueConfig, require};
-use crate::codec::{DecodeError, Reader, Writer};
-use crate::history::stored::{Stored, read_extended, stored, write_extended};
 use crate::jobs::{Cursor, Match, QueryVersion};
 use crate::query::TermHash;
-use crate::settings::{Settings, nanos};
+use crate::settings::Settings;
 use crate::state_machine::outcome::{CommandError, Receipt};
 use crate::types::Index;
 use crate::{limits, names};
@@ -13,152 +11,132 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
-
-const CREATE: u8 = 56;
-const DELETE: u8 = 57;
-const CLAIM: u8 = 58;
-const SETTLE: u8 = 59;
-const REQUEUE: u8 = 60;
-const DISCARD: u8 = 61;
-const UPDATE: u8 = 62;
-const JOBS: u8 = 63;
-const BACKFILL: u8 = 64;
+use minicbor::{Decode, Encode};
 
 /// The highest index that can be stored.
-const MAX_INDEX: Index = Index(1 << 62);
+const MAX_INDEX: Index = Index(limits::COUNTER);
 /// Upper bounds of encoded sizes, in bytes.
 const MATCH_BYTES: usize = 33;
 const SEGMENT_BYTES: usize = 80;
 
 /// All jobs between two cursors, as a member found them. Apply cannot read entries.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Segment {
     /// The start of the range, exclusive.
+    #[n(0)]
     pub after: Cursor,
     /// The end of the range, inclusive.
+    #[n(1)]
     pub through: Cursor,
     /// The jobs that markers up to this index withdraw are left out.
+    #[n(2)]
     pub checked: Index,
     /// Ascending within each lane; at most [`limits::SCAN_MATCHES`].
+    #[n(3)]
     pub matches: Vec<Match>,
 }
-stored!(Segment: after, through, checked, matches);
 
 /// The jobs that a claim offers to its queue.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Scan {
     /// The [`scan_epoch`](super::Queue::scan_epoch) of the queue whose query was used.
+    #[n(0)]
     pub queue: u64,
     /// The jobs after the queue's cursor.
+    #[n(1)]
     pub main: Segment,
     /// The next jobs in the backlog of each of at most [`limits::SCAN_GROUPS`] groups.
+    #[n(2)]
     pub groups: BTreeMap<TermHash, Segment>,
 }
-stored!(Scan: queue, main, groups);
 
 /// What is done to jobs by their indexes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
 pub enum JobAction {
     /// Finishes them without a result.
+    #[n(0)]
     Cancel,
     /// Ends their wait for a due time or a backoff, and requeues dead letters.
+    #[n(1)]
     RetryNow,
 }
 
-/// Reads an action and the number that [`write_extended`] has stored with it.
-fn read_job_action(r: &mut Reader) -> Result<(JobAction, u64), DecodeError> {
-    let (is_retry, extension) = read_extended(r)?;
-    Ok((if is_retry { JobAction::RetryNow } else { JobAction::Cancel }, extension))
-}
-
 /// A [`JobAction`], with what a member has found of the jobs that have no row. A marker withdraws those from the scans.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Withdrawal {
     /// The queue's name.
+    #[n(0)]
     pub queue: String,
     /// Its [`id`](super::Queue::id); 0 if the member knows no such queue.
+    #[n(1)]
     pub id: u64,
     /// Its [`last_seek`](super::Queue::last_seek). A later seek may have taken the rows of the jobs.
+    #[n(2)]
     pub last_seek: u64,
     /// What to do.
+    #[n(3)]
     pub action: JobAction,
     /// The requested jobs, ascending.
+    #[n(4)]
     pub indexes: Vec<Index>,
     /// Those that need the marker, ascending.
+    #[n(5)]
     pub pending: Vec<Match>,
     /// No marker up to this index withdraws any of them.
+    #[n(6)]
     pub checked: Index,
 }
 
-impl Stored for Withdrawal {
-    fn write(&self, w: &mut Writer) {
-        self.queue.write(w);
-        self.id.write(w);
-        write_extended(self.action == JobAction::RetryNow, &self.last_seek, w);
-        self.indexes.write(w);
-        self.pending.write(w);
-        self.checked.write(w);
-    }
-
-    fn read(r: &mut Reader) -> Result<Withdrawal, DecodeError> {
-        let (queue, id) = (String::read(r)?, u64::read(r)?);
-        let (action, last_seek) = read_job_action(r)?;
-        let (indexes, pending, checked) = (Vec::read(r)?, Vec::read(r)?, Index::read(r)?);
-        Ok(Withdrawal { queue, id, last_seek, action, indexes, pending, checked })
-    }
-}
-
 /// A change of a queue's position.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
 pub enum Seek {
     /// Its jobs become the entries after this index that match its newest query, except for cancelled ones.
-    After(Index),
+    #[n(0)]
+    After(#[n(0)] Index),
     /// It continues without the jobs that have exceeded its grant's retention hold.
+    #[n(1)]
     PastExpired,
 }
 
-impl Stored for Seek {
-    fn write(&self, w: &mut Writer) {
-        let after = if let Seek::After(index) = self { Some(*index) } else { None };
-        after.write(w);
-    }
-
-    fn read(r: &mut Reader) -> Result<Seek, DecodeError> {
-        Ok(Option::read(r)?.map_or(Seek::PastExpired, Seek::After))
-    }
-}
-
 /// A change of a queue (compare-and-swap).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct QueueUpdate {
     /// The [`revision`](super::Queue::revision) that it is based on.
+    #[n(0)]
     pub revision: u64,
     /// The whole new configuration.
+    #[n(1)]
     pub config: QueueConfig,
     /// Whether claims get no jobs.
+    #[n(2)]
     pub is_paused: bool,
     /// Whether the member has found that all jobs of the oldest query are finished.
+    #[n(3)]
     pub may_drop_query: bool,
     /// Its new position, if that changes.
+    #[n(4)]
     pub seek: Option<Seek>,
 }
-stored!(QueueUpdate: revision, config, is_paused; may_drop_query + seek;);
 
 /// Widens a queue's query for a past range of the log (compare-and-swap).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Backfill {
     /// The [`revision`](super::Queue::revision) that it is based on.
+    #[n(0)]
     pub revision: u64,
     /// The queue's queries from now on: see [`JobFilter::widened`](super::JobFilter::widened).
+    #[n(1)]
     pub versions: Vec<QueryVersion>,
     /// All entries that are jobs by `versions` and were none before, ascending; at most [`limits::SCAN_MATCHES`].
+    #[n(2)]
     pub jobs: Vec<Match>,
 }
-stored!(Backfill: revision, versions, jobs);
 
 impl Backfill {
     fn size(&self) -> usize {
-        let size = |QueryVersion { query, .. }: &QueryVersion| 16 + query.size() + 4 * query.term_count();
+        let size = |QueryVersion { query, .. }: &QueryVersion| 16 + query.size() + 5 * query.term_count();
         32 + self.versions.iter().map(size).sum::<usize>() + MATCH_BYTES * self.jobs.len()
     }
 
@@ -178,116 +156,123 @@ impl Backfill {
 }
 
 /// What a worker reports of its jobs.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
 pub enum Settlement {
     /// They are done.
+    #[n(0)]
     Ack,
     /// The attempts failed.
+    #[n(1)]
     Retry {
         /// At most [`limits::QUEUE_DELAY`]; `None` for the queue's backoff.
+        #[n(0)]
         delay: Option<Duration>,
         /// At most [`limits::JOB_ERROR_BYTES`].
+        #[n(1)]
         error: String,
     },
     /// The worker needs this much more time; `None` for the queue's lease.
-    Extend(Option<Duration>),
+    #[n(2)]
+    Extend(#[n(0)] Option<Duration>),
     /// They cannot succeed, for this reason of at most [`limits::JOB_ERROR_BYTES`].
-    DeadLetter(String),
+    #[n(3)]
+    DeadLetter(#[n(0)] String),
     /// The worker gives the job back, and its attempt does not count.
+    #[n(4)]
     Release,
     /// As `Release`, but the job waits for this long, at most [`limits::QUEUE_DELAY`].
-    Snooze(Duration),
+    #[n(5)]
+    Snooze(#[n(0)] Duration),
 }
 
 /// Jobs that an append completes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Acknowledgement {
     /// The queue's name.
+    #[n(0)]
     pub queue: String,
     /// 1 to [`limits::JOBS_PER_REQUEST`] receipts.
+    #[n(1)]
     pub receipts: Vec<Receipt>,
     /// Whether the append only requires that the receipts are valid, and the jobs stay leased.
+    #[n(2)]
     pub keeps_leases: bool,
 }
 
 /// An operation on the queue with this name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct QueueOperation {
     /// The name, 1 to [`limits::NAME_BYTES`] bytes.
+    #[n(0)]
     pub name: String,
     /// What to do.
+    #[n(1)]
     pub action: QueueAction,
 }
 
 /// What a [`QueueOperation`] does.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
 pub enum QueueAction {
     /// Creates the queue, or updates its configuration.
+    #[n(0)]
     Create {
         /// Its configuration.
+        #[n(0)]
         config: QueueConfig,
         /// Its jobs come after this index; `None` for the trim point.
+        #[n(1)]
         after: Option<Index>,
     },
     /// Changes the queue. The reply is a count of 0 if it has another revision.
-    Update(QueueUpdate),
+    #[n(1)]
+    Update(#[n(0)] QueueUpdate),
     /// Turns earlier entries into jobs. The reply is a count of 0 if the queue has another revision, or too few free rows.
-    Backfill(Backfill),
+    #[n(2)]
+    Backfill(#[n(0)] Backfill),
     /// Cancels or retries those of these jobs that have rows.
+    #[n(3)]
     Jobs {
         /// What to do.
+        #[n(0)]
         action: JobAction,
         /// The jobs, ascending.
+        #[n(1)]
         indexes: Vec<Index>,
         /// The [`generation`](super::Queue::generation) of the queue for which they were selected; 0 for any.
+        #[n(2)]
         generation: u64,
     },
     /// Deletes the queue.
+    #[n(4)]
     Delete,
     /// Takes jobs from the scan as far as there is room, then leases the next available ones.
+    #[n(5)]
     Claim {
         /// Maximum number of jobs to lease, up to [`limits::JOBS_PER_REQUEST`]; 0 only advances the queue.
+        #[n(0)]
         max: u32,
         /// It is ignored if it leaves a gap.
+        #[n(1)]
         scan: Scan,
         /// The name of the worker, at most [`limits::WORKER_BYTES`]; may be empty.
+        #[n(2)]
         worker: String,
     },
     /// Settles the jobs whose receipts are valid.
-    Settle(Vec<Receipt>, Settlement),
+    #[n(6)]
+    Settle(#[n(0)] Vec<Receipt>, #[n(1)] Settlement),
     /// Turns these dead letters, or all if `None`, back into jobs.
-    Requeue(Option<Vec<Index>>),
+    #[n(7)]
+    Requeue(#[n(0)] Option<Vec<Index>>),
     /// Removes these dead letters, or all if `None`.
-    Discard(Option<Vec<Index>>),
+    #[n(8)]
+    Discard(#[n(0)] Option<Vec<Index>>),
 }
 
 fn check_receipts(receipts: &[Receipt]) -> Result<(), CommandError> {
     require((1..=limits::JOBS_PER_REQUEST).contains(&receipts.len()), "give 1 to 1,000 receipts")
-}
-
-fn write_receipts(receipts: &[Receipt], w: &mut Writer) {
-    w.list(receipts, |w, receipt| {
-        w.varint(receipt.index.0);
-        w.varint(receipt.token);
-    });
-}
-
-fn read_receipts(r: &mut Reader) -> Result<Vec<Receipt>, DecodeError> {
-    r.list("receipts", limits::JOBS_PER_REQUEST, 2, |r| {
-        Ok(Receipt { index: Index(r.varint()?), token: r.varint()? })
-    })
-}
-
-pub(super) fn read_name(r: &mut Reader) -> Result<String, DecodeError> {
-    r.short_text("queue", limits::NAME_BYTES)
-}
-
-pub(super) fn read_error(r: &mut Reader) -> Result<String, DecodeError> {
-    r.short_text("error", limits::JOB_ERROR_BYTES)
-}
-
-pub(super) fn read_worker(r: &mut Reader) -> Result<String, DecodeError> {
-    r.short_text("worker", limits::WORKER_BYTES)
 }
 
 fn check_indexes(indexes: &[Index]) -> Result<(), CommandError> {
@@ -332,22 +317,6 @@ impl Acknowledgement {
     pub(crate) fn validate(&self) -> Result<(), CommandError> {
         names::check(&self.queue)?;
         check_receipts(&self.receipts)
-    }
-
-    pub(crate) fn write(&self, w: &mut Writer) {
-        // No queue has an empty name. Without this prefix, these are the bytes that version 0.2 wrote.
-        if self.keeps_leases {
-            w.short_bytes(&[]);
-        }
-        w.short_bytes(self.queue.as_bytes());
-        write_receipts(&self.receipts, w);
-    }
-
-    pub(crate) fn read(r: &mut Reader) -> Result<Acknowledgement, DecodeError> {
-        let first = read_name(r)?;
-        let keeps_leases = first.is_empty();
-        let queue = if keeps_leases { read_name(r)? } else { first };
-        Ok(Acknowledgement { queue, receipts: read_receipts(r)?, keeps_leases })
     }
 }
 
@@ -396,36 +365,6 @@ impl Settlement {
             Settlement::DeadLetter(error) => check_error(error),
         }
     }
-
-    fn write(&self, w: &mut Writer) {
-        let (kind, span, error) = match self {
-            Settlement::Ack => (0, None, None),
-            Settlement::Retry { delay, error } => (1, Some(delay), Some(error)),
-            Settlement::Extend(lease) => (2, Some(lease), None),
-            Settlement::DeadLetter(error) => (3, None, Some(error)),
-            Settlement::Release => (4, None, None),
-            Settlement::Snooze(delay) => {
-                w.u8(5);
-                return w.u64(nanos(*delay));
-            }
-        };
-        w.u8(kind);
-        span.into_iter().for_each(|span| w.option(*span, |w, span| w.u64(nanos(span))));
-        error.into_iter().for_each(|error| w.short_bytes(error.as_bytes()));
-    }
-
-    fn read(r: &mut Reader) -> Result<Settlement, DecodeError> {
-        let span = |r: &mut Reader| r.option(|r| Ok(Duration::from_nanos(r.u64()?)));
-        Ok(match r.u8()? {
-            0 => Settlement::Ack,
-            1 => Settlement::Retry { delay: span(r)?, error: read_error(r)? },
-            2 => Settlement::Extend(span(r)?),
-            3 => Settlement::DeadLetter(read_error(r)?),
-            4 => Settlement::Release,
-            5 => Settlement::Snooze(Duration::from_nanos(r.u64()?)),
-            found => return Err(DecodeError::Unknown { what: "settlement", found: found.into() }),
-        })
-    }
 }
 
 impl QueueOperation {
@@ -449,7 +388,7 @@ impl QueueOperation {
         self.name.len()
             + match &self.action {
                 QueueAction::Create { config, .. } | QueueAction::Update(QueueUpdate { config, .. }) => {
-                    512 + config.dead_letter_type.len() + config.query.size() + 4 * config.query.term_count()
+                    512 + config.dead_letter_type.len() + config.query.size() + 5 * config.query.term_count()
                 }
                 QueueAction::Backfill(backfill) => backfill.size(),
                 QueueAction::Delete => 0,
@@ -463,7 +402,7 @@ impl QueueOperation {
                 QueueAction::Jobs { indexes, .. } => 10 + 9 * indexes.len(),
                 QueueAction::Settle(receipts, _) => limits::JOB_ERROR_BYTES + 20 * receipts.len(),
                 QueueAction::Requeue(indexes) | QueueAction::Discard(indexes) => {
-                    8 * indexes.as_ref().map_or(0, Vec::len)
+                    9 * indexes.as_ref().map_or(0, Vec::len)
                 }
             }
     }
@@ -496,67 +435,5 @@ impl QueueOperation {
                 "give 1 to 1,000 indexes of dead letters, or select all",
             ),
         }
-    }
-
-    pub(crate) fn write(&self, w: &mut Writer) {
-        w.u8(match self.action {
-            QueueAction::Create { .. } => CREATE,
-            QueueAction::Delete => DELETE,
-            QueueAction::Claim { .. } => CLAIM,
-            QueueAction::Settle(..) => SETTLE,
-            QueueAction::Requeue(_) => REQUEUE,
-            QueueAction::Discard(_) => DISCARD,
-            QueueAction::Update(_) => UPDATE,
-            QueueAction::Jobs { .. } => JOBS,
-            QueueAction::Backfill(_) => BACKFILL,
-        });
-        w.short_bytes(self.name.as_bytes());
-        match &self.action {
-            QueueAction::Create { config, after } => {
-                config.write(w);
-                w.option(*after, |w, index| w.u64(index.0));
-            }
-            QueueAction::Delete => {}
-            QueueAction::Claim { max, scan, worker } => {
-                w.u32(*max);
-                scan.write(w);
-                worker.write(w);
-            }
-            QueueAction::Update(update) => update.write(w),
-            QueueAction::Backfill(backfill) => backfill.write(w),
-            QueueAction::Jobs { action, indexes, generation } => {
-                write_extended(*action == JobAction::RetryNow, generation, w);
-                indexes.write(w);
-            }
-            QueueAction::Settle(receipts, settlement) => {
-                write_receipts(receipts, w);
-                settlement.write(w);
-            }
-            QueueAction::Requeue(indexes) | QueueAction::Discard(indexes) => {
-                w.option(indexes.as_ref(), |w, indexes| w.list(indexes, |w, index| w.u64(index.0)));
-            }
-        }
-    }
-
-    pub(crate) fn read(tag: u8, r: &mut Reader) -> Result<QueueOperation, DecodeError> {
-        let index = |r: &mut Reader| Ok(Index(r.u64()?));
-        let indexes = |r: &mut Reader| r.option(|r| r.list("indexes", limits::JOBS_PER_REQUEST, 8, index));
-        let name = read_name(r)?;
-        let action = match tag {
-            CREATE => QueueAction::Create { config: QueueConfig::read(r)?, after: r.option(index)? },
-            DELETE => QueueAction::Delete,
-            CLAIM => QueueAction::Claim { max: r.u32()?, scan: Scan::read(r)?, worker: read_worker(r)? },
-            UPDATE => QueueAction::Update(Stored::read(r)?),
-            BACKFILL => QueueAction::Backfill(Stored::read(r)?),
-            JOBS => {
-                let (action, generation) = read_job_action(r)?;
-                QueueAction::Jobs { action, indexes: Stored::read(r)?, generation }
-            }
-            SETTLE => QueueAction::Settle(read_receipts(r)?, Settlement::read(r)?),
-            REQUEUE => QueueAction::Requeue(indexes(r)?),
-            DISCARD => QueueAction::Discard(indexes(r)?),
-            _ => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
-        };
-        Ok(QueueOperation { name, action })
     }
 }

@@ -7,7 +7,6 @@ use super::jobs::Jobs;
 use super::operation::Settlement;
 use crate::arithmetic::log_time_after;
 use crate::history::Range;
-use crate::history::stored::stored;
 use crate::jobs::{Backlog, Cursor, JobFilter, Match, QueryVersion};
 use crate::limits;
 use crate::owner::Owner;
@@ -19,29 +18,32 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::RangeBounds;
 use core::time::Duration;
+use minicbor::{Decode, Encode};
 
 /// A queue with a `rate` leases at most the jobs of this time at once.
 const BURST: Duration = Duration::from_secs(1);
 
 /// A timer that is to run early, and waits for a row or for its group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Expedited {
     /// The job.
+    #[n(0)]
     pub job: Match,
     /// The jobs of its group up to this cursor come first.
+    #[n(1)]
     pub(super) after: Cursor,
 }
-stored!(Expedited: job, after);
 
 /// A rate limit by the generic cell rate algorithm, in log time.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Throttle {
     /// When the next lease would be without bursts.
+    #[n(0)]
     arrival: Duration,
     /// Set while no job may be leased.
+    #[n(1)]
     pub(super) until: Option<Duration>,
 }
-stored!(Throttle: arrival, until);
 
 impl Throttle {
     fn record_lease(&mut self, millirate: u32, now: Duration) {
@@ -58,49 +60,71 @@ impl Throttle {
 }
 
 /// A queue. Invariant: every matching entry up to `scanned` is a job, in a backlog, a dead letter, or finished.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Queue {
     /// Tells this queue from an earlier one with the same name.
+    #[n(0)]
     pub id: u64,
     /// The grant that created it.
+    #[cbor(n(1), with = "crate::encoding::shared")]
     pub owner: Owner,
     /// Its configuration.
+    #[n(2)]
     pub config: QueueConfig,
     /// Changes with its configuration, and differs from that of any other queue.
+    #[n(3)]
     pub revision: u64,
     /// Which entries are its jobs. The last query is that of `config`.
+    #[cbor(n(4), with = "crate::encoding::shared")]
     pub filter: Arc<JobFilter>,
     /// Whether claims get no jobs.
+    #[n(5)]
     pub is_paused: bool,
+    #[n(6)]
     pub(super) throttle: Throttle,
     /// How far it has taken its jobs from the log.
+    #[n(7)]
     pub scanned: Cursor,
     /// The index of its last marker of withdrawn jobs; 0 if there is none.
+    #[n(8)]
     pub last_marker: Index,
     /// Timers that are to run early, by index.
+    #[n(9)]
     pub expedited: BTreeMap<Index, Expedited>,
     /// Number of cancelled jobs since its creation.
+    #[n(10)]
     pub cancelled: u64,
     /// Number of acknowledged jobs since its creation.
+    #[n(11)]
     pub acknowledged: u64,
     /// Its unfinished jobs.
+    #[n(12)]
     pub jobs: Jobs,
     /// Its dead letters, by index. One keeps its token if its last lease expired, so that a late acknowledgement counts.
+    #[n(13)]
     pub dead_letters: BTreeMap<Index, Job>,
     /// The last unfinished job that has expired from history, because its grant had exceeded its retention hold.
+    #[n(14)]
     pub overrun: Option<Index>,
     /// The dead letters that still lack their entry of the `dead_letter_type`. They are neither requeued nor discarded.
+    #[n(15)]
     pub unreported_deaths: BTreeSet<Index>,
+    #[n(16)]
     pub(super) outcomes: Outcomes,
     /// Its owner's share of the pool of rows, as of the owner's last request that created or updated it.
+    #[n(17)]
     pub(super) share_percent: u8,
     /// The revision of its last seek; 0 if there was none.
+    #[n(18)]
     pub last_seek: u64,
     /// Changes whenever its cursors move back or earlier entries become jobs, which makes earlier scans invalid. At first it is the id.
+    #[n(19)]
     pub scan_epoch: u64,
     /// The highest turn of a job that it has leased.
+    #[n(20)]
     pub(super) turn: u64,
     /// The group that has last taken jobs from its backlog.
+    #[n(21)]
     pub(crate) last_refilled: TermHash,
 }
 

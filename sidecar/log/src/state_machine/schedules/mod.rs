@@ -9,40 +9,47 @@ pub use operation::{
 };
 
 use super::Context;
-use super::grants::{Owner, read_owner, write_owner};
+use super::grants::Owner;
 use super::outcome::{ApplyError, CommandError, Reply};
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
 use crate::types::{Index, Time};
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
-use operation::{read_name, read_time};
+use minicbor::{Decode, Encode};
 
 /// An upper bound of what [`TICK_HEADERS`] add to an entry beside the schedule's name, in bytes.
 const TICK_HEADER_BYTES: usize = 48;
 
 /// A schedule and its state.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Schedule {
     /// What it appends, and when.
+    #[n(0)]
     pub config: ScheduleConfig,
     /// The grant that has put it last. Its entries are appended with that grant.
+    #[cbor(n(1), with = "crate::encoding::shared")]
     pub owner: Owner,
     /// New after every change or tick, and unique among all schedules.
+    #[n(2)]
     pub revision: u64,
     /// How far it is.
+    #[n(3)]
     pub cursor: TickCursor,
     /// The time of the last tick that was appended.
+    #[n(4)]
     pub last_time: Option<Time>,
     /// The index of that tick's entry.
+    #[n(5)]
     pub last_index: Index,
 }
 
 /// All schedules.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Schedules {
+    #[n(0)]
     by_name: BTreeMap<String, Schedule>,
+    #[n(1)]
     last_revision: u64,
 }
 
@@ -133,7 +140,7 @@ impl Schedules {
         Ok(Reply::Done)
     }
 
-    fn put(&mut self, name: String, mut config: ScheduleConfig, owner: Owner, start: TickCursor) -> Reply {
+    fn put(&mut self, name: String, config: ScheduleConfig, owner: Owner, start: TickCursor) -> Reply {
         let former = self.by_name.get(&name);
         let has_same_ticks = |former: &&Schedule| {
             former.config.cron == config.cron && former.config.time_zone == config.time_zone
@@ -142,7 +149,6 @@ impl Schedules {
         inject!(PutDropsDueTick, cursor = start);
         let (last_time, last_index) =
             former.map(|former| (former.last_time, former.last_index)).unwrap_or_default();
-        config.entry = config.entry.copied();
         self.last_revision = self.last_revision.wrapping_add(1);
         let schedule =
             Schedule { config, owner, revision: self.last_revision, cursor, last_time, last_index };
@@ -160,34 +166,5 @@ impl Schedules {
             ensure_le!(PART, schedule.last_index, last_index);
         }
         Ok(())
-    }
-
-    pub(super) fn write(&self, w: &mut Writer) {
-        w.u64(self.last_revision);
-        w.list(&self.by_name, |w, (name, schedule)| {
-            w.short_bytes(name.as_bytes());
-            schedule.config.write(w);
-            write_owner(&schedule.owner, w);
-            w.u64(schedule.revision);
-            schedule.cursor.write(w);
-            w.option(schedule.last_time, |w, time| w.u64(time.0));
-            w.u64(schedule.last_index.0);
-        });
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<Schedules, DecodeError> {
-        let read = |r: &mut Reader| {
-            let name = read_name(r)?;
-            let schedule = Schedule {
-                config: ScheduleConfig::read(r)?,
-                owner: read_owner(r)?,
-                revision: r.u64()?,
-                cursor: TickCursor::read(r)?,
-                last_time: r.option(read_time)?,
-                last_index: Index(r.u64()?),
-            };
-            Ok((name, schedule))
-        };
-        Ok(Schedules { last_revision: r.u64()?, by_name: r.list("schedules", limits::SCHEDULES, 32, read)? })
     }
 }

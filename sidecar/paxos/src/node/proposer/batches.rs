@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use synod_log::limits;
 use synod_log::state_machine::SystemState;
-use synod_log::value::{Command, Fields, Operation, Origin, Value};
+use synod_log::value::{Command, Operation, Origin, Value};
 
 /// Maximum size of the commands in a leader's queue, in bytes as [`command_memory_bytes`] counts them.
 const MAX_QUEUE_BYTES: usize = 64 << 20;
@@ -131,17 +131,14 @@ impl Node {
         let (mut commands, terms) = self.take_commands(slot)?;
         let proposer = self.proposer.as_ref()?;
         let (ballot, advance) = (proposer.ballot, proposer.log_time_advance(now, self.shared.state()));
-        let mut fields = Fields::with_time(self.next_entry_time());
+        let time = self.next_entry_time().and_then(Time::for_entry);
         // Commands may have waited since they were checked: a member may have been added, the level may have
         // changed, or disks may have filled.
         for (origin, rejection) in self.remove_rejected(now, &mut commands) {
             self.reject_queued(origin, rejection);
         }
         self.resolve_times(now, &mut commands);
-        if commands.len() > 1 {
-            fields = fields.compact();
-        }
-        let mut batch = Value::Batch { ballot, advance, fields, commands };
+        let mut batch = Value::Batch { ballot, advance, time, commands };
         // A chosen value that cannot be decoded would halt every member, so each batch is read back before it is proposed.
         let mut encoded = batch.encode_and_decode();
         if encoded.is_none()

@@ -10,7 +10,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 use synod_log::state_machine::{SnapshotPoint, SystemState};
-use synod_log::value::{Fields, Operation, Value};
+use synod_log::value::{Operation, Value};
 
 /// A member that catches up delays the trim until the log holds this many times its retention, or the distance
 /// between seals.
@@ -139,7 +139,7 @@ impl Proposer {
         }
         let advance = self.log_time_advance(now, system);
         self.last_batch_at = Some(now);
-        Some(Value::Batch { ballot: self.ballot, advance, fields: Fields::NONE, commands: Vec::new() })
+        Some(Value::Batch { ballot: self.ballot, advance, time: None, commands: Vec::new() })
     }
 }
 
@@ -159,12 +159,7 @@ impl Node {
         if system.last_index() > last_point.index && has_room {
             skips.push_back(Value::SnapshotPoint);
         }
-        skips.push_back(Value::Batch {
-            ballot: proposer.ballot,
-            advance,
-            fields: Fields::NONE,
-            commands: Vec::new(),
-        });
+        skips.push_back(Value::Batch { ballot: proposer.ballot, advance, time: None, commands: Vec::new() });
     }
 
     /// Decides once per heartbeat interval whether a snapshot point or trim is due, one at a time. It is proposed in

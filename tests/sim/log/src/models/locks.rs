@@ -8,7 +8,7 @@ use crate::violation::{Violation, ensure};
 use std::time::Duration;
 use synod_log::state_machine::grants::Owner;
 use synod_log::state_machine::locks::{LockAction, LockRequest};
-use synod_log::value::{DemotionOperation, Fields, Operation, Value};
+use synod_log::value::{DemotionOperation, Operation, Value};
 use synod_log::{ApplyError, MemberId, SystemState};
 
 /// A backup of the state is restored, and another one taken, once in this many slots.
@@ -215,7 +215,7 @@ impl LockModel {
             state.apply_decoded(state.applied().next(), &value.encode(), value);
             state.locks().status(&self.name)
         };
-        let wait = |advance| Value::Batch { ballot, advance, fields: Fields::NONE, commands: Vec::new() };
+        let wait = |advance| Value::Batch { ballot, advance, time: None, commands: Vec::new() };
         apply(Value::internal_batch(ballot, [Operation::Demotion(DemotionOperation::Reset)]));
         apply(Value::Recovered { members: [(MemberId(20_000), "restored".to_owned())].into() });
         let instant = Duration::from_nanos(1);

@@ -169,12 +169,7 @@ fn snoozed_jobs_use_the_slots_of_their_group_but_no_attempt_and_stop_no_others()
     workers.enqueue("a:down", 10);
     workers.enqueue("b:ungrouped", 5);
     assert_eq!(workers.drain(&Settlement::Snooze(DAY)).len(), 3 + 5);
-    workers.log.choose(&Value::Batch {
-        ballot: BALLOT,
-        advance: DAY,
-        fields: Fields::NONE,
-        commands: Vec::new(),
-    });
+    workers.log.choose(&Value::Batch { ballot: BALLOT, advance: DAY, time: None, commands: Vec::new() });
     assert_eq!(Vec::from_iter(workers.claim(8).iter().map(|lease| lease.attempt)), [1, 1]);
 }
 
@@ -241,12 +236,7 @@ fn a_report_revives_no_stream_that_ends_after_its_search() {
     assert_eq!(workers.log.apply(before_deletion), Err(ApplyError::Recheck));
 
     let before_expiry = workers.next_report();
-    workers.log.choose(&Value::Batch {
-        ballot: BALLOT,
-        advance: 2 * DAY,
-        fields: Fields::NONE,
-        commands: Vec::new(),
-    });
+    workers.log.choose(&Value::Batch { ballot: BALLOT, advance: 2 * DAY, time: None, commands: Vec::new() });
     workers.log.follow_up();
     assert_eq!(workers.log.apply(before_expiry), Err(ApplyError::Recheck));
 

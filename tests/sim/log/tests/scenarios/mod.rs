@@ -17,8 +17,8 @@ use synod_log::state_machine::queues::{
 };
 use synod_log::state_machine::schedules::{MissedTicks, ScheduleAction, ScheduleConfig, ScheduleOperation};
 use synod_log::value::{
-    Append, ClockOperation, Condition, ConsumerOperation, Entry, Fields, GrantOperation, HistoryOperation,
-    LogEntry, Operation, SystemEntryKind, Value,
+    Append, ClockOperation, Condition, ConsumerOperation, Entry, GrantOperation, HistoryOperation, LogEntry,
+    Operation, SystemEntryKind, Value,
 };
 use synod_log::{
     ApplyError, Ballot, ClusterId, Genesis, Index, Instant, MemberId, Reply, RequestId, SystemState, Time,
@@ -396,7 +396,7 @@ fn a_sealed_entry_expires_in_an_idle_log() {
     log.outgrow_retention();
     assert_eq!(log.stored_through(1), [1]);
     assert!(log.state.longest_pause().is_some(), "the leader must advance log time");
-    log.choose(&Value::Batch { ballot: BALLOT, advance: age, fields: Fields::NONE, commands: Vec::new() });
+    log.choose(&Value::Batch { ballot: BALLOT, advance: age, time: None, commands: Vec::new() });
     (0..9).for_each(|_| log.step_worker());
     assert!(log.stored_through(1).is_empty());
 }
@@ -470,12 +470,7 @@ fn the_first_timer_of_a_log_expires_after_its_due_time() {
     log.outgrow_retention();
     assert_eq!(log.stored_through(1), [1]);
     log.advance_clock(2 * day);
-    log.choose(&Value::Batch {
-        ballot: BALLOT,
-        advance: 2 * day,
-        fields: Fields::NONE,
-        commands: Vec::new(),
-    });
+    log.choose(&Value::Batch { ballot: BALLOT, advance: 2 * day, time: None, commands: Vec::new() });
     (0..30).for_each(|_| log.step_worker());
     assert!(log.stored_through(1).is_empty());
 }

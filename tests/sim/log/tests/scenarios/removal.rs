@@ -42,7 +42,7 @@ impl Log {
 
     /// Advances log time, without the follow-up work.
     fn skip(&mut self, advance: Duration) {
-        self.choose(&Value::Batch { ballot: BALLOT, advance, fields: Fields::NONE, commands: Vec::new() });
+        self.choose(&Value::Batch { ballot: BALLOT, advance, time: None, commands: Vec::new() });
     }
 
     fn age(&mut self, advance: Duration) {
