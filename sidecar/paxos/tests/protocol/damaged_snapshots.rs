@@ -5,6 +5,7 @@ use crate::common::lab::{Lab, inject, m};
 use bytes::Bytes;
 use synod_log::value::{ConsumerOperation, Operation};
 use synod_paxos::messages::{SnapshotChunk, SnapshotRequest};
+use synod_paxos::status::MemberState;
 use synod_paxos::{Input, Message, Notice, Output, Slot};
 
 /// docs: storage.md, "The scrubber": a snapshot that is found damaged is rewritten from memory.
@@ -80,4 +81,23 @@ fn snapshot_repair_stops_if_peers_have_other_bytes() {
     assert!(requests.contains(&1) && requests.contains(&3), "{requests:?}");
     let given_up = |output: &Output| matches!(output, Output::Notice(Notice::DamagedSnapshot { slot, healed: false }) if *slot == last);
     assert!(lab.member(2).outputs.iter().any(given_up), "{requests:?}");
+}
+
+/// An unknown field is no damage: fetching the snapshot again would never end, and skipping the field would diverge.
+#[test]
+fn snapshot_of_a_newer_version_halts_its_receiver() {
+    let mut lab = lab_with_retention();
+    append_entries(&mut lab, 1..4, None);
+    lab.disconnect(3);
+    append_entries(&mut lab, 4..60, Some(3));
+    let (slot, applied) = (lab.member(1).disk.trim_through, lab.status(3).applied);
+    // The state is a CBOR array, whose second byte is its number of fields.
+    let mut newer = lab.member(1).disk.snapshots[&slot].to_vec();
+    newer[1] += 1;
+    newer.push(7);
+    let (total, digest) = (newer.len() as u64, xxhash_rust::xxh3::xxh3_128(&newer));
+    inject(&mut lab, 1, 3, SnapshotChunk { slot, total, digest, offset: 0, bytes: newer.into() });
+    lab.settle_without(3);
+    assert!(matches!(lab.status(3).state, MemberState::Halted(_)));
+    assert_eq!(lab.status(3).applied, applied);
 }

@@ -107,7 +107,8 @@ impl Node {
         self.step_down("an undecodable value was chosen");
         self.halted = true;
         self.lifecycle = MemberState::Halted(
-            "it cannot decode a chosen entry: run the version that wrote it, or a newer one".into(),
+            "it cannot decode a chosen entry or a snapshot: run the version that wrote it, or a newer one"
+                .into(),
         );
         self.shared.emit_notice(Notice::Undecodable { slot });
     }

@@ -16,6 +16,7 @@ use crate::types::{Instant, MemberId, Slot};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use synod_log::codec::DecodeError;
 use synod_log::limits;
 use synod_log::state_machine::{SnapshotPoint, SystemState};
 use xxhash_rust::xxh3::xxh3_128;
@@ -362,14 +363,14 @@ impl Snapshots {
     }
 
     /// Handles a part of a snapshot. Each is acknowledged by the next request. Returns the whole
-    /// snapshot, decoded and encoded, when this was its last part.
+    /// snapshot when this was its last part, and the digest matches.
     fn handle_part(
         &mut self,
         shared: &mut Shared,
         now: Instant,
         from: MemberId,
         part: SnapshotChunk,
-    ) -> Option<(SystemState, Bytes)> {
+    ) -> Option<Bytes> {
         let SnapshotChunk { slot, total, digest, offset, .. } = part;
         if self.repair.as_ref().is_some_and(|repair| repair.slot == slot) {
             self.handle_repair_part(shared, now, from, &part);
@@ -415,11 +416,8 @@ impl Snapshots {
             return None;
         }
         let state = self.fetch.take()?.bytes();
-        if xxh3_128(&state) == digest
-            && let Ok(system) = SystemState::decode(state.clone())
-            && system.applied() == slot
-        {
-            return Some((system, state));
+        if xxh3_128(&state) == digest {
+            return Some(state);
         }
         // Use nothing of it: it is fetched again from another member.
         shared.emit_notice(Notice::Damaged { slot, from: Some(from) });
@@ -435,10 +433,19 @@ impl Snapshots {
 
 impl Node {
     pub(crate) fn handle_snapshot_chunk(&mut self, now: Instant, from: MemberId, part: SnapshotChunk) {
-        if let Some((system, state)) = self.snapshots.handle_part(&mut self.shared, now, from, part)
-            && self.check_snapshot_lineage(from, &system)
-        {
-            self.install(from, system, state);
+        let slot = part.slot;
+        let Some(state) = self.snapshots.handle_part(&mut self.shared, now, from, part) else { return };
+        match SystemState::decode(state.clone()) {
+            Ok(system) if system.applied() == slot => {
+                if self.check_snapshot_lineage(from, &system) {
+                    self.install(from, system, state);
+                }
+            }
+            // A newer version has written it, and every other member would send the same bytes.
+            Err(DecodeError::UnknownField | DecodeError::Unknown { .. }) => {
+                self.halt_at_undecodable_value(slot)
+            }
+            Ok(_) | Err(_) => self.shared.emit_notice(Notice::Damaged { slot, from: Some(from) }),
         }
     }
 
