@@ -11,7 +11,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 use synod_client::{AppendOptions, ReadOptions};
-use synod_log::configuration::{Change, ConfigurationEntry};
+use synod_log::membership::{Change, ConfigurationEntry};
 use synod_log::value::Value as Entry;
 use synod_paxos::{MemberId, SlotRecord, slot_record};
 

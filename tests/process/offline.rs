@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Output};
 use synod_log::query::TermKey;
-use synod_log::value::{self, Append, Operation, Origin, Value};
-use synod_log::{Genesis, SystemState};
+use synod_log::value::{Append, Operation, Origin, Value};
+use synod_log::{Genesis, SystemState, value};
 use synod_member::storage::{DIRECTORY, IndexExtent, Options, open, open_with};
 use synod_paxos::{
     Ballot, ClusterId, Incarnation, Index, MemberId, RequestId, Slot, SlotRecord, Storage, Write, slot_record,

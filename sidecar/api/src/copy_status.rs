@@ -1,7 +1,7 @@
 //! For each known copy of the log, how far deleted entries have left it (docs: erasure.md, "The status").
 
 use std::time::Duration;
-use synod_log::state_machine::history::KnownCopy;
+use synod_log::deletion::KnownCopy;
 use synod_log::{Index, SystemState};
 use synod_proto::v1::CopyStatus;
 

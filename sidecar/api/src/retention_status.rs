@@ -2,9 +2,10 @@
 
 use super::copy_status;
 use std::time::Duration;
-use synod_log::history::{HistoryFile, LocalCopy, Policy, PolicyError, RemoteCopy};
+use synod_log::deletion::PurgeDelay;
+use synod_log::history::{History, HistoryFile, LocalCopy, RemoteCopy};
+use synod_log::retention::{Policy, PolicyError};
 use synod_log::state_machine::SystemState;
-use synod_log::state_machine::history::{History, PurgeDelay};
 use synod_log::types::retention::RuleFields;
 use synod_member::failure;
 use synod_member::replica::shared::Shared;

@@ -19,9 +19,9 @@ use crate::sink::{Sink, StreamVisitor};
 use crate::store::Archive;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use synod_files::history::{Cache, Direction, FileReader};
+use synod_log::backup::DemotionPhase;
 use synod_log::history::{HistoryFile, LocalCopy, Range};
 use synod_log::query::{NameDigest, digest_tag, name_digest};
-use synod_log::state_machine::DemotionPhase;
 use synod_log::value::{Append, Entry, HistoryOperation, Operation, SystemEntryKind, Value};
 use synod_log::{ClusterId, Index, Slot, SystemState, limits};
 

@@ -14,7 +14,7 @@ use crate::limits::BLOCK_BYTES;
 use bytes::Bytes;
 use ring::aead::{Aad, Nonce};
 use ring::rand::{SecureRandom, SystemRandom};
-use synod_log::codec::{DecodeError, Reader, Writer};
+use synod_log::encoding::{DecodeError, Reader, Writer};
 use synod_log::limits;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 

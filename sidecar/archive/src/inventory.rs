@@ -6,7 +6,7 @@ use crate::records::{decode, encode};
 use crate::store::{Archive, Repository};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_log::state_machine::history::{Inventory, KnownCopy};
+use synod_log::deletion::{Inventory, KnownCopy};
 use synod_log::{ClusterId, Index};
 
 /// Longest URL in the replicated state, in bytes. A cluster id is added to it.

@@ -9,7 +9,7 @@ use crate::store::Archive;
 use bytes::Bytes;
 use futures::StreamExt;
 use ring::hmac;
-use synod_log::codec::{DecodeError, Reader};
+use synod_log::encoding::{DecodeError, Reader};
 use synod_log::query::{NameDigest, TermHasher, erased_digests};
 use synod_log::state_machine::Effect;
 use synod_log::value::SystemEntryKind;

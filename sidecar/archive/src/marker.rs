@@ -3,7 +3,7 @@
 use crate::limits::MAX_BRANCHES;
 use crate::records::{Prefix, decode, encode};
 use bytes::Bytes;
-use synod_log::codec::DecodeError;
+use synod_log::encoding::DecodeError;
 use synod_log::{ClusterId, Index, Slot};
 
 /// Longest location in a marker, in bytes.

@@ -16,7 +16,8 @@ use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use synod_log::SystemState;
-use synod_log::history::{HistoryFile, LocalCopy, Manifest, Range, Task, Tombstones};
+use synod_log::deletion::Tombstones;
+use synod_log::history::{HistoryFile, LocalCopy, Manifest, Range, Task};
 use synod_log::query::TermHasher;
 
 /// Reads history files from wherever a directory of archives still has their entries.

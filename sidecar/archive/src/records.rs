@@ -3,9 +3,11 @@
 use crate::limits::BLOCK_BYTES;
 use bytes::Bytes;
 use std::sync::Arc;
-use synod_log::codec::{DecodeError, Reader, Writer};
+use synod_log::backup::Demotions;
+use synod_log::checkpoints::Checkpoints;
+use synod_log::encoding::{DecodeError, Reader, Writer};
 use synod_log::history::Manifest;
-use synod_log::state_machine::{Chain, Checkpoints, Demotions};
+use synod_log::state_machine::Chain;
 use synod_log::{ClusterId, Genesis, Index, MemberId, Slot, SystemState, Time, limits};
 
 /// Longest error of a verification, in bytes.

@@ -8,7 +8,8 @@ use crate::store::Archive;
 use crate::target::Target;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
-use synod_log::state_machine::{Checkpoints, Effect, Reply};
+use synod_log::checkpoints::Checkpoints;
+use synod_log::state_machine::{Effect, Reply};
 use synod_log::value::{Checkpoint, Value};
 use synod_log::{Index, Slot, SystemState};
 

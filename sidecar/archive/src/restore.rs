@@ -15,8 +15,9 @@ use crate::store::Archive;
 use crate::summary::Summary;
 use crate::target::{Plan, Target};
 use std::collections::BTreeMap;
+use synod_log::backup::{DemotionPhase, Demotions, ProvenanceOperation};
+use synod_log::checkpoints::Checkpoints;
 use synod_log::history::{HistoryFile, LocalCopy, Manifest, Range};
-use synod_log::state_machine::{Checkpoints, DemotionPhase, Demotions, ProvenanceOperation};
 use synod_log::value::{
     Checkpoint, CheckpointOperation, DemotionOperation, HistoryOperation, Operation, Value,
 };

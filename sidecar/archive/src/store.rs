@@ -19,7 +19,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use synod_log::codec::DecodeError;
+use synod_log::encoding::DecodeError;
 use synod_log::value::Checkpoint;
 use synod_log::{ClusterId, Genesis, Slot, SystemState, Time, limits};
 

@@ -7,7 +7,7 @@ use crate::records::{decode, encode};
 use crate::store::Archive;
 use bytes::Bytes;
 use synod_log::Slot;
-use synod_log::codec::DecodeError;
+use synod_log::encoding::DecodeError;
 
 /// Longest location in the record, in bytes.
 const MAX_LOCATION_BYTES: usize = 2 << 10;

@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use synod_api::entry_json::JsonEntry;
+use synod_log::history::{Manifest, Range, Source, Storage};
 use synod_log::state_machine::SystemState;
+use synod_log::value::LogEntry;
 use synod_paxos::{Ballot, DurableState, Index};
 
-use synod_log::history::{Manifest, Range, Source, Storage};
-use synod_log::value::LogEntry;
 use synod_member::maintenance::checkpoints::{self, Integrity};
 use synod_member::maintenance::sealing::{self, Disks};
 use synod_member::storage::{self, CheckReport, Offline, SegmentFile, SlotRecords, StorageError};

@@ -3,16 +3,21 @@
 //! This crate says what a slot contains and what applying it does; `synod-paxos` decides which value a slot gets. Like that
 //! crate, it has no clock, files, threads, randomness or hash maps.
 //!
+//! Each feature is a module. In a folder, `command` has what is proposed, `resolve` what a member searches for before that, `apply`
+//! what every member does with it, and `invariants` what must hold afterwards.
+//!
 //! | module | content |
 //! |---|---|
-//! | [`value`] | what a slot contains: entries, commands and their operations |
-//! | [`state_machine`] | the replicated state: sessions, conditions, keys, queues, consumers, checkpoints and trimming |
-//! | [`resolver`] | what a member searches for before it proposes a conditional append or a claim |
-//! | [`history`] | which entries a seal or a rewrite keeps: retention rules and deletions |
-//! | [`due`] | due times, and the time of a majority |
-//! | [`query`] | selection of entries by type and tags |
-//! | [`genesis`], [`configuration`], [`settings`] | the first state, the members, and the replicated settings |
-//! | [`codec`], [`limits`], [`names`] | the encoding, and the bounds of all input |
+//! | [`appends`], [`sessions`] | entries, their conditions, and the detection of duplicates |
+//! | [`reads`], [`query`] | which entries a read returns |
+//! | [`consumers`], [`checkpoints`] | the positions and saved states of readers |
+//! | [`queues`], [`timers`], [`schedules`], [`locks`] | jobs and coordination |
+//! | [`history`] | the sealed entries: which files exist, and the tasks that write them |
+//! | [`retention`], [`deletion`] | which entries expire, and which are deleted on request |
+//! | [`grants`] | each remote client's share of the state |
+//! | [`membership`], [`settings`], [`backup`] | the members, the replicated settings, archives and switchovers |
+//! | [`state_machine`] | the state of all features together, and the dispatch of a [`value`] to them |
+//! | [`encoding`], [`limits`], [`names`] | the bytes, and the bounds of all input |
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -55,32 +60,38 @@ macro_rules! inject {
     };
 }
 
+pub mod appends;
 mod arithmetic;
-pub mod codec;
-pub mod configuration;
-pub mod due;
+pub mod backup;
+pub mod checkpoints;
+pub mod consumers;
+pub mod deletion;
 pub mod encoding;
 mod entry;
-pub mod genesis;
+pub mod grants;
 pub mod history;
-mod jobs;
-mod levels;
 pub mod limits;
+pub mod locks;
+pub mod membership;
 #[cfg(feature = "mutants")]
 pub mod mutants;
 pub mod names;
 mod owner;
 pub mod query;
-pub mod resolver;
+pub mod queues;
+pub mod reads;
+pub mod retention;
+pub mod schedules;
+pub mod sessions;
 pub mod settings;
 pub mod state_machine;
-pub mod stream_cache;
 mod terms;
+pub mod timers;
 mod violation;
 
-pub use genesis::Genesis;
+pub use crate::membership::Genesis;
+pub use crate::state_machine::{ApplyError, Reply, SystemState, value};
 pub use settings::{ElectionSettings, Settings};
-pub use state_machine::{ApplyError, Reply, SystemState, value};
 pub use synod_types as types;
 pub use types::{
     Ballot, ClusterId, Digest, Incarnation, Index, Instant, MemberId, RequestId, SessionId, Slot, Time,

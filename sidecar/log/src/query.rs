@@ -3,8 +3,10 @@
 use crate::entry::{Entry, SystemEntryKind};
 use crate::limits;
 use crate::terms::check_name;
-pub use crate::terms::{NameDigest, digest_tag, erased_digests, name_digest};
-pub use crate::terms::{QueryError, TermHash, TermHasher, TermKey, category_of, wildcard_category};
+pub use crate::terms::{
+    NameDigest, QueryError, TermHash, TermHasher, TermKey, category_of, digest_tag, erased_digests,
+    name_digest, wildcard_category,
+};
 use alloc::string::String;
 use alloc::vec::Vec;
 use minicbor::{Decode, Encode};

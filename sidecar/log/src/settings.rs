@@ -1,6 +1,6 @@
 //! The replicated settings, which `synod-types` defines.
 
-use crate::codec::DecodeError;
+use crate::encoding::DecodeError;
 pub use crate::types::settings::{ElectionSettings, Limits, Retention, Settings, SettingsError};
 use core::time::Duration;
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_log::configuration::{Change, ConfigurationEntry};
+use synod_log::membership::{Change, ConfigurationEntry};
 use synod_log::settings::{ElectionSettings, Limits, Retention};
 use synod_log::state_machine::SystemState;
 use synod_log::value::{

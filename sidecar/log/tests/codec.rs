@@ -5,7 +5,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_log::configuration::{Change, ConfigurationEntry};
+use synod_log::membership::{Change, ConfigurationEntry};
 use synod_log::query::TermKey;
 use synod_log::settings::{Limits, Retention};
 use synod_log::state_machine::SystemState;
@@ -13,8 +13,10 @@ use synod_log::value::{
     Append, Checkpoint, CheckpointOperation, Command, Condition, ConsumerOperation, Entry, Identity,
     Operation, Origin, SessionOperation, Value,
 };
-use synod_log::{Ballot, ClusterId, Digest, Incarnation, Index, MemberId, RequestId, SessionId, Slot, Time};
-use synod_log::{Genesis, Settings, limits};
+use synod_log::{
+    Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Slot,
+    Time, limits,
+};
 
 fn ballot() -> impl Strategy<Value = Ballot> {
     (any::<u64>(), any::<u64>()).prop_map(|(round, member)| Ballot { round, member: MemberId(member) })

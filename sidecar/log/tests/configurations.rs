@@ -2,7 +2,7 @@
 //! slots later.
 
 use std::collections::BTreeMap;
-use synod_log::configuration::{Change, ChangeRejected, ConfigurationEntry, ConfigurationHistory};
+use synod_log::membership::{Change, ChangeRejected, ConfigurationEntry, ConfigurationHistory};
 use synod_log::value::Value;
 use synod_log::{ClusterId, Genesis, MemberId, Slot, SystemState};
 

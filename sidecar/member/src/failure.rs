@@ -9,9 +9,9 @@ use crate::replica::tag_index::Behind;
 use crate::storage::StorageError;
 use std::time::Duration;
 use synod_log::ApplyError;
-use synod_log::configuration::ChangeRejected;
+use synod_log::membership::ChangeRejected;
+use synod_log::sessions::IdentityRejected;
 use synod_log::settings::SettingsError;
-use synod_log::state_machine::sessions::IdentityRejected;
 use synod_log::value::CommandError;
 use synod_net::connections::SocketRejection;
 use synod_net::runtime::space::DiskFull;
@@ -71,7 +71,7 @@ pub fn ensure_writable(shared: &Shared) -> Result<()> {
 
 /// Fails if another log has taken over. Readers would miss its erasures, and subscribers and workers would wait in vain.
 pub fn ensure_not_moved(shared: &Shared) -> Result<()> {
-    use synod_log::state_machine::DemotionPhase;
+    use synod_log::backup::DemotionPhase;
     let Some(demotion) = shared.handle().summary().demotion else { return Ok(()) };
     let advice = match demotion.phase {
         DemotionPhase::Prepared => return Ok(()),

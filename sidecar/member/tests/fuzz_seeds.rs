@@ -6,12 +6,12 @@ use prost::Message as _;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::Genesis;
-use synod_log::configuration::{Change, ConfigurationEntry};
-use synod_log::history::{Content, HistoryFile, Lifetime, Outcome, Policy, Range, Rule, Selector};
+use synod_log::history::{Content, HistoryFile, HistoryOperation, Outcome, Progress, Range, Report, Work};
+use synod_log::membership::{Change, ConfigurationEntry};
 use synod_log::query::TermKey;
+use synod_log::retention::{Lifetime, Policy, Rule, Selector};
 use synod_log::settings::Settings;
 use synod_log::state_machine::SystemState;
-use synod_log::state_machine::history::{HistoryOperation, Progress, Report, Work};
 use synod_log::value::{
     Append, Command, Condition, ConsumerOperation, DemotionOperation, Entry, Identity, Operation, Origin,
     SessionOperation, SystemEntryKind, Value,

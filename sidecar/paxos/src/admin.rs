@@ -1,8 +1,7 @@
 //! An administrator's commands, and their results.
 
 use crate::types::{ClusterId, Digest, MemberId};
-use synod_log::configuration::{Change, Configuration, OperationId};
-use synod_log::genesis::Genesis;
+use synod_log::membership::{Change, Configuration, Genesis, OperationId};
 
 /// A command of an administrator.
 #[derive(Clone, Debug, PartialEq, Eq)]

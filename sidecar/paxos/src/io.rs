@@ -13,10 +13,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
-use synod_log::configuration::{ChangeRejected, Configuration};
-use synod_log::genesis::GenesisError;
+use synod_log::membership::{ChangeRejected, Configuration, GenesisError};
+use synod_log::sessions::IdentityRejected;
 use synod_log::settings::SettingsError;
-use synod_log::state_machine::sessions::IdentityRejected;
 use synod_log::state_machine::{ApplyError, Reply};
 use synod_log::value::{CommandError, Entry, Operation};
 

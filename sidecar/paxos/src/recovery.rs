@@ -12,12 +12,12 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use sha2::{Digest as _, Sha256};
-use synod_log::genesis::Genesis;
 use synod_log::history::{Manifest, Range, Task};
-use synod_log::limits;
-use synod_log::names::{self, NameError};
+use synod_log::membership::Genesis;
+use synod_log::names::NameError;
 use synod_log::state_machine::{Effect, SystemState};
 use synod_log::value::Value;
+use synod_log::{limits, names};
 use xxhash_rust::xxh3::Xxh3;
 
 /// Why a recovery from these disks is rejected.

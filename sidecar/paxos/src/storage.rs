@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::convert::Infallible;
 use core::time::Duration;
-use synod_log::genesis::Genesis;
+use synod_log::membership::Genesis;
 
 /// One durable change. [`DurableState::apply`] defines what each does.
 #[derive(Clone, Debug, PartialEq, Eq)]

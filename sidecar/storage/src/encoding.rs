@@ -4,7 +4,7 @@ use crate::StorageError;
 use bytes::Bytes;
 use redb::TableDefinition;
 use std::collections::BTreeMap;
-use synod_log::codec::{DecodeError, Reader, Writer};
+use synod_log::encoding::{DecodeError, Reader, Writer};
 use synod_paxos::messages::Counters;
 use synod_paxos::{
     Ballot, ClusterId, Digest, Incarnation, MemberId, Slot, SlotRecord, WriteCounter, slot_record,

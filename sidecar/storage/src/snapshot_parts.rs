@@ -5,7 +5,7 @@ use crate::StorageError;
 use crate::encoding::FETCHED;
 use bytes::Bytes;
 use redb::{ReadTransaction, ReadableTable, WriteTransaction};
-use synod_log::codec::{DecodeError, Reader, Writer};
+use synod_log::encoding::{DecodeError, Reader, Writer};
 use synod_paxos::{Slot, SnapshotChunk};
 use xxhash_rust::xxh3::Xxh3;
 

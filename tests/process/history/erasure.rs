@@ -5,7 +5,7 @@ use crate::streams::{claim_one, create_queue, with_key};
 use std::collections::BTreeSet;
 use std::path::Path;
 use synod_client::QueueOptions;
-use synod_log::codec::Reader;
+use synod_log::encoding::Reader;
 
 /// In everything that must go.
 pub(crate) const SECRET: &str = "Zq7secret";

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use synod_client::{AppendError, Reason, TableEvent};
 use synod_log::Index;
-use synod_log::history::{Lifetime, Rule, Selector};
+use synod_log::retention::{Lifetime, Rule, Selector};
 use synod_sim::random::Random;
 use synod_sim::stream_model::StreamModel;
 

@@ -2,6 +2,9 @@
 //!
 //! The modules of each folder are compared: `driver` with `transport`, `server::http` with `server::grpc`. A module and
 //! those inside it are one thing: imports between them do not count. Tests may import anything.
+//!
+//! The log is laid out by feature, and features need each other: an append acknowledges jobs, and cancelling a job is an append. So
+//! in that crate single files are compared instead of folders, and every feature may use the state that it is a part of.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -146,6 +149,25 @@ fn graph(modules: &BTreeMap<Module, Imports>) -> ImportGraph {
     graph
 }
 
+/// As [`graph`], for the log: one folder with all files.
+fn file_graph(modules: &BTreeMap<Module, Imports>) -> ImportGraph {
+    let mut files = BTreeMap::<String, BTreeMap<String, String>>::new();
+    for (from, imports) in modules {
+        for to in imports.iter().filter_map(|(_, path)| resolve(modules, from, path, 0)) {
+            if from.starts_with(&to) || to.starts_with(from) || to == ["state_machine"] {
+                continue;
+            }
+            let (from, to) = (from.join("::"), to.join("::"));
+            let place = format!("{from} imports {to}");
+            // A search reads the member's own index, so members could diverge if apply depended on one.
+            let is_search = |file: &str| file.contains("resolve") || file.starts_with("reads::");
+            assert!(is_search(&from) || !is_search(&to), "{place}, which searches the log");
+            files.entry(from).or_default().insert(to, place);
+        }
+    }
+    [(Module::new(), files)].into()
+}
+
 /// The imports that lead from a module back to itself, if any.
 fn cycle(folder: &BTreeMap<String, BTreeMap<String, String>>) -> Option<Vec<&str>> {
     for start in folder.keys() {
@@ -182,7 +204,8 @@ fn no_import_cycles() {
     for name in members.lines().filter_map(|line| line.trim().strip_prefix('"')?.strip_suffix("\",")) {
         let mut modules = BTreeMap::new();
         read(&workspace().join(name).join("src"), &Module::new(), &mut modules);
-        for (folder, graph) in graph(&modules) {
+        let graphs = if name == "sidecar/log" { file_graph(&modules) } else { graph(&modules) };
+        for (folder, graph) in graphs {
             count += graph.values().map(BTreeMap::len).sum::<usize>();
             if let Some(way) = cycle(&graph) {
                 let place = [&[format!("{name}/src")], folder.as_slice()].concat().join("/");

@@ -8,8 +8,7 @@ use synod_archive::{
     Deletion, Error, Keys, Mode, Name, Order, Takeover, Target, check_remote_copy, expired_objects,
     expired_predecessors, purged_through, verify,
 };
-use synod_log::history::{Outcome, Range};
-use synod_log::state_machine::history::{RemoteCheck, Report, Work};
+use synod_log::history::{Outcome, Range, RemoteCheck, Report, Work};
 use synod_log::value::{
     Append, ArchiveOperation, Entry, HistoryOperation, Operation, SystemEntryKind, Value,
 };

@@ -1,9 +1,8 @@
 //! Keeps the erasures in force whose tombstones are in a history file that is about to be given up.
 
 use synod_log::Index;
-use synod_log::history::HistoryFile;
+use synod_log::history::{History, HistoryFile};
 use synod_log::query::{Query, QueryItem};
-use synod_log::state_machine::history::History;
 use synod_log::value::{Append, Condition, Entry, Operation, SystemEntryKind};
 use synod_member::replica::driver::Handle;
 use synod_net::runtime::blocking::run_blocking;

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::Genesis;
-use synod_log::configuration::Change;
+use synod_log::membership::Change;
 use synod_log::settings::SettingsError;
 use synod_log::state_machine::Reply;
 use synod_log::value::Operation;

@@ -8,12 +8,12 @@ use crate::service::read::pages::PAGE;
 use std::fmt::Display;
 use std::time::Duration;
 use synod_files::index::Direction;
-use synod_log::Index;
-use synod_log::history::{self, Count, HistoryFile, Policy, Range};
+use synod_log::history::{AcceptedLoss, HistoryFile, HistoryOperation, Range};
+use synod_log::retention::{Count, Policy};
 use synod_log::settings::{Retention, Settings};
 use synod_log::state_machine::SystemState;
-use synod_log::state_machine::history::{AcceptedLoss, HistoryOperation};
 use synod_log::value::{LogEntry, Operation};
+use synod_log::{Index, retention};
 use synod_member::failure::{self, Result, ensure_active};
 use synod_member::maintenance::sealing::confirm_no_copy;
 use synod_member::replica::driver::Handle;
@@ -151,7 +151,7 @@ pub(super) async fn plan(
             drop(reply.send(read_page(&handle, range).await));
         }
     };
-    let plan = tokio::join!(run_blocking(move || history::plan(&preview, scan)), serve).0?;
+    let plan = tokio::join!(run_blocking(move || retention::plan(&preview, scan)), serve).0?;
     let count = |Count { entries, bytes }| EntryCount { entries, bytes };
     Ok(PlanRetentionResponse {
         kept: Some(count(plan.kept)),

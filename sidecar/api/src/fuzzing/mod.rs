@@ -9,9 +9,9 @@ mod streams;
 
 use bytes::Bytes;
 use prost::Message as _;
-use synod_log::Genesis;
 use synod_log::state_machine::SystemState;
-use synod_log::value::{self, Command, Value};
+use synod_log::value::{Command, Value};
+use synod_log::{Genesis, value};
 use synod_member::transport::wire;
 use synod_paxos::messages::{Accept, Forward, Learned, Promise, SnapshotChunk, Welcome};
 use synod_paxos::{Message, Slot};

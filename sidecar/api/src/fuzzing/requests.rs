@@ -4,7 +4,7 @@
 use bytes::{Buf, Bytes};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_log::configuration::{Change, ConfigurationEntry};
+use synod_log::membership::{Change, ConfigurationEntry};
 use synod_log::query::TermKey;
 use synod_log::settings::{ElectionSettings, Limits, Retention};
 use synod_log::state_machine::SystemState;

@@ -3,13 +3,13 @@
 use super::requests::RequestGenerator;
 use super::requests::TERM_KEY;
 use std::time::Duration;
+use synod_log::locks::{LockAction, LockOperation, LockRequest};
 use synod_log::query::{Query, QueryItem, TermHash, TermHasher};
-use synod_log::state_machine::locks::{LockAction, LockOperation, LockRequest};
-use synod_log::state_machine::queues::{
+use synod_log::queues::{
     Acknowledgement, JobAction, Match, QueueAction, QueueConfig, QueueOperation, QueueUpdate, Receipt, Scan,
     Seek, Settlement, Withdrawal,
 };
-use synod_log::state_machine::schedules::{MissedTicks, ScheduleAction, ScheduleConfig, ScheduleOperation};
+use synod_log::schedules::{MissedTicks, ScheduleAction, ScheduleConfig, ScheduleOperation};
 use synod_log::value::{Append, Condition, IndexCheck, Operation, Preconditions};
 use synod_log::{Index, Time};
 
@@ -53,8 +53,9 @@ impl RequestGenerator {
                 .with_tags(&self.common_name(), &self.list(Self::common_name))
                 .unwrap_or_default();
             if options & 64 != 0 {
-                *entry =
-                    entry.clone().with_due(synod_log::due::Due::After(Duration::from_secs(self.number())));
+                *entry = entry
+                    .clone()
+                    .with_due(synod_log::timers::due::Due::After(Duration::from_secs(self.number())));
             }
         }
         let condition = (options & 1 != 0).then(|| Condition {

@@ -4,8 +4,7 @@ use super::coordination::CoordinationSample;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use synod_log::history::{HistoryFile, LocalCopy, RemoteCopy};
-use synod_log::state_machine::history::History;
+use synod_log::history::{History, HistoryFile, LocalCopy, RemoteCopy};
 use synod_member::replica::files::store::HistoryStore;
 use synod_member::replica::shared::Shared;
 

@@ -1,8 +1,8 @@
 //! Which operations of clients the audit log records.
 
 use super::RequestContext;
-use synod_log::state_machine::queues::{JobAction, QueueAction};
-use synod_log::state_machine::schedules::ScheduleAction;
+use synod_log::queues::{JobAction, QueueAction};
+use synod_log::schedules::ScheduleAction;
 use synod_log::value::{CheckpointOperation, ConsumerOperation, Operation};
 use synod_net::audit::{Actor, Event, PendingEvent};
 

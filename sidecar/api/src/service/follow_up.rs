@@ -4,7 +4,7 @@
 use super::queues;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_log::state_machine::history::ExpiryScan;
+use synod_log::retention::ExpiryScan;
 use synod_log::value::Operation;
 use synod_log::{ApplyError, SystemState};
 use synod_member::failure::{self, Result};

@@ -10,7 +10,7 @@ use crate::records::Position;
 use crate::sink::Sink;
 use crate::store::{Archive, Repository};
 use synod_log::ClusterId;
-use synod_log::state_machine::DemotionPhase;
+use synod_log::backup::DemotionPhase;
 
 /// Number of attempts to write a marker.
 const MARKER_ATTEMPTS: usize = 3;

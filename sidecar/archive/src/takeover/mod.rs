@@ -20,8 +20,9 @@ use crate::summary::{Liveness, Summary};
 use crate::target::Target;
 use std::cell::Cell;
 use std::time::Duration;
-use synod_log::state_machine::history::{HistoryOperation, RestoreRecord};
-use synod_log::state_machine::{Demotion, DemotionPhase};
+use synod_log::backup::{Demotion, DemotionPhase};
+use synod_log::deletion::RestoreRecord;
+use synod_log::history::HistoryOperation;
 use synod_log::{ClusterId, Index, Time};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -7,7 +7,7 @@ use crate::lineage::Directory;
 use crate::marker::{Choice, MarkerKind, TakeoverMarker};
 use crate::names::Name;
 use crate::records::LogView;
-use synod_log::state_machine::{ArchiveHold, DemotionPhase};
+use synod_log::backup::{ArchiveHold, DemotionPhase};
 use synod_log::value::{ArchiveOperation, DemotionOperation, Operation};
 use synod_log::{ClusterId, Slot};
 

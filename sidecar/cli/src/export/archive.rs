@@ -7,7 +7,8 @@ use synod_archive::{Archive, Error, Repository, Tail};
 use synod_client::{Entry, Tombstone};
 use synod_files::history::{Cache, Direction, FileReader, Import};
 use synod_log::Index;
-use synod_log::history::{HistoryFile, LocalCopy, Range, Tombstones};
+use synod_log::deletion::Tombstones;
+use synod_log::history::{HistoryFile, LocalCopy, Range};
 use synod_log::value::{LogEntry, SystemEntryKind};
 use tempfile::TempDir;
 

@@ -8,7 +8,7 @@
 //! The first value is apart because the others are often differences.
 
 use bytes::{Buf, Bytes};
-use synod_log::codec::{DecodeError, Reader, Writer};
+use synod_log::encoding::{DecodeError, Reader, Writer};
 
 const MAX_COLUMNS: usize = 6;
 

@@ -12,8 +12,8 @@ use crate::history::records::read_after;
 use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
-use synod_log::codec::{DecodeError, Reader, Writer};
-use synod_log::state_machine::grants::Owner;
+use synod_log::encoding::{DecodeError, Reader, Writer};
+use synod_log::grants::Owner;
 use synod_log::value::{Entry, LogEntry};
 use synod_log::{Index, Time, limits};
 

@@ -4,7 +4,7 @@ use crate::history::block::{Pointer, checksum};
 use crate::history::table::Table;
 use bytes::Bytes;
 use synod_log::Index;
-use synod_log::codec::{DecodeError, Reader, Writer};
+use synod_log::encoding::{DecodeError, Reader, Writer};
 use synod_log::history::Range;
 
 /// Its last byte is the version of the format.

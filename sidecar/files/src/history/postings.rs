@@ -9,7 +9,7 @@ use crate::history::table::{Table, TableWriter};
 use crate::index::{BloomFilter, Direction, Posting, PostingSource, Span, TermBlock, TermCursor};
 use bytes::Bytes;
 use std::io::Write;
-use synod_log::codec::DecodeError;
+use synod_log::encoding::DecodeError;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Terms in one filter, which then takes 4 KiB.

@@ -5,7 +5,7 @@ use crate::history::columns::{ColumnReader, ColumnWriter};
 use crate::history::table::Record;
 use crate::index::Posting;
 use std::cmp::Ordering;
-use synod_log::codec::{DecodeError, Reader};
+use synod_log::encoding::{DecodeError, Reader};
 use synod_log::history::StreamSummary;
 use synod_log::value::SystemEntryKind;
 use synod_log::{Index, Time, limits};

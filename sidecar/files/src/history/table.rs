@@ -13,7 +13,7 @@ use bytes::Bytes;
 use std::cmp::Ordering;
 use std::io::Write;
 use std::sync::Arc;
-use synod_log::codec::{DecodeError, Reader, Writer};
+use synod_log::encoding::{DecodeError, Reader, Writer};
 
 /// A record of a table.
 pub(crate) trait Record: Clone + Send + Sync + 'static {

@@ -9,8 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use synod_files::history::{Cache, Direction, Error, FileReader, FileWriter, Import, WriteOptions};
 use synod_files::index::{Item, Span};
 use synod_log::history::{HistoryFile, LocalCopy, Range, StreamSummary};
-use synod_log::query::TermHasher;
-use synod_log::query::TermKey;
+use synod_log::query::{TermHasher, TermKey};
 use synod_log::value::{Entry, LogEntry, SystemEntryKind};
 use synod_log::{Index, Time, limits};
 

@@ -4,7 +4,7 @@
 //! limits and when content is compared, except those of an idempotency key, and of a trace in comparisons.
 
 use super::LAST_TAG;
-use crate::codec::{DecodeError, Reader, Writer};
+use crate::encoding::{DecodeError, Reader, Writer};
 use bytes::Bytes;
 
 /// Fields in ascending order of their tags; may be empty.

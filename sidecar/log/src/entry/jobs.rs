@@ -1,10 +1,11 @@
 //! The fields of an entry that concern queues: its due time, and the jobs that it withdraws.
 
 use super::{DEATH_REPORT, DUE, Entry, WITHDRAWN};
-use crate::codec::{DecodeError, Reader, Writer};
-use crate::due::{self, ClockReading, Due, WHEEL_BITS, WHEEL_ROOT};
+use crate::encoding::{DecodeError, Reader, Writer};
 use crate::limits;
 use crate::terms::TermHash;
+use crate::timers::due;
+use crate::timers::due::{ClockReading, Due, WHEEL_BITS, WHEEL_ROOT};
 use crate::types::{Index, Time};
 use alloc::vec::Vec;
 use bytes::Bytes;

@@ -2,7 +2,7 @@
 
 use super::tags::KeyRecord;
 use super::{Entry, FORMER_TAGS, HEADERS, KEY, MARKER, REDACTED_STREAM, TAGS};
-use crate::codec::DecodeError;
+use crate::encoding::DecodeError;
 use crate::terms::{NameDigest, QueryError, TermHash, TermHasher, category_of, name_digest};
 use alloc::vec::Vec;
 use bytes::Bytes;

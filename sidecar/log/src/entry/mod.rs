@@ -9,8 +9,7 @@ pub use jobs::JobPosition;
 pub use markers::SystemEntryKind;
 pub use tags::KeyRecord;
 
-use crate::codec::{DecodeError, Reader, Writer};
-use crate::encoding::{Decoded, Encoded};
+use crate::encoding::{DecodeError, Decoded, Encoded, Reader, Writer};
 use crate::limits;
 use crate::owner::Owner;
 use crate::types::Time;

@@ -1,9 +1,9 @@
 //! The indexed fields of an entry: its type, its tags, and the idempotency key of its request.
 
 use super::{Entry, Fields, HEADERS, KEY, REDACTED_STREAM, TAGS, TYPE};
-use crate::codec::{DecodeError, Writer};
-use crate::limits;
-use crate::terms::{self, QueryError, TermHash, TermHasher};
+use crate::encoding::{DecodeError, Writer};
+use crate::terms::{QueryError, TermHash, TermHasher};
+use crate::{limits, terms};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;

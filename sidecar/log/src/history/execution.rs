@@ -5,7 +5,7 @@ use super::garbage::is_worth_rewriting;
 use super::manifest::{Content, HistoryFile, Layout, Manifest, RemoteCopy};
 use super::storage::{Source, Storage};
 use super::task::{Outcome, Removed, Task};
-use super::tombstones::Tombstones;
+use crate::deletion::Tombstones;
 use crate::terms::{TermHasher, name_digest};
 use crate::types::Index;
 use alloc::vec::Vec;

@@ -7,18 +7,18 @@
 //!
 //! The filter also records why entries stay, in the file's [`Expiry`], from which the next rewrite is scheduled.
 
-use super::gaps::Gap;
-use super::garbage::{self, GarbageEstimate, SizeHistogram};
-use super::liveness::{Decision, Liveness};
+use super::garbage;
+use super::garbage::{GarbageEstimate, SizeHistogram};
 use super::manifest::{Content, Expiry, HistoryFile, Layout, Manifest, Range};
 use super::storage::Storage;
 use super::streams::Streams;
 use super::task::{Outcome, Task};
-use super::tombstones::Tombstones;
 use crate::arithmetic::log_time_after;
-use crate::due;
+use crate::deletion::Tombstones;
 use crate::entry::{Entry, LogEntry, SystemEntryKind};
+use crate::retention::{Decision, Gap, Liveness};
 use crate::terms::{TermHasher, category_of};
+use crate::timers::due;
 use crate::types::retention::Lifetime;
 use crate::types::{Index, Time};
 use core::time::Duration;
@@ -38,7 +38,7 @@ enum Hold {
 }
 
 /// Decides on a task's entries, which it must get in ascending order.
-pub(super) struct Filter<'a> {
+pub(crate) struct Filter<'a> {
     task: &'a Task,
     tombstones: &'a Tombstones,
     hasher: TermHasher,
@@ -60,7 +60,7 @@ pub(super) struct Filter<'a> {
 }
 
 impl<'a> Filter<'a> {
-    pub(super) fn new<S: Storage>(
+    pub(crate) fn new<S: Storage>(
         task: &'a Task,
         manifest: &Manifest,
         tombstones: &'a Tombstones,
@@ -86,18 +86,18 @@ impl<'a> Filter<'a> {
     }
 
     /// Whether later entries of its streams may have made enough of the file obsolete to read it.
-    pub(super) fn may_free_enough(&self, file: &HistoryFile) -> bool {
+    pub(crate) fn may_free_enough(&self, file: &HistoryFile) -> bool {
         let has_candidates = file.expiry.streams_through.is_some() && !self.streams.is_empty();
         has_candidates && self.streams.newly_obsolete >= file.expiry.estimate.threshold
     }
 
     /// The highest index that was removed or changed so far.
-    pub(super) fn last_changed(&self) -> Index {
+    pub(crate) fn last_changed(&self) -> Index {
         self.outcome.last_changed
     }
 
     /// Returns what remains of the next entry.
-    pub(super) fn apply(
+    pub(crate) fn apply(
         &mut self,
         index: Index,
         LogEntry { time, mut entry }: LogEntry,
@@ -437,7 +437,7 @@ impl<'a> Filter<'a> {
     }
 
     /// The task's outcome. `written` describes the file with the remaining entries, if there are any.
-    pub(super) fn finish(self, written: Option<(Content, Layout)>) -> Outcome {
+    pub(crate) fn finish(self, written: Option<(Content, Layout)>) -> Outcome {
         let Some((content, layout)) = written else { return self.outcome };
         let Filter { entries, entry_bytes, mut expiry, .. } = self;
         // Once the last entry with a deadline has expired, waiting longer would free no more.

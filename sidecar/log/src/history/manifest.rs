@@ -31,7 +31,7 @@ impl Range {
     }
 
     /// Extends `range` to an index after its end.
-    pub(super) fn extend(range: &mut Option<Range>, index: Index) {
+    pub(crate) fn extend(range: &mut Option<Range>, index: Index) {
         range.get_or_insert(Range { after: index.previous(), through: index }).through = index;
     }
 }
@@ -168,7 +168,7 @@ pub struct Expiry {
     #[n(10)]
     pub has_former_tags: bool,
     #[n(11)]
-    pub(super) estimate: GarbageEstimate,
+    pub(crate) estimate: GarbageEstimate,
 }
 
 impl Expiry {

@@ -20,35 +20,27 @@
 //! | purge | one sweep of tasks over all files, which removes the bytes that deletions hide |
 //! | log time | the replicated clock of ages and leases; timers use wall-clock *ticks* instead |
 //!
-//! The operations that begin and commit tasks are in [`crate::state_machine::history`].
+//! `schedule` chooses the next task, `execution` runs it at each member, and `commit` changes the manifest once a quorum agrees.
 
-mod ages;
+mod apply;
+mod command;
+mod commit;
 mod execution;
 mod filter;
-mod floors;
-mod gaps;
 mod garbage;
-mod liveness;
+mod invariants;
 mod manifest;
-mod plan;
-mod rules;
+mod schedule;
+mod state;
 mod storage;
 mod streams;
 mod task;
-mod timeline;
-mod tombstones;
+mod tiering;
+mod worker;
 
-pub use crate::types::retention::{Lifetime, Policy, PolicyError, Rule, Selector};
-pub(crate) use ages::Ages;
-pub use floors::{Floor, Floors};
-pub(crate) use floors::{TimerRelease, TypeFloors};
-pub use gaps::{Footprint, Gaps};
-pub use liveness::Liveness;
+pub use command::{AcceptedLoss, HistoryOperation, RemoteCheck, Report, Work};
 pub use manifest::{Content, Expiry, FileKey, HistoryFile, Layout, LocalCopy, Manifest, Range, RemoteCopy};
-pub use plan::{Count, Plan, Preview, plan};
-pub use rules::{FormerRules, Rules};
+pub use state::{Deletions, History, Progress, Purge, Tiering};
 pub use storage::{Source, Storage, StreamSummary};
-pub(crate) use task::Hidden;
 pub use task::{Outcome, QueueHold, Task};
-pub use timeline::{SnapshotPoint, Timeline};
-pub use tombstones::Tombstones;
+pub use worker::{Local, Step, Worker};

@@ -3,12 +3,11 @@
 //! A rewrite joins the sorted dictionaries of the files, so it needs no object storage for this. It knows only sealed entries, and
 //! what it does not know keeps an entry.
 
-use super::floors::Floors;
-use super::liveness::StreamTail;
 use super::manifest::{HistoryFile, Manifest, Range};
 use super::storage::{Source, Storage, StreamSummary};
 use super::task::Task;
 use crate::entry::Entry;
+use crate::retention::{Floors, StreamTail};
 use crate::terms::{NameDigest, name_digest};
 use crate::types::Index;
 use alloc::collections::BTreeMap;
@@ -127,14 +126,14 @@ fn prefixes(floors: &Floors, range: Range) -> Vec<String> {
 
 /// The streams of a task's range that may lose entries, as the task advances through it.
 #[derive(Debug, Default)]
-pub(super) struct Streams {
+pub(crate) struct Streams {
     by_name: BTreeMap<NameDigest, Stream>,
     /// How many entries may have become obsolete since the inputs were last read.
-    pub(super) newly_obsolete: u64,
+    pub(crate) newly_obsolete: u64,
 }
 
 impl Streams {
-    pub(super) fn load<S: Storage>(
+    pub(crate) fn load<S: Storage>(
         storage: &S,
         manifest: &Manifest,
         task: &Task,
@@ -209,7 +208,7 @@ impl Streams {
         Ok(())
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.by_name.is_empty()
     }
 
@@ -230,7 +229,7 @@ impl Streams {
     }
 
     /// Moves past the next stored entry.
-    pub(super) fn advance(&mut self, entry: &Entry) {
+    pub(crate) fn advance(&mut self, entry: &Entry) {
         self.update(entry, |stream| {
             if !entry.is_tombstone() {
                 // The count was read from a file. If it is too low, zero keeps the entries.
@@ -239,12 +238,12 @@ impl Streams {
         });
     }
 
-    pub(super) fn note_kept(&mut self, entry: &Entry) {
+    pub(crate) fn note_kept(&mut self, entry: &Entry) {
         self.update(entry, |stream| stream.has_earlier = true);
     }
 
     /// What follows the current entry in a stream. For a stream that is not followed, the answer keeps the entry.
-    pub(super) fn tail(&self, floors: &Floors, tag: &str, index: Index) -> StreamTail {
+    pub(crate) fn tail(&self, floors: &Floors, tag: &str, index: Index) -> StreamTail {
         let Some(stream) = self.get(tag) else { return StreamTail::default() };
         let later = stream.remaining;
         // Dictionaries do not know types. Where later entries may be hidden, only the head and those after all holes count.
@@ -256,7 +255,7 @@ impl Streams {
     }
 
     /// Whether an entry of the stream may remain before the current one.
-    pub(super) fn may_have_earlier(&self, tag: &str) -> bool {
+    pub(crate) fn may_have_earlier(&self, tag: &str) -> bool {
         let Some(stream) = self.get(tag) else { return true };
         inject!(IdleMarkerDroppedEarly, return false);
         stream.has_earlier

@@ -1,12 +1,9 @@
 //! The replicated description of a seal or a rewrite, and of its result. `execution` runs it.
 
-use super::floors::Floors;
-use super::gaps::GapTable;
-use super::liveness::Liveness;
 use super::manifest::{HistoryFile, Range};
-use super::timeline::SnapshotPoint;
 use crate::entry::Entry;
-use crate::jobs::{Backlog, Cursor, JobFilter};
+use crate::queues::{Backlog, Cursor, JobFilter};
+use crate::retention::{Floors, GapTable, Liveness, SnapshotPoint};
 use crate::terms::{TermHash, TermHasher};
 use crate::types::{Index, Time};
 use alloc::collections::BTreeMap;
@@ -43,12 +40,12 @@ pub struct QueueHold {
 }
 
 impl QueueHold {
-    pub(super) fn has_row(&self, index: Index) -> bool {
+    pub(crate) fn has_row(&self, index: Index) -> bool {
         self.rows.binary_search(&index).is_ok()
     }
 
     /// Whether the entry is an unfinished job of this queue.
-    pub(super) fn needs(&self, index: Index, entry: &Entry, hasher: TermHasher) -> bool {
+    pub(crate) fn needs(&self, index: Index, entry: &Entry, hasher: TermHasher) -> bool {
         let has_row = self.has_row(index);
         inject!(JobExpires, has_row = false);
         if has_row {
@@ -106,7 +103,7 @@ pub struct Task {
     /// The due clock, if the log may have unfinished timers.
     #[n(8)]
     pub(crate) due_clock: Option<Time>,
-    /// See [`SystemState::released_timers`](crate::SystemState::released_timers).
+    /// See [`SystemState::released_timers`](crate::state_machine::SystemState::released_timers).
     #[n(9)]
     pub(crate) released_timers: BTreeMap<String, Index>,
     #[n(10)]
@@ -132,7 +129,7 @@ pub(crate) struct Removed {
     /// The highest tombstone that was dropped at its deadline, although a consumer needed it.
     #[n(2)]
     pub(crate) last_overdue: Index,
-    /// See [`Gaps::has_kept_by_rule`](super::Gaps::has_kept_by_rule).
+    /// See [`Gaps::has_kept_by_rule`](crate::retention::Gaps::has_kept_by_rule).
     #[n(3)]
     pub(crate) has_kept_by_rule: bool,
 }

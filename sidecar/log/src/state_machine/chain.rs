@@ -40,7 +40,7 @@ impl Chain {
     }
 
     /// Hashes an applied slot into the chain: its value, the indexes that it added, and the outcomes of its commands.
-    pub(super) fn extend(&mut self, slot: Slot, value: &[u8], first: Index, last: Index, outcomes: &[u8]) {
+    pub(crate) fn extend(&mut self, slot: Slot, value: &[u8], first: Index, last: Index, outcomes: &[u8]) {
         let (mut hash, digest) = (Xxh3::new(), xxh3_128(value));
         hash.update(&self.head.to_le_bytes());
         hash.update(&slot.0.to_le_bytes());
@@ -53,14 +53,14 @@ impl Chain {
     }
 
     /// Retains the head as the point of `slot`.
-    pub(super) fn add_point(&mut self, slot: Slot) {
+    pub(crate) fn add_point(&mut self, slot: Slot) {
         self.points.push((slot, self.head));
         if self.points.len() > MAX_CHAIN_POINTS {
             self.points.remove(0);
         }
     }
 
-    pub(super) fn check_invariants(&self, applied: Slot) -> Result<(), Violation> {
+    pub(crate) fn check_invariants(&self, applied: Slot) -> Result<(), Violation> {
         const PART: &str = "hash chain";
         ensure_le!(PART, self.points.len(), MAX_CHAIN_POINTS);
         let slots = self.points.iter().map(|(slot, _)| *slot);

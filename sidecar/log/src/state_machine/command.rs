@@ -1,24 +1,23 @@
 //! A client's command, and the dispatch of its operation to the state machine that owns it.
 
 use super::SystemState;
-use super::appends::Append;
-use super::archive::ArchiveOperation;
-use super::checkpoints::CheckpointOperation;
-use super::clock::ClockOperation;
-use super::consumers::ConsumerOperation;
-use super::demotion::DemotionOperation;
-use super::grants::{GrantOperation, Share};
-use super::history::{FollowUp, HistoryOperation};
-use super::locks::{LockAction, LockOperation};
 use super::outcome::{ApplyError, CommandError, Origin, Reply};
-use super::provenance::ProvenanceOperation;
-use super::queues::{LogEnd, QueueAction, QueueOperation};
-use super::schedules::{ScheduleAction, ScheduleOperation};
-use super::sessions::SessionOperation;
-use crate::due::ClockReading;
+use crate::appends::Append;
+use crate::backup::{ArchiveOperation, DemotionOperation, ProvenanceOperation};
+use crate::checkpoints::CheckpointOperation;
+use crate::consumers::ConsumerOperation;
+use crate::deletion::FollowUp;
 use crate::encoding::Decoded;
 use crate::entry::Entry;
+use crate::grants::{GrantOperation, Share};
+use crate::history::HistoryOperation;
+use crate::locks::{LockAction, LockOperation};
+use crate::queues::{LogEnd, QueueAction, QueueOperation};
+use crate::schedules::{ScheduleAction, ScheduleOperation};
+use crate::sessions::SessionOperation;
 use crate::settings::Settings;
+use crate::timers::ClockOperation;
+use crate::timers::due::ClockReading;
 use crate::types::Slot;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -286,7 +285,7 @@ impl Operation {
     }
 
     /// Applies the operation, and adds what it appends to `entries`.
-    pub(super) fn apply(
+    pub(crate) fn apply(
         self,
         state: &mut SystemState,
         share: Option<Share>,
@@ -375,7 +374,7 @@ impl Operation {
     }
 
     /// Checks the bounds of the decoder, which are wider than those of [`Command::validate`].
-    pub(super) fn check_readable(&self) -> Result<(), CommandError> {
+    pub(crate) fn check_readable(&self) -> Result<(), CommandError> {
         match self {
             Operation::Append(append)
             | Operation::FencedAppend { append, .. }
@@ -423,7 +422,7 @@ impl Command {
     }
 
     /// Approximate size of the command in a batch, in bytes.
-    pub(super) fn encoded_bytes(&self) -> usize {
+    pub(crate) fn encoded_bytes(&self) -> usize {
         192 + self.payload_bytes() + 8 * self.entry_count()
     }
 

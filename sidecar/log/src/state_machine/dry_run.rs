@@ -2,12 +2,11 @@
 //! storage.md, "Requests without an effect").
 
 use super::SystemState;
-use super::appends::Append;
 use super::command::Operation;
 use super::outcome::{ApplyError, IdentityRejected, Reply};
-use super::preconditions::Stub;
-use super::sessions::{Identity, Outcome, SessionOperation};
+use crate::appends::{Append, Stub};
 use crate::entry::Entry;
+use crate::sessions::{Identity, Outcome, SessionOperation};
 use crate::types::{Index, Slot};
 use alloc::vec;
 

@@ -5,8 +5,8 @@
 
 use super::SystemState;
 use crate::arithmetic::Minus;
-use crate::history::SnapshotPoint;
 use crate::limits;
+use crate::retention::SnapshotPoint;
 use crate::settings::Retention;
 use core::time::Duration;
 

@@ -2,8 +2,9 @@
 //! fields.
 
 use super::SystemState;
+use crate::limits;
+use crate::timers::due;
 use crate::violation::{Violation, ensure, ensure_le};
-use crate::{due, limits};
 use core::time::Duration;
 
 impl SystemState {
@@ -37,7 +38,7 @@ impl SystemState {
 
     /// Checks the few invariants without which a decoded state is unsafe to use. The decoder does not check all: a state that
     /// violates another one must still load, or a bug would keep every member from starting.
-    pub(super) fn check_bounds(&self) -> Result<(), Violation> {
+    pub(crate) fn check_bounds(&self) -> Result<(), Violation> {
         const PART: &str = "state";
         for counter in [self.applied.0, self.last_index.0, self.stored_bytes, self.entry_time.0] {
             ensure_le!(PART, counter, limits::COUNTER);

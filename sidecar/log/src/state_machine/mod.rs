@@ -1,106 +1,65 @@
 //! The replicated state machine: what changes when a slot is applied.
 //!
 //! [`SystemState`] is a pure function of the chosen values, so all members that have applied the same prefix hold the
-//! same bytes. A snapshot is this state, encoded at a snapshot point. It is composed of small machines, each in a module
-//! with its state, its operations and their encodings:
+//! same bytes. A snapshot is this state, encoded at a snapshot point. Each feature of this crate owns a part of it.
 //!
-//! | module | state | changed by |
-//! |---|---|---|
-//! | `appends` | the last index | [`Append`](value::Append) |
-//! | [`sessions`] | outcomes of appends that may be retried | [`SessionOperation`](value::SessionOperation), appends |
-//! | `conflicts`, `keys` | the newest tags and keys, by which `checks` decides | appends |
-//! | [`queues`] | jobs and dead letters | [`QueueOperation`](queues::QueueOperation), appends, log time |
-//! | [`locks`] | holders and waiters | [`LockOperation`](locks::LockOperation), log time |
-//! | [`schedules`] | periodic entries and their next ticks | [`ScheduleOperation`](schedules::ScheduleOperation), appends |
-//! | `clock` | the due clock | [`ClockOperation`](value::ClockOperation), appends |
-//! | `consumers` | named positions | [`ConsumerOperation`](value::ConsumerOperation) |
-//! | `checkpoints` | the applications' checkpoints | [`CheckpointOperation`](value::CheckpointOperation) |
-//! | `trimming` | snapshot points | [`Value::SnapshotPoint`], [`Value::Trim`] |
-//! | [`history`] | the manifest, retention rules and purges | [`HistoryOperation`](value::HistoryOperation), tombstones |
-//! | `archive` | the trim hold | [`ArchiveOperation`](value::ArchiveOperation) |
-//! | `demotion` | whether the log accepts writes | [`DemotionOperation`](value::DemotionOperation) |
-//! | [`grants`], `holds` | how long each grant may hold back retention | [`GrantOperation`](value::GrantOperation) |
-//! | `provenance` | the logs that this one continues, and the operator's record | [`ProvenanceOperation`] |
-//! | `leaders` | leaderships and fencing epochs | [`Value::LeaderStart`] |
-//! | `overhead` | what retention does not count | every slot |
-//! | `chain` | the hash chain | every slot |
+//! | file | content |
+//! |---|---|
+//! | [`value`], `command` | what a slot contains, and which feature applies it |
+//! | `outcome` | replies and errors |
+//! | `levels` | the format level that a value needs |
+//! | `dry_run` | requests that would change nothing |
+//! | `trimming`, `housekeeping` | snapshot points and trims, and when a leader proposes them |
+//! | `chain` | the hash chain by which members detect divergence |
 //!
-//! A new operation is a variant in its machine's module, with a new format level; `outcome` has the replies and errors.
-//! A new machine also needs a variant of [`Operation`] in `command`, a field here with a getter in
-//! `parts`, and a line in `invariants`.
+//! A new operation is a variant in its feature's command, with a new format level. A new feature also needs a variant of
+//! [`Operation`], a field here with a getter in `parts`, and a line in `invariants`.
 
-mod append_encoding;
-mod appends;
-mod archive;
-mod batch_encoding;
 mod chain;
-mod checkpoints;
-mod checks;
-mod clock;
 mod command;
-mod conflicts;
-mod consumers;
-mod demotion;
 mod dry_run;
-pub mod grants;
-pub mod history;
-mod holds;
 mod housekeeping;
 mod invariants;
-mod keys;
-mod leaders;
-pub mod locks;
+mod levels;
 mod outcome;
-mod overhead;
 mod parts;
-mod preconditions;
-mod provenance;
-pub mod queues;
-pub mod schedules;
-pub mod sessions;
 mod trimming;
 pub mod value;
-mod withdrawals;
 
-pub use crate::history::SnapshotPoint;
-pub use archive::ArchiveHold;
 pub use chain::Chain;
-pub use checkpoints::Checkpoints;
-pub use clock::{TIMER_STEP, Timers};
-pub use conflicts::ConflictWindow;
-pub use consumers::Consumers;
-pub use demotion::{Demotion, DemotionPhase, DemotionRejected, Demotions};
-pub use holds::Holdings;
-pub use keys::IndexedKeys;
-pub use leaders::Leaders;
-pub use outcome::{ApplyError, CommandOutcome, Reply};
+pub use command::{Command, Operation};
+pub use outcome::{ApplyError, CommandError, CommandOutcome, Origin, Reply};
+pub use outcome::{IdentityRejected, Lease, LockReply, LockStatus, QueueReply, Receipt};
 pub use parts::MutableParts;
-pub use provenance::{Provenance, ProvenanceOperation, SpecRecord, Succession};
 pub use trimming::Trimming;
 
+use crate::appends::{ConflictWindow, IndexedKeys};
 use crate::arithmetic::log_time_after;
-use crate::codec::{DecodeError, Writer};
-use crate::configuration::{ChangeRejected, Configuration, ConfigurationHistory, OperationId};
-use crate::encoding;
-use crate::genesis::Genesis;
-use crate::history::{Ages, Timeline};
-use crate::settings::{self, Limits, Settings};
+use crate::backup::{ArchiveHold, DemotionOperation, Demotions, Provenance};
+use crate::checkpoints::Checkpoints;
+use crate::consumers::Consumers;
+use crate::deletion::{Copies, DeletionShares};
+use crate::encoding::{DecodeError, Writer};
+use crate::grants::{HoldLimits, Owner, Share};
+use crate::history::History;
+use crate::locks::Locks;
+use crate::membership::{ChangeRejected, Configuration, ConfigurationHistory, Genesis, Leaders, OperationId};
+use crate::queues::Queues;
+use crate::retention::{Ages, Overhead, SnapshotPoint, Timeline};
+use crate::schedules::Schedules;
+use crate::sessions::Sessions;
+use crate::settings::{Limits, Settings};
 use crate::terms::TermHasher;
+use crate::timers::Timers;
 use crate::types::{Ballot, Index, MemberId, Slot, Time};
+use crate::{encoding, settings};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
-use grants::{HoldLimits, Owner, Share};
-use history::{Copies, DeletionShares, History};
-use locks::Locks;
 use minicbor::{Decode, Encode};
-use overhead::Overhead;
-use queues::Queues;
-use schedules::Schedules;
-use sessions::Sessions;
-use value::{Command, CommandError, DemotionOperation, Entry, Operation, Value};
+use value::{Entry, Value};
 
 /// Approximate disk space of a slot beside its value, in bytes.
 pub const SLOT_OVERHEAD_BYTES: u64 = 64;
@@ -110,105 +69,105 @@ pub const SLOT_OVERHEAD_BYTES: u64 = 64;
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SystemState {
     #[n(0)]
-    applied: Slot,
+    pub(crate) applied: Slot,
     #[n(1)]
-    last_index: Index,
+    pub(crate) last_index: Index,
     #[n(2)]
-    stored_bytes: u64,
+    pub(crate) stored_bytes: u64,
     #[n(3)]
-    log_time: Duration,
+    pub(crate) log_time: Duration,
     #[n(4)]
-    entry_time: Time,
+    pub(crate) entry_time: Time,
     #[n(5)]
-    due_clock: Time,
+    pub(crate) due_clock: Time,
     #[n(6)]
-    timers: Timers,
+    pub(crate) timers: Timers,
     #[n(7)]
-    released_timers: BTreeMap<String, Index>,
+    pub(crate) released_timers: BTreeMap<String, Index>,
     #[n(8)]
-    settings: Settings,
+    pub(crate) settings: Settings,
     #[n(9)]
-    configurations: ConfigurationHistory,
+    pub(crate) configurations: ConfigurationHistory,
     #[n(10)]
-    leaders: Leaders,
+    pub(crate) leaders: Leaders,
     #[n(11)]
-    recoveries: u32,
+    pub(crate) recoveries: u32,
     #[n(12)]
-    sessions: Sessions,
+    pub(crate) sessions: Sessions,
     #[n(13)]
-    hasher: TermHasher,
+    pub(crate) hasher: TermHasher,
     #[n(14)]
-    conflicts: ConflictWindow,
+    pub(crate) conflicts: ConflictWindow,
     #[n(15)]
-    keys: IndexedKeys,
+    pub(crate) keys: IndexedKeys,
     #[n(16)]
-    queues: Queues,
+    pub(crate) queues: Queues,
     #[n(17)]
-    locks: Locks,
+    pub(crate) locks: Locks,
     #[n(18)]
-    schedules: Schedules,
+    pub(crate) schedules: Schedules,
     #[n(19)]
-    consumers: Consumers,
+    pub(crate) consumers: Consumers,
     #[n(20)]
-    checkpoints: Checkpoints,
+    pub(crate) checkpoints: Checkpoints,
     #[n(21)]
-    trimming: Trimming,
+    pub(crate) trimming: Trimming,
     #[n(22)]
-    timeline: Timeline,
+    pub(crate) timeline: Timeline,
     #[n(23)]
-    ages: Ages,
+    pub(crate) ages: Ages,
     #[n(24)]
-    history: History,
+    pub(crate) history: History,
     #[n(25)]
-    deletion_shares: DeletionShares,
+    pub(crate) deletion_shares: DeletionShares,
     #[n(26)]
-    overhead: Overhead,
+    pub(crate) overhead: Overhead,
     #[n(27)]
-    archive: Option<ArchiveHold>,
+    pub(crate) archive: Option<ArchiveHold>,
     #[n(28)]
-    demotions: Demotions,
+    pub(crate) demotions: Demotions,
     #[n(29)]
-    copies: Copies,
+    pub(crate) copies: Copies,
     #[n(30)]
-    hold_limits: HoldLimits,
+    pub(crate) hold_limits: HoldLimits,
     #[n(31)]
-    provenance: Provenance,
+    pub(crate) provenance: Provenance,
     #[n(32)]
-    chain: Chain,
+    pub(crate) chain: Chain,
 }
 
 /// What a machine may read of the rest of the state while it applies an operation.
 #[derive(Debug)]
-struct Context {
+pub(crate) struct Context {
     /// The client's grant, if it is remote and the operation may add rows.
-    share: Option<Share>,
+    pub(crate) share: Option<Share>,
     /// Log time.
-    now: Duration,
-    limits: Limits,
+    pub(crate) now: Duration,
+    pub(crate) limits: Limits,
     /// See [`Manifest::min_reader_position`](crate::history::Manifest::min_reader_position).
-    min_reader_position: Index,
+    pub(crate) min_reader_position: Index,
     /// See [`Manifest::last_changed`](crate::history::Manifest::last_changed).
-    last_changed: Index,
+    pub(crate) last_changed: Index,
     /// The archive may have allowed a removal up to this index already, without knowing of the operation.
-    archived: Index,
+    pub(crate) archived: Index,
     /// See [`JobFilter::earlier_deletions`](queues::JobFilter::earlier_deletions).
-    unfollowed_deletion: Index,
-    last_index: Index,
+    pub(crate) unfollowed_deletion: Index,
+    pub(crate) last_index: Index,
 }
 
 impl Context {
     /// The owner of the rows that the operation adds.
-    fn owner(&self) -> Owner {
+    pub(crate) fn owner(&self) -> Owner {
         self.share.as_ref().map(|share| share.grant.clone())
     }
 
     /// Whether the client may have `own` rows of a table in which all others have `others`.
-    fn admits(&self, own: usize, others: usize, capacity: usize) -> bool {
+    pub(crate) fn admits(&self, own: usize, others: usize, capacity: usize) -> bool {
         own <= Share::rows(self.share.as_ref(), others, capacity)
     }
 
     /// Checks that a reader can continue after `index`.
-    fn check_retained(&self, index: Index) -> Result<(), ApplyError> {
+    pub(crate) fn check_retained(&self, index: Index) -> Result<(), ApplyError> {
         if index > self.last_index {
             return Err(ApplyError::BeyondTail { tail: self.last_index });
         }
@@ -393,7 +352,7 @@ impl SystemState {
     }
 
     /// The position of the log after the applied slot.
-    fn end_point(&self) -> SnapshotPoint {
+    pub(crate) fn end_point(&self) -> SnapshotPoint {
         let (stored_bytes, log_time) = (self.stored_bytes, self.log_time);
         SnapshotPoint { slot: self.applied, index: self.last_index, stored_bytes, log_time }
     }
@@ -413,7 +372,7 @@ impl SystemState {
         self.demotions.current.is_some()
     }
 
-    fn check_writable(&self) -> Result<(), ApplyError> {
+    pub(crate) fn check_writable(&self) -> Result<(), ApplyError> {
         self.demotions.current.map_or(Ok(()), |demotion| Err(ApplyError::Demoted(demotion)))
     }
 
@@ -468,7 +427,7 @@ impl SystemState {
         Effect::Batch { first, time, entries, skipped, commands: command_outcomes }
     }
 
-    fn context(&self, share: Option<Share>) -> Context {
+    pub(crate) fn context(&self, share: Option<Share>) -> Context {
         let manifest = &self.history.manifest;
         Context {
             share,

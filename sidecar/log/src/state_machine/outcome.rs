@@ -1,12 +1,12 @@
 //! The outcomes of commands, which all machines share: replies, errors, and their part in the chain.
 
-use super::demotion::{Demotion, DemotionRejected};
-use crate::codec::Writer;
+use crate::backup::{Demotion, DemotionRejected};
+use crate::encoding::Writer;
 use crate::entry::HeaderError;
-use crate::history::PolicyError;
 use crate::limits;
 use crate::names::NameError;
 use crate::query::QueryError;
+use crate::retention::PolicyError;
 use crate::settings::{Settings, SettingsError};
 use crate::types::{Incarnation, Index, MemberId, RequestId, SessionId, Slot, Time};
 use alloc::boxed::Box;
@@ -401,7 +401,7 @@ pub enum CommandError {
 
 /// Adds an outcome to the input of the chain: enough to make the chains of members differ if they decided
 /// differently.
-pub(super) fn write_for_chain(result: &Result<Reply, ApplyError>, w: &mut Writer) {
+pub(crate) fn write_for_chain(result: &Result<Reply, ApplyError>, w: &mut Writer) {
     match result {
         Ok(Reply::Appended { first, last, duplicate }) => {
             w.u8(0);
@@ -452,7 +452,7 @@ pub(super) fn write_for_chain(result: &Result<Reply, ApplyError>, w: &mut Writer
         Err(ApplyError::Fenced { epoch }) => {
             w.u8(8);
             // The slot identifies the leadership.
-            w.u64(super::leaders::epoch_slot(*epoch).0);
+            w.u64(crate::membership::epoch_slot(*epoch).0);
         }
         Err(
             ApplyError::Invalid(_)

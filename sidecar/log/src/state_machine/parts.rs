@@ -1,20 +1,24 @@
 //! Read access to the parts of the replicated state. Only [`SystemState::apply`] changes them, so that members cannot diverge.
 
-use super::grants::HoldLimits;
-use super::history::{DeletionShares, History};
-use super::locks::Locks;
-use super::provenance::Provenance;
-use super::queues::Queues;
-use super::schedules::Schedules;
-use super::sessions::Sessions;
-use super::{
-    ArchiveHold, Chain, Checkpoints, ConflictWindow, Consumers, Demotions, IndexedKeys, Leaders, SystemState,
-    Timers, Trimming,
-};
-use crate::configuration::ConfigurationHistory;
-use crate::history::Timeline;
+use super::SystemState;
+use super::chain::Chain;
+use super::trimming::Trimming;
+use crate::appends::{ConflictWindow, IndexedKeys};
+use crate::backup::{ArchiveHold, Demotions, Provenance};
+use crate::checkpoints::Checkpoints;
+use crate::consumers::Consumers;
+use crate::deletion::DeletionShares;
+use crate::grants::HoldLimits;
+use crate::history::History;
+use crate::locks::Locks;
+use crate::membership::{ConfigurationHistory, Leaders};
+use crate::queues::Queues;
+use crate::retention::Timeline;
+use crate::schedules::Schedules;
+use crate::sessions::Sessions;
 use crate::settings::Settings;
 use crate::terms::TermHasher;
+use crate::timers::Timers;
 use crate::types::{Index, Slot, Time};
 use alloc::collections::BTreeMap;
 use alloc::string::String;

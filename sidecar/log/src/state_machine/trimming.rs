@@ -1,7 +1,7 @@
 //! Trimming: the snapshot points of the log, and the one at which it begins (docs: protocol.md, "Snapshots").
 
-use crate::history::SnapshotPoint;
 use crate::limits;
+use crate::retention::SnapshotPoint;
 use crate::types::Slot;
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
@@ -25,19 +25,19 @@ impl Trimming {
     }
 
     /// Adds a snapshot point. Returns false if the list is full.
-    pub(super) fn add(&mut self, point: SnapshotPoint) -> bool {
+    pub(crate) fn add(&mut self, point: SnapshotPoint) -> bool {
         let fits = self.points.len() < limits::SNAPSHOT_POINTS;
         self.points.extend(fits.then_some(point));
         fits
     }
 
     /// Trims the log to one of its snapshot points.
-    pub(super) fn trim(&mut self, base: SnapshotPoint) {
+    pub(crate) fn trim(&mut self, base: SnapshotPoint) {
         self.base = base;
         self.points.retain(|point| point.slot > base.slot);
     }
 
-    pub(super) fn check_invariants(&self, end: &SnapshotPoint) -> Result<(), Violation> {
+    pub(crate) fn check_invariants(&self, end: &SnapshotPoint) -> Result<(), Violation> {
         const PART: &str = "snapshot points";
         ensure_le!(PART, self.points.len(), limits::SNAPSHOT_POINTS);
         let mut previous = &self.base;

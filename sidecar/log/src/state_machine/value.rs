@@ -1,23 +1,20 @@
 //! The value of a slot, and every type that it contains. Its encoding is the same on the wire and on disk.
 
-pub use super::appends::Append;
-pub use super::archive::ArchiveOperation;
-pub use super::checkpoints::{Checkpoint, CheckpointOperation};
-pub use super::clock::ClockOperation;
 pub use super::command::{Command, Operation};
-pub use super::consumers::ConsumerOperation;
-pub use super::demotion::DemotionOperation;
-pub use super::grants::GrantOperation;
-pub use super::history::HistoryOperation;
 pub use super::outcome::{CommandError, Origin};
-pub use super::preconditions::{Condition, FurtherCondition, IndexCheck, JobCheck, Preconditions, Stub};
-pub use super::sessions::{Identity, SessionOperation};
+pub use crate::appends::{Append, Condition, FurtherCondition, IndexCheck, JobCheck, Preconditions, Stub};
+pub use crate::backup::{ArchiveOperation, DemotionOperation};
+pub use crate::checkpoints::{Checkpoint, CheckpointOperation};
+pub use crate::consumers::ConsumerOperation;
 pub use crate::entry::{Entry, HeaderError, KeyRecord, LogEntry, SystemEntryKind, TRACE};
+pub use crate::grants::GrantOperation;
+pub use crate::history::HistoryOperation;
+pub use crate::sessions::{Identity, SessionOperation};
+pub use crate::timers::ClockOperation;
 
-use super::batch_encoding;
-use crate::codec::{DecodeError, Reader, Writer};
-use crate::configuration::{Change, ConfigurationEntry};
+use crate::encoding::{DecodeError, Reader, Writer, batch};
 use crate::limits;
+use crate::membership::{Change, ConfigurationEntry};
 use crate::terms::TermKey;
 use crate::types::{Ballot, Incarnation, MemberId, RequestId, Slot, Time};
 use alloc::collections::BTreeMap;
@@ -103,7 +100,7 @@ impl Value {
         let mut w = Writer::with_capacity(64 + payload);
         w.derived(self);
         if let Value::Batch { commands, .. } = self {
-            batch_encoding::write(commands, &mut w);
+            batch::write(commands, &mut w);
         }
         w.finish()
     }
@@ -132,7 +129,7 @@ impl Value {
         let mut value: Value = r.derived()?;
         value.check_bounds()?;
         if let Value::Batch { commands, .. } = &mut value {
-            *commands = batch_encoding::read(&mut r)?;
+            *commands = batch::read(&mut r)?;
         }
         r.end()?;
         Ok(value)

@@ -1,7 +1,7 @@
 //! The trim hold of an archive.
 
 use super::*;
-use synod_log::state_machine::ArchiveHold;
+use synod_log::backup::ArchiveHold;
 use synod_log::value::ArchiveOperation;
 
 fn change(state: &mut SystemState, operation: ArchiveOperation) {

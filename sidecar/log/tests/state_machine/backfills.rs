@@ -7,10 +7,9 @@ use proptest::prelude::*;
 use synod_log::Time;
 use synod_log::history::Range;
 use synod_log::query::Query;
-use synod_log::resolver::{ClaimDemand, ClaimStep, JobPage, Lookahead, QueueProgress};
-use synod_log::state_machine::queues::{
-    Backfill, JobFilter, JobPosition, Match, QueryVersion, Queue, QueueAction, QueueConfig, QueueReply,
-    Receipt, Settlement,
+use synod_log::queues::{
+    Backfill, ClaimDemand, ClaimStep, JobFilter, JobPage, JobPosition, Lookahead, Match, QueryVersion, Queue,
+    QueueAction, QueueConfig, QueueProgress, QueueReply, Receipt, Settlement,
 };
 
 /// The queue takes `old` from its start, and is to take `new` and `newer` from other indexes.

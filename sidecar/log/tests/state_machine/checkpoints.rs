@@ -2,7 +2,7 @@
 
 use super::*;
 use synod_log::Digest;
-use synod_log::state_machine::grants::Share;
+use synod_log::grants::Share;
 use synod_log::value::{Checkpoint, CheckpointOperation};
 
 fn at(index: u64) -> Checkpoint {

@@ -1,9 +1,9 @@
 //! The bounds of locks and schedules. `tests/sim/log/src/models` checks their behaviour.
 
 use super::*;
-use synod_log::state_machine::grants::Share;
-use synod_log::state_machine::locks::{LockAction, LockOperation, LockRequest};
-use synod_log::state_machine::schedules::{MissedTicks, ScheduleAction, ScheduleConfig, ScheduleOperation};
+use synod_log::grants::Share;
+use synod_log::locks::{LockAction, LockOperation, LockRequest};
+use synod_log::schedules::{MissedTicks, ScheduleAction, ScheduleConfig, ScheduleOperation};
 use synod_log::value::GrantOperation;
 use synod_log::{Time, limits};
 

@@ -3,14 +3,16 @@
 use super::conditions::trim_all;
 use super::queues::{act, attempts, claim, with_jobs};
 use super::*;
+use synod_log::appends::{Resolver, SearchResult, Step};
+use synod_log::backup::DemotionPhase::{Committed, Forced, Prepared};
+use synod_log::backup::{Demotion, DemotionRejected, Demotions};
 use synod_log::limits;
-use synod_log::resolver::{Resolver, SearchResult, Step};
-use synod_log::state_machine::DemotionPhase::{Committed, Forced, Prepared};
-use synod_log::state_machine::queues::{QueueAction, QueueOperation, QueueReply, Settlement};
-use synod_log::state_machine::{Demotion, DemotionRejected, Demotions};
+use synod_log::queues::{QueueAction, QueueOperation, QueueReply, Settlement};
 use synod_log::types::Digest;
-use synod_log::value::DemotionOperation::{self, Abort, Commit, Prepare, Reset, Resume};
-use synod_log::value::{ArchiveOperation, Checkpoint, CheckpointOperation, ConsumerOperation};
+use synod_log::value::DemotionOperation::{Abort, Commit, Prepare, Reset, Resume};
+use synod_log::value::{
+    ArchiveOperation, Checkpoint, CheckpointOperation, ConsumerOperation, DemotionOperation,
+};
 
 const A: ClusterId = ClusterId([0xa0; 16]);
 const B: ClusterId = ClusterId([0xb0; 16]);

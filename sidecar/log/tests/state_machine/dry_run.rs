@@ -3,7 +3,7 @@
 use super::conditions::query;
 use super::queues::{claim, with_jobs};
 use super::*;
-use synod_log::state_machine::queues::{QueueAction, QueueConfig, QueueOperation, Settlement};
+use synod_log::queues::{QueueAction, QueueConfig, QueueOperation, Settlement};
 use synod_log::value::ConsumerOperation;
 
 /// For every pair of operations, the second is called a no-op exactly if applying it changes nothing.

@@ -4,9 +4,8 @@ use super::invariants::populated;
 use super::*;
 use minicbor::data::Type;
 use minicbor::{Decode, Decoder, Encode, Encoder};
-use synod_log::codec::DecodeError;
-use synod_log::encoding::{decode, encode};
-use synod_log::state_machine::grants::Share;
+use synod_log::encoding::{DecodeError, decode, encode};
+use synod_log::grants::Share;
 
 #[test]
 fn new_field_changes_no_byte_until_it_is_set() {

@@ -3,9 +3,9 @@
 use super::conditions::{query, run, tagged, trim_all};
 use super::*;
 use synod_log::Time;
-use synod_log::due::{ClockReading, Due};
-use synod_log::state_machine::grants::{GrantName, Share};
-use synod_log::state_machine::queues::{QueueAction, QueueConfig, QueueOperation, Scan, Settlement};
+use synod_log::grants::{GrantName, Share};
+use synod_log::queues::{QueueAction, QueueConfig, QueueOperation, Scan, Settlement};
+use synod_log::timers::due::{ClockReading, Due};
 use synod_log::value::{Checkpoint, CheckpointOperation, ClockOperation, ConsumerOperation, GrantOperation};
 
 /// A log whose first leader has started, so that its queues do not reserve rows as those of version 0.2 did.

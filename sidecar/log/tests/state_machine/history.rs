@@ -1,7 +1,7 @@
 //! The bounds of history. `tests/sim/log/src/models` tests its decisions.
 
 use super::*;
-use synod_log::history::{Policy, SnapshotPoint, Timeline, plan};
+use synod_log::retention::{Policy, SnapshotPoint, Timeline, plan};
 use synod_log::settings::Retention;
 use synod_log::value::{LogEntry, SystemEntryKind};
 use synod_log::{Time, limits};

@@ -6,10 +6,10 @@ use super::queues::{claim, with_jobs};
 use super::*;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use synod_log::history::{Content, HistoryFile, Layout, Lifetime, Outcome, Policy, Rule, Selector};
+use synod_log::grants::Share;
+use synod_log::history::{Content, HistoryFile, HistoryOperation, Layout, Outcome, Report, Work};
+use synod_log::retention::{Lifetime, Policy, Rule, Selector};
 use synod_log::state_machine::MutableParts;
-use synod_log::state_machine::grants::Share;
-use synod_log::state_machine::history::{HistoryOperation, Report, Work};
 use synod_log::value::{
     Checkpoint, CheckpointOperation, ConsumerOperation, DemotionOperation, GrantOperation, SystemEntryKind,
 };

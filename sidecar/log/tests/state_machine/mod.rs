@@ -24,8 +24,8 @@ mod tenants;
 use bytes::Bytes;
 use std::time::Duration;
 use synod_log::query::{TermHasher, TermKey};
+use synod_log::sessions::IdentityRejected;
 use synod_log::settings::{Limits, SettingsError};
-use synod_log::state_machine::sessions::IdentityRejected;
 use synod_log::state_machine::{ApplyError, Effect, Reply};
 use synod_log::value::{
     Append, Command, CommandError, Condition, Entry, Identity, Operation, Origin, SessionOperation, Value,

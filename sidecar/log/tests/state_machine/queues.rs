@@ -2,13 +2,12 @@
 
 use super::conditions::{query, run, tagged, trim_all};
 use super::*;
-use synod_log::Time;
-use synod_log::due::{ClockReading, Due};
-use synod_log::limits;
 use synod_log::query::TermHash;
-use synod_log::state_machine::queues::{
+use synod_log::queues::{
     Match, QueueAction, QueueConfig, QueueOperation, QueueReply, QueueUpdate, Receipt, Scan, Settlement,
 };
+use synod_log::timers::due::{ClockReading, Due};
+use synod_log::{Time, limits};
 
 pub(super) fn act(
     state: &mut SystemState,

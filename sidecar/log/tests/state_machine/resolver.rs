@@ -3,7 +3,7 @@
 
 use super::conditions::{conditional, run, tagged, trim_all, versioned};
 use super::*;
-use synod_log::resolver::{Cancellation, Completion, Resolver, SearchResult, Step};
+use synod_log::appends::{Cancellation, Completion, Resolver, SearchResult, Step};
 use synod_log::value::IndexCheck;
 
 /// A log of 20 entries, of which the conflict window has only the last 8.

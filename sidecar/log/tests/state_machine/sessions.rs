@@ -131,7 +131,7 @@ fn a_snapshot_with_a_session_twice_is_rejected() {
     let mut bytes = state.encode().to_vec();
     let second = bytes.windows(8).position(|window| window == ids[1].to_le_bytes()).unwrap();
     bytes[second..second + 8].copy_from_slice(&ids[0].to_le_bytes());
-    assert_eq!(SystemState::decode(bytes.into()), Err(synod_log::codec::DecodeError::UnknownField));
+    assert_eq!(SystemState::decode(bytes.into()), Err(synod_log::encoding::DecodeError::UnknownField));
 }
 
 /// A session's id is drawn at random by its member, so it cannot be guessed from another one.
@@ -164,7 +164,7 @@ fn other_headers_are_other_content() {
     assert_eq!(command(&mut state, with(Some("1"))), (appended_at(1, false), 1));
     assert_eq!(command(&mut state, with(Some("1"))), (appended_at(1, true), 0));
     for other in [None, Some("2")] {
-        let reused = Err(ApplyError::Identity(synod_log::state_machine::sessions::IdentityRejected::Reused));
+        let reused = Err(ApplyError::Identity(synod_log::sessions::IdentityRejected::Reused));
         assert_eq!(command(&mut state, with(other)), (reused, 0));
     }
 }
@@ -194,7 +194,7 @@ fn trace_header_is_ignored_in_duplicate_detection() {
     assert_eq!(command(&mut state, with(2, &[("a", "1"), ("z", "")])), (appended_at(2, true), 0));
     for other in [&[("a", "1")][..], &[("a", "2"), ("traceparent", "1"), ("z", "")], &[("traceparent", "1")]]
     {
-        let reused = Err(ApplyError::Identity(synod_log::state_machine::sessions::IdentityRejected::Reused));
+        let reused = Err(ApplyError::Identity(synod_log::sessions::IdentityRejected::Reused));
         assert_eq!(command(&mut state, with(2, other)), (reused, 0));
     }
 }

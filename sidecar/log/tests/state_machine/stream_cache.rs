@@ -1,8 +1,8 @@
 //! What the stream cache keeps. Whether its hits are right is for the simulator's model to say.
 
 use synod_log::Index;
-use synod_log::state_machine::history::History;
-use synod_log::stream_cache::{CachedStream, StreamCache};
+use synod_log::history::History;
+use synod_log::reads::stream_cache::{CachedStream, StreamCache};
 use synod_log::value::{Entry, LogEntry};
 
 fn encode(_: Index, logged: &LogEntry, out: &mut Vec<u8>) {

@@ -1,8 +1,8 @@
 //! What keeps the clients of one log apart: its key, the shares of deletions, and what retention counts.
 
 use super::*;
+use synod_log::grants::Share;
 use synod_log::limits;
-use synod_log::state_machine::grants::Share;
 use synod_log::value::{ConsumerOperation, HistoryOperation, SystemEntryKind};
 
 const OTHER_KEY: TermKey = TermKey([2; 16]);
@@ -92,8 +92,8 @@ fn requests_count_for_retention_neither_alone_nor_beside_an_append() {
 
 #[test]
 fn versions_of_a_grant_have_one_order() {
-    use synod_log::state_machine::queues::GrantFreshness::{Current, Newer, Outdated};
-    use synod_log::state_machine::queues::GrantVersion;
+    use synod_log::queues::GrantFreshness::{Current, Newer, Outdated};
+    use synod_log::queues::GrantVersion;
     use synod_log::{ClusterId, Time};
 
     let version =

@@ -29,7 +29,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use synod_log::Time;
-use synod_log::state_machine::grants::Share;
+use synod_log::grants::Share;
 use synod_proto::v1::{Failure, Reason};
 use tokio::sync::watch;
 use tokio::time::Instant;

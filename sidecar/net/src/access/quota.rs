@@ -62,7 +62,7 @@ pub enum Cost {
 }
 
 impl Quota {
-    /// See [`synod_log::state_machine::grants::Share::percent`].
+    /// See [`synod_log::grants::Share::percent`].
     pub(crate) fn rows_percent(&self) -> u8 {
         self.rows_percent.unwrap_or(DEFAULT_ROWS_PERCENT)
     }

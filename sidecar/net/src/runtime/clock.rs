@@ -25,7 +25,7 @@ static DEV_OFFSET: AtomicU64 = AtomicU64::new(0);
 
 /// Sets how far [`wall_time`] is ahead of the system's clock.
 pub fn set_dev_offset(offset: Duration) {
-    DEV_OFFSET.store(synod_log::due::micros(offset), Ordering::Relaxed);
+    DEV_OFFSET.store(synod_log::timers::due::micros(offset), Ordering::Relaxed);
 }
 
 /// Converts a [`system_time`] to a [`wall_time`].

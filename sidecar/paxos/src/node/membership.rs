@@ -9,7 +9,7 @@ use crate::status::MemberState;
 use crate::types::{Ballot, ClusterId, Instant, MemberId, RequestId, Slot};
 use alloc::vec::Vec;
 use core::time::Duration;
-use synod_log::configuration::{Change, ChangeRejected, Configuration, ConfigurationEntry, OperationId};
+use synod_log::membership::{Change, ChangeRejected, Configuration, ConfigurationEntry, OperationId};
 
 /// A configuration entry that is not applied yet.
 #[derive(Debug)]

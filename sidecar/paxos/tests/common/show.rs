@@ -3,7 +3,7 @@
 #![allow(unreachable_patterns, reason = "a new variant is printed with Debug until it has its own format")]
 
 use synod_log::Reply;
-use synod_log::configuration::Change;
+use synod_log::membership::Change;
 use synod_log::value::{Command, Entry, Operation, Value};
 use synod_paxos::io::Applied;
 use synod_paxos::messages::{

@@ -2,7 +2,7 @@
 
 use super::{append, elect, payload_texts, proposals, run_heartbeats, settle_among, take_response_kind};
 use crate::common::lab::{CLUSTER, Lab, m};
-use synod_log::configuration::Change;
+use synod_log::membership::Change;
 use synod_log::value::Value;
 use synod_paxos::messages::Accept;
 use synod_paxos::status::Role;

@@ -2,7 +2,7 @@
 
 use super::append;
 use crate::common::lab::{CLUSTER, Lab, genesis, m};
-use synod_log::configuration::Change;
+use synod_log::membership::Change;
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::{AdminCommand, DurableState, Message};
 

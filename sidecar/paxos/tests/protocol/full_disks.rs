@@ -3,7 +3,7 @@
 use super::append;
 use crate::common::lab::{CLUSTER, Lab, m};
 use std::time::Duration;
-use synod_log::configuration::Change;
+use synod_log::membership::Change;
 use synod_log::value::{Append, Entry, Operation};
 use synod_paxos::space::{DiskFull, SpaceEvent, SpaceLevel, Volume};
 use synod_paxos::status::Role;

@@ -2,9 +2,8 @@
 
 use super::levels::{change, join};
 use crate::common::lab::{Lab, m};
-use synod_log::configuration::Change;
-use synod_log::history::{Content, HistoryFile, Outcome};
-use synod_log::state_machine::history::{Progress, Report};
+use synod_log::history::{Content, HistoryFile, Outcome, Progress, Report};
+use synod_log::membership::Change;
 use synod_log::value::{Append, HistoryOperation, Operation};
 use synod_log::{Digest, Index, Settings, Slot};
 use synod_paxos::Rejection;

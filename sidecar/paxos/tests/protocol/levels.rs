@@ -3,7 +3,7 @@
 use super::{append, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, m};
 use std::time::Duration;
-use synod_log::configuration::Change;
+use synod_log::membership::Change;
 use synod_log::settings::SettingsError;
 use synod_log::value::Operation;
 use synod_log::{Genesis, Reply, Settings, SystemState};

@@ -2,10 +2,10 @@
 
 use crate::common::lab::Lab;
 use std::time::Duration;
+use synod_log::grants::{GrantOperation, Share};
+use synod_log::locks::{LockAction, LockOperation, LockRequest};
 use synod_log::query::Query;
-use synod_log::state_machine::grants::{GrantOperation, Share};
-use synod_log::state_machine::locks::{LockAction, LockOperation, LockRequest};
-use synod_log::state_machine::queues::{
+use synod_log::queues::{
     Match, QueueAction, QueueConfig, QueueOperation, QueueReply, Receipt, Scan, Settlement,
 };
 use synod_log::value::{Append, ConsumerOperation, Identity, Operation, SessionOperation};

@@ -2,7 +2,7 @@
 
 use crate::common::lab::{CLUSTER, Lab, TERM_KEY, accepted, ballot, inject, m};
 use std::time::Duration;
-use synod_log::configuration::{Change, ConfigurationEntry};
+use synod_log::membership::{Change, ConfigurationEntry};
 use synod_log::value::Value;
 use synod_paxos::messages::Retire;
 use synod_paxos::status::{MemberState, Role};

@@ -3,9 +3,9 @@
 use super::append;
 use crate::common::lab::Lab;
 use std::time::Duration;
-use synod_log::due::Due;
 use synod_log::query::Query;
-use synod_log::state_machine::queues::{Match, QueueAction, QueueConfig, QueueOperation, Scan};
+use synod_log::queues::{Match, QueueAction, QueueConfig, QueueOperation, Scan};
+use synod_log::timers::due::Due;
 use synod_log::value::{Append, Entry, Operation};
 use synod_log::{Index, Time};
 

@@ -4,7 +4,7 @@ use super::{append, batch, payload_texts};
 use crate::common::lab::{Lab, accepted, ballot, m};
 use std::collections::BTreeMap;
 use synod_log::Reply;
-use synod_log::configuration::Change;
+use synod_log::membership::Change;
 use synod_log::state_machine::SystemState;
 use synod_log::value::{Append, Identity, Operation, SessionOperation};
 use synod_paxos::recovery::{LostSlot, Plan, RecoveryError, RecoveryOptions, plan, plan_with};
@@ -163,7 +163,7 @@ fn recovered_log_may_begin_after_the_first_hole() {
 #[test]
 fn state_follows_a_log_that_begins_at_an_untrimmed_snapshot() {
     use synod_log::query::Query;
-    use synod_log::state_machine::queues::{QueueAction, QueueConfig, QueueOperation};
+    use synod_log::queues::{QueueAction, QueueConfig, QueueOperation};
     let mut lab = Lab::with_settings(1, |settings| settings.retention.entries = Some(1));
     let action = QueueAction::Create { config: QueueConfig::new(Query { items: Vec::new() }), after: None };
     lab.submit(1, 1, Operation::Queue(Box::new(QueueOperation { name: "jobs".into(), action })));

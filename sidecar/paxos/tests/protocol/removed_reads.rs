@@ -2,7 +2,7 @@
 
 use super::{append, payload_texts};
 use crate::common::lab::{Lab, m};
-use synod_log::configuration::Change;
+use synod_log::membership::Change;
 use synod_paxos::AdminCommand;
 
 #[test]

@@ -4,7 +4,7 @@ use super::append;
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, inject, m};
 use std::time::Duration;
 use synod_log::Reply;
-use synod_log::configuration::{Change, ConfigurationEntry};
+use synod_log::membership::{Change, ConfigurationEntry};
 use synod_log::value::{
     Append, Checkpoint, CheckpointOperation, ConsumerOperation, Identity, Operation, SessionOperation, Value,
 };

@@ -3,7 +3,7 @@
 use super::append;
 use crate::common::lab::{CLUSTER, Lab, m};
 use std::time::Duration;
-use synod_log::genesis::GenesisError;
+use synod_log::membership::GenesisError;
 use synod_log::settings::SettingsError;
 use synod_log::state_machine::{ApplyError, Effect};
 use synod_log::value::{Command, ConsumerOperation, Operation, Origin, Value};

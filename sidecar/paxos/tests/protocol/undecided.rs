@@ -3,7 +3,7 @@
 use super::{append, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, ballot, inject, m};
 use std::time::Duration;
-use synod_log::configuration::Change;
+use synod_log::membership::Change;
 use synod_paxos::messages::{Promise, ViewId};
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::storage::counter_after_lost_tail;

@@ -5,7 +5,7 @@ use crate::common::lab::{CLUSTER, Lab, ballot, inject, m};
 use bytes::Bytes;
 use std::time::Duration;
 use synod_log::Reply;
-use synod_log::configuration::{Change, ChangeRejected};
+use synod_log::membership::{Change, ChangeRejected};
 use synod_log::names::NameError;
 use synod_log::value::{CommandError, ConsumerOperation, Operation};
 use synod_paxos::messages::Accept;

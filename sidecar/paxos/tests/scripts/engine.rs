@@ -27,7 +27,7 @@ use crate::common::lab::{CLUSTER, Lab, TERM_KEY, accepted, ballot, m};
 use crate::common::show;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_log::configuration::Change;
+use synod_log::membership::Change;
 use synod_log::value::{Append, Command, Condition, Operation, Origin, Value};
 use synod_paxos::messages::LeaderTransfer;
 use synod_paxos::{

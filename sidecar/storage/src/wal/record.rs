@@ -15,7 +15,7 @@
 use super::sector::BLOCK_CONTENT_BYTES;
 use crate::segment::contents::IndexExtent;
 use bytes::Bytes;
-use synod_log::codec::{DecodeError, Reader, Writer};
+use synod_log::encoding::{DecodeError, Reader, Writer};
 use synod_paxos::messages::Counters;
 use synod_paxos::{Ballot, Incarnation, Index, MemberId, Slot, SlotRecord, Write, WriteCounter};
 use xxhash_rust::xxh3::xxh3_128;

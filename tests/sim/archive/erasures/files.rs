@@ -6,9 +6,11 @@ use std::convert::Infallible;
 use std::path::Path;
 use synod_files::history::{Cache, Direction, FileReader, FileWriter, WriteOptions};
 use synod_log::Index;
-use synod_log::history::{Content, HistoryFile, Layout, Range, Source, Storage, StreamSummary, Tombstones};
+use synod_log::deletion::Tombstones;
+use synod_log::history::{
+    Content, HistoryFile, Layout, Progress, Range, Report, Source, Storage, StreamSummary, Work,
+};
 use synod_log::query::TermHasher;
-use synod_log::state_machine::history::{Progress, Report, Work};
 use synod_log::value::{HistoryOperation, LogEntry, Value};
 
 struct Disk<'a>(&'a Log);

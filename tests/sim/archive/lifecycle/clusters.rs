@@ -3,7 +3,7 @@
 use super::super::logs::SECOND;
 use super::*;
 use synod_archive::{delete_merged, expired_objects, expired_predecessors, merge};
-use synod_log::state_machine::DemotionPhase;
+use synod_log::backup::DemotionPhase;
 use synod_log::value::{DemotionOperation, Operation, Value};
 
 /// Rounds between two listings and heartbeats.

@@ -5,10 +5,9 @@ use super::*;
 use std::ops::RangeInclusive;
 use synod_archive::{Source, check_remote_copy};
 use synod_log::Instant;
-use synod_log::configuration::{Change, ConfigurationEntry};
-use synod_log::history::{Outcome, Task};
-use synod_log::state_machine::ArchiveHold;
-use synod_log::state_machine::history::{Local, Step, Worker};
+use synod_log::backup::ArchiveHold;
+use synod_log::history::{Local, Outcome, Step, Task, Worker};
+use synod_log::membership::{Change, ConfigurationEntry};
 
 pub(super) struct Member {
     pub(super) id: MemberId,

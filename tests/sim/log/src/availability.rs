@@ -10,7 +10,7 @@ use crate::director::{Event, FaultScheduler};
 use crate::random::nanos;
 use crate::violation::{Violation, violation};
 use std::time::Duration;
-use synod_log::configuration::Configuration;
+use synod_log::membership::Configuration;
 use synod_paxos::status::Role;
 use synod_paxos::{MemberId, Slot};
 

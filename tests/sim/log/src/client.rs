@@ -4,9 +4,9 @@ use crate::action::{Identity, Operation};
 use crate::streams::requests::{HeldJob, queue_name};
 use bytes::Bytes;
 use std::time::Duration;
-use synod_log::limits;
-use synod_log::state_machine::queues::QueueOperation;
-use synod_log::value::{self, Append, CheckpointOperation, Condition, Entry};
+use synod_log::queues::QueueOperation;
+use synod_log::value::{Append, CheckpointOperation, Condition, Entry};
+use synod_log::{limits, value};
 use synod_paxos::{Consistency, Digest, Index, Input, MemberId, RequestId, SessionId};
 
 /// An operation in flight.

@@ -1,7 +1,8 @@
 //! The true time of a run with workloads, against which timers, schedules and locks are checked.
 
 use std::time::Duration;
-use synod_log::{MemberId, Time, due};
+use synod_log::timers::due;
+use synod_log::{MemberId, Time};
 
 /// The true time at which a run begins.
 const START: Time = Time(1_800_000_000_000_000);

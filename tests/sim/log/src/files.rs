@@ -8,12 +8,13 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::rc::Rc;
-use synod_log::history::{Content, HistoryFile, Layout, Range, Source, Storage, StreamSummary, Tombstones};
+use synod_log::deletion::Tombstones;
+use synod_log::history::{Content, History, HistoryFile, Layout, Range, Source, Storage, StreamSummary};
 use synod_log::query::{TermHash, TermHasher, TermQuery};
-use synod_log::resolver::{self, FirstMatch, Postings, RemoteStreams};
-use synod_log::state_machine::history::History;
+use synod_log::queues::Postings;
+use synod_log::reads::{FirstMatch, RemoteStreams};
 use synod_log::value::{Entry, LogEntry};
-use synod_log::{Digest, Index, SystemState, Time};
+use synod_log::{Digest, Index, SystemState, Time, reads};
 use xxhash_rust::xxh3::Xxh3;
 
 /// What each entry takes from the budget of a condition's first search, so that some searches need a second one.
@@ -255,7 +256,7 @@ impl<'a> LogView<'a> {
     }
 }
 
-impl resolver::Source for LogView<'_> {
+impl reads::Source for LogView<'_> {
     fn hasher(&self) -> TermHasher {
         HASHER
     }

@@ -7,14 +7,13 @@ use crate::resolver::{find_job, job_page, on_queue};
 use crate::terms::HASHER;
 use std::sync::Arc;
 use synod_log::SystemState;
-use synod_log::history::{HistoryFile, LocalCopy, Manifest, Outcome, Task, Tombstones};
-use synod_log::resolver::{
-    ClaimDemand, ClaimStep, DeathScan, DeletionScan, Lookahead, QueueProgress, TimerSearch,
-    is_previous_job_unfinished, next_tick, tick_clock,
+use synod_log::backup::ArchiveHold;
+use synod_log::deletion::{DeletionScan, Tombstones};
+use synod_log::history::{HistoryFile, Local, LocalCopy, Manifest, Outcome, RemoteCheck, Step, Task, Worker};
+use synod_log::queues::{
+    ClaimDemand, ClaimStep, DeathScan, Lookahead, QueueAction, QueueProgress, Scan, TimerSearch,
 };
-use synod_log::state_machine::ArchiveHold;
-use synod_log::state_machine::history::{Local, RemoteCheck, Step, Worker};
-use synod_log::state_machine::queues::{QueueAction, Scan};
+use synod_log::schedules::{is_previous_job_unfinished, next_tick, tick_clock};
 use synod_log::value::{ArchiveOperation, ClockOperation, HistoryOperation, Operation};
 
 /// The real history worker of one process, and the task that it runs.

@@ -3,10 +3,10 @@
 //! Each table is an exhaustive `match` and, at the same time, the list of what a sweep must reach. So a new variant does not
 //! compile until it has a name, and then fails every long sweep until a workload produces it.
 
-use synod_log::state_machine::history::Work;
-use synod_log::state_machine::locks::LockAction;
-use synod_log::state_machine::queues::{JobAction, QueueAction, QueueReply, Settlement};
-use synod_log::state_machine::schedules::ScheduleAction;
+use synod_log::history::Work;
+use synod_log::locks::LockAction;
+use synod_log::queues::{JobAction, QueueAction, QueueReply, Settlement};
+use synod_log::schedules::ScheduleAction;
 use synod_log::value::{
     ArchiveOperation, CheckpointOperation, ClockOperation, ConsumerOperation, DemotionOperation,
     GrantOperation, HistoryOperation, Operation, SessionOperation, SystemEntryKind, Value,

@@ -2,11 +2,12 @@
 
 use crate::files::LogView;
 use std::collections::BTreeMap;
+use synod_log::appends::{Resolver, Search};
 use synod_log::history::Range;
-use synod_log::resolver::{
-    JobPage, JobSearch, Lookahead, Postings, QueueProgress, Resolver, Search, skip_timers,
+use synod_log::queues::{
+    JobPage, JobPosition, JobSearch, Lookahead, Match, Postings, QueueAction, QueueOperation, QueueProgress,
+    skip_timers,
 };
-use synod_log::state_machine::queues::{JobPosition, Match, QueueAction, QueueOperation};
 use synod_log::value::{Entry, Operation};
 use synod_log::{Index, RequestId, Time};
 

@@ -7,7 +7,7 @@ use crate::violation::{Violation, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use synod_log::Index;
-use synod_log::history::{Lifetime, Rule, Selector};
+use synod_log::retention::{Lifetime, Rule, Selector};
 
 /// An entry, as one of its streams has it.
 #[derive(Clone, Debug)]

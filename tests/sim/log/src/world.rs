@@ -44,7 +44,7 @@ use crate::trace::Trace;
 use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_log::Genesis;
-use synod_log::configuration::Change;
+use synod_log::membership::Change;
 use synod_paxos::bounds::Bounds;
 use synod_paxos::status::MemberState;
 use synod_paxos::{

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_log::configuration::Change;
+use synod_log::membership::Change;
 use synod_log::query::TermKey;
 use synod_log::value::{Append, Operation};
 use synod_paxos::messages::{Counters, Nack, PreVote, PreVoteReply, ViewId};

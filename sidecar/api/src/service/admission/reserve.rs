@@ -1,10 +1,10 @@
 //! Which requests may use the disk's reserve, and how much of it (docs: storage.md, "A full disk").
 
 use std::collections::BTreeMap;
-use synod_log::state_machine::grants::Owner;
-use synod_log::state_machine::locks::LockAction;
-use synod_log::state_machine::queues::{QueueAction, Settlement};
-use synod_log::state_machine::schedules::ScheduleAction;
+use synod_log::grants::Owner;
+use synod_log::locks::LockAction;
+use synod_log::queues::{QueueAction, Settlement};
+use synod_log::schedules::ScheduleAction;
 use synod_log::value::{CheckpointOperation, ConsumerOperation, Operation};
 use synod_log::{Index, SystemState};
 

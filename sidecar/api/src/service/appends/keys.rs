@@ -3,7 +3,7 @@
 use crate::convert;
 use crate::service::read::consistency;
 use crate::service::{RequestContext, Service};
-use synod_log::resolver::KeyUse;
+use synod_log::appends::KeyUse;
 use synod_log::{Index, limits};
 use synod_member::failure::{self, Result};
 use synod_member::replica::log_view::{ReadView, with_view};

@@ -6,7 +6,7 @@ use futures::future::OptionFuture;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::Reply;
-use synod_log::state_machine::locks::{LockAction, LockOperation, LockRequest, LockStatus};
+use synod_log::locks::{LockAction, LockOperation, LockRequest, LockStatus};
 use synod_log::value::Operation;
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::{Handle, LockChanges, RequestError};

@@ -7,7 +7,7 @@ use super::read::consistency;
 use super::{RequestContext, ResponseStream, Service};
 use std::sync::Arc;
 use std::time::Duration;
-use synod_log::state_machine::locks::{LockAction, LockOperation, LockReply, LockStatus};
+use synod_log::locks::{LockAction, LockOperation, LockReply, LockStatus};
 use synod_log::value::Operation;
 use synod_log::{Reply, names};
 use synod_member::failure::{self, Result};

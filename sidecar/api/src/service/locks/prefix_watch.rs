@@ -7,7 +7,7 @@ use crate::service::read::consistency;
 use crate::service::{RequestContext, ResponseStream, Service};
 use std::sync::Arc;
 use std::time::Duration;
-use synod_log::state_machine::locks::HolderChanges;
+use synod_log::locks::HolderChanges;
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
 use synod_proto::v1::{LockChange, WatchLockPrefixRequest, WatchLockPrefixResponse};

@@ -12,8 +12,9 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
-use synod_log::resolver::{ClaimDemand, ClaimStep, Lookahead};
-use synod_log::state_machine::queues::{JobAction, JobFilter, Lease, QueueAction, Receipt, Scan, Settlement};
+use synod_log::queues::{
+    ClaimDemand, ClaimStep, JobAction, JobFilter, Lease, Lookahead, QueueAction, Receipt, Scan, Settlement,
+};
 use synod_log::{ClusterId, Index, limits};
 use synod_member::failure::{self, Result, ensure_active, ensure_writable};
 use synod_member::replica::driver::{Handle, RequestError};

@@ -2,7 +2,7 @@
 
 use crate::convert;
 use std::time::Duration;
-use synod_log::state_machine::queues::QueueConfig;
+use synod_log::queues::QueueConfig;
 use synod_member::failure::{self, Result};
 use synod_proto::v1;
 

@@ -9,9 +9,7 @@ use crate::service::{RequestContext, Service};
 use std::time::Duration;
 use synod_log::history::Range;
 use synod_log::query::Query;
-use synod_log::state_machine::queues::{
-    JobAction, QueueAction, QueueConfig, QueueReply, QueueUpdate, Seek, Withdrawal,
-};
+use synod_log::queues::{JobAction, QueueAction, QueueConfig, QueueReply, QueueUpdate, Seek, Withdrawal};
 use synod_log::{ApplyError, Index, Reply, limits};
 use synod_member::failure::{self, Result, ensure_active, ensure_writable};
 use synod_net::access::Permission;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use synod_log::Index;
 use synod_log::history::Range;
 use synod_log::query::{TermHash, TermQuery};
-use synod_log::resolver::{Postings, QueueProgress, TimerSearch, all_timers};
+use synod_log::queues::{Postings, QueueProgress, TimerSearch, all_timers};
 use synod_member::failure::Result;
 use synod_member::replica::log_view::{ReadError, ReadView, Searcher};
 use tokio::sync::Semaphore;

@@ -7,10 +7,10 @@ use crate::service::scope::Remote;
 use std::collections::{BTreeMap, BTreeSet};
 use synod_log::history::Range;
 use synod_log::query::{Query, TermQuery};
-use synod_log::resolver::{
-    JobPage, JobSearch, QueueProgress, TimerPage, TimerSearch, has_expired_since, skip_timers,
+use synod_log::queues::{
+    JobPage, JobPosition, JobSearch, Match, QueueProgress, TimerPage, TimerSearch, skip_timers,
 };
-use synod_log::state_machine::queues::{JobPosition, Match};
+use synod_log::reads::has_expired_since;
 use synod_log::value::LogEntry;
 use synod_log::{Index, Time};
 use synod_member::failure::Result;

@@ -25,11 +25,9 @@ use super::{RequestContext, Service};
 use crate::receipts;
 use status::QueueState;
 use std::collections::BTreeSet;
-use synod_log::resolver::DeletionScan;
+use synod_log::deletion::DeletionScan;
+use synod_log::queues::{JobFilter, Match, QueueAction, QueueOperation, QueueReply, Settlement};
 use synod_log::state_machine::Reply;
-use synod_log::state_machine::queues::{
-    JobFilter, Match, QueueAction, QueueOperation, QueueReply, Settlement,
-};
 use synod_log::value::Operation;
 use synod_log::{ApplyError, Index, limits};
 use synod_member::failure::{self, Result};

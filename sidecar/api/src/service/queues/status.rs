@@ -5,13 +5,12 @@ use super::jobs::JobReader;
 use super::strays::Strays;
 use super::{config, deaths};
 use std::sync::Arc;
+use synod_log::grants::Owner;
 use synod_log::history::Range;
-use synod_log::resolver::QueueProgress;
-use synod_log::state_machine::SystemState;
-use synod_log::state_machine::grants::Owner;
-use synod_log::state_machine::queues::{
-    GrantFreshness, GrantVersion, JobFilter, Queue, QueueAction, QueueConfig, QueueUpdate,
+use synod_log::queues::{
+    GrantFreshness, GrantVersion, JobFilter, Queue, QueueAction, QueueConfig, QueueProgress, QueueUpdate,
 };
+use synod_log::state_machine::SystemState;
 use synod_log::{ApplyError, Index};
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;

@@ -6,8 +6,7 @@
 
 use std::sync::Arc;
 use synod_log::Index;
-use synod_log::resolver::QueueProgress;
-use synod_log::state_machine::queues::Match;
+use synod_log::queues::{Match, QueueProgress};
 use synod_log::value::Entry;
 use synod_net::access::Grant;
 

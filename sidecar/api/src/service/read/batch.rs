@@ -7,7 +7,7 @@ use super::selection::{Mode, Selection};
 use crate::service::scope::Remote;
 use synod_log::Index;
 use synod_log::history::Range;
-use synod_log::resolver::StateFilter;
+use synod_log::reads::StateFilter;
 use synod_member::failure::Result;
 use synod_member::replica::driver::{Handle, PageSize};
 use synod_member::replica::log_view::{Page, ReadView, Scan};

@@ -26,7 +26,7 @@ mod tests {
     use prost::Message;
     use std::sync::Arc;
     use synod_log::Time;
-    use synod_log::due::Due;
+    use synod_log::timers::due::Due;
     use synod_log::value::{Entry, SystemEntryKind};
     use synod_proto::v1::{self, SubscribeResponse};
 

@@ -2,8 +2,8 @@
 
 use super::consistency;
 use crate::service::{RequestContext, Service};
-use synod_log::history::Footprint;
 use synod_log::query::{Query, QueryItem};
+use synod_log::retention::Footprint;
 use synod_log::value::Entry;
 use synod_log::{Index, limits};
 use synod_member::failure::{self, Result};

@@ -4,7 +4,7 @@ use super::pages::ITEM_OVERHEAD;
 use crate::service::scope::Remote;
 use bytes::Bytes;
 use parking_lot::MutexGuard;
-use synod_log::stream_cache::{CachedStream, StreamCache};
+use synod_log::reads::stream_cache::{CachedStream, StreamCache};
 use synod_log::value::LogEntry;
 use synod_log::{Index, limits};
 use synod_member::replica::driver::{Handle, PageSize};

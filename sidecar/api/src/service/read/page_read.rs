@@ -8,7 +8,7 @@ use crate::service::scope::Remote;
 use synod_files::index::Direction;
 use synod_log::Index;
 use synod_log::history::Range;
-use synod_log::resolver::{ReaderCopy, Reset, ResumeToken, StateFilter};
+use synod_log::reads::{ReaderCopy, Reset, ResumeToken, StateFilter};
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::{Handle, PageSize};
 use synod_member::replica::log_view::{ReadError, ReadView, Scan, with_view};

@@ -7,7 +7,7 @@ use crate::service::permits::Permit;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::history::Range;
-use synod_log::resolver::ResumeToken;
+use synod_log::reads::ResumeToken;
 use synod_log::{Index, Time};
 use synod_member::failure::{self, Result, ensure_active};
 use synod_member::replica::driver::{Handle, Position, StatusSummary, TailReader};

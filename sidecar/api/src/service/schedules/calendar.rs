@@ -7,7 +7,7 @@ use croner::{Cron, Weekday};
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
-use synod_log::resolver::Calendar;
+use synod_log::schedules::Calendar;
 use synod_log::{Time, limits};
 use synod_member::failure::{self, Result};
 

@@ -7,9 +7,8 @@ use super::read::consistency;
 use super::{RequestContext, Service};
 use crate::convert;
 use calendar::CronCalendar;
-use synod_log::resolver::Calendar;
-use synod_log::state_machine::schedules::{
-    MissedTicks, Schedule, ScheduleAction, ScheduleConfig, ScheduleOperation,
+use synod_log::schedules::{
+    Calendar, MissedTicks, Schedule, ScheduleAction, ScheduleConfig, ScheduleOperation,
 };
 use synod_log::value::{LogEntry, Operation};
 use synod_log::{Reply, Time, names};

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use synod_log::codec::{DecodeError, Reader, Writer};
+use synod_log::encoding::{DecodeError, Reader, Writer};
 use synod_log::{Digest, limits};
 
 /// Its last byte is the version of the format.

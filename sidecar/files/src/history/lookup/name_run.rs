@@ -12,7 +12,7 @@ use std::cmp::Ordering;
 use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
-use synod_log::codec::DecodeError;
+use synod_log::encoding::DecodeError;
 use synod_log::value::LogEntry;
 use synod_log::{Index, Time, limits};
 use tempfile::TempPath;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::Error;
 use synod_log::Slot;
-use synod_log::state_machine::ArchiveHold;
+use synod_log::backup::ArchiveHold;
 use synod_log::value::{ArchiveOperation, HistoryOperation, Operation};
 use synod_net::runtime::space::SpaceLevel;
 use tokio::time::{Instant, sleep};

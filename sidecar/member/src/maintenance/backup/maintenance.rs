@@ -7,7 +7,7 @@ use super::state::{Job, State, record_outcome};
 use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::{Archive, BranchId, Error, OBJECT_BYTES, Report, Result, Uploader, Verification};
-use synod_log::state_machine::history::KnownCopy;
+use synod_log::deletion::KnownCopy;
 use synod_log::value::HistoryOperation;
 use synod_net::runtime::clock;
 use synod_paxos::{Index, Slot, Time};

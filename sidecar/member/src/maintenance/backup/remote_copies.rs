@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::{Error, Result, check_remote_copy};
-use synod_log::history::{HistoryFile, RemoteCopy};
-use synod_log::state_machine::history::{HistoryOperation, RemoteCheck};
+use synod_log::history::{HistoryFile, HistoryOperation, RemoteCheck, RemoteCopy};
 use synod_net::runtime::backoff::Backoff;
 use tokio::time::{Instant, sleep};
 

@@ -2,7 +2,7 @@
 
 use super::config::ForcedTakeover;
 use super::state::State;
-use synod_log::state_machine::{Demotion, DemotionPhase};
+use synod_log::backup::{Demotion, DemotionPhase};
 use synod_log::value::{DemotionOperation, Operation};
 use synod_log::{Index, SystemState};
 use tokio::time::Instant;

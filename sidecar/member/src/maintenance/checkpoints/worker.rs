@@ -79,7 +79,7 @@ impl CheckpointWorker {
         }
     }
 
-    async fn sweep(&self, listed: synod_log::state_machine::Checkpoints) {
+    async fn sweep(&self, listed: synod_log::checkpoints::Checkpoints) {
         let this = self.checkpoints.clone();
         let old = run_blocking(move || this.0.store.sweep(&listed.by_name().collect())).await;
         if old.is_empty() {

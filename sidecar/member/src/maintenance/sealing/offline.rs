@@ -5,9 +5,8 @@ use crate::storage::LogReader;
 use std::path::{Path, PathBuf};
 use synod_files::history::{Cache, Direction, FileReader, FileWriter, WriteOptions};
 use synod_log::Index;
-use synod_log::history::{
-    Content, HistoryFile, Layout, Manifest, Range, Source, Storage, StreamSummary, Tombstones,
-};
+use synod_log::deletion::Tombstones;
+use synod_log::history::{Content, HistoryFile, Layout, Manifest, Range, Source, Storage, StreamSummary};
 use synod_log::query::TermHasher;
 use synod_log::value::LogEntry;
 use synod_paxos::recovery::{CommittedTask, Plan};

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 use synod_files::index::{Compactor, Span};
 use synod_log::Index;
-use synod_log::state_machine::history::Deletions;
+use synod_log::history::Deletions;
 use synod_net::runtime::blocking::run_blocking;
 use tokio::time::Instant;
 

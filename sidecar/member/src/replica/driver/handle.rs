@@ -18,11 +18,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use synod_archive::LogView;
+use synod_log::appends::{Search, SearchResult};
+use synod_log::backup::Demotion;
+use synod_log::checkpoints::Checkpoints;
+use synod_log::history;
+use synod_log::locks::HolderChanges;
 use synod_log::query::TermHasher;
-use synod_log::resolver::{Search, SearchResult};
-use synod_log::state_machine::locks::HolderChanges;
-use synod_log::state_machine::{ApplyError, Checkpoints, Demotion, Reply, SystemState, history};
-use synod_log::stream_cache::StreamCache;
+use synod_log::reads::stream_cache::StreamCache;
+use synod_log::state_machine::{ApplyError, Reply, SystemState};
 use synod_log::value::{Append, LogEntry, Operation};
 use synod_paxos::space::Volume;
 use synod_paxos::{

@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use synod_log::state_machine::grants::GrantName;
+use synod_log::grants::GrantName;
 use synod_log::value::{Append, Operation};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

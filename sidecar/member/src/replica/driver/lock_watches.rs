@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
-use synod_log::state_machine::locks::{HolderChanges, LockStatus, Locks};
+use synod_log::locks::{HolderChanges, LockStatus, Locks};
 use tokio::sync::watch;
 
 /// A lock's state when its token last changed; `None` if none was published yet.

@@ -34,7 +34,12 @@ pub use peers::Identity;
 pub(crate) use peers::Link;
 pub use reports::{ApplicationState, BrokenLink, ClusterHistory, StatusReport, StatusSummary};
 pub use slot_reads::PageSize;
+use synod_log::appends::{Resolver, Search, Step};
+use synod_log::checkpoints::Checkpoints;
+use synod_log::encoding::DecodeError;
 use synod_log::query::TermKey;
+use synod_log::state_machine::SystemState;
+use synod_log::value::{Operation, SessionOperation};
 
 use crate::replica::files::store::HistoryStore;
 use crate::replica::memory_budget::MemoryBudget;
@@ -49,11 +54,6 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, mpsc as blocking};
 use std::thread::JoinHandle;
 use std::time::Duration;
-use synod_log::codec::DecodeError;
-use synod_log::resolver::{Resolver, Search, Step};
-use synod_log::state_machine::Checkpoints;
-use synod_log::state_machine::SystemState;
-use synod_log::value::{Operation, SessionOperation};
 use synod_net::runtime::clock;
 use synod_paxos::{
     Applied, DurableState, Incoming, Input, Instant, MemberId, Node, Notice, Output, Rejection, RequestId,

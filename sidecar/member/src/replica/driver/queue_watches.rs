@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
-use synod_log::state_machine::queues::{Cursor, JobPosition, Queue};
+use synod_log::queues::{Cursor, JobPosition, Queue};
 use synod_log::{Slot, SystemState};
 use tokio::sync::watch;
 

@@ -5,7 +5,7 @@ use super::pending::{Pending, Reply};
 use super::reports::{ApplicationState, ClusterHistory, StatusReport};
 use std::sync::atomic::Ordering;
 use synod_log::ApplyError;
-use synod_log::resolver::{Cancellation, Completion};
+use synod_log::appends::{Cancellation, Completion};
 use synod_net::runtime::clock;
 use synod_paxos::{Input, Rejection, RequestId};
 

@@ -3,8 +3,8 @@
 use parking_lot::{RwLock, RwLockReadGuard};
 use std::sync::Arc;
 use synod_log::Index;
-use synod_log::history::Tombstones;
-use synod_log::state_machine::history::History;
+use synod_log::deletion::Tombstones;
+use synod_log::history::History;
 use synod_log::value::Entry;
 use synod_paxos::Applied;
 use tokio::sync::watch;

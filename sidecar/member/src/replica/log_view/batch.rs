@@ -8,7 +8,7 @@ use super::search::{Candidates, Scan, Searcher};
 use super::view::{ReadError, ReadView};
 use synod_log::history::Range;
 use synod_log::query::{QueryItem, TermQuery};
-use synod_log::resolver::StateFilter;
+use synod_log::reads::StateFilter;
 use synod_log::value::LogEntry;
 use synod_log::{Index, limits};
 use tokio::time::Instant;

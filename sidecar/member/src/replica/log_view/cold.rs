@@ -11,8 +11,8 @@ use std::time::Duration;
 use synod_archive::Error;
 use synod_files::history::{BlockLocation, FileReader};
 use synod_files::index::Direction;
-use synod_log::history::{self, HistoryFile, LocalCopy, Manifest, RemoteCopy};
-use synod_log::{Digest, Index};
+use synod_log::history::{HistoryFile, LocalCopy, Manifest, RemoteCopy};
+use synod_log::{Digest, Index, history};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 

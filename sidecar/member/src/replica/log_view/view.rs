@@ -10,8 +10,7 @@ use std::time::Duration;
 use synod_files::history::FileReader;
 use synod_files::index::Direction;
 use synod_log::Index;
-use synod_log::history::{HistoryFile, LocalCopy, Range};
-use synod_log::state_machine::history::History;
+use synod_log::history::{History, HistoryFile, LocalCopy, Range};
 use synod_log::value::{Entry, LogEntry};
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use crate::types::Slot;
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
 use core::fmt;
-use synod_log::codec::DecodeError;
+use synod_log::encoding::DecodeError;
 use synod_log::value::Value;
 
 /// Maximum number of values, since each takes more memory than its bytes. Other slots are decoded when they are

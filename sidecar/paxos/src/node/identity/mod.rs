@@ -20,7 +20,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use incarnations::Successors;
-use synod_log::genesis::Genesis;
+use synod_log::membership::Genesis;
 use synod_log::state_machine::SystemState;
 
 /// Number of election timeouts that a start waits for peers that do not respond.

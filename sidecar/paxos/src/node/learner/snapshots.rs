@@ -16,9 +16,10 @@ use crate::types::{Instant, MemberId, Slot};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use synod_log::codec::DecodeError;
+use synod_log::encoding::DecodeError;
 use synod_log::limits;
-use synod_log::state_machine::{SnapshotPoint, SystemState};
+use synod_log::retention::SnapshotPoint;
+use synod_log::state_machine::SystemState;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Number of heartbeat intervals after which an unused snapshot is dropped from memory.
@@ -458,7 +459,7 @@ impl Node {
         self.step_down("a snapshot shows that the log advanced without this leader");
         inject!(
             SnapshotWithoutSessions,
-            *system.tamper().sessions = synod_log::state_machine::sessions::Sessions::default()
+            *system.tamper().sessions = synod_log::sessions::Sessions::default()
         );
         inject!(SnapshotWithoutConfiguration, system.tamper().configurations.forget_pending(slot));
         inject!(SessionRowLost, system.tamper().sessions.drop_one_outcome());

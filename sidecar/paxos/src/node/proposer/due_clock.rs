@@ -3,7 +3,8 @@
 use crate::node::Node;
 use crate::types::{Instant, Time};
 use alloc::vec::Vec;
-use synod_log::due::{self, ClockReading};
+use synod_log::timers::due;
+use synod_log::timers::due::ClockReading;
 use synod_log::value::{ClockOperation, Command, Operation, Value};
 
 /// The least step of the due clock while the disks are full, in microseconds. Each takes a slot of the reserve.

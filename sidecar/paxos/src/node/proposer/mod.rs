@@ -32,7 +32,7 @@ use read_rounds::LeaderReads;
 use retention::{Housekeeping, TrimContext};
 use slow_leader::DiskMonitor;
 use stall::StallMonitor;
-use synod_log::configuration::Configuration;
+use synod_log::membership::Configuration;
 use synod_log::value::Value;
 use window_budget::WindowBudget;
 

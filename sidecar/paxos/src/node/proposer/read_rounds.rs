@@ -7,7 +7,7 @@ use crate::node::Node;
 use crate::types::{Instant, MemberId, RequestId, Slot};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
-use synod_log::configuration::Configuration;
+use synod_log::membership::Configuration;
 
 /// The most requests that wait for a round, beside one for each member. It is reached only while no round confirms any.
 const MAX_QUEUED_READS: usize = 4_096;

@@ -9,7 +9,8 @@ use crate::types::{Ballot, Instant, MemberId, Slot};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
-use synod_log::state_machine::{SnapshotPoint, SystemState};
+use synod_log::retention::SnapshotPoint;
+use synod_log::state_machine::SystemState;
 use synod_log::value::{Operation, Value};
 
 /// A member that catches up delays the trim until the log holds this many times its retention, or the distance

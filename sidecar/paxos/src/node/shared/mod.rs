@@ -18,8 +18,8 @@ use disk::Disk;
 use latency::Latency;
 use random::Random;
 use space::Space;
-use synod_log::codec::DecodeError;
-use synod_log::configuration::Configuration;
+use synod_log::encoding::DecodeError;
+use synod_log::membership::Configuration;
 use synod_log::settings::ElectionSettings;
 use synod_log::state_machine::SystemState;
 

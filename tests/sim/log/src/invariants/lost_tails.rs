@@ -7,7 +7,7 @@ use crate::disk::{SimDisk, Vote};
 use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_log::SystemState;
-use synod_log::configuration::ConfigurationHistory;
+use synod_log::membership::ConfigurationHistory;
 use synod_paxos::{DurableState, MemberId, Slot};
 
 /// The votes that disks have lost.

@@ -3,7 +3,7 @@
 
 use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
-use synod_log::configuration::ConfigurationHistory;
+use synod_log::membership::ConfigurationHistory;
 use synod_log::{MemberId, Slot};
 
 /// The highest chosen prefix that each disk ever had.
@@ -22,7 +22,7 @@ impl Retirement {
     /// # Errors
     /// Returns a violation if its vote may still be needed.
     pub fn check(&self, member: MemberId, configurations: &ConfigurationHistory) -> Result<(), Violation> {
-        let gone = |c: &&synod_log::configuration::Configuration| {
+        let gone = |c: &&synod_log::membership::Configuration| {
             c.removed.as_ref().is_some_and(|(removed, _)| *removed == member)
         };
         let Some(without) = configurations.all().iter().find(gone) else {

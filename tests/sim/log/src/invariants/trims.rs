@@ -6,7 +6,7 @@ use crate::random::nanos;
 use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_log::SystemState;
-use synod_log::state_machine::SnapshotPoint;
+use synod_log::retention::SnapshotPoint;
 use synod_log::value::Value;
 use synod_paxos::messages::HeartbeatReply;
 use synod_paxos::{Ballot, MemberId, Message, Slot, SlotRecord};

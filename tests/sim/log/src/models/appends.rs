@@ -8,7 +8,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::query::QueryItem;
-use synod_log::state_machine::sessions::IdentityRejected;
+use synod_log::sessions::IdentityRejected;
 use synod_log::value::{Condition, Identity, Operation};
 use synod_log::{ApplyError, Index, Reply, RequestId, SystemState};
 

@@ -10,8 +10,8 @@ use crate::terms::HASHER;
 use crate::violation::{Violation, ensure};
 use std::collections::BTreeMap;
 use synod_log::Index;
-use synod_log::resolver::Source;
-use synod_log::stream_cache::{CachedStream, StreamCache};
+use synod_log::reads::Source;
+use synod_log::reads::stream_cache::{CachedStream, StreamCache};
 use synod_log::value::{Append, Condition, LogEntry};
 
 /// Small enough for evictions, and for streams that outgrow their share.

@@ -6,8 +6,8 @@ use crate::coverage::{Case, Coverage};
 use crate::violation::{Violation, ensure};
 use std::collections::BTreeSet;
 use synod_log::Index;
-use synod_log::state_machine::history::FollowUp;
-use synod_log::state_machine::queues::Queue;
+use synod_log::deletion::FollowUp;
+use synod_log::queues::Queue;
 use synod_log::value::Entry;
 
 #[derive(Debug, Default)]

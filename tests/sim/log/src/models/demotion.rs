@@ -2,7 +2,8 @@
 
 use super::transition::Transition;
 use crate::violation::{Violation, ensure};
-use synod_log::state_machine::DemotionPhase::{self, Committed, Forced, Prepared};
+use synod_log::backup::DemotionPhase;
+use synod_log::backup::DemotionPhase::{Committed, Forced, Prepared};
 use synod_log::value::{DemotionOperation, Operation};
 use synod_log::{ApplyError, ClusterId};
 

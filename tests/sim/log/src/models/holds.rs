@@ -6,7 +6,7 @@ use crate::coverage::{Case, Coverage};
 use crate::violation::{Violation, ensure};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_log::state_machine::grants::{GrantName, Owner};
+use synod_log::grants::{GrantName, Owner};
 use synod_log::value::{GrantOperation, Operation};
 use synod_log::{Index, SystemState};
 

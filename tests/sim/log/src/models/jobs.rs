@@ -9,8 +9,8 @@ use crate::terms::HASHER;
 use crate::violation::{Violation, ensure, violation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use synod_log::state_machine::grants::Owner;
-use synod_log::state_machine::queues::{
+use synod_log::grants::Owner;
+use synod_log::queues::{
     JobAction, JobOutcome, Lease, Match, Queue, QueueAction, QueueConfig, QueueOperation, QueueReply,
     Receipt, Seek, Settlement,
 };

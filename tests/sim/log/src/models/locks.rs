@@ -6,8 +6,8 @@ use crate::clocks::Clocks;
 use crate::coverage::{Case, Coverage};
 use crate::violation::{Violation, ensure};
 use std::time::Duration;
-use synod_log::state_machine::grants::Owner;
-use synod_log::state_machine::locks::{LockAction, LockRequest};
+use synod_log::grants::Owner;
+use synod_log::locks::{LockAction, LockRequest};
 use synod_log::value::{DemotionOperation, Operation, Value};
 use synod_log::{ApplyError, MemberId, SystemState};
 

@@ -10,9 +10,9 @@ use crate::terms::HASHER;
 use crate::violation::{Violation, ensure};
 use std::collections::BTreeMap;
 use synod_log::Index;
-use synod_log::history::Footprint;
 use synod_log::query::{Query, QueryItem};
-use synod_log::resolver::{ReaderCopy, ResumeToken, Source, StateFilter};
+use synod_log::reads::{ReaderCopy, ResumeToken, Source, StateFilter};
+use synod_log::retention::Footprint;
 
 /// For each reader of a kind: in how many of a thousand transitions it makes a request.
 const RATES: [u64; 8] = [2, 4, 4, 8, 15, 30, 60, 200];

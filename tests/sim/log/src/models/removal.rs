@@ -9,9 +9,10 @@ use crate::operation_kinds::entry_kind;
 use crate::stream_model::StreamModel;
 use crate::violation::{Violation, ensure};
 use std::time::Duration;
-use synod_log::history::{Lifetime, Range};
+use synod_log::deletion::{FollowUp, Lane};
+use synod_log::history::{AcceptedLoss, Range};
 use synod_log::query::QueryItem;
-use synod_log::state_machine::history::{AcceptedLoss, FollowUp, Lane};
+use synod_log::retention::Lifetime;
 use synod_log::value::{Entry, HistoryOperation, SystemEntryKind};
 use synod_log::{Index, SystemState};
 

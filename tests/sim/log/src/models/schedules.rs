@@ -5,9 +5,8 @@ use crate::coverage::{Case, Coverage};
 use crate::violation::{Violation, ensure, violation};
 use std::collections::BTreeMap;
 use synod_log::Time;
-use synod_log::resolver::Calendar;
-use synod_log::state_machine::grants::Owner;
-use synod_log::state_machine::schedules::{MissedTicks, ScheduleAction, ScheduleOperation};
+use synod_log::grants::Owner;
+use synod_log::schedules::{Calendar, MissedTicks, ScheduleAction, ScheduleOperation};
 use synod_log::value::{Entry, Operation};
 
 /// The time between two ticks, and that after which a tick counts as missed, in microseconds.

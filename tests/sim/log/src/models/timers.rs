@@ -4,10 +4,10 @@ use super::removal::Change;
 use super::transition::{Intent, Transition};
 use crate::violation::{Violation, ensure};
 use std::collections::BTreeMap;
-use synod_log::due::{self, Due};
-use synod_log::resolver::TimerSearch;
-use synod_log::state_machine::grants::Owner;
-use synod_log::state_machine::queues::JobPosition;
+use synod_log::grants::Owner;
+use synod_log::queues::{JobPosition, TimerSearch};
+use synod_log::timers::due;
+use synod_log::timers::due::Due;
 use synod_log::value::Entry;
 use synod_log::{Index, Time};
 

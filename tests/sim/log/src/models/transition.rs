@@ -3,11 +3,11 @@
 use crate::clocks::Clocks;
 use crate::files::LogView;
 use crate::resolver::original_request;
-use synod_log::due::Due;
+use synod_log::deletion::FollowUp;
+use synod_log::grants::Owner;
 use synod_log::query::QueryItem;
 use synod_log::state_machine::CommandOutcome;
-use synod_log::state_machine::grants::Owner;
-use synod_log::state_machine::history::FollowUp;
+use synod_log::timers::due::Due;
 use synod_log::value::{Command, Condition, Entry, GrantOperation, HistoryOperation, Operation};
 use synod_log::{ApplyError, Index, Reply, RequestId, SystemState};
 

@@ -5,7 +5,7 @@ use crate::violation::{Violation, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_log::Reply;
 use synod_log::query::TermHash;
-use synod_log::state_machine::queues::{JobState, Queue, QueueReply};
+use synod_log::queues::{JobState, Queue, QueueReply};
 use synod_log::value::Operation;
 
 /// The jobs of a group that come back from a backoff or as dead letters share a turn, and the workloads allow three of each.

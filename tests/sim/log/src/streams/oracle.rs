@@ -6,8 +6,8 @@ use crate::coverage::{Coverage, Rule};
 use crate::violation::{Violation, violation};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use synod_log::queues::{QueueAction, QueueOperation, QueueReply};
 use synod_log::state_machine::Effect;
-use synod_log::state_machine::queues::{QueueAction, QueueOperation, QueueReply};
 use synod_log::value::{Append, Condition, Entry, Operation, Preconditions, Stub, Value};
 use synod_log::{ApplyError, Index, Reply, SystemState};
 

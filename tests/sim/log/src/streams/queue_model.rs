@@ -5,9 +5,7 @@ use crate::violation::{Violation, violation};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::Index;
-use synod_log::state_machine::queues::{
-    Lease, Match, Queue, QueueAction, QueueConfig, QueueReply, Receipt, Settlement,
-};
+use synod_log::queues::{Lease, Match, Queue, QueueAction, QueueConfig, QueueReply, Receipt, Settlement};
 use synod_log::value::Entry;
 
 #[derive(Clone, Debug, Default)]

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use synod_log::Index;
 use synod_log::query::{Query, QueryItem, TermHash, TermQuery};
-use synod_log::state_machine::queues::{Acknowledgement, QueueAction, QueueConfig, Receipt, Settlement};
+use synod_log::queues::{Acknowledgement, QueueAction, QueueConfig, Receipt, Settlement};
 use synod_log::value::{Condition, Entry, Preconditions};
 
 /// Number of queues; the odd ones have ordered groups.

@@ -4,7 +4,7 @@ use super::client::{Client, Request, Requests};
 use crate::mix::Workload;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_log::state_machine::grants::Share;
+use synod_log::grants::Share;
 use synod_log::value::{
     ArchiveOperation, Checkpoint, CheckpointOperation, ConsumerOperation, DemotionOperation, GrantOperation,
     HistoryOperation, Operation,

@@ -5,10 +5,9 @@ use super::client::{Client, Request};
 use super::coordination::on_schedule;
 use super::jobs::claim;
 use crate::resolver::on_queue;
-use synod_log::resolver::QueueProgress;
-use synod_log::state_machine::history::PurgeDelay;
-use synod_log::state_machine::queues::{JobAction, Queue, QueueAction, QueueUpdate, Receipt, Settlement};
-use synod_log::state_machine::schedules::ScheduleAction;
+use synod_log::deletion::PurgeDelay;
+use synod_log::queues::{JobAction, Queue, QueueAction, QueueProgress, QueueUpdate, Receipt, Settlement};
+use synod_log::schedules::ScheduleAction;
 use synod_log::value::{CheckpointOperation, ConsumerOperation, DemotionOperation, Operation};
 use synod_log::{MemberId, Time};
 

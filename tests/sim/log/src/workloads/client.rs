@@ -9,7 +9,7 @@ use crate::resolver::ResolverState;
 use crate::terms::HASHER;
 use bytes::Bytes;
 use synod_log::query::{Query, QueryItem};
-use synod_log::state_machine::queues::Receipt;
+use synod_log::queues::Receipt;
 use synod_log::value::{Append, Condition, Entry, Operation};
 use synod_log::{Index, MemberId, SystemState};
 

@@ -5,8 +5,8 @@ use crate::models::schedules::Periodic;
 use crate::random::Random;
 use std::time::Duration;
 use synod_log::SessionId;
-use synod_log::state_machine::locks::{LockAction, LockOperation, LockRequest, LockToken};
-use synod_log::state_machine::schedules::{MissedTicks, ScheduleAction, ScheduleConfig, ScheduleOperation};
+use synod_log::locks::{LockAction, LockOperation, LockRequest, LockToken};
+use synod_log::schedules::{MissedTicks, ScheduleAction, ScheduleConfig, ScheduleOperation};
 use synod_log::value::{Operation, SessionOperation};
 
 const LOCK: &str = "lock";

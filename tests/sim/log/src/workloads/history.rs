@@ -5,9 +5,9 @@ use crate::mix::Workload;
 use crate::models::tables;
 use crate::terms::HASHER;
 use std::time::Duration;
-use synod_log::history::{Footprint, Lifetime, Policy, Rule, Selector};
+use synod_log::history::AcceptedLoss;
 use synod_log::query::{Query, QueryItem};
-use synod_log::state_machine::history::AcceptedLoss;
+use synod_log::retention::{Footprint, Lifetime, Policy, Rule, Selector};
 use synod_log::value::{Entry, HistoryOperation, Identity, Operation, SystemEntryKind};
 use synod_log::{Index, limits};
 

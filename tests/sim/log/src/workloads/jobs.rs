@@ -7,12 +7,12 @@ use crate::models::Intent;
 use crate::random::Random;
 use crate::resolver::{find_job, job_page, on_queue};
 use std::time::Duration;
-use synod_log::due::Due;
 use synod_log::query::{Query, QueryItem};
-use synod_log::resolver::{ClaimDemand, ClaimStep, QueueProgress};
-use synod_log::state_machine::queues::{
-    Acknowledgement, JobAction, Queue, QueueAction, QueueConfig, QueueUpdate, Seek, Settlement, Withdrawal,
+use synod_log::queues::{
+    Acknowledgement, ClaimDemand, ClaimStep, JobAction, Queue, QueueAction, QueueConfig, QueueProgress,
+    QueueUpdate, Seek, Settlement, Withdrawal,
 };
+use synod_log::timers::due::Due;
 use synod_log::value::{ClockOperation, Entry, Operation};
 use synod_log::{Index, Time};
 

@@ -10,7 +10,7 @@ use crate::oracle::Outcome;
 use crate::streams::requests::HeldJob;
 use crate::violation::Violation;
 use synod_log::ApplyError;
-use synod_log::state_machine::sessions::IdentityRejected;
+use synod_log::sessions::IdentityRejected;
 use synod_log::value::Entry;
 use synod_paxos::{Index, Input, MemberId, Rejection, RequestId};
 

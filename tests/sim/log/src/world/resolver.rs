@@ -8,10 +8,11 @@ use crate::resolver::{ATTEMPT_STEP, Batch, PendingClaim, entries};
 use crate::streams::requests::{QueueRequest, queue_config, queue_name};
 use crate::violation::{Violation, violation};
 use std::collections::BTreeMap;
-use synod_log::resolver::{
-    Cancellation, ClaimDemand, ClaimStep, Completion, JobPage, QueueProgress, SearchResult, Step,
+use synod_log::appends::{Cancellation, Completion, SearchResult, Step};
+use synod_log::queues::{
+    ClaimDemand, ClaimStep, JobPage, JobPosition, QueueAction, QueueOperation, QueueProgress, QueueReply,
+    Scan,
 };
-use synod_log::state_machine::queues::{JobPosition, QueueAction, QueueOperation, QueueReply, Scan};
 use synod_log::value::Operation;
 use synod_log::{ApplyError, Reply, Time};
 use synod_paxos::{Index, Input, MemberId, Node, Rejection, RequestId};

@@ -12,7 +12,7 @@ use crate::violation::{Violation, ensure, violation};
 use crate::workloads::cleanup::{self, Remedy, Unfinished};
 use crate::workloads::{Client, Generators, Memory, Request};
 use std::time::Duration;
-use synod_log::state_machine::queues::QueueReply;
+use synod_log::queues::QueueReply;
 use synod_log::value::Operation;
 use synod_log::{ApplyError, MemberId, Reply, RequestId, Time};
 use synod_paxos::{Input, Rejection};

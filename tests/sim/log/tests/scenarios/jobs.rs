@@ -2,8 +2,7 @@
 
 use super::*;
 use synod_log::limits;
-use synod_log::resolver::Lookahead;
-use synod_log::state_machine::queues::{JobOutcome, Lease, QueueUpdate, Seek, Settlement};
+use synod_log::queues::{JobOutcome, Lease, Lookahead, QueueUpdate, Seek, Settlement};
 use synod_sim::maintenance::{claim_scan, death_reports};
 
 const DAY: Duration = Duration::from_secs(86_400);

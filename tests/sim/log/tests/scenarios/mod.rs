@@ -4,18 +4,18 @@ mod jobs;
 mod removal;
 
 use std::time::Duration;
-use synod_log::configuration::{Change, ConfigurationEntry};
-use synod_log::due::{ClockReading, Due, delay_start};
-use synod_log::history::{Lifetime, Policy, Rule, Selector};
+use synod_log::appends::{Resolver, Step};
+use synod_log::history::{AcceptedLoss, Local, Report, Work};
+use synod_log::membership::{Change, ConfigurationEntry};
 use synod_log::query::{Query, QueryItem};
-use synod_log::resolver::{QueueProgress, Resolver, Step};
-use synod_log::state_machine::Effect;
-use synod_log::state_machine::history::{AcceptedLoss, Local, Report, Work};
-use synod_log::state_machine::queues::{
-    Acknowledgement, JobAction, Match, Queue, QueueAction, QueueConfig, QueueOperation, QueueReply, Scan,
-    Withdrawal,
+use synod_log::queues::{
+    Acknowledgement, JobAction, Match, Queue, QueueAction, QueueConfig, QueueOperation, QueueProgress,
+    QueueReply, Scan, Withdrawal,
 };
-use synod_log::state_machine::schedules::{MissedTicks, ScheduleAction, ScheduleConfig, ScheduleOperation};
+use synod_log::retention::{Lifetime, Policy, Rule, Selector};
+use synod_log::schedules::{MissedTicks, ScheduleAction, ScheduleConfig, ScheduleOperation};
+use synod_log::state_machine::Effect;
+use synod_log::timers::due::{ClockReading, Due, delay_start};
 use synod_log::value::{
     Append, ClockOperation, Condition, ConsumerOperation, Entry, GrantOperation, HistoryOperation, LogEntry,
     Operation, SystemEntryKind, Value,
@@ -480,7 +480,7 @@ fn indexes_stay_valid_through_switchovers_but_not_through_a_restore() {
     let [first, second, third, restored, last] = [1, 2, 3, 4, 5].map(|byte| synod_log::ClusterId([byte; 16]));
     let mut log = Log::new();
     let mut switch_over = |source, successor| {
-        let operation = synod_log::state_machine::ProvenanceOperation::Continue { source, successor };
+        let operation = synod_log::backup::ProvenanceOperation::Continue { source, successor };
         log.apply(Operation::Provenance(operation)).unwrap();
         log.state.provenance().succession.clone()
     };

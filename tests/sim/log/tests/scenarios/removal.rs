@@ -1,9 +1,9 @@
 //! Where expiry, deletion and their follow-up meet each other or a bound.
 
 use super::*;
-use synod_log::history::Footprint;
 use synod_log::query::{TermHash, TermQuery};
-use synod_log::resolver::{ReaderCopy, Reset, ResumeToken, StateFilter};
+use synod_log::reads::{ReaderCopy, Reset, ResumeToken, StateFilter};
+use synod_log::retention::Footprint;
 
 const HOUR: Duration = Duration::from_hours(1);
 
@@ -376,7 +376,7 @@ fn a_floor_is_never_early_and_at_most_a_twentieth_late() {
 
 #[test]
 fn an_expired_entry_is_neither_cached_nor_remembered() {
-    use synod_log::stream_cache::{CachedStream, StreamCache};
+    use synod_log::reads::stream_cache::{CachedStream, StreamCache};
     let rules = [jobs_expire(), category("a", Lifetime::Forever), category("b", Lifetime::MaxAge(HOUR))];
     for (event_type, tag, expires) in [("job", "a:1", true), ("x", "b:1", true), ("x", "a:1", false)] {
         let mut log = Log::with_rules(&rules);

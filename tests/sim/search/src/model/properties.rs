@@ -13,7 +13,7 @@ use super::{Model, State};
 use crate::verdict::Verdict;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
-use synod_log::configuration::Change;
+use synod_log::membership::Change;
 use synod_log::state_machine::SystemState;
 use synod_log::value::{Operation, Value};
 use synod_log::{Ballot, MemberId, Slot};

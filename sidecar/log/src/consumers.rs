@@ -1,0 +1,291 @@
+//! Consumers: named positions in the log, past which it is not trimmed (docs: socket.md, "Consumers").
+
+use crate::arithmetic::Minus;
+use crate::grants::Owner;
+use crate::names::NameError;
+use crate::settings::Settings;
+use crate::state_machine::{ApplyError, CommandError, Context, Reply};
+use crate::types::Index;
+use crate::violation::{Violation, ensure, ensure_le};
+use crate::{limits, names};
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use core::time::Duration;
+use minicbor::{Decode, Encode};
+
+/// An operation on a consumer.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
+pub enum ConsumerOperation {
+    /// Registers a consumer or moves it forward; it never moves back. The log is not trimmed past it.
+    #[n(0)]
+    Set {
+        /// Its name, 1 to [`limits::NAME_BYTES`] bytes.
+        #[n(0)]
+        name: String,
+        /// The last index that its owner has processed.
+        #[n(1)]
+        index: Index,
+    },
+    /// Moves a registered consumer forward. A removed consumer stays removed.
+    #[n(1)]
+    Advance {
+        /// Its name.
+        #[n(0)]
+        name: String,
+        /// The last index that its owner has processed.
+        #[n(1)]
+        index: Index,
+    },
+    /// Moves a registered consumer to any index in the log, also back.
+    #[n(2)]
+    Seek {
+        /// Its name.
+        #[n(0)]
+        name: String,
+        /// The last index that its owner now counts as processed.
+        #[n(1)]
+        index: Index,
+    },
+    /// Like [`Self::Set`], and removes the consumer when its owner was inactive for `expiry` of log
+    /// time.
+    #[n(3)]
+    Lease {
+        /// Its name.
+        #[n(0)]
+        name: String,
+        /// The last index that its owner has processed.
+        #[n(1)]
+        index: Index,
+        /// A duration within [`limits::CONSUMER_EXPIRY`]; zero: the consumer no longer expires.
+        #[n(2)]
+        expiry: Duration,
+    },
+    /// Removes a consumer.
+    #[n(4)]
+    Remove {
+        /// Its name.
+        #[n(0)]
+        name: String,
+    },
+}
+
+impl ConsumerOperation {
+    /// The consumer's name.
+    pub fn name(&self) -> &str {
+        let (Self::Set { name, .. }
+        | Self::Advance { name, .. }
+        | Self::Seek { name, .. }
+        | Self::Lease { name, .. }
+        | Self::Remove { name }) = self;
+        name
+    }
+
+    pub(crate) fn level(&self) -> u32 {
+        match self {
+            Self::Set { .. }
+            | Self::Advance { .. }
+            | Self::Seek { .. }
+            | Self::Lease { .. }
+            | Self::Remove { .. } => Settings::MIN_FORMAT_LEVEL,
+        }
+    }
+
+    /// Checks a requested operation. The rule for names applies only where a consumer may be created.
+    pub(crate) fn validate(&self) -> Result<(), CommandError> {
+        match self {
+            Self::Set { name, .. } => Ok(names::check(name)?),
+            Self::Lease { name, expiry, .. } => {
+                names::check(name)?;
+                let is_valid = expiry.is_zero() || limits::CONSUMER_EXPIRY.contains(expiry);
+                if is_valid { Ok(()) } else { Err(CommandError::Expiry) }
+            }
+            Self::Advance { .. } | Self::Seek { .. } | Self::Remove { .. } => self.check_readable(),
+        }
+    }
+
+    pub(crate) fn check_readable(&self) -> Result<(), CommandError> {
+        match self.name().len() {
+            0 => Err(NameError::Empty.into()),
+            1..=limits::NAME_BYTES => Ok(()),
+            bytes => Err(NameError::TooLong { bytes }.into()),
+        }
+    }
+}
+
+/// When a consumer is removed, in log time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+struct Lease {
+    #[n(0)]
+    expiry: Duration,
+    /// Log time of the last operation on the consumer.
+    #[n(1)]
+    renewed: Duration,
+}
+
+/// The registered consumers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Consumers {
+    /// The last index that each has processed, by name.
+    #[n(0)]
+    pub positions: BTreeMap<String, Index>,
+    /// The leases of those that expire.
+    #[n(1)]
+    leases: BTreeMap<String, Lease>,
+    /// The grants that registered them; local clients are left out.
+    #[cbor(n(2), with = "crate::encoding::shared")]
+    owners: BTreeMap<String, Owner>,
+    /// For those that have exceeded their grant's retention hold: the last index that was removed ahead of them.
+    #[n(3)]
+    overrun: BTreeMap<String, Index>,
+}
+
+impl Consumers {
+    /// The name and the expiry of each consumer that has one.
+    pub fn expiries(&self) -> impl Iterator<Item = (&String, Duration)> {
+        self.leases.iter().map(|(name, lease)| (name, lease.expiry))
+    }
+
+    /// The shortest time after which a consumer expires; `None` if none does.
+    pub fn shortest_expiry(&self) -> Option<Duration> {
+        self.leases.values().map(|lease| lease.expiry).min()
+    }
+
+    /// The name, the owner and the position of each consumer.
+    pub(crate) fn holds(&self) -> impl Iterator<Item = (&str, &Owner, Index)> {
+        self.positions
+            .iter()
+            .map(|(name, index)| (name.as_str(), self.owners.get(name).unwrap_or(&None), *index))
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) {
+        self.positions.remove(name);
+        self.leases.remove(name);
+        self.owners.remove(name);
+        self.overrun.remove(name);
+    }
+
+    /// Marks the consumers that had not reached a removed entry.
+    pub(crate) fn note_overrun(&mut self, removed: Index) {
+        for (name, _) in self.positions.iter().filter(|(_, position)| **position < removed) {
+            let last = self.overrun.entry(name.clone()).or_default();
+            *last = removed.max(*last);
+        }
+    }
+
+    /// Checks that a consumer has missed no entry.
+    ///
+    /// # Errors
+    /// [`ApplyError::Compacted`] if it may have, until it is moved by a seek.
+    pub fn check_intact(&self, name: &str) -> Result<(), ApplyError> {
+        self.overrun.get(name).map_or(Ok(()), |last| Err(ApplyError::Compacted { first: last.next() }))
+    }
+
+    /// Returns the position after the operation, or `None` if there is no consumer then.
+    fn decide(&self, operation: &ConsumerOperation, context: &Context) -> Result<Option<Index>, ApplyError> {
+        use ConsumerOperation as Op;
+        match (operation, self.positions.get(operation.name())) {
+            (Op::Remove { .. }, _) => Ok(None),
+            (Op::Advance { name, .. } | Op::Seek { name, .. }, None) => {
+                Err(ApplyError::NoSuchConsumer { name: name.clone() })
+            }
+            (Op::Seek { index, .. }, Some(_)) => context.check_retained(*index).map(|()| Some(*index)),
+            (Op::Set { index, .. } | Op::Advance { index, .. } | Op::Lease { index, .. }, Some(position)) => {
+                if index > position {
+                    self.check_intact(operation.name())?;
+                }
+                match *index > context.last_index {
+                    true => Err(ApplyError::BeyondTail { tail: context.last_index }),
+                    false => Ok(Some(*index.max(position))),
+                }
+            }
+            (Op::Set { index, .. } | Op::Lease { index, .. }, None) => {
+                context.check_retained(*index)?;
+                let owner = context.owner();
+                let own = self.owners.values().filter(|other| **other == owner).count();
+                match context.admits(own + 1, self.positions.len().minus(own), limits::CONSUMERS) {
+                    true => Ok(Some(*index)),
+                    false => Err(ApplyError::TooManyConsumers),
+                }
+            }
+        }
+    }
+
+    /// The response to an operation that changes nothing.
+    pub(crate) fn no_op_outcome(
+        &self,
+        operation: &ConsumerOperation,
+        context: &Context,
+    ) -> Option<Result<Reply, ApplyError>> {
+        let name = operation.name();
+        let renews = self.leases.contains_key(name)
+            || self.overrun.contains_key(name) && matches!(operation, ConsumerOperation::Seek { .. })
+            || matches!(operation, ConsumerOperation::Lease { expiry, .. } if !expiry.is_zero());
+        match self.decide(operation, context) {
+            Ok(next) if renews || next.as_ref() != self.positions.get(name) => None,
+            unchanged => Some(unchanged.map(|next| next.map_or(Reply::ConsumerRemoved, Reply::ConsumerSet))),
+        }
+    }
+
+    pub(crate) fn apply(
+        &mut self,
+        operation: ConsumerOperation,
+        context: &Context,
+    ) -> Result<Reply, ApplyError> {
+        let name = operation.name();
+        let Some(index) = self.decide(&operation, context)? else {
+            self.remove(name);
+            return Ok(Reply::ConsumerRemoved);
+        };
+        self.renew(name, context.now);
+        if matches!(operation, ConsumerOperation::Seek { .. }) {
+            self.overrun.remove(name);
+        }
+        if let ConsumerOperation::Lease { expiry, .. } = operation {
+            match expiry.is_zero() {
+                true => self.leases.remove(name),
+                false => self.leases.insert(name.into(), Lease { expiry, renewed: context.now }),
+            };
+        }
+        if self.positions.insert(name.into(), index).is_some() {
+            return Ok(Reply::ConsumerSet(index));
+        }
+        self.owners.extend(context.owner().map(|grant| (name.into(), Some(grant))));
+        Ok(Reply::ConsumerCreated(index))
+    }
+
+    fn renew(&mut self, name: &str, now: Duration) {
+        if let Some(lease) = self.leases.get_mut(name) {
+            lease.renewed = now;
+        }
+    }
+
+    /// Removes the consumers whose lease has expired at log time `now`, so that they no longer prevent a trim.
+    pub(crate) fn expire(&mut self, now: Duration) {
+        for (name, _) in self.leases.extract_if(.., |_, lease| now.minus(lease.renewed) >= lease.expiry) {
+            self.positions.remove(&name);
+            self.owners.remove(&name);
+            self.overrun.remove(&name);
+        }
+    }
+
+    pub(crate) fn check_invariants(&self, last_index: Index, log_time: Duration) -> Result<(), Violation> {
+        const PART: &str = "consumers";
+        ensure_le!(PART, self.positions.len(), limits::CONSUMERS);
+        for (name, index) in self.positions.iter().chain(&self.overrun) {
+            ensure!(PART, *index <= last_index, "{name} is at {index}, but the log ends at {last_index}");
+        }
+        // A new consumer with the same name would inherit them.
+        for name in self.leases.keys().chain(self.owners.keys()).chain(self.overrun.keys()) {
+            ensure!(
+                PART,
+                self.positions.contains_key(name),
+                "{name} is removed, but has a lease, an owner or a gap"
+            );
+        }
+        for lease in self.leases.values() {
+            ensure_le!(PART, lease.renewed, log_time);
+        }
+        Ok(())
+    }
+}

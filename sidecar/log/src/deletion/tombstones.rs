@@ -1,0 +1,93 @@
+//! The deletions that are not purged yet. Each member derives this table from its log.
+
+use crate::entry::{Entry, SystemEntryKind};
+use crate::terms::{NameDigest, erased_digests, name_digest};
+use crate::types::Index;
+use alloc::collections::BTreeSet;
+
+/// The tombstones that hide entries: about 40 bytes each, and at most [`TOMBSTONES`](crate::limits::TOMBSTONES).
+#[derive(Clone, Debug, Default)]
+pub struct Tombstones {
+    deleted: Table,
+    erased: Table,
+}
+
+type Table = BTreeSet<(NameDigest, Index)>;
+
+/// Whether the table has a tombstone of the stream in `(after, through]`.
+fn has(table: &Table, stream: &NameDigest, after: Index, through: Index) -> bool {
+    after < through && table.range((*stream, after.next())..=(*stream, through)).next().is_some()
+}
+
+impl Tombstones {
+    /// Records an applied entry if it is a deletion. Order and repetition do not matter.
+    pub fn add(&mut self, index: Index, entry: &Entry) {
+        let table = match entry.system_kind() {
+            Some(SystemEntryKind::Delete) => &mut self.deleted,
+            Some(SystemEntryKind::Erase) => &mut self.erased,
+            _ => return,
+        };
+        table.extend(entry.tag_bytes().map(|tag| (name_digest(tag), index)));
+        if entry.system_kind() == Some(SystemEntryKind::Erase) {
+            table.extend(entry.tags().flat_map(erased_digests).map(|digest| (digest, index)));
+        }
+    }
+
+    /// Forgets the tombstones up to [`Manifest::purged_through`](crate::history::Manifest::purged_through).
+    pub fn prune(&mut self, purged_through: Index) {
+        for table in [&mut self.deleted, &mut self.erased] {
+            table.retain(|(_, index)| *index > purged_through);
+        }
+    }
+
+    /// The number of tombstones.
+    pub fn len(&self) -> usize {
+        self.deleted.len() + self.erased.len()
+    }
+
+    /// Whether nothing is hidden.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Whether the stream was deleted or erased in `(after, through]`.
+    pub(crate) fn ends(&self, stream: &NameDigest, after: Index, through: Index) -> bool {
+        [&self.deleted, &self.erased].iter().any(|table| has(table, stream, after, through))
+    }
+
+    /// The entry as a reader sees it; `None` if it is gone.
+    #[inline]
+    pub fn view(&self, index: Index, entry: Entry) -> Option<Entry> {
+        self.view_at(index, entry, Index(u64::MAX))
+    }
+
+    /// As [`Tombstones::view`], with only the deletions up to `through`.
+    ///
+    /// Take an entry with the tags `user:1` and `order:9`. Deleting `user:1` leaves it in `order:9`, with its payload. Erasing
+    /// `user:1` leaves it there redacted. Once both streams are deleted or erased, it is gone.
+    pub fn view_at(&self, index: Index, mut entry: Entry, through: Index) -> Option<Entry> {
+        match entry.system_kind() {
+            // The stub of a removed entry.
+            Some(SystemEntryKind::KeyOnly) => return None,
+            // Subscribers must see each deletion, even if the stream was deleted again since.
+            Some(kind) if kind.is_deletion() => return Some(entry),
+            _ => {}
+        }
+        if self.is_empty() || index >= through {
+            return Some(entry);
+        }
+        let has_ended = |stream: &NameDigest| self.ends(stream, index, through);
+        // The marker names its stream, and the tombstone tells readers more than it did.
+        if entry.redacted_stream().is_some_and(|tag| has_ended(&name_digest(tag.as_bytes()))) {
+            return None;
+        }
+        if entry.tag_bytes().any(|tag| has_ended(&name_digest(tag))) {
+            inject!(DeletionTakesOtherStreams, return None);
+            entry = entry.retain_tags(|stream| !has_ended(stream))?;
+        }
+        // The former tags are those taken just now, and those that earlier purges took.
+        let is_erased = entry.former_tags().iter().any(|stream| has(&self.erased, stream, index, through));
+        inject!(ErasureKeepsPayload, is_erased = false);
+        Some(if is_erased { entry.redacted() } else { entry })
+    }
+}

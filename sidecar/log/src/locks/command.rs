@@ -1,0 +1,117 @@
+//! The operations on locks, and their bounds.
+
+use crate::state_machine::CommandError;
+use crate::{limits, names};
+use alloc::string::String;
+use bytes::Bytes;
+use core::time::Duration;
+use minicbor::{Decode, Encode};
+
+/// One acquisition of a lock, which an append may require.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct LockToken {
+    /// The lock's name.
+    #[n(0)]
+    pub name: String,
+    /// Its fencing token.
+    #[n(1)]
+    pub token: u64,
+}
+
+/// What a client that wants a lock says of itself.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct LockRequest {
+    /// The id by which retries are recognized.
+    #[n(0)]
+    pub holder: String,
+    /// What others see while it holds the lock.
+    #[cbor(n(1), with = "crate::encoding::byte_string")]
+    pub value: Bytes,
+    /// How long it holds the lock, or waits for it, without a renewal.
+    #[n(2)]
+    pub ttl: Duration,
+    /// A random number for each RPC.
+    #[n(3)]
+    pub nonce: u64,
+}
+
+/// An operation on one lock.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct LockOperation {
+    /// The lock's name.
+    #[n(0)]
+    pub name: String,
+    /// What to do.
+    #[n(1)]
+    pub action: LockAction,
+}
+
+/// What to do with a lock.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
+pub enum LockAction {
+    /// Takes the lock if it is free. A repetition restarts the TTL.
+    #[n(0)]
+    Acquire {
+        /// The client.
+        #[n(0)]
+        request: LockRequest,
+        /// Whether it is a waiter from now on, if another one holds the lock.
+        #[n(1)]
+        waits: bool,
+    },
+    /// Restarts the TTL of the holder with this token.
+    #[n(1)]
+    Renew(#[n(0)] u64),
+    /// Removes the holder with this token.
+    #[n(2)]
+    Release(#[n(0)] u64),
+    /// Removes the holder or waiter with this id.
+    #[n(3)]
+    Leave(#[n(0)] String),
+    /// Undoes the acquisition of the RPC with this nonce, whose client is not told that it holds the lock.
+    #[n(4)]
+    Abandon(#[n(0)] u64),
+}
+
+fn check_holder(holder: &str) -> Result<(), CommandError> {
+    match holder.len() <= limits::LOCK_HOLDER_BYTES && names::check(holder).is_ok() {
+        true => Ok(()),
+        false => Err(CommandError::Field("`holder` has 1 to 64 bytes without control characters")),
+    }
+}
+
+impl LockRequest {
+    fn validate(&self) -> Result<(), CommandError> {
+        if !limits::LOCK_TTL.contains(&self.ttl) {
+            return Err(CommandError::Field("a lock's `ttl` must be between 1 s and 24 h"));
+        }
+        if self.value.len() > limits::LOCK_VALUE_BYTES {
+            return Err(CommandError::Field(
+                "a lock's `value` has at most 1 KiB: keep larger data in a table",
+            ));
+        }
+        check_holder(&self.holder)
+    }
+}
+
+impl LockOperation {
+    /// Size of the parts of variable size, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        self.name.len()
+            + match &self.action {
+                LockAction::Acquire { request, .. } => request.holder.len() + request.value.len(),
+                LockAction::Leave(holder) => holder.len(),
+                LockAction::Renew(_) | LockAction::Release(_) | LockAction::Abandon(_) => 0,
+            }
+    }
+
+    pub(crate) fn validate(&self) -> Result<(), CommandError> {
+        names::check(&self.name)?;
+        match &self.action {
+            LockAction::Acquire { request, .. } => request.validate(),
+            LockAction::Leave(holder) => check_holder(holder),
+            LockAction::Renew(_) | LockAction::Release(_) | LockAction::Abandon(_) => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! The invariants of the locks.
+
+use super::Locks;
+use crate::grants::Owner;
+use crate::limits;
+use crate::violation::{Violation, ensure, ensure_le};
+use alloc::collections::{BTreeMap, BTreeSet};
+
+impl Locks {
+    pub(crate) fn check_invariants(&self) -> Result<(), Violation> {
+        const PART: &str = "locks";
+        let mut expiries = BTreeSet::new();
+        let mut rows = BTreeMap::<Owner, usize>::new();
+        for (name, lock) in &self.by_name {
+            // The next holder must get a higher fencing token.
+            ensure_le!(PART, lock.token, self.last_token);
+            ensure!(PART, lock.token > 0 && !lock.contenders.is_empty(), "{name} has no holder");
+            ensure_le!(PART, lock.contenders.len(), 1 + limits::LOCK_WAITERS);
+            let mut holders = BTreeSet::new();
+            for contender in &lock.contenders {
+                ensure!(
+                    PART,
+                    holders.insert(&contender.request.holder),
+                    "{name} has the same contender twice"
+                );
+                *rows.entry(contender.owner.clone()).or_default() += 1;
+            }
+            expiries.extend(lock.next_expiry().map(|expiry| (expiry, name.clone())));
+        }
+        ensure!(PART, expiries == self.expiries && rows == self.rows, "their indexes differ from their rows");
+        ensure_le!(PART, rows.values().sum::<usize>(), limits::LOCK_ROWS);
+        Ok(())
+    }
+}

@@ -1,0 +1,156 @@
+//! Locks with fencing tokens (docs: decisions/0168).
+//!
+//! A lock is a queue of contenders, of which the first holds it. Each has a TTL in log time, which a handover does not
+//! restart, as with etcd's leases: so a client always knows a time before which its TTL did not begin.
+
+mod apply;
+mod changes;
+mod command;
+mod invariants;
+
+pub use crate::state_machine::{LockReply, LockStatus};
+pub use changes::{HolderChange, HolderChanges};
+pub use command::{LockAction, LockOperation, LockRequest, LockToken};
+
+use crate::arithmetic::log_time_after;
+use crate::grants::Owner;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::ops::Bound;
+use core::time::Duration;
+use minicbor::{Decode, Encode};
+
+/// A holder or a waiter.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+struct Contender {
+    /// Its first request, with the nonce of its last.
+    #[n(0)]
+    request: LockRequest,
+    #[cbor(n(1), with = "crate::encoding::shared")]
+    owner: Owner,
+    #[n(2)]
+    expires_at: Duration,
+    /// Whether it has had several RPCs, including renewals. One may then have reported the acquisition that another abandons.
+    #[n(3)]
+    has_other_requests: bool,
+}
+
+impl Contender {
+    fn renew(&mut self, now: Duration) {
+        self.expires_at = log_time_after(now, self.request.ttl);
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+struct Lock {
+    /// The token of the first contender.
+    #[n(0)]
+    token: u64,
+    /// In the order of their arrival.
+    #[n(1)]
+    contenders: Vec<Contender>,
+}
+
+impl Lock {
+    fn next_expiry(&self) -> Option<Duration> {
+        self.contenders.iter().map(|contender| contender.expires_at).min()
+    }
+
+    fn status(&self) -> LockStatus {
+        let Some((holder, waiters)) = self.contenders.split_first() else { return LockStatus::default() };
+        let LockRequest { holder, value, ttl, .. } = holder.request.clone();
+        LockStatus { token: self.token, holder, value, ttl, waiters: waiters.len() as u32 }
+    }
+}
+
+/// The locks that are held.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Locks {
+    #[n(0)]
+    by_name: BTreeMap<String, Lock>,
+    /// The newest token of any lock, so that a free lock needs no row.
+    #[n(1)]
+    last_token: u64,
+    /// The next expiry in each lock. Derived.
+    #[cbor(skip)]
+    expiries: BTreeSet<(Duration, String)>,
+    /// The number of contenders of each owner that has any. Derived.
+    #[cbor(skip)]
+    rows: BTreeMap<Owner, usize>,
+    #[cbor(skip)]
+    changes: HolderChanges,
+}
+
+impl Locks {
+    /// The state of a lock, which may be free.
+    pub fn status(&self, name: &str) -> LockStatus {
+        self.by_name.get(name).map(Lock::status).unwrap_or_default()
+    }
+
+    /// The current token of a lock; `None` if it is free.
+    pub fn token(&self, name: &str) -> Option<u64> {
+        self.by_name.get(name).map(|lock| lock.token)
+    }
+
+    /// Whether the lock is held under `token`, and the holder's last acquisition had `nonce`. No other request can then abandon it.
+    pub fn is_held_by_request(&self, name: &str, token: u64, nonce: u64) -> bool {
+        let Some(lock) = self.by_name.get(name) else { return false };
+        lock.token == token && lock.contenders.first().is_some_and(|holder| holder.request.nonce == nonce)
+    }
+
+    /// The names of the held locks that begin with `prefix` and sort after `after`, in order.
+    pub fn names<'a>(&'a self, prefix: &'a str, after: &str) -> impl Iterator<Item = &'a String> {
+        let start = if after < prefix { Bound::Included(prefix) } else { Bound::Excluded(after) };
+        let names = self.by_name.range::<str, _>((start, Bound::Unbounded)).map(|(name, _)| name);
+        names.take_while(move |name| name.starts_with(prefix))
+    }
+
+    /// The recent arrivals and ends of holders.
+    pub fn changes(&self) -> &HolderChanges {
+        &self.changes
+    }
+
+    pub(crate) fn rebuild_indexes(&mut self) {
+        for (name, lock) in &self.by_name {
+            self.expiries.extend(lock.next_expiry().map(|expiry| (expiry, name.clone())));
+            for contender in &lock.contenders {
+                *self.rows.entry(contender.owner.clone()).or_default() += 1;
+            }
+        }
+        self.forget_changes();
+    }
+
+    fn forget_changes(&mut self) {
+        self.changes = HolderChanges::starting_at(self.last_token, self.held());
+    }
+
+    /// The number of held locks.
+    pub fn held(&self) -> usize {
+        self.by_name.len()
+    }
+
+    /// The number of waiters.
+    pub fn waiters(&self) -> usize {
+        self.rows.values().sum::<usize>() - self.held()
+    }
+
+    /// The newest token of any lock.
+    pub fn last_token(&self) -> u64 {
+        self.last_token
+    }
+
+    /// The log time at which the next holder or waiter expires.
+    pub fn next_expiry(&self) -> Option<Duration> {
+        self.expiries.first().map(|(time, _)| *time)
+    }
+
+    pub(crate) fn rows_by_owner(&self) -> &BTreeMap<Owner, usize> {
+        &self.rows
+    }
+
+    pub(crate) fn is_current(&self, LockToken { name, token }: &LockToken) -> bool {
+        inject!(OldLockTokenPasses, return self.token(name).is_some());
+        self.token(name) == Some(*token)
+    }
+}

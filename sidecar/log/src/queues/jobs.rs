@@ -1,0 +1,334 @@
+//! The table of a queue's unfinished jobs, with the indexes that find the next available one and the next timeout.
+
+use super::filter::Backlog;
+use super::job::{Job, JobState};
+use crate::arithmetic::Minus;
+use crate::query::TermHash;
+use crate::types::Index;
+use alloc::collections::{BTreeMap, BTreeSet};
+use core::ops::Bound;
+use core::time::Duration;
+use minicbor::{Decode, Encode};
+
+/// A job's turn and index, which give the order of leases.
+type Rank = (u64, Index);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Group {
+    jobs: BTreeSet<Index>,
+    ready: BTreeSet<Rank>,
+    leased: usize,
+    /// Number of dead letters that it waits for.
+    dead: usize,
+    /// The job that it has among the candidates.
+    candidate: Option<Rank>,
+    /// Number of further jobs that could be leased together with that one.
+    followers: usize,
+}
+
+impl Group {
+    /// The job to lease next, if the group may start one now.
+    fn next_job(&self, rows: &BTreeMap<Index, Job>, limit: usize) -> Option<Rank> {
+        // Requeued dead letters, or a lowered limit, can give a group more rows than may run.
+        let is_full = self.leased >= limit;
+        inject!(GroupLeasedTwice, is_full = false);
+        inject!(GroupExceedsLimit, is_full = is_full && limit == 1);
+        if is_full {
+            return None;
+        }
+        if limit > 1 {
+            return if self.dead == 0 { self.ready.first().copied() } else { None };
+        }
+        // In an ordered group, no job overtakes the oldest one's backoff.
+        let (index, oldest) = rows.get_key_value(self.jobs.first()?)?;
+        (oldest.state == JobState::Ready).then_some((oldest.turn, *index))
+    }
+}
+
+/// The ready jobs that are in no group, and the next job of each group that may start one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Candidates {
+    /// Those that are no suspects, and the first suspect unless one is leased.
+    available: BTreeSet<Rank>,
+    suspects: BTreeSet<Rank>,
+    leased_suspects: usize,
+}
+
+impl Candidates {
+    fn insert(&mut self, rank: Rank, is_suspect: bool) {
+        if is_suspect {
+            self.update_suspects(|all| _ = all.suspects.insert(rank));
+        } else {
+            self.available.insert(rank);
+        }
+    }
+
+    fn remove(&mut self, rank: Rank) {
+        self.available.remove(&rank);
+        self.update_suspects(|all| _ = all.suspects.remove(&rank));
+    }
+
+    /// Makes a change that may affect which suspect is available.
+    fn update_suspects(&mut self, change: impl FnOnce(&mut Candidates)) {
+        if let Some(oldest) = self.suspects.first() {
+            self.available.remove(oldest);
+        }
+        change(self);
+        if self.leased_suspects == 0 {
+            self.available.extend(self.suspects.first());
+        }
+    }
+}
+
+/// Jobs by index, and backlogs by group. All other fields are derived from them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Jobs {
+    #[n(0)]
+    rows: BTreeMap<Index, Job>,
+    #[n(1)]
+    backlogs: BTreeMap<TermHash, Backlog>,
+    /// See [`QueueConfig::max_per_group`](super::config::QueueConfig::max_per_group).
+    #[cbor(skip)]
+    max_per_group: usize,
+    /// The groups that have a backlog and wait for nothing but its next job.
+    #[cbor(skip)]
+    idle: BTreeSet<TermHash>,
+    /// Number of those that have no job in `rows`.
+    #[cbor(skip)]
+    bare_idle: usize,
+    /// The sum of the groups' `followers`.
+    #[cbor(skip)]
+    followers: usize,
+    /// Number of backlogs whose groups have no job in `rows`.
+    #[cbor(skip)]
+    bare_backlogs: usize,
+    /// Number of jobs in all backlogs.
+    #[cbor(skip)]
+    blocked: u64,
+    #[cbor(skip)]
+    cancelled: usize,
+    #[cbor(skip)]
+    candidates: Candidates,
+    /// The log time at which each lease or backoff ends.
+    #[cbor(skip)]
+    deadlines: BTreeSet<(Duration, Index)>,
+    #[cbor(skip)]
+    groups: BTreeMap<TermHash, Group>,
+    #[cbor(skip)]
+    leased: usize,
+}
+
+impl Jobs {
+    pub(super) fn new(max_per_group: u32) -> Jobs {
+        Jobs { max_per_group: max_per_group as usize, ..Jobs::default() }
+    }
+
+    /// All jobs, by index.
+    pub fn rows(&self) -> &BTreeMap<Index, Job> {
+        &self.rows
+    }
+
+    /// Number of jobs that their groups allow to be leased now.
+    pub fn available(&self) -> usize {
+        self.candidates.available.len() + self.followers
+    }
+
+    /// The job that a claim leases next.
+    pub(super) fn next_available(&self) -> Option<Index> {
+        self.candidates.available.first().map(|(_, index)| *index)
+    }
+
+    /// Number of jobs that are leased, or next in their groups. A group's further ready jobs do not count: retries and requeues can
+    /// bring many at once, which would keep other groups from getting rows.
+    pub(super) fn active(&self) -> usize {
+        self.leased + self.candidates.available.len()
+    }
+
+    /// What counts against `max_in_flight`: the active jobs, and one for each group that is about to get a row.
+    pub(super) fn in_flight(&self) -> usize {
+        self.active() + self.bare_idle
+    }
+
+    /// Whether a ready row must wait for other jobs of its group.
+    pub fn waits_for_group(&self, index: Index, job: &Job) -> bool {
+        let Some(group) = job.group.and_then(|group| self.groups.get(&group)) else { return false };
+        group.candidate.is_none_or(|(_, next)| next != index && group.followers == 0)
+    }
+
+    /// Number of leased jobs.
+    pub fn leased(&self) -> usize {
+        self.leased
+    }
+
+    /// Number of jobs that wait for the end of a backoff or a snooze.
+    pub fn retrying(&self) -> usize {
+        self.deadlines.len() - self.leased
+    }
+
+    /// Number of jobs that were cancelled and may still run.
+    pub fn cancelled(&self) -> usize {
+        self.cancelled
+    }
+
+    /// Number of jobs that wait for their groups without a row.
+    pub fn blocked(&self) -> u64 {
+        self.blocked
+    }
+
+    /// Number of rows in use. A group's job and its backlog share one.
+    pub fn used_rows(&self) -> usize {
+        self.rows.len() + self.bare_backlogs
+    }
+
+    /// The backlogs, by group.
+    pub fn backlogs(&self) -> &BTreeMap<TermHash, Backlog> {
+        &self.backlogs
+    }
+
+    /// The groups that can take the next job of their backlogs, in a cycle that ends with `last`.
+    pub(crate) fn idle_groups(&self, last: TermHash) -> impl Iterator<Item = (TermHash, Backlog)> {
+        let later = self.idle.range((Bound::Excluded(last), Bound::Unbounded));
+        later.chain(self.idle.range(..=last)).filter_map(|group| Some((*group, *self.backlogs.get(group)?)))
+    }
+
+    /// Whether the group has fewer rows than may run, and waits for no dead letter.
+    pub(super) fn has_room(&self, group: TermHash) -> bool {
+        self.groups.get(&group).is_none_or(|group| group.dead == 0 && group.jobs.len() < self.max_per_group)
+    }
+
+    /// The highest turn of the group's ready rows, if it has any.
+    pub(super) fn last_ready_turn(&self, group: TermHash) -> Option<u64> {
+        self.groups.get(&group)?.ready.last().map(|(turn, _)| *turn)
+    }
+
+    /// Whether a further job of this group must wait.
+    pub fn is_blocking(&self, group: TermHash) -> bool {
+        !self.has_room(group) || self.backlogs.contains_key(&group)
+    }
+
+    /// Replaces a group's backlog, or removes it if its range is now empty.
+    pub(super) fn set_backlog(&mut self, group: TermHash, backlog: Backlog) {
+        self.unindex_backlog(group);
+        if backlog.after.has_reached(backlog.through) {
+            self.backlogs.remove(&group);
+        } else {
+            self.backlogs.insert(group, backlog);
+        }
+        self.index_backlog(group);
+    }
+
+    /// Makes a group wait for one more dead letter.
+    pub(super) fn block_on_dead_letter(&mut self, group: TermHash) {
+        self.update_group(group, |group| group.dead += 1);
+    }
+
+    pub(super) fn unblock_from_dead_letter(&mut self, group: TermHash) {
+        self.update_group(group, |group| group.dead = group.dead.minus(1));
+    }
+
+    fn is_bare(&self, group: TermHash) -> bool {
+        self.groups.get(&group).is_none_or(|group| group.jobs.is_empty())
+    }
+
+    /// Adds a group's backlog to the derived fields. Each change of a group comes between `unindex_backlog` and this.
+    fn index_backlog(&mut self, group: TermHash) {
+        let Some(&backlog) = self.backlogs.get(&group) else { return };
+        self.blocked = self.blocked.wrapping_add(backlog.jobs);
+        self.bare_backlogs += usize::from(self.is_bare(group));
+        if self.has_room(group) && self.last_ready_turn(group).is_none() {
+            self.idle.insert(group);
+            self.bare_idle += usize::from(self.is_bare(group));
+        }
+    }
+
+    fn unindex_backlog(&mut self, group: TermHash) {
+        let Some(&backlog) = self.backlogs.get(&group) else { return };
+        self.blocked = self.blocked.wrapping_sub(backlog.jobs);
+        self.bare_backlogs -= usize::from(self.is_bare(group));
+        if self.idle.remove(&group) {
+            self.bare_idle -= usize::from(self.is_bare(group));
+        }
+    }
+
+    /// The lease or delay that ends first.
+    pub(super) fn next_deadline(&self) -> Option<(Duration, Index)> {
+        self.deadlines.first().copied()
+    }
+
+    /// Whether as many of the group's jobs are leased as may be.
+    pub(super) fn is_group_full(&self, group: Option<TermHash>) -> bool {
+        group
+            .and_then(|group| self.groups.get(&group))
+            .is_some_and(|group| group.leased >= self.max_per_group)
+    }
+
+    /// Adds a job that the table does not have.
+    pub(super) fn insert(&mut self, index: Index, job: Job) {
+        self.cancelled += usize::from(job.is_cancelled);
+        self.deadlines.extend(job.due().map(|due| (due, index)));
+        self.leased += usize::from(job.is_leased());
+        if job.is_suspect && job.is_leased() {
+            self.candidates.update_suspects(|all| all.leased_suspects += 1);
+        }
+        let (group, is_leased) = (job.group, job.is_leased());
+        let ready = (job.state == JobState::Ready).then_some((job.turn, index));
+        if let (None, Some(rank)) = (group, ready) {
+            self.candidates.insert(rank, job.is_suspect);
+        }
+        self.rows.insert(index, job);
+        if let Some(term) = group {
+            self.update_group(term, |group| {
+                group.jobs.insert(index);
+                group.ready.extend(ready);
+                group.leased += usize::from(is_leased);
+            });
+        }
+    }
+
+    pub(super) fn remove(&mut self, index: Index) -> Option<Job> {
+        let job = self.rows.remove(&index)?;
+        self.candidates.remove((job.turn, index));
+        if job.is_suspect && job.is_leased() {
+            self.candidates.update_suspects(|all| all.leased_suspects -= 1);
+        }
+        if let Some(due) = job.due() {
+            self.deadlines.remove(&(due, index));
+        }
+        self.leased -= usize::from(job.is_leased());
+        self.cancelled -= usize::from(job.is_cancelled);
+        if let Some(term) = job.group {
+            self.update_group(term, |group| {
+                group.jobs.remove(&index);
+                group.ready.remove(&(job.turn, index));
+                group.leased -= usize::from(job.is_leased());
+            });
+        }
+        Some(job)
+    }
+
+    /// Changes a group, and derives again which of its jobs can be leased.
+    fn update_group(&mut self, term: TermHash, change: impl FnOnce(&mut Group)) {
+        self.unindex_backlog(term);
+        let group = self.groups.entry(term).or_default();
+        if let Some(rank) = group.candidate {
+            self.candidates.remove(rank);
+        }
+        self.followers -= core::mem::take(&mut group.followers);
+        change(group);
+        group.candidate = group.next_job(&self.rows, self.max_per_group);
+        if let Some(rank @ (_, index)) = group.candidate {
+            let is_suspect = self.rows.get(&index).is_some_and(|job| job.is_suspect);
+            self.candidates.insert(rank, is_suspect);
+            // A suspect may have to wait, and then its followers do too.
+            if !is_suspect {
+                let free_slots = self.max_per_group.saturating_sub(group.leased);
+                group.followers = group.ready.len().min(free_slots).saturating_sub(1);
+            }
+        }
+        self.followers += group.followers;
+        if group.jobs.is_empty() && group.dead == 0 {
+            self.groups.remove(&term);
+        }
+        self.index_backlog(term);
+    }
+}

@@ -1,0 +1,9 @@
+//! The searches of the log that queues need, because apply cannot read entries.
+
+mod claims;
+mod deaths;
+mod job_index;
+
+pub use claims::{ClaimDemand, ClaimStep, JobPage, JobSearch, Lookahead, QueueProgress};
+pub use deaths::DeathScan;
+pub use job_index::{Markers, Postings, TimerPage, TimerSearch, all_timers, skip_timers};

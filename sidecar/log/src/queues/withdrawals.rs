@@ -1,0 +1,94 @@
+//! Cancels or expedites jobs as part of an append, whose first entry is the marker for those without a row (docs:
+//! protocol.md, "Operations on jobs").
+
+use super::command::{JobAction, QueueAction, QueueOperation, Withdrawal};
+use super::filter::Match;
+use crate::appends::Append;
+use crate::entry::{Entry, SystemEntryKind};
+use crate::state_machine::{ApplyError, CommandError, Operation, SystemState};
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+impl Append {
+    /// Makes the withdrawal a part of this append.
+    pub fn set_withdrawal(&mut self, withdrawal: Withdrawal) {
+        if let Some(first) = self.entries.first_mut().filter(|_| !withdrawal.pending.is_empty()) {
+            first.set_withdrawn(
+                withdrawal.id,
+                &Vec::from_iter(withdrawal.pending.iter().map(Match::position)),
+            );
+        }
+        self.preconditions.get_or_insert_default().withdrawal = Some(withdrawal);
+    }
+
+    /// The jobs that the append cancels or expedites, if there are any.
+    pub fn withdrawal(&self) -> Option<&Withdrawal> {
+        self.preconditions.as_ref()?.withdrawal.as_ref()
+    }
+
+    /// Whether it exists only for its withdrawal. Its reply is then the number of jobs.
+    pub fn is_withdrawal_record(&self) -> bool {
+        self.withdrawal().is_some()
+            && self.entries.iter().all(|entry| entry.system_kind() == Some(SystemEntryKind::Withdrawal))
+    }
+}
+
+impl From<Withdrawal> for Operation {
+    /// The withdrawal on its own. It appends an entry only if it needs a marker.
+    fn from(withdrawal: Withdrawal) -> Operation {
+        if withdrawal.pending.is_empty() {
+            let action = QueueAction::Jobs {
+                action: withdrawal.action,
+                indexes: withdrawal.indexes,
+                generation: withdrawal.id.max(withdrawal.last_seek),
+            };
+            return Operation::Queue(Box::new(QueueOperation { name: withdrawal.queue, action }));
+        }
+        let event_type = match withdrawal.action {
+            JobAction::Cancel => "synod.cancel",
+            JobAction::RetryNow => "synod.retry",
+        };
+        // Both types are valid.
+        let entry = Entry::default().with_tags(event_type, &[]).unwrap_or_default();
+        let mut append = Append {
+            entries: [entry.with_system_kind(SystemEntryKind::Withdrawal)].into(),
+            ..Append::plain(Vec::new())
+        };
+        append.set_withdrawal(withdrawal);
+        Operation::Append(append)
+    }
+}
+
+impl SystemState {
+    /// Returns the jobs that still have neither a row nor a marker.
+    pub(crate) fn check_withdrawal(&self, withdrawal: &Withdrawal) -> Result<Vec<Match>, ApplyError> {
+        let name = &withdrawal.queue;
+        let queue =
+            self.queues.all().get(name).ok_or_else(|| ApplyError::NoSuchQueue { name: name.clone() })?;
+        if (queue.id, queue.last_seek) != (withdrawal.id, withdrawal.last_seek) {
+            return Err(ApplyError::Recheck);
+        }
+        let mut pending = Vec::new();
+        for job in withdrawal.pending.iter().filter(|job| queue.is_pending(job)) {
+            let is_withdrawn = queue.is_withdrawn(job.index, withdrawal.checked, &self.conflicts)?;
+            inject!(WithdrawnTwice, is_withdrawn = false);
+            if !is_withdrawn {
+                pending.push(*job);
+            }
+        }
+        if withdrawal.action == JobAction::RetryNow && pending.len() > queue.free_expedited() {
+            let rule = "at most `max_in_flight`, and at most 1,000, scheduled jobs can wait to run early: retry fewer, or \
+                        wait for the workers";
+            return Err(CommandError::Queue(rule).into());
+        }
+        Ok(pending)
+    }
+
+    /// The number of jobs that the append's withdrawal would change.
+    pub(crate) fn count_withdrawn(&self, append: &Append) -> Result<u32, ApplyError> {
+        let Some(withdrawal) = append.withdrawal() else { return Ok(0) };
+        let queue = self.queues.all().get(&withdrawal.queue);
+        let rows = queue.map_or(0, |queue| queue.count_affected(withdrawal.action, &withdrawal.indexes));
+        Ok(rows + self.check_withdrawal(withdrawal)?.len() as u32)
+    }
+}

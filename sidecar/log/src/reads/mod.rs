@@ -1,0 +1,20 @@
+//! What a read returns, once entries have expired or were deleted. The member does the I/O, as a [`Source`].
+//!
+//! | file | content |
+//! |---|---|
+//! | `state_filter` | the entries that make up the state of a stream |
+//! | `state_token` | whether a client's cached state is still valid |
+//! | `resume` | whether a reader that is behind can continue |
+//! | `stream_cache` | recently loaded streams |
+
+mod resume;
+mod source;
+mod state_filter;
+mod state_token;
+pub mod stream_cache;
+
+pub use resume::{ReaderCopy, Reset, ResumeToken};
+pub use source::{FirstMatch, RemoteStreams, Source};
+pub(crate) use source::{first_matches, page_of_matches};
+pub(crate) use state_filter::StreamIndex;
+pub use state_filter::{StateFilter, has_expired_since};

@@ -1,0 +1,305 @@
+//! The states of recently loaded streams, in the encoding in which they are sent (docs: decisions/0234).
+//!
+//! ```text
+//!   load --> get --hit--> the response
+//!             | miss
+//!           reserve --> the read from the disk --> fill          apply --> extends the stream, or ends its reservation
+//! ```
+//!
+//! The cache sees every applied entry, so a hit is the state at the last applied index. What else can change a stream is in
+//! [`History`], with which each hit is compared. So no rule, floor or deletion has to visit the cached streams.
+
+mod stream;
+
+pub use stream::{CachedStream, Encoder};
+
+use crate::entry::{Entry, LogEntry, SystemEntryKind};
+use crate::history::History;
+use crate::retention::Footprint;
+use crate::state_machine::SystemState;
+use crate::terms::{TermHash, TermHasher, erased_digests};
+use crate::types::{Index, Time};
+use crate::value::{Append, Identity, IndexCheck};
+use crate::violation::{Violation, ensure, ensure_le};
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The most memory of one stream, in bytes. A longer one needs several pages anyway.
+const MAX_STREAM_BYTES: usize = 320 << 10;
+/// The most bytes that apply copies for one entry, into all its streams together.
+const MAX_COPY_BYTES: usize = 64 << 10;
+/// An entry with more tags takes its streams out of the cache. Each copy encodes all tags, so their cost grows with the square.
+const MAX_COPIES: usize = 8;
+/// Approximate memory of a row beside its name and its entries.
+const ROW_OVERHEAD: usize = 256;
+/// The cache remembers one miss for this many bytes of its size.
+const BYTES_PER_MISS: usize = 4_096;
+/// The most recently used rows that one eviction passes over, which bounds its time.
+const MAX_SECOND_CHANCES: usize = 64;
+
+#[derive(Debug)]
+enum Content {
+    /// A load is reading the stream, which has no entry after this index.
+    Reserved(Index),
+    Filled(CachedStream),
+}
+
+#[derive(Debug)]
+struct Row {
+    tag: String,
+    generation: u64,
+    /// Whether it had a hit since the eviction last passed it.
+    was_used: bool,
+    content: Content,
+}
+
+impl Row {
+    fn bytes(&self) -> usize {
+        let content = if let Content::Filled(stream) = &self.content { stream.bytes() } else { 0 };
+        ROW_OVERHEAD + self.tag.len() + content
+    }
+}
+
+/// A bounded cache of stream states. Every `history` must be that of the last applied entry, or later.
+#[derive(Debug)]
+pub struct StreamCache {
+    /// By the term of the tag. Terms can collide, so each use compares the name. Unlike a hash table, a tree never pauses to grow.
+    rows: BTreeMap<TermHash, Box<Row>>,
+    /// `None` while the log's terms or the meaning of its rules may still change.
+    hasher: Option<TermHasher>,
+    through: Index,
+    /// Rows of other generations are out of date. Freeing them all at once would stall apply.
+    generation: u64,
+    bytes: usize,
+    max_bytes: usize,
+    /// Where the next eviction begins (the CLOCK algorithm).
+    hand: TermHash,
+    /// A direct-mapped set of recent misses; empty until the cache is full.
+    recent_misses: Vec<u64>,
+    misses: u64,
+    encode: Encoder,
+}
+
+impl StreamCache {
+    /// An empty cache of at most `max_bytes`.
+    pub fn new(max_bytes: usize, encode: Encoder) -> StreamCache {
+        StreamCache {
+            rows: BTreeMap::new(),
+            hasher: None,
+            through: Index(0),
+            generation: 0,
+            bytes: 0,
+            max_bytes,
+            hand: TermHash(0),
+            recent_misses: Vec::new(),
+            misses: 0,
+            encode,
+        }
+    }
+
+    /// The last applied index, at which a hit is its stream's state.
+    pub fn through(&self) -> Index {
+        self.through
+    }
+
+    /// Approximate memory in use, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Forgets all streams, and continues after this index: at a start, or after a snapshot.
+    pub fn reset(&mut self, through: Index) {
+        inject!(CacheSurvivesSnapshot, self.generation = self.generation.wrapping_sub(1));
+        self.generation = self.generation.wrapping_add(1);
+        self.through = through;
+    }
+
+    /// Begins to cache streams, once the log has had a leader.
+    pub fn enable_for(&mut self, state: &SystemState) {
+        self.hasher = state.final_hasher();
+    }
+
+    /// Takes the next applied entries.
+    pub fn apply(&mut self, entries: &[Entry], time: Option<Time>, history: &History) {
+        let first = self.through.next();
+        self.through = self.through.plus(entries.len() as u64);
+        let Some(hasher) = self.hasher.filter(|_| !self.rows.is_empty()) else { return };
+        for (index, entry) in (first.0..).map(Index).zip(entries) {
+            for tag in entry.tag_bytes() {
+                self.apply_to_row(hasher.tag(tag), tag, (index, time, entry), history);
+            }
+            // A restore erases streams of which it knows only the digest.
+            if entry.system_kind() == Some(SystemEntryKind::Erase)
+                && entry.tags().flat_map(erased_digests).count() > 1
+            {
+                self.reset(self.through);
+            }
+        }
+        self.evict();
+    }
+
+    fn apply_to_row(
+        &mut self,
+        term: TermHash,
+        tag: &[u8],
+        (index, time, entry): (Index, Option<Time>, &Entry),
+        history: &History,
+    ) {
+        let max_stream_bytes = self.max_stream_bytes();
+        let Some(row) = self.rows.get_mut(&term).filter(|row| row.tag.as_bytes() == tag) else { return };
+        let Content::Filled(stream) = &mut row.content else {
+            // The load that has reserved the row may lack this entry.
+            inject!(FillRacesWithApply, return);
+            return self.remove(term);
+        };
+        let copies = entry.tag_bytes().count();
+        let is_too_large = copies > MAX_COPIES
+            || entry.size() * copies > MAX_COPY_BYTES
+            || stream.bytes() + entry.size() > max_stream_bytes;
+        if entry.system_kind().is_some() || is_too_large || row.generation != self.generation {
+            return self.remove(term);
+        }
+        self.bytes -= stream.bytes();
+        stream.extend(&row.tag, index, &LogEntry { time, entry: entry.clone() }, history, self.encode);
+        self.bytes += stream.bytes();
+    }
+
+    /// The stream's state at [`StreamCache::through`], if it is cached and a load of it would succeed.
+    pub fn get(&mut self, tag: &str, history: &History) -> Option<&CachedStream> {
+        let hasher = self.hasher.filter(|_| history.min_state_index() <= self.through)?;
+        let row = self.rows.get_mut(&hasher.tag(tag))?;
+        let Content::Filled(stream) = &row.content else { return None };
+        let is_hit = row.tag == tag
+            && row.generation == self.generation
+            && stream.is_current(tag, history)
+            && !is_truncated(tag, history, hasher);
+        row.was_used = is_hit;
+        is_hit.then_some(stream)
+    }
+
+    /// Announces a load after a miss. Returns whether the cache wants its result, for which the load must read the log at least
+    /// up to [`StreamCache::through`].
+    pub fn reserve(&mut self, tag: &str) -> bool {
+        let Some(term) = self.hasher.map(|hasher| hasher.tag(tag)) else { return false };
+        match self.rows.get(&term) {
+            Some(row) if self.reserved_since(row, tag).is_some() => return true,
+            Some(_) => self.remove(term),
+            None => {
+                if !self.admits(term) {
+                    return false;
+                }
+            }
+        }
+        let content = Content::Reserved(self.through);
+        let row = Row { tag: tag.into(), generation: self.generation, was_used: false, content };
+        self.bytes += row.bytes();
+        self.rows.insert(term, Box::new(row));
+        self.evict();
+        true
+    }
+
+    /// Takes the whole state of a stream from a load that has succeeded at `through`, unless the stream has changed since.
+    pub fn fill(&mut self, tag: &str, stream: CachedStream, through: Index) {
+        let Some(term) = self.hasher.map(|hasher| hasher.tag(tag)) else { return };
+        let since = self.rows.get(&term).and_then(|row| self.reserved_since(row, tag));
+        let is_unchanged = since.is_some_and(|since| (since..=self.through).contains(&through));
+        if is_unchanged
+            && stream.bytes() <= self.max_stream_bytes()
+            && let Some(row) = self.rows.get_mut(&term)
+        {
+            self.bytes += stream.bytes();
+            row.content = Content::Filled(stream);
+            self.evict();
+        }
+    }
+
+    /// Gives an append the check that a search of the tag index would, if all that it needs is the version of a cached stream.
+    pub fn check_version(&mut self, append: &mut Append, history: &History) {
+        let needs_search = matches!(append.identity, Identity::Key { .. })
+            || append.ack().is_some()
+            || append.conditions().count() > 1;
+        let Some((tag, expected)) = append.expected_version().filter(|_| !needs_search) else { return };
+        let Some(version) = self.get(tag, history).map(CachedStream::version) else { return };
+        // A higher version is one that this member has yet to apply, or one of a stream that has ended. The search tells which.
+        if expected <= version {
+            let conflict = (expected < version).then_some(version);
+            append.set_check(IndexCheck {
+                change_count: history.change_count(),
+                through: self.through,
+                conflict,
+            });
+        }
+    }
+
+    /// Checks the accounting of memory.
+    ///
+    /// # Errors
+    /// The first invariant that does not hold.
+    pub fn check_invariants(&self) -> Result<(), Violation> {
+        const PART: &str = "stream cache";
+        let bytes: usize = self.rows.values().map(|row| row.bytes()).sum();
+        ensure!(PART, bytes == self.bytes, "its rows have {bytes} bytes, not {}", self.bytes);
+        ensure_le!(PART, self.bytes, self.max_bytes);
+        Ok(())
+    }
+
+    fn reserved_since(&self, row: &Row, tag: &str) -> Option<Index> {
+        let Content::Reserved(since) = row.content else { return None };
+        (row.tag == tag && row.generation == self.generation).then_some(since)
+    }
+
+    fn max_stream_bytes(&self) -> usize {
+        MAX_STREAM_BYTES.min(self.max_bytes / 8)
+    }
+
+    /// A full cache admits a stream only if it has missed recently, so that a job that loads every stream once evicts nothing.
+    fn admits(&mut self, term: TermHash) -> bool {
+        if self.bytes + 2 * self.max_stream_bytes() <= self.max_bytes {
+            return true;
+        }
+        let length = self.max_bytes / BYTES_PER_MISS + 1;
+        self.recent_misses.resize(length, 0);
+        let position = term.0 as usize % length;
+        if self.recent_misses[position] == term.0 {
+            return true;
+        }
+        // Only about half of the misses are recorded. Otherwise two streams that are loaded in turn, and share a position, would
+        // keep each other out forever.
+        self.misses = self.misses.wrapping_add(1);
+        if xxh3_64(&self.misses.to_le_bytes()) & 1 == 0 {
+            self.recent_misses[position] = term.0;
+        }
+        false
+    }
+
+    fn remove(&mut self, term: TermHash) {
+        self.bytes -= self.rows.remove(&term).map_or(0, |row| row.bytes());
+    }
+
+    fn evict(&mut self) {
+        let mut second_chances = 0;
+        while self.bytes > self.max_bytes {
+            let Some((&term, row)) = self.rows.range_mut(self.hand..).next() else {
+                self.hand = TermHash(0);
+                continue;
+            };
+            self.hand = TermHash(term.0.wrapping_add(1));
+            if core::mem::take(&mut row.was_used) && second_chances < MAX_SECOND_CHANCES {
+                second_chances += 1;
+            } else {
+                self.remove(term);
+                second_chances = 0;
+            }
+        }
+    }
+}
+
+/// Whether the default retention or a loss may have taken entries of the stream. Its load then fails.
+fn is_truncated(tag: &str, history: &History, hasher: TermHasher) -> bool {
+    inject!(CacheMissesTruncation, return false);
+    history.manifest.last_expired_by_default > Index(0)
+        && history.missing_match(&Footprint::of_stream(tag, hasher)) > Index(0)
+}

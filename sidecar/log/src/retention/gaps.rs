@@ -1,0 +1,299 @@
+//! What was removed from the log, by type and by category, so that a reader learns what it has missed (docs: history.md,
+//! "Readers that are behind").
+//!
+//! The log cannot remember each removed entry. It remembers the highest removed index for each name, which can only overstate a gap.
+
+use super::floors::{Floor, Floors};
+use crate::limits;
+use crate::query::{Query, TermQuery};
+use crate::terms::{TermHash, TermHasher, category_of};
+use crate::types::Index;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use minicbor::{Decode, Encode};
+
+/// The highest index of each kind of removal, among the entries with one name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Gap {
+    /// Removed or changed for any reason.
+    #[n(0)]
+    pub(crate) changed: Index,
+    /// Expired, other than by `keepLast`. For a category, the entries that expired only by their type do not count.
+    #[n(1)]
+    pub(crate) expired: Index,
+    /// For a category: expired only by its type.
+    #[n(2)]
+    pub(crate) hole: Index,
+    /// Removed by a rule that has since been loosened, so that the floors no longer show it.
+    #[n(3)]
+    pub(crate) by_former_rule: Index,
+    /// Dropped system entries, by kind.
+    #[n(4)]
+    pub(crate) expiry_marker: Index,
+    #[n(5)]
+    pub(crate) tombstone: Index,
+    #[n(6)]
+    pub(crate) redaction_marker: Index,
+    /// The manifest's `change_count` after the last removal of an expired entry or an expiry marker.
+    #[n(7)]
+    pub(crate) stamp: u64,
+}
+
+impl Gap {
+    pub(crate) fn changed(index: Index) -> Gap {
+        Gap { changed: index, ..Gap::default() }
+    }
+
+    fn join(&mut self, other: Gap) {
+        self.changed = self.changed.max(other.changed);
+        self.expired = self.expired.max(other.expired);
+        self.hole = self.hole.max(other.hole);
+        self.by_former_rule = self.by_former_rule.max(other.by_former_rule);
+        self.expiry_marker = self.expiry_marker.max(other.expiry_marker);
+        self.tombstone = self.tombstone.max(other.tombstone);
+        self.redaction_marker = self.redaction_marker.max(other.redaction_marker);
+        self.stamp = self.stamp.max(other.stamp);
+    }
+
+    fn stamped(self, stamp: u64) -> Gap {
+        if self.expired.max(self.expiry_marker) > Index(0) { Gap { stamp, ..self } } else { self }
+    }
+}
+
+/// Gaps by the term of a type or a category. Tags without a category have the empty one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct GapTable {
+    /// At most [`limits::GAP_NAMES`], beside the names that have rules.
+    #[n(0)]
+    rows: BTreeMap<TermHash, Gap>,
+    /// Shared by all names without a row.
+    #[n(1)]
+    others: Gap,
+    /// Of all categories together.
+    #[n(2)]
+    any_stream: Gap,
+}
+
+impl GapTable {
+    fn get(&self, name: TermHash) -> Gap {
+        self.rows.get(&name).copied().unwrap_or(self.others)
+    }
+
+    /// Clients choose the names, so the table can fill up. A name with a rule gets its own row even then.
+    pub(crate) fn add(&mut self, name: TermHash, has_rule: bool, gap: Gap) {
+        if has_rule || self.rows.len() < limits::GAP_NAMES || self.rows.contains_key(&name) {
+            self.rows.entry(name).or_insert(self.others).join(gap);
+        } else {
+            self.others.join(gap);
+        }
+    }
+
+    pub(crate) fn add_category(&mut self, name: TermHash, has_rule: bool, gap: Gap) {
+        self.add(name, has_rule, gap);
+        self.any_stream.join(gap);
+    }
+}
+
+/// The names by which removals can concern a query.
+#[derive(Clone, Debug, Default)]
+pub struct Footprint {
+    items: Vec<ItemNames>,
+}
+
+#[derive(Clone, Debug)]
+struct ItemNames {
+    /// A match has one of these types, if there are any, and a tag in each of these categories.
+    types: Vec<TermHash>,
+    categories: Vec<TermHash>,
+}
+
+impl Footprint {
+    /// The names in a query.
+    pub fn of(query: &Query, hasher: TermHasher) -> Footprint {
+        Footprint::of_terms(&query.terms(hasher), &query.categories(hasher), hasher)
+    }
+
+    /// The names in the query of one stream.
+    pub fn of_stream(tag: &str, hasher: TermHasher) -> Footprint {
+        let categories = Vec::from([hasher.category(category_of(tag).unwrap_or_default())]);
+        Footprint { items: Vec::from([ItemNames { types: Vec::new(), categories }]) }
+    }
+
+    /// The names in a condition. The hash of a tag does not tell its category, so `categories` has those of each item.
+    pub(crate) fn of_terms(query: &TermQuery, categories: &[Vec<TermHash>], hasher: TermHasher) -> Footprint {
+        let mut items = Vec::new();
+        for (position, item) in query.items.iter().enumerate() {
+            let mut categories = categories.get(position).cloned().unwrap_or_default();
+            if categories.len() < item.tags.len() {
+                categories.push(hasher.category(""));
+            }
+            items.push(ItemNames { types: item.types.clone(), categories });
+        }
+        Footprint { items }
+    }
+
+    pub(crate) fn matches_all(&self) -> bool {
+        self.items.is_empty()
+    }
+
+    /// Leaves out the items of one tag, for which the stream's head or tombstone stands in for all earlier entries.
+    pub(crate) fn without_whole_streams(mut self) -> Footprint {
+        self.items.retain(|item| !item.types.is_empty() || item.categories.len() > 1);
+        self
+    }
+
+    /// Keeps the items of only types.
+    pub(crate) fn without_tags(mut self) -> Footprint {
+        self.items.retain(|item| item.categories.is_empty());
+        self
+    }
+
+    fn highest(&self, of_item: impl Fn(&ItemNames) -> Index) -> Index {
+        self.items.iter().map(of_item).max().unwrap_or_default()
+    }
+}
+
+impl ItemNames {
+    /// Given a bound on the indexes of some entries for each name, the bound for those that match this item.
+    fn bound(&self, of_name: impl Fn(TermHash) -> Index) -> Index {
+        let by_type = self.types.iter().map(|name| of_name(*name)).max();
+        self.categories.iter().map(|name| of_name(*name)).chain(by_type).min().unwrap_or_default()
+    }
+}
+
+/// The entries that are missing from the log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Gaps {
+    #[n(0)]
+    pub(crate) table: GapTable,
+    /// For each name with a rule: the default retention may have removed its entries up to this index, before it had the rule.
+    /// It is 0 once an administrator has accepted that.
+    #[n(1)]
+    pub(crate) protected_after: BTreeMap<TermHash, Index>,
+    /// The highest index that the default retention has removed. `None` until the first loss: the manifest's watermark, which
+    /// counts losses too, is the same until then.
+    #[n(2)]
+    pub(crate) truncated_through: Option<Index>,
+    /// The highest index that was ever lost.
+    #[n(3)]
+    pub(crate) lost_through: Index,
+    /// The highest lost index whose loss no administrator has accepted.
+    #[n(4)]
+    pub unaccepted_loss: Index,
+    /// The ids of the queues that had no unfinished job among those entries.
+    #[n(5)]
+    pub(crate) spared_queues: Vec<u64>,
+    /// Whether a rule has kept an entry that the default retention would have removed, or may yet remove.
+    #[n(6)]
+    pub has_kept_by_rule: bool,
+}
+
+impl Gaps {
+    /// Adds what a task has removed. `stamp` is the manifest's new `change_count`.
+    pub(crate) fn merge(&mut self, removed: &GapTable, stamp: u64) {
+        for (name, gap) in &removed.rows {
+            self.table.add(*name, false, gap.stamped(stamp));
+        }
+        // The task had no room for some names. They can be any that have no rule.
+        let unnamed = removed.others.stamped(stamp);
+        for (name, gap) in &mut self.table.rows {
+            if !self.protected_after.contains_key(name) && !removed.rows.contains_key(name) {
+                gap.join(unnamed);
+            }
+        }
+        self.table.others.join(unnamed);
+        self.table.any_stream.join(removed.any_stream.stamped(stamp));
+    }
+
+    /// Remembers what the floors no longer show: a floor was discarded, or `keepLast` was raised or removed.
+    pub(crate) fn note_loosened_rules(&mut self, before: &Floors, after: &Floors, hasher: TermHasher) {
+        let mut note = |name: TermHash, before: &Floor, after: Option<&Floor>| {
+            let mut by_former_rule = if after.is_none() { before.index } else { Index(0) };
+            let count = after.and_then(Floor::keep_last).unwrap_or(u64::MAX);
+            if before.keep_last().is_some_and(|former| former < count) {
+                by_former_rule = by_former_rule.max(self.table.get(name).changed);
+            }
+            if by_former_rule > Index(0) {
+                self.table.add(name, false, Gap { by_former_rule, ..Gap::default() });
+            }
+        };
+        for (name, floor) in &before.types {
+            note(hasher.event_type(name), floor, after.types.get(name));
+        }
+        for (name, floor) in &before.categories {
+            note(hasher.category(name), floor, after.categories.get(name));
+        }
+    }
+
+    /// The highest index at which a rule that has since been loosened may have removed a match.
+    pub(crate) fn former_rule_match(&self, names: &Footprint) -> Index {
+        let all = names.items.iter().flat_map(|item| item.types.iter().chain(&item.categories));
+        all.map(|name| self.table.get(*name).by_former_rule).max().unwrap_or_default()
+    }
+
+    /// The highest index at which a file may have dropped a match by the rule of a type that the query does not name.
+    pub(crate) fn hole_match(&self, names: &Footprint) -> Index {
+        let of_any_type = names.items.iter().filter(|item| item.types.is_empty());
+        of_any_type.map(|item| item.bound(|name| self.table.get(name).hole)).max().unwrap_or_default()
+    }
+
+    /// Follows a change of the rules, in a log from which the default retention has removed entries up to `truncated`.
+    pub(crate) fn follow(&mut self, floors: &Floors, truncated: Index, hasher: TermHasher) {
+        inject!(LateRuleHidesTruncation, truncated = Index(0));
+        let types = floors.types.iter().map(|(name, floor)| (hasher.event_type(name), floor));
+        let categories = floors.categories.iter().map(|(name, floor)| (hasher.category(name), floor));
+        let mut former = core::mem::take(&mut self.protected_after);
+        for (name, _) in types.chain(categories).filter(|(_, floor)| floor.rule.is_some()) {
+            self.protected_after.insert(name, former.remove(&name).unwrap_or(truncated));
+            self.table.add(name, true, Gap::default());
+        }
+        for name in former.into_keys() {
+            if let Some(gap) = self.table.rows.remove(&name) {
+                self.table.add(name, false, gap);
+            }
+        }
+    }
+
+    /// The highest index at which the default retention may have removed a match, if it has removed entries up to `truncated`.
+    pub(crate) fn truncated_match(&self, names: &Footprint, truncated: Index) -> Index {
+        if names.matches_all() {
+            return truncated;
+        }
+        names.highest(|item| item.bound(|name| self.protected_after.get(&name).copied().unwrap_or(truncated)))
+    }
+
+    /// The highest index at which a task may have removed or changed a match of a query that has items.
+    pub(crate) fn changed_match(&self, names: &Footprint) -> Index {
+        let dropped = self.dropped_markers(names, false, None);
+        let changed = names.highest(|item| item.bound(|name| self.table.get(name).changed));
+        changed.max(dropped.tombstone).max(dropped.expiry_marker)
+    }
+
+    /// The highest index at which a match may have expired. With `since`, only the removals after that `change_count` count.
+    pub(crate) fn expired_match(&self, names: &Footprint, since: Option<u64>) -> Index {
+        let expired = |gap: Gap| if Some(gap.stamp) > since { gap.expired } else { Index(0) };
+        if names.matches_all() {
+            return expired(self.table.any_stream);
+        }
+        names.highest(|item| {
+            // A type's rule concerns only the queries that name the type.
+            let deciding = if item.types.is_empty() { &item.categories } else { &item.types };
+            let highest = deciding.iter().map(|name| expired(self.table.get(*name))).max();
+            highest.unwrap_or_default().min(item.bound(|name| self.table.get(name).changed))
+        })
+    }
+
+    /// The gaps of all categories whose tombstones and markers the query gets. With `has_notices`, an item of only types gets all.
+    pub(crate) fn dropped_markers(&self, names: &Footprint, has_notices: bool, since: Option<u64>) -> Gap {
+        let gets_all =
+            names.matches_all() || has_notices && names.items.iter().any(|item| item.categories.is_empty());
+        let named = names.items.iter().flat_map(|item| &item.categories).map(|name| self.table.get(*name));
+        let mut all = Gap::default();
+        for gap in named.chain(gets_all.then_some(self.table.any_stream)) {
+            if Some(gap.stamp) > since {
+                all.join(gap);
+            }
+        }
+        all
+    }
+}

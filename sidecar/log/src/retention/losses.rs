@@ -1,0 +1,49 @@
+//! Entries that are gone although nobody has asked for that. Their readers fail until an administrator accepts the loss.
+
+use crate::history::{AcceptedLoss, Range};
+use crate::queues::Queue;
+use crate::state_machine::SystemState;
+use crate::types::Index;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+impl SystemState {
+    /// Records a loss, before the manifest's watermarks rise. Nothing tells which streams had entries there, so it concerns all.
+    pub(crate) fn note_loss(&mut self, range: Range) {
+        let is_spared = |queue: &&Queue| {
+            let had_jobs = self.oldest_pending(queue) < range.through || !queue.rows_in(range).is_empty();
+            !had_jobs && !self.may_have_lost_jobs(queue)
+        };
+        let spared = Vec::from_iter(self.queues.all().values().filter(is_spared).map(Queue::generation));
+        self.queues.cancel_rows(range);
+        let truncated = self.history.truncated_through();
+        let gaps = Arc::make_mut(&mut self.history.removals.gaps);
+        gaps.truncated_through = Some(truncated);
+        gaps.lost_through = gaps.lost_through.max(range.through);
+        gaps.unaccepted_loss = gaps.unaccepted_loss.max(range.through);
+        gaps.spared_queues = spared;
+        let floors = Arc::make_mut(&mut self.history.removals.floors);
+        floors.restart_scans();
+        floors.note_change(self.last_index);
+        // Like new rules, a loss can change any stream, so cached and remembered states must be read again.
+        self.history.removals.rules_changed_at = self.history.change_count();
+    }
+
+    /// Whether the queue may have had unfinished jobs among lost entries, and nobody has accepted that. Its claims must fail.
+    pub fn may_have_lost_jobs(&self, queue: &Queue) -> bool {
+        let gaps = &self.history.removals.gaps;
+        queue.filter.start() < gaps.unaccepted_loss && !gaps.spared_queues.contains(&queue.generation())
+    }
+
+    pub(crate) fn accept_loss(&mut self, loss: &AcceptedLoss) {
+        let gaps = Arc::make_mut(&mut self.history.removals.gaps);
+        let types = loss.types.iter().map(|name| self.hasher.event_type(name));
+        for name in types.chain(loss.categories.iter().map(|name| self.hasher.category(name))) {
+            gaps.protected_after.entry(name).and_modify(|index| *index = Index(0));
+        }
+        if loss.lost_files {
+            gaps.unaccepted_loss = Index(0);
+            gaps.spared_queues.clear();
+        }
+    }
+}
