@@ -1,7 +1,7 @@
 //! An administrator's commands, and their results.
 
+use crate::log::{Change, Configuration, Genesis, OperationId};
 use crate::types::{ClusterId, Digest, MemberId};
-use synod_log::membership::{Change, Configuration, Genesis, OperationId};
 
 /// A command of an administrator.
 #[derive(Clone, Debug, PartialEq, Eq)]

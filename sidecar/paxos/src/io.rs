@@ -2,6 +2,10 @@
 
 pub use crate::admin::{AdminCommand, AdminOutcome};
 
+use crate::log::{
+    ApplyError, ChangeRejected, CommandError, Configuration, Entry, GenesisError, IdentityRejected,
+    Operation, Reply, SettingsError,
+};
 use crate::messages::{Incoming, Outgoing, ViewId};
 use crate::slot_record::SlotRecord;
 use crate::space::{SpaceEvent, Volume};
@@ -13,11 +17,6 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
-use synod_log::membership::{ChangeRejected, Configuration, GenesisError};
-use synod_log::sessions::IdentityRejected;
-use synod_log::settings::SettingsError;
-use synod_log::state_machine::{ApplyError, Reply};
-use synod_log::value::{CommandError, Entry, Operation};
 
 /// An input of the core.
 #[derive(Debug)]

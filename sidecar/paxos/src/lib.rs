@@ -21,6 +21,7 @@ extern crate synod_log;
 mod admin;
 pub mod bounds;
 pub mod io;
+mod log;
 pub mod messages;
 mod node;
 pub mod recovery;

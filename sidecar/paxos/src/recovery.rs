@@ -4,6 +4,8 @@
 //! Consensus cannot tell what the lost members had chosen. An administrator decides to continue without them and
 //! attests that they are destroyed. An entry after everything that was kept records that decision.
 
+use crate::log::names::NameError;
+use crate::log::{Effect, Genesis, Manifest, Range, SystemState, Task, Value, limits, names};
 use crate::slot_record::{self, SlotRecord};
 use crate::storage::DurableState;
 use crate::types::{Ballot, ClusterId, Digest, Index, MemberId, Slot, WriteCounter};
@@ -12,12 +14,6 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use sha2::{Digest as _, Sha256};
-use synod_log::history::{Manifest, Range, Task};
-use synod_log::membership::Genesis;
-use synod_log::names::NameError;
-use synod_log::state_machine::{Effect, SystemState};
-use synod_log::value::Value;
-use synod_log::{limits, names};
 use xxhash_rust::xxh3::Xxh3;
 
 /// Why a recovery from these disks is rejected.
@@ -299,10 +295,9 @@ fn apply_record(
 impl Plan {
     /// This plan with one more slot, by which the cluster of [`Plan::bootstrap`] takes its fencing epochs from `time`.
     #[must_use]
-    pub fn with_epoch_time(mut self, time: synod_log::Time) -> Plan {
+    pub fn with_epoch_time(mut self, time: crate::types::Time) -> Plan {
         let (slot, ballot) = (self.kept_through.next(), self.state.highest_ballot());
-        let batch =
-            Value::internal_batch(ballot, [synod_log::value::HistoryOperation::SetEpochTime(time).into()]);
+        let batch = Value::internal_batch(ballot, [crate::log::HistoryOperation::SetEpochTime(time).into()]);
         let value = batch.encode();
         self.state.apply_decoded(slot, &value, batch);
         let checksum = slot_record::checksum(self.genesis.cluster, slot, ballot, &value);

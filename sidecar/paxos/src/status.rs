@@ -1,11 +1,11 @@
 //! The core's view of itself, for status calls and metrics.
 
+use crate::log::Settings;
 use crate::types::{Ballot, ClusterId, Digest, Incarnation, Index, MemberId, Slot};
 pub use crate::types::{MemberState, Role};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
-use synod_log::settings::Settings;
 
 /// What this member knows about another one.
 #[derive(Clone, Debug, PartialEq, Eq)]

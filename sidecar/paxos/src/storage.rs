@@ -10,6 +10,7 @@
 //! [`Storage::commit`] returned `Ok`.
 
 use crate::admin::AdminOutcome;
+use crate::log::Genesis;
 use crate::messages::{Counters, Message, SnapshotChunk};
 use crate::slot_record::SlotRecord;
 use crate::types::{Ballot, ClusterId, Digest, Incarnation, MemberId, RequestId, Slot, WriteCounter};
@@ -19,7 +20,6 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::convert::Infallible;
 use core::time::Duration;
-use synod_log::membership::Genesis;
 
 /// One durable change. [`DurableState::apply`] defines what each does.
 #[derive(Clone, Debug, PartialEq, Eq)]

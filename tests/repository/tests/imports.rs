@@ -58,7 +58,9 @@ fn imports(source: &str) -> Imports {
     }
     for word in code.split(|c: char| !c.is_ascii_alphanumeric() && c != '_' && c != ':') {
         // What ends with `::` is the beginning of a tree, which is read above.
-        if (word.starts_with("crate::") || word.starts_with("super::")) && !word.ends_with("::") {
+        if ["crate::", "super::", "synod_log::"].iter().any(|start| word.starts_with(start))
+            && !word.ends_with("::")
+        {
             found.push((String::new(), word.split("::").map(str::to_owned).collect()));
         }
     }
@@ -219,6 +221,14 @@ fn no_import_cycles() {
         "these imports form a cycle; move what both sides need to a module that imports neither:\n{}",
         cycles.join("\n")
     );
+}
+
+#[test]
+fn consensus_sees_the_log_through_one_module() {
+    let mut modules = BTreeMap::new();
+    read(&workspace().join("sidecar/paxos/src"), &Module::new(), &mut modules);
+    modules.retain(|_, imports| imports.iter().any(|(_, path)| path[0] == "synod_log"));
+    assert_eq!(Vec::from_iter(modules.into_keys()), [["log"]]);
 }
 
 #[test]

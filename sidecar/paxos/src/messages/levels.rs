@@ -2,7 +2,7 @@
 //! compile until it has a level.
 
 use super::Message;
-use synod_log::Settings;
+use crate::log::Settings;
 
 impl Message {
     /// The level that the log must have before this is sent. A new field of a known message needs none:

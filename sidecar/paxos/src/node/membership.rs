@@ -4,12 +4,12 @@
 use super::Node;
 use super::shared::Shared;
 use crate::io::{AdminOutcome, Notice, Output, Rejection};
+use crate::log::{Change, ChangeRejected, Configuration, ConfigurationEntry, OperationId};
 use crate::messages::{LeaderTransfer, Retire};
 use crate::status::MemberState;
 use crate::types::{Ballot, ClusterId, Instant, MemberId, RequestId, Slot};
 use alloc::vec::Vec;
 use core::time::Duration;
-use synod_log::membership::{Change, ChangeRejected, Configuration, ConfigurationEntry, OperationId};
 
 /// A configuration entry that is not applied yet.
 #[derive(Debug)]

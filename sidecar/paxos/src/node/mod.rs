@@ -32,16 +32,11 @@ mod shared;
 
 use crate::bounds;
 use crate::io::Output;
+use crate::log::{DecodeError, Genesis, Settings, SystemState, TermKey, Value};
 use crate::status::MemberState;
 use crate::storage::DurableState;
 use crate::types::{Ballot, ClusterId, Digest, Instant, Slot, Time};
 use bytes::Bytes;
-use synod_log::encoding::DecodeError;
-use synod_log::membership::Genesis;
-use synod_log::query::TermKey;
-use synod_log::settings::Settings;
-use synod_log::state_machine::SystemState;
-use synod_log::value::Value;
 
 /// The protocol state of one member. The crate's documentation has the calling order.
 ///

@@ -2,11 +2,11 @@
 
 use super::Node;
 use super::proposer::stall::WRITE_TIME_FACTOR;
+use crate::log::Genesis;
 use crate::status::{MemberState, PeerStatus, RemovedMember, Role, Status};
 use crate::types::{Ballot, Index, Instant, MemberId, Slot};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use synod_log::membership::Genesis;
 
 /// A disk is reported as hanging if a write takes this much longer than its recent ones explain.
 const DISK_HANG_TIMEOUT: core::time::Duration = core::time::Duration::from_secs(5);

@@ -1,11 +1,10 @@
 //! Values that were decoded before a vote. Applying them does not decode them again.
 
+use crate::log::{DecodeError, Value};
 use crate::types::Slot;
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
 use core::fmt;
-use synod_log::encoding::DecodeError;
-use synod_log::value::Value;
 
 /// Maximum number of values, since each takes more memory than its bytes. Other slots are decoded when they are
 /// applied.

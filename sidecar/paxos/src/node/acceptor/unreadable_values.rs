@@ -1,10 +1,10 @@
 //! Slots in which others accepted a value that this version may be unable to read (docs: decisions/0012).
 
 use crate::io::Notice;
+use crate::log::Value;
 use crate::node::Node;
 use crate::types::{Instant, MemberId, Slot};
 use bytes::Bytes;
-use synod_log::value::Value;
 
 impl Node {
     /// Returns what to propose in a slot in which `value` was accepted: the value itself, if this member can

@@ -16,6 +16,7 @@ mod forwarding;
 
 use crate::bounds::{Bounds, REQUEST_ITEMS};
 use crate::io::{Notice, Output, Rejection};
+use crate::log::{Command, CommandOutcome, Operation, Origin, Reply, SettingsError};
 use crate::messages::{ForwardOutcome, ForwardReply};
 use crate::node::Node;
 use crate::node::proposer::batches::{PendingCommands, QueuedCommand};
@@ -26,9 +27,6 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use synod_log::settings::SettingsError;
-use synod_log::state_machine::{CommandOutcome, Reply};
-use synod_log::value::{Command, Operation, Origin};
 
 /// Maximum size of the forwarded commands that their clients cancelled and that are still resent, in bytes.
 const MAX_ABANDONED_BYTES: usize = 64 << 20;

@@ -5,13 +5,13 @@
 //! its peers remember. So members also compare where their logs come from.
 
 use crate::io::Notice;
+use crate::log::SystemState;
 use crate::messages::{Lineage, Message};
 use crate::node::Node;
 use crate::node::shared::Shared;
 use crate::status::MemberState;
 use crate::types::{MemberId, Slot};
 use alloc::collections::BTreeSet;
-use synod_log::state_machine::SystemState;
 
 /// The peers whose logs contradict this member's.
 #[derive(Debug, Default)]

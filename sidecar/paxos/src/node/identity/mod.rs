@@ -8,6 +8,7 @@ pub(crate) mod wal_recovery;
 use super::Node;
 use super::shared::Shared;
 use crate::io::{AdminOutcome, Notice, Output, Rejection};
+use crate::log::{Genesis, SystemState};
 use crate::messages::{Counters, Hello, Learned, Message, Retire, Welcome};
 use crate::slot_record::SlotRecord;
 use crate::status::MemberState;
@@ -20,8 +21,6 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use incarnations::Successors;
-use synod_log::membership::Genesis;
-use synod_log::state_machine::SystemState;
 
 /// Number of election timeouts that a start waits for peers that do not respond.
 const HANDSHAKE_WAIT_TIMEOUTS: u32 = 2;

@@ -9,11 +9,11 @@ pub(crate) mod window;
 use super::Node;
 use super::proposer::Phase;
 use crate::io::{Applied, Notice, Output};
+use crate::log::Effect;
 use crate::status::MemberState;
 use crate::types::{Ballot, Index, Slot};
 use alloc::vec::Vec;
 use bytes::Bytes;
-use synod_log::state_machine::Effect;
 
 /// A member is behind once it has not applied a chosen slot for this many election timeouts, and as many commits.
 const BEHIND_TIMEOUTS: u32 = 2;

@@ -8,6 +8,7 @@
 use super::catch_up_rate::RateLimiter;
 use super::window::{CatchUpRequest, ReceiveWindow};
 use crate::io::{Notice, Output, Rejection};
+use crate::log::{DecodeError, SnapshotPoint, SystemState, limits};
 use crate::messages::{SnapshotChunk, SnapshotRequest, Window};
 use crate::node::Node;
 use crate::node::shared::Shared;
@@ -16,10 +17,6 @@ use crate::types::{Instant, MemberId, Slot};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use synod_log::encoding::DecodeError;
-use synod_log::limits;
-use synod_log::retention::SnapshotPoint;
-use synod_log::state_machine::SystemState;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Number of heartbeat intervals after which an unused snapshot is dropped from memory.
@@ -457,10 +454,7 @@ impl Node {
         debug_assert!(slot > self.shared.chosen_through, "a snapshot never takes the log back");
         // A leader must not continue if a snapshot goes past what it knows to be chosen.
         self.step_down("a snapshot shows that the log advanced without this leader");
-        inject!(
-            SnapshotWithoutSessions,
-            *system.tamper().sessions = synod_log::sessions::Sessions::default()
-        );
+        inject!(SnapshotWithoutSessions, *system.tamper().sessions = Default::default());
         inject!(SnapshotWithoutConfiguration, system.tamper().configurations.forget_pending(slot));
         inject!(SessionRowLost, system.tamper().sessions.drop_one_outcome());
         let index = system.last_index();

@@ -3,14 +3,12 @@
 use super::window_budget::WindowBudget;
 use crate::bounds;
 use crate::io::Rejection;
+use crate::log::{Command, Operation, Origin, SystemState, Value, limits};
 use crate::node::Node;
 use crate::types::{Instant, RequestId, Slot, Time};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
-use synod_log::limits;
-use synod_log::state_machine::SystemState;
-use synod_log::value::{Command, Operation, Origin, Value};
 
 /// Maximum size of the commands in a leader's queue, in bytes as [`command_memory_bytes`] counts them.
 const MAX_QUEUE_BYTES: usize = 64 << 20;
@@ -165,7 +163,7 @@ impl Node {
             inject!(AcknowledgedEarly, {
                 let tail = self.shared.last_index();
                 let (first, last) = (tail.next(), tail.plus(command.entry_count() as u64));
-                let outcome = Ok(synod_log::Reply::Appended { first, last, duplicate: false });
+                let outcome = Ok(crate::log::Reply::Appended { first, last, duplicate: false });
                 self.shared.output(crate::Output::CommandReply { request: command.origin.request, outcome });
             });
         }

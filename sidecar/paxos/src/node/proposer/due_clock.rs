@@ -1,11 +1,10 @@
 //! The leader derives the due clock from the voters' clocks (docs: protocol.md, "Delayed jobs").
 
+use crate::log::due::ClockReading;
+use crate::log::{ClockOperation, Command, Operation, Value, due};
 use crate::node::Node;
 use crate::types::{Instant, Time};
 use alloc::vec::Vec;
-use synod_log::timers::due;
-use synod_log::timers::due::ClockReading;
-use synod_log::value::{ClockOperation, Command, Operation, Value};
 
 /// The least step of the due clock while the disks are full, in microseconds. Each takes a slot of the reserve.
 const FULL_DISK_STEP: u64 = 5_000_000;

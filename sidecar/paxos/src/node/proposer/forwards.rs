@@ -1,6 +1,7 @@
 //! The leader's side of forwarded commands: each is taken once, in the order of its sequence number.
 
 use super::batches::QueuedCommand;
+use crate::log::{Command, Origin};
 use crate::messages::{Forward, ForwardOutcome, ForwardReply, ForwardsTaken};
 use crate::node::Node;
 use crate::types::{Ballot, MemberId, RequestId};
@@ -8,7 +9,6 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use synod_log::value::{Command, Origin};
 
 /// Maximum number of a peer's forwarded commands that are kept until earlier ones arrive, and maximum size of
 /// each.

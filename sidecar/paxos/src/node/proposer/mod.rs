@@ -16,6 +16,7 @@ mod watermarks;
 mod window_budget;
 
 use super::Node;
+use crate::log::{Configuration, Value};
 use crate::messages::{Accept, ChainPoint};
 use crate::slot_record::{self, SlotRecord};
 use crate::storage::Gated;
@@ -32,8 +33,6 @@ use read_rounds::LeaderReads;
 use retention::{Housekeeping, TrimContext};
 use slow_leader::DiskMonitor;
 use stall::StallMonitor;
-use synod_log::membership::Configuration;
-use synod_log::value::Value;
 use window_budget::WindowBudget;
 
 /// Progress of a proposer up to its first new entry.

@@ -2,12 +2,12 @@
 //! it began (ReadIndex; docs: protocol.md, "Leases and reads").
 
 use super::Proposer;
+use crate::log::Configuration;
 use crate::messages::{ReadPoint, ReadPointRequest};
 use crate::node::Node;
 use crate::types::{Instant, MemberId, RequestId, Slot};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
-use synod_log::membership::Configuration;
 
 /// The most requests that wait for a round, beside one for each member. It is reached only while no round confirms any.
 const MAX_QUEUED_READS: usize = 4_096;

@@ -3,15 +3,13 @@
 
 use super::Proposer;
 use super::heartbeat::PeerProgress;
+use crate::log::{Operation, SnapshotPoint, SystemState, Value};
 use crate::node::Node;
 use crate::node::shared::Shared;
 use crate::types::{Ballot, Instant, MemberId, Slot};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
-use synod_log::retention::SnapshotPoint;
-use synod_log::state_machine::SystemState;
-use synod_log::value::{Operation, Value};
 
 /// A member that catches up delays the trim until the log holds this many times its retention, or the distance
 /// between seals.
@@ -156,7 +154,7 @@ impl Node {
         let (points, skips) = (&system.trimming().points, &mut proposer.housekeeping.skips);
         // An entry is as old as the next snapshot point.
         let last_point = points.last().unwrap_or(&system.trimming().base);
-        let has_room = points.len() + skips.len() < synod_log::limits::SNAPSHOT_POINTS / 2;
+        let has_room = points.len() + skips.len() < crate::log::limits::SNAPSHOT_POINTS / 2;
         if system.last_index() > last_point.index && has_room {
             skips.push_back(Value::SnapshotPoint);
         }

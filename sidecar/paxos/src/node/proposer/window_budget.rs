@@ -1,9 +1,9 @@
 //! Keeps the conflict window from being overrun between a command's check and its slot (docs: protocol.md, "Conditions and
 //! keys"). An overrun is safe, but a command that is checked again waits in the queue again, and could starve.
 
+use crate::log::SystemState;
 use crate::types::Slot;
 use alloc::collections::VecDeque;
-use synod_log::state_machine::SystemState;
 
 /// A batch has terms for at most one part in this many of the window, unless it has only one command. No batch is formed
 /// while that many are in flight.

@@ -1,10 +1,10 @@
 //! This member's chain at recent slots, and whether it matches the leader's (docs: protocol.md, "Integrity").
 
+use crate::log::SystemState;
 use crate::messages::ChainPoint;
 use crate::types::{Index, Slot};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
-use synod_log::state_machine::SystemState;
 
 /// Number of slots whose chain is kept, and of the leader's chains that wait for their slot.
 const MAX_RECENT_SLOTS: usize = 4_096;

@@ -2,13 +2,13 @@
 //! state that is written along with them.
 
 use crate::bounds::Bounds;
+use crate::log::SystemState;
 use crate::messages::{Accepted, Counters};
 use crate::storage::{DurableState, Gated, Write, WriteBatch};
 use crate::types::{Ballot, Instant, MemberId, Slot, WriteCounter};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
-use synod_log::state_machine::SystemState;
 
 /// The system state is added to a write at most once per this number of applied slots. A start applies the
 /// slots since then again, from their records.

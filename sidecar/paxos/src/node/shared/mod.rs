@@ -9,6 +9,7 @@ pub(crate) mod space;
 
 use crate::bounds::Bounds;
 use crate::io::{Notice, Output};
+use crate::log::{Configuration, DecodeError, ElectionSettings, SystemState};
 use crate::messages::{Counters, Message, Outgoing};
 use crate::storage::DurableState;
 use crate::types::{ClusterId, Incarnation, Index, MemberId, Slot};
@@ -18,10 +19,6 @@ use disk::Disk;
 use latency::Latency;
 use random::Random;
 use space::Space;
-use synod_log::encoding::DecodeError;
-use synod_log::membership::Configuration;
-use synod_log::settings::ElectionSettings;
-use synod_log::state_machine::SystemState;
 
 /// This member's identity, the applied state, and the outputs: messages, replies, and writes to the disk.
 #[derive(Debug)]
@@ -149,7 +146,7 @@ impl Shared {
         let level = self
             .system
             .as_ref()
-            .map_or(synod_log::Settings::MIN_FORMAT_LEVEL, |system| system.settings().format_level);
+            .map_or(crate::log::Settings::MIN_FORMAT_LEVEL, |system| system.settings().format_level);
         debug_assert!(message.level() <= level, "level {level}: {message:?}");
         if !matches!(message, Message::Forward(_)) {
             self.sent += message.value_bytes() as u64;

@@ -5,12 +5,12 @@
 
 use crate::bounds::Bounds;
 use crate::io::Notice;
+use crate::log::{Operation, Value};
 use crate::node::Node;
 use crate::slot_record::SlotRecord;
 use crate::space::{DiskFull, SpaceEvent, SpaceLevel, Volume};
 use crate::types::{Instant, MemberId, Slot};
 use alloc::collections::BTreeSet;
-use synod_log::value::{Operation, Value};
 
 /// Minimum time between two attempts to transfer leadership away from a full disk, in election timeouts. An attempt
 /// blocks proposals for up to one, including those that would free space.

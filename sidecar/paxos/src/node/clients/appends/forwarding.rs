@@ -3,6 +3,7 @@
 use super::{Appends, InFlight, MAX_ABANDONED_BYTES, Stage};
 use crate::bounds::{ITEM_BYTES, REQUEST_ITEMS};
 use crate::io::Rejection;
+use crate::log::Reply;
 use crate::messages::{Forward, ForwardOutcome, ForwardReply, ForwardsTaken};
 use crate::node::shared::Shared;
 use crate::types::{Ballot, Instant, RequestId};
@@ -10,7 +11,6 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
-use synod_log::state_machine::Reply;
 
 /// The timeout of a forwarded command doubles at most this often. A new connection resends at once.
 const MAX_DOUBLINGS: u32 = 3;
