@@ -109,7 +109,7 @@ async fn skip_log_time(
 
 async fn advance_due_clock(State(shared): State<Arc<Shared>>) -> Result<(), Failure> {
     // Due times are rounded up to a tick.
-    let target = Time(clock::wall_time().0.next_multiple_of(due::tick_time(1).0));
+    let target = Time(clock::wall_time().0.next_multiple_of(due::jiffy_time(1).0));
     advance_until(&shared.handle(), move |state| state.due_clock() >= target).await
 }
 

@@ -19,7 +19,7 @@ pub struct Share {
     /// The grant.
     #[cbor(n(0), with = "crate::encoding::shared")]
     pub grant: GrantName,
-    /// 1 to 100: the part of the rows that all others leave free. Below 100 a table always has room for one more owner
+    /// 1 to 100: the part of the records that all others leave free. Below 100 a table always has room for one more owner
     /// (dynamic thresholds, after Choudhury and Hahne).
     #[n(1)]
     pub percent: u8,
@@ -40,14 +40,14 @@ impl Share {
         check_grant_name(&self.grant)
     }
 
-    /// The rows that an owner with this share may have, in a table in which others have `others`.
-    pub(crate) fn rows(share: Option<&Share>, others: usize, capacity: usize) -> usize {
-        // The capacity of a table can be lowered below its rows.
+    /// The records that an owner with this share may have, in a table in which others have `others`.
+    pub(crate) fn records(share: Option<&Share>, others: usize, capacity: usize) -> usize {
+        // The capacity of a table can be lowered below its records.
         let free = capacity.saturating_sub(others);
         share.map_or(free, |share| Share::part(free, share.percent.into()))
     }
 
-    /// This percentage of the `free` rows, and at least one unless that is the last.
+    /// This percentage of the `free` records, and at least one unless that is the last.
     pub(crate) fn part(free: usize, percent: usize) -> usize {
         (free * percent / 100).max(usize::from(free > 1))
     }

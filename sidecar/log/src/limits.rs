@@ -34,10 +34,10 @@ pub const CONDITIONS: usize = 16;
 pub const PAGE_CANDIDATES: usize = 65_536;
 /// Maximum number of queues.
 pub const QUEUES: usize = 256;
-/// Maximum number of jobs and dead letters that one queue takes from the pool of rows. The pool has twice as many.
-pub const QUEUE_ROWS: usize = 65_536;
-/// Number of rows that each queue may use even if the pool is empty.
-pub const QUEUE_GUARANTEED_ROWS: usize = 64;
+/// Maximum number of jobs and dead letters that one queue takes from the pool of records. The pool has twice as many.
+pub const QUEUE_RECORDS: usize = 65_536;
+/// Number of records that each queue may use even if the pool is empty.
+pub const QUEUE_GUARANTEED_RECORDS: usize = 64;
 /// Number of cancelled and discarded jobs that a queue remembers.
 pub const QUEUE_OUTCOMES: usize = 4_096;
 /// Maximum number of queues in one claim.
@@ -68,7 +68,7 @@ pub const SCAN_MATCHES: usize = 4_096;
 /// Maximum length of a dead letter's error, in bytes.
 pub const JOB_ERROR_BYTES: usize = 256;
 /// Maximum number of holders and waiters of all locks together.
-pub const LOCK_ROWS: usize = 16_384;
+pub const LOCK_RECORDS: usize = 16_384;
 /// Number of arrivals and ends of holders that a member remembers for its watches.
 pub const LOCK_CHANGES: usize = 4_096;
 /// Maximum number of waiters of one lock.
@@ -117,15 +117,15 @@ pub const MEMBERS: usize = 31;
 pub const NAME_BYTES: usize = 253;
 /// Number of slots between a configuration entry and its effect.
 pub const ALPHA: core::ops::RangeInclusive<u32> = 1..=4_096;
-/// Maximum number of configurations in the history. Older ones are dropped once they govern nothing.
-pub const HISTORY: usize = 4_096;
+/// Maximum number of configurations that the state keeps. Older ones are dropped once they govern nothing.
+pub const CONFIGURATIONS: usize = 4_096;
 /// Maximum number of history files.
 pub const HISTORY_FILES: usize = 1_024;
 /// Maximum number of snapshot points by which the age of entries is known.
 pub const TIMELINE_POINTS: usize = 256;
 /// Maximum number of types and categories that have a rule in force, or entries that have expired by a former one.
 pub const FLOORS: usize = 4_096;
-/// Number of types and categories without a rule whose removals are told apart. Further ones share a row.
+/// Number of types and categories without a rule whose removals are told apart. Further ones share a record.
 pub const GAP_NAMES: usize = 1_024;
 /// Maximum number of sets of rules in their grace period.
 pub const FORMER_RULES: usize = 16;

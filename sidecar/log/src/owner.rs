@@ -1,4 +1,4 @@
-//! The grant to which an entry, or a row of a shared table, belongs.
+//! The grant to which an entry, or a record of a shared table, belongs.
 
 use alloc::string::String;
 use alloc::sync::Arc;

@@ -150,8 +150,8 @@ struct Usage {
     outcomes: usize,
 }
 
-/// The table of sessions. Invariant: `rows` counts sessions and their commands. The table exceeds its limit by at most
-/// one row per session.
+/// The table of sessions. Invariant: `records` counts sessions and their commands. The table exceeds its limit by at most
+/// one record per session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Sessions {
     #[n(0)]
@@ -159,7 +159,7 @@ pub struct Sessions {
     #[n(1)]
     open: BTreeMap<SessionId, Session>,
     #[cbor(skip)]
-    rows: usize,
+    records: usize,
     /// Sessions in the order of their last use; derived.
     #[cbor(skip)]
     by_use: BTreeSet<(Duration, SessionId)>,
@@ -170,11 +170,11 @@ pub struct Sessions {
 
 impl Sessions {
     /// Number of sessions and remembered commands.
-    pub fn rows(&self) -> usize {
-        self.rows
+    pub fn records(&self) -> usize {
+        self.records
     }
 
-    pub(crate) fn rows_by_grant(&self) -> impl Iterator<Item = (&GrantName, usize)> {
+    pub(crate) fn records_by_grant(&self) -> impl Iterator<Item = (&GrantName, usize)> {
         self.by_grant.iter().map(|(grant, usage)| (grant, usage.sessions + usage.outcomes))
     }
 
@@ -183,13 +183,13 @@ impl Sessions {
         Some(self.open.get(&id)?.last + 1)
     }
 
-    /// The rows that count against an owner's share, and that share.
+    /// The records that count against an owner's share, and that share.
     fn occupancy(&self, share: Option<&Share>, limits: &Limits) -> (usize, usize) {
         let capacity = limits.session_rows as usize;
-        let Some(Share { grant, .. }) = share else { return (self.rows, capacity) };
+        let Some(Share { grant, .. }) = share else { return (self.records, capacity) };
         let Usage { sessions, outcomes } = self.by_grant.get(grant).copied().unwrap_or_default();
         // A session counts twice, because it always keeps its newest outcome.
-        (2 * sessions + outcomes, Share::rows(share, self.rows.minus(sessions + outcomes), capacity))
+        (2 * sessions + outcomes, Share::records(share, self.records.minus(sessions + outcomes), capacity))
     }
 
     pub(crate) fn rebuild_indexes(&mut self) {
@@ -204,7 +204,7 @@ impl Sessions {
             usage.sessions += 1;
             usage.outcomes += session.commands.len();
         }
-        self.rows += 1 + session.commands.len();
+        self.records += 1 + session.commands.len();
         self.by_use.insert((session.used, id));
         self.open.insert(id, session);
     }
@@ -218,7 +218,7 @@ impl Sessions {
     pub fn drop_one_outcome(&mut self) {
         if let Some(session) = self.open.values_mut().next() {
             session.last = session.last.saturating_sub(1);
-            self.rows -= usize::from(session.commands.pop_last().is_some());
+            self.records -= usize::from(session.commands.pop_last().is_some());
         }
     }
 
@@ -257,7 +257,7 @@ impl Sessions {
     fn close(&mut self, id: SessionId) {
         let Some(session) = self.open.remove(&id) else { return };
         self.by_use.remove(&(session.used, id));
-        self.rows -= 1 + session.commands.len();
+        self.records -= 1 + session.commands.len();
         if let Some(Share { grant, .. }) = &session.share
             && let Some(usage) = self.by_grant.get_mut(grant)
         {
@@ -317,7 +317,7 @@ impl Sessions {
             return;
         }
         let unacknowledged = session.commands.split_off(&acknowledged.saturating_add(1));
-        self.rows -= session.commands.len();
+        self.records -= session.commands.len();
         if let Some(usage) = session.share.as_ref().and_then(|share| self.by_grant.get_mut(&share.grant)) {
             usage.outcomes -= session.commands.len();
         }
@@ -338,12 +338,12 @@ impl Sessions {
         let Some(session) = self.open.get_mut(&id) else { return };
         session.last = sequence;
         session.commands.insert(sequence, cached);
-        self.rows += 1;
+        self.records += 1;
         // The table stays within its limit whatever the clients do: the session forgets its oldest
         // outcome, and a retry of that command is rejected.
         if (is_full && session.commands.len() > 1) || session.commands.len() > limits::SESSION_WINDOW {
             session.commands.pop_first();
-            self.rows -= 1;
+            self.records -= 1;
         } else if let Some(usage) =
             session.share.as_ref().and_then(|share| self.by_grant.get_mut(&share.grant))
         {
@@ -366,7 +366,7 @@ impl Sessions {
             }
             rebuilt.insert(*id, session.clone());
         }
-        ensure!(PART, rebuilt == *self, "their counts and indexes differ from their rows");
+        ensure!(PART, rebuilt == *self, "their counts and indexes differ from their records");
         Ok(())
     }
 }

@@ -2,16 +2,16 @@
 //! slots later.
 
 use std::collections::BTreeMap;
-use synod_log::membership::{Change, ChangeRejected, ConfigurationEntry, ConfigurationHistory};
+use synod_log::membership::{Change, ChangeRejected, ConfigurationEntry, Configurations};
 use synod_log::value::Value;
 use synod_log::{ClusterId, Genesis, MemberId, Slot, SystemState};
 
-fn history() -> ConfigurationHistory {
+fn history() -> Configurations {
     crate::mutants::enable();
     let members = (1..=3).map(|m| (MemberId(m), format!("log-{m}"))).collect();
     let mut genesis = Genesis::new(ClusterId([1; 16]), members);
     genesis.alpha = 8;
-    ConfigurationHistory::new(&genesis)
+    Configurations::new(&genesis)
 }
 
 fn entry(expected_version: u64, change: Change) -> ConfigurationEntry {
@@ -98,7 +98,7 @@ fn history_stays_bounded_across_a_recovery() {
     let members = (1..=3).map(|m| (MemberId(m), format!("log-{m}"))).collect();
     let genesis = Genesis { alpha: 1, ..Genesis::new(ClusterId([1; 16]), members) };
     let mut state = SystemState::new(&genesis);
-    let retained = synod_log::limits::HISTORY as u64;
+    let retained = synod_log::limits::CONFIGURATIONS as u64;
     for n in 0..retained {
         let change = match n % 2 {
             0 => add(100 + n),

@@ -60,7 +60,7 @@ pub(crate) async fn release(
     let held = list(shared, deadline).await?.into_iter().find(|grant| grant.name == name && holds_any(grant));
     // The state does not say whose timers wait, so they may be those of any grant.
     let may_have_timers = (1..=synod_log::limits::GRANT_NAME_BYTES).contains(&name.len())
-        && shared.handle().inspect(|system| system.timers().next_tick.is_some()).await? == Some(true);
+        && shared.handle().inspect(|system| system.timers().next_jiffy.is_some()).await? == Some(true);
     let revoked = !shared.access().grants().contains_key(name.as_str());
     let timers = may_have_timers.then(|| GrantUsage { name: name.clone(), revoked, ..GrantUsage::default() });
     let Some(held) = held.or(timers) else { return Ok(None) };

@@ -106,7 +106,7 @@ impl RequestGenerator {
             (self.likely_number(), Index(self.likely_number()), Index(self.likely_number()));
         let matches = self.list(|g| Match {
             index: Index(g.likely_number()),
-            tick: g.likely_number() / 5,
+            jiffy: g.likely_number() / 5,
             group: g.optional_number().map(TermHash),
             bytes: g.number_u32(),
         });

@@ -12,11 +12,11 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
 
-/// The start of 2026, from which [`epoch_ticks`] counts.
-const FIRST_TICK: Time = Time(1_767_225_600_000_000);
-const MICROS_PER_TICK: u64 = 250;
+/// The start of 2026, from which [`epoch_steps`] counts.
+const FIRST_STEP: Time = Time(1_767_225_600_000_000);
+const MICROS_PER_STEP: u64 = 250;
 /// Half of the bits that an epoch has for slots, which is reached after 69 years.
-const MAX_TICKS: u64 = 1 << 43;
+const MAX_STEPS: u64 = 1 << 43;
 
 /// An archive or a standby.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -112,8 +112,8 @@ pub struct Copies {
 }
 
 /// A wall-clock time on the scale of fencing epochs.
-fn epoch_ticks(time: Time) -> u64 {
-    (time.0.saturating_sub(FIRST_TICK.0) / MICROS_PER_TICK).min(MAX_TICKS)
+fn epoch_steps(time: Time) -> u64 {
+    (time.0.saturating_sub(FIRST_STEP.0) / MICROS_PER_STEP).min(MAX_STEPS)
 }
 
 impl Copies {
@@ -176,7 +176,7 @@ impl SystemState {
     /// Makes the epochs and tokens after the next recovery continue from `time`.
     pub(crate) fn set_epoch_time(&mut self, time: Time) {
         // Two restores of one backup have the same recovery count, so only the time can order their epochs.
-        let offset = epoch_ticks(time).saturating_sub(self.applied.0);
+        let offset = epoch_steps(time).saturating_sub(self.applied.0);
         inject!(RestoresShareEpochs, offset = 0);
         self.copies.epoch_offsets.insert(self.recoveries.saturating_add(1), offset);
         // The next log inherits the trim hold, and finds the former archive in its own inventory.

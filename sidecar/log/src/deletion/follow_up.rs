@@ -59,7 +59,7 @@ pub enum FollowUp {
         /// The version of the floors by which the search has decided.
         #[n(2)]
         version: u64,
-        /// The new position. Its tick is 0, except for timers.
+        /// The new position. Its jiffy is 0, except for timers.
         #[n(3)]
         to: JobPosition,
         /// The end of the search.
@@ -135,8 +135,8 @@ impl SystemState {
         match step {
             FollowUp::Expiry { lane, name, to, .. } => {
                 let floors = Arc::make_mut(&mut removals.floors);
-                let rows = if *lane == Lane::TypeAge { &mut floors.types } else { &mut floors.categories };
-                if let Some(floor) = rows.get_mut(name) {
+                let records = if *lane == Lane::TypeAge { &mut floors.types } else { &mut floors.categories };
+                if let Some(floor) = records.get_mut(name) {
                     advance(floor, *lane, *to, next_release);
                 }
                 for (index, tag) in (first.0..).map(Index).zip(markers.iter().flat_map(Entry::tags)) {

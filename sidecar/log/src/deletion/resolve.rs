@@ -37,7 +37,7 @@ pub struct DeletionPage {
     budget: usize,
     redacted: Vec<Index>,
     redacted_streams: BTreeSet<String>,
-    /// The entries that are gone. A queue may have rows for them that its grant no longer matches.
+    /// The entries that are gone. A queue may have records for them that its grant no longer matches.
     gone: BTreeSet<Index>,
     /// For each queue of the scan, its jobs to cancel. One that a marker has withdrawn already is `None`.
     jobs: Vec<BTreeMap<Index, Option<Match>>>,
@@ -120,7 +120,7 @@ impl DeletionScan {
         } else {
             range.after = range.after.max(self.finished_through);
         }
-        // A row that is put and deleted again and again must not be read from its first value each time.
+        // A record that is put and deleted again and again must not be read from its first value each time.
         if let Some(previous) = stream.last_tombstone(range)?
             && source
                 .tombstone(previous)?
@@ -183,8 +183,8 @@ impl DeletionPage {
             };
             let pending =
                 Vec::from_iter(jobs.values().flatten().filter(|job| queue.is_pending(job)).copied());
-            let has_row = |index: &&Index| queue.is_affected(JobAction::Cancel, **index);
-            let mut indexes = BTreeSet::from_iter(jobs.keys().chain(&self.gone).filter(has_row).copied());
+            let has_record = |index: &&Index| queue.is_affected(JobAction::Cancel, **index);
+            let mut indexes = BTreeSet::from_iter(jobs.keys().chain(&self.gone).filter(has_record).copied());
             indexes.extend(pending.iter().map(|job| job.index));
             if !indexes.is_empty() {
                 let withdrawal =

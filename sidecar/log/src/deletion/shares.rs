@@ -7,11 +7,11 @@ use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 
-/// A revoked grant keeps its row until the purge, so there may be more rows than grants.
-const MAX_ROWS: usize = 4 * limits::GRANTS;
+/// A revoked grant keeps its record until the purge, so there may be more records than grants.
+const MAX_RECORDS: usize = 4 * limits::GRANTS;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
-struct Row {
+struct Record {
     #[n(0)]
     pending: u64,
     /// Those of them that the purge in progress removes.
@@ -22,7 +22,7 @@ struct Row {
     percent: u32,
 }
 
-impl Row {
+impl Record {
     /// The deletions that the grant may have, while the log has `total`.
     fn limit(&self, total: u64) -> u64 {
         let others = total.minus(self.pending);
@@ -35,65 +35,65 @@ impl Row {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct DeletionShares {
     #[cbor(n(0), with = "crate::encoding::shared")]
-    rows: BTreeMap<GrantName, Row>,
+    records: BTreeMap<GrantName, Record>,
 }
 
 impl DeletionShares {
     /// Each grant, with its number of pending deletions.
     pub fn pending(&self) -> impl Iterator<Item = (&GrantName, u64)> {
-        self.rows.iter().map(|(grant, row)| (grant, row.pending))
+        self.records.iter().map(|(grant, record)| (grant, record.pending))
     }
 
     /// Adds `count` deletions of a grant to a log that has `total`, if they are within its share.
     pub(crate) fn try_add(&mut self, share: Share, count: u64, total: u64) -> bool {
-        let mut row = match self.rows.get(&share.grant) {
-            Some(row) => *row,
-            None if self.rows.len() < MAX_ROWS => Row::default(),
+        let mut record = match self.records.get(&share.grant) {
+            Some(record) => *record,
+            None if self.records.len() < MAX_RECORDS => Record::default(),
             None => return false,
         };
-        row.percent = share.percent.into();
-        if row.pending + count > row.limit(total) {
+        record.percent = share.percent.into();
+        if record.pending + count > record.limit(total) {
             return false;
         }
-        row.pending += count;
-        self.rows.insert(share.grant, row);
+        record.pending += count;
+        self.records.insert(share.grant, record);
         true
     }
 
     /// Whether a grant is so close to its share that a purge should begin. A small share may have no room for its next request
     /// long before seven eighths of it are used.
     pub(crate) fn is_any_nearly_used(&self, total: u64) -> bool {
-        self.rows.values().any(|row| {
-            let limit = row.limit(total);
+        self.records.values().any(|record| {
+            let limit = record.limit(total);
             let margin = (limit / 8).max(limits::BATCH_ENTRIES as u64);
-            row.pending + margin > limit
+            record.pending + margin > limit
         })
     }
 
     pub(crate) fn start_purge(&mut self) {
-        self.rows.values_mut().for_each(|row| row.in_purge = row.pending);
+        self.records.values_mut().for_each(|record| record.in_purge = record.pending);
     }
 
     pub(crate) fn finish_purge(&mut self) {
-        self.rows.retain(|_, row| {
-            row.pending = row.pending.minus(core::mem::take(&mut row.in_purge));
-            row.pending > 0
+        self.records.retain(|_, record| {
+            record.pending = record.pending.minus(core::mem::take(&mut record.in_purge));
+            record.pending > 0
         });
     }
 
     /// The log has `pending` deletions, of which the purge in progress removes `in_purge`.
     pub(crate) fn check_invariants(&self, pending: u64, in_purge: u64) -> Result<(), Violation> {
         const PART: &str = "grants' deletions";
-        ensure_le!(PART, self.rows.len(), MAX_ROWS);
+        ensure_le!(PART, self.records.len(), MAX_RECORDS);
         let (mut pending_of_grants, mut in_purge_of_grants) = (0, 0);
-        for (grant, row) in &self.rows {
+        for (grant, record) in &self.records {
             ensure!(
                 PART,
-                row.in_purge <= row.pending && row.pending <= pending,
-                "{grant} has {row:?} of {pending}"
+                record.in_purge <= record.pending && record.pending <= pending,
+                "{grant} has {record:?} of {pending}"
             );
-            pending_of_grants += row.pending;
-            in_purge_of_grants += row.in_purge;
+            pending_of_grants += record.pending;
+            in_purge_of_grants += record.in_purge;
         }
         ensure_le!(PART, pending_of_grants, pending);
         ensure_le!(PART, in_purge_of_grants, in_purge);

@@ -14,9 +14,9 @@ use minicbor::{Decode, Encode};
 /// The place of a job in the order of its queue's scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct JobPosition {
-    /// The tick at which it is due; 0 if it is no timer.
+    /// The jiffy at which it is due; 0 if it is no timer.
     #[n(0)]
-    pub tick: u64,
+    pub jiffy: u64,
     /// The index of its entry.
     #[n(1)]
     pub index: Index,
@@ -53,7 +53,7 @@ impl DueField {
 
 fn read_withdrawn(bytes: Bytes) -> Result<(u64, Vec<JobPosition>), DecodeError> {
     let mut r = Reader::new(bytes);
-    let position = |r: &mut Reader| Ok(JobPosition { tick: r.varint()?, index: Index(r.varint()?) });
+    let position = |r: &mut Reader| Ok(JobPosition { jiffy: r.varint()?, index: Index(r.varint()?) });
     let withdrawn = (r.varint()?, r.list("jobs", limits::JOBS_PER_REQUEST, 2, position)?);
     r.end().map(|()| withdrawn)
 }
@@ -79,7 +79,7 @@ impl Entry {
         self.has_fields() && self.fields.find(DUE).is_some()
     }
 
-    /// Fixes the due time. One that is reached makes no timer, since queues may have passed its tick.
+    /// Fixes the due time. One that is reached makes no timer, since queues may have passed its jiffy.
     pub(crate) fn resolve_due(&mut self, clock: ClockReading) {
         let Some(field) = self.due_field() else { return };
         // After the clocks were set back a little, the due clock is ahead of them. That must not shorten a delay.
@@ -102,9 +102,9 @@ impl Entry {
         self.due_field().filter(|field| field.is_resolved).map(|field| Time(field.time))
     }
 
-    /// See [`JobPosition::tick`].
-    pub fn due_tick(&self) -> u64 {
-        self.due_field().filter(|field| field.is_timer).map_or(0, |field| due::tick_at(Time(field.time)))
+    /// See [`JobPosition::jiffy`].
+    pub fn due_jiffy(&self) -> u64 {
+        self.due_field().filter(|field| field.is_timer).map_or(0, |field| due::jiffy_at(Time(field.time)))
     }
 
     /// Whether the log has appended it because a job became a dead letter. No client can append such an entry.
@@ -120,7 +120,7 @@ impl Entry {
     pub(crate) fn set_withdrawn(&mut self, queue: u64, jobs: &[JobPosition]) {
         let mut w = Writer::default();
         w.varint(queue);
-        w.list(jobs, |w, job| [job.tick, job.index.0].into_iter().for_each(|number| w.varint(number)));
+        w.list(jobs, |w, job| [job.jiffy, job.index.0].into_iter().for_each(|number| w.varint(number)));
         self.fields = self.fields.with(WITHDRAWN, Some(&w.finish()));
     }
 
@@ -132,8 +132,9 @@ impl Entry {
     /// A timer's bucket in each level of the timing wheel, and a term for each withdrawn job.
     pub(super) fn job_terms(&self) -> Vec<TermHash> {
         let mut terms = Vec::new();
-        if let tick @ 1.. = self.due_tick() {
-            terms.extend((0..=WHEEL_ROOT).map(|level| TermHash::timers(level, tick >> (level * WHEEL_BITS))));
+        if let jiffy @ 1.. = self.due_jiffy() {
+            terms
+                .extend((0..=WHEEL_ROOT).map(|level| TermHash::timers(level, jiffy >> (level * WHEEL_BITS))));
         }
         if let Some((queue, jobs)) = self.withdrawn() {
             terms.extend(jobs.iter().map(|job| TermHash::withdrawn(queue, job.index)));

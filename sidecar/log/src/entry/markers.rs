@@ -20,7 +20,7 @@ pub enum SystemEntryKind {
     Redacted = 4,
     /// Only the hashed key record of a removed entry, or the jobs that it withdrew. Clients never see it.
     KeyOnly = 5,
-    /// The record of an operation on jobs that their queue has no rows for. It is no job itself.
+    /// The record of an operation on jobs that their queue has no records for. It is no job itself.
     Withdrawal = 6,
     /// A redaction marker: an erasure has redacted entries of a stream. It is in no stream itself.
     Redaction = 7,

@@ -32,7 +32,7 @@ enum Hold {
     /// A consumer or a checkpoint has not passed it.
     Reader,
     /// It is a timer that is not due yet, or that a queue has not finished.
-    Timer { tick: u64 },
+    Timer { jiffy: u64 },
     /// It is an unfinished job of the queue with this id.
     Job { queue: u64 },
 }
@@ -288,10 +288,10 @@ impl<'a> Filter<'a> {
         if index > self.task.reader_hold {
             return Some(Hold::Reader);
         }
-        let tick = entry.due_tick();
-        let is_timer = tick > 0;
+        let jiffy = entry.due_jiffy();
+        let is_timer = jiffy > 0;
         if is_timer && self.is_waiting_timer(index, entry) {
-            return Some(Hold::Timer { tick });
+            return Some(Hold::Timer { jiffy });
         }
         for queue in &self.task.queues {
             if !queue.needs(index, entry, self.hasher) {
@@ -299,8 +299,8 @@ impl<'a> Filter<'a> {
             }
             let is_within_hold_limit = index > queue.overdue_through;
             // A timer that was appended a year ago may have been due for only a minute.
-            if is_timer && (is_within_hold_limit || tick >= queue.first_held_tick) {
-                return Some(Hold::Timer { tick });
+            if is_timer && (is_within_hold_limit || jiffy >= queue.first_held_jiffy) {
+                return Some(Hold::Timer { jiffy });
             }
             if is_within_hold_limit {
                 return Some(Hold::Job { queue: queue.id });
@@ -314,7 +314,7 @@ impl<'a> Filter<'a> {
     fn is_waiting_timer(&self, index: Index, timer: &Entry) -> bool {
         inject!(TimerExpires, return false);
         let Some(clock) = self.task.due_clock else { return false };
-        if timer.due_tick() < due::tick_after(clock) {
+        if timer.due_jiffy() < due::jiffy_after(clock) {
             return false;
         }
         let Some(grant) = &timer.grant else { return true };
@@ -365,16 +365,16 @@ impl<'a> Filter<'a> {
         let Some(queue) = self.task.queues.iter().find(|queue| queue.id == id) else { return stub };
         let ahead_of_queue = jobs.iter().filter(|job| !queue.min_cursor.has_passed(**job));
         let Some(last) = ahead_of_queue.max() else { return stub };
-        self.recheck_after_tick(index, last.tick);
+        self.recheck_after_jiffy(index, last.jiffy);
         let mut stub = stub.unwrap_or_default().with_system_kind(SystemEntryKind::KeyOnly);
         stub.set_withdrawn(id, &jobs);
         Some(stub)
     }
 
-    /// Has the file examined again soon after the tick. If the tick has passed, the file waits for as long again, which is an
+    /// Has the file examined again soon after the jiffy. If the jiffy has passed, the file waits for as long again, which is an
     /// exponential backoff.
-    fn recheck_after_tick(&mut self, index: Index, tick: u64) {
-        let due_time = due::tick_time(tick);
+    fn recheck_after_jiffy(&mut self, index: Index, jiffy: u64) {
+        let due_time = due::jiffy_time(jiffy);
         // The due clock stands still while no timer is due, so it may be decades behind. Counted from the entry's own time, the
         // wait is no longer than the timer's delay.
         let clock = self.task.due_clock.unwrap_or(Time::LATEST).max(self.entry_time);
@@ -409,7 +409,7 @@ impl<'a> Filter<'a> {
     fn note_held(&mut self, index: Index, hold: Hold) {
         match hold {
             Hold::Reader => Range::extend(&mut self.expiry.held_by_readers, index),
-            Hold::Timer { tick } => self.recheck_after_tick(index, tick),
+            Hold::Timer { jiffy } => self.recheck_after_jiffy(index, jiffy),
             Hold::Job { queue } => {
                 Range::extend(&mut self.expiry.held_by_queues, index);
                 self.expiry.job_count += 1;
@@ -418,10 +418,10 @@ impl<'a> Filter<'a> {
         }
     }
 
-    /// Records that the entry's payload is gone, so that the commit drops its rows in queues.
+    /// Records that the entry's payload is gone, so that the commit drops its records in queues.
     fn note_removed(&mut self, index: Index) {
         self.outcome.last_changed = index;
-        if self.task.queues.iter().any(|queue| queue.has_row(index)) {
+        if self.task.queues.iter().any(|queue| queue.has_record(index)) {
             self.outcome.dropped_jobs.push(index);
         }
     }

@@ -1,7 +1,7 @@
 //! When a file is worth rewriting for the entries that later entries of their streams have made obsolete.
 //!
 //! State reads hide such entries, so a rewrite only frees space. It copies the whole file, and with tiering it downloads and uploads
-//! it. So a few replaced rows beside a megabyte of events wait for a deadline.
+//! it. So a few replaced records beside a megabyte of events wait for a deadline.
 
 use crate::types::Index;
 use core::time::Duration;

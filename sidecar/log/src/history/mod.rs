@@ -18,7 +18,7 @@
 //! | held | expired, but still needed by a *reader* (a consumer or checkpoint) or by a queue |
 //! | tombstone | a system entry that ends a stream: a *deletion* (delete or erase), or an *expiry marker* |
 //! | purge | one sweep of tasks over all files, which removes the bytes that deletions hide |
-//! | log time | the replicated clock of ages and leases; timers use wall-clock *ticks* instead |
+//! | log time | the replicated clock of ages and leases; timers use wall-clock *jiffies* instead |
 //!
 //! `schedule` chooses the next task, `execution` runs it at each member, and `commit` changes the manifest once a quorum agrees.
 

@@ -265,11 +265,11 @@ impl SystemState {
             if !expiry.queues.may_contain(queue.id) || has_lost_its_hold {
                 continue;
             }
-            // The jobs that a queue has not reached have no rows, so they cannot be counted.
+            // The jobs that a queue has not reached have no records, so they cannot be counted.
             if queue.min_cursor.index < jobs.through {
                 return false;
             }
-            unfinished += queue.rows.len() as u64;
+            unfinished += queue.records.len() as u64;
         }
         unfinished <= expiry.job_count / 2
     }

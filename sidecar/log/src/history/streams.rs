@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 
 /// The number of streams whose names are in memory at once.
 const CHUNK: usize = 16_384;
-/// The number of rows that a join passes over before it seeks instead.
+/// The number of records that a join passes over before it seeks instead.
 const MAX_SKIPPED: usize = 128;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -48,19 +48,19 @@ struct JoinedStream {
 
 impl JoinedStream {
     /// Adds what `file` has of the stream.
-    fn add(&mut self, task: &Task, input: &HistoryFile, file: &HistoryFile, row: &StreamSummary) {
-        self.whole.tombstone = self.whole.tombstone.max(row.tombstone);
+    fn add(&mut self, task: &Task, input: &HistoryFile, file: &HistoryFile, record: &StreamSummary) {
+        self.whole.tombstone = self.whole.tombstone.max(record.tombstone);
         if file.through <= task.range.after {
             self.whole.has_earlier = true;
-            inject!(KeepLastCountsEarlier, self.whole.remaining += row.entries);
+            inject!(KeepLastCountsEarlier, self.whole.remaining += record.entries);
             return;
         }
-        self.whole.remaining += row.entries;
-        if file.after >= last_hole(&task.hidden.floors, &row.tag) {
-            self.whole.after_holes += row.entries;
+        self.whole.remaining += record.entries;
+        if file.after >= last_hole(&task.hidden.floors, &record.tag) {
+            self.whole.after_holes += record.entries;
         }
-        if row.last > input.expiry.estimate.read_through {
-            self.new_entries += row.entries;
+        if record.last > input.expiry.estimate.read_through {
+            self.new_entries += record.entries;
         }
     }
 
@@ -86,7 +86,7 @@ impl JoinedStream {
     }
 }
 
-/// Visits the rows that `file` has for these streams, which are sorted by tag.
+/// Visits the records that `file` has for these streams, which are sorted by tag.
 fn join<S: Storage>(
     storage: &S,
     file: &HistoryFile,
@@ -96,13 +96,13 @@ fn join<S: Storage>(
     let mut next = 0;
     while let Some(first) = streams.get(next) {
         let from = first.in_input.tag.clone();
-        let (mut rows, mut skipped) = (storage.streams(file, &from), 0);
+        let (mut records, mut skipped) = (storage.streams(file, &from), 0);
         while skipped < MAX_SKIPPED && next < streams.len() {
-            let Some(row) = rows.next().transpose()? else { return Ok(()) };
-            next += streams[next..].partition_point(|stream| stream.in_input.tag < row.tag);
+            let Some(record) = records.next().transpose()? else { return Ok(()) };
+            next += streams[next..].partition_point(|stream| stream.in_input.tag < record.tag);
             skipped += 1;
-            if let Some(stream) = streams.get_mut(next).filter(|stream| stream.in_input.tag == row.tag) {
-                visit(stream, &row);
+            if let Some(stream) = streams.get_mut(next).filter(|stream| stream.in_input.tag == record.tag) {
+                visit(stream, &record);
                 (next, skipped) = (next + 1, 0);
             }
         }
@@ -152,11 +152,12 @@ impl Streams {
                 continue;
             }
             for prefix in prefixes(&task.hidden.floors, task.range) {
-                let has_prefix =
-                    |row: &Result<StreamSummary, _>| row.iter().all(|row| row.tag.starts_with(&prefix));
-                let mut rows = storage.streams(input, &prefix).take_while(has_prefix).peekable();
-                while rows.peek().is_some() {
-                    let chunk = rows.by_ref().take(CHUNK).collect::<Result<_, _>>()?;
+                let has_prefix = |record: &Result<StreamSummary, _>| {
+                    record.iter().all(|record| record.tag.starts_with(&prefix))
+                };
+                let mut records = storage.streams(input, &prefix).take_while(has_prefix).peekable();
+                while records.peek().is_some() {
+                    let chunk = records.by_ref().take(CHUNK).collect::<Result<_, _>>()?;
                     streams.add_chunk(storage, manifest, task, input, chunk)?;
                 }
             }
@@ -170,12 +171,12 @@ impl Streams {
         manifest: &Manifest,
         task: &Task,
         input: &HistoryFile,
-        rows: Vec<StreamSummary>,
+        records: Vec<StreamSummary>,
     ) -> Result<(), S::Error> {
         let begin = |in_input| JoinedStream { in_input, whole: Stream::default(), new_entries: 0 };
-        let mut streams = Vec::from_iter(rows.into_iter().map(begin));
+        let mut streams = Vec::from_iter(records.into_iter().map(begin));
         for file in &manifest.files {
-            join(storage, file, &mut streams, |stream, row| stream.add(task, input, file, row))?;
+            join(storage, file, &mut streams, |stream, record| stream.add(task, input, file, record))?;
         }
         for stream in streams {
             if stream.replaceable(task) > 0 || stream.whole.tombstone > task.range.after {

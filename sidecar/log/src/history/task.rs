@@ -30,25 +30,25 @@ pub struct QueueHold {
     pub(crate) filter: Arc<JobFilter>,
     /// Its jobs and dead letters, ascending.
     #[n(5)]
-    pub(crate) rows: Vec<Index>,
+    pub(crate) records: Vec<Index>,
     /// Its grant has held the entries up to this index for as long as it may, so its jobs among them may be removed.
     #[n(6)]
     pub(crate) overdue_through: Index,
-    /// Timers from this tick on are held even so: the hold on a timer begins only when it is due.
+    /// Timers from this jiffy on are held even so: the hold on a timer begins only when it is due.
     #[n(7)]
-    pub(crate) first_held_tick: u64,
+    pub(crate) first_held_jiffy: u64,
 }
 
 impl QueueHold {
-    pub(crate) fn has_row(&self, index: Index) -> bool {
-        self.rows.binary_search(&index).is_ok()
+    pub(crate) fn has_record(&self, index: Index) -> bool {
+        self.records.binary_search(&index).is_ok()
     }
 
     /// Whether the entry is an unfinished job of this queue.
     pub(crate) fn needs(&self, index: Index, entry: &Entry, hasher: TermHasher) -> bool {
-        let has_row = self.has_row(index);
-        inject!(JobExpires, has_row = false);
-        if has_row {
+        let has_record = self.has_record(index);
+        inject!(JobExpires, has_record = false);
+        if has_record {
             return true;
         }
         let Some(job) = self.filter.job(index, entry, hasher).filter(|job| !self.filter.has_fired(job))
@@ -59,7 +59,7 @@ impl QueueHold {
             inject!(UnscannedJobExpires, return false);
             return true;
         }
-        // The scan has passed the job, and it has no row: it is finished, unless it waits behind another job of its group.
+        // The scan has passed the job, and it has no record: it is finished, unless it waits behind another job of its group.
         inject!(BlockedJobExpires, return false);
         let backlog = job.group.and_then(|group| self.backlogs.get(&group));
         backlog.is_some_and(|backlog| backlog.contains(job.position()))
@@ -149,7 +149,7 @@ pub struct Outcome {
     /// The highest index whose key record was dropped.
     #[n(3)]
     pub(crate) dropped_key: Index,
-    /// The rows of queues whose entries are gone.
+    /// The records of queues whose entries are gone.
     #[n(4)]
     pub(crate) dropped_jobs: Vec<Index>,
     /// By the id of its queue, the last unfinished job that has expired because its grant's hold was overdue.

@@ -29,7 +29,7 @@ impl Locks {
             Change::None => {}
             Change::Add(request) => {
                 let (request, owner) = (request.clone(), context.owner());
-                *self.rows.entry(owner.clone()).or_default() += 1;
+                *self.records.entry(owner.clone()).or_default() += 1;
                 let mut contender =
                     Contender { request, owner, expires_at: context.now, has_other_requests: false };
                 contender.renew(context.now);
@@ -94,8 +94,8 @@ impl Locks {
     }
 
     fn admits(&self, context: &Context) -> bool {
-        let own = self.rows.get(&context.owner()).copied().unwrap_or(0);
-        context.admits(own + 1, self.rows.values().sum::<usize>() - own, limits::LOCK_ROWS)
+        let own = self.records.get(&context.owner()).copied().unwrap_or(0);
+        context.admits(own + 1, self.records.values().sum::<usize>() - own, limits::LOCK_RECORDS)
     }
 
     fn reply(&self, name: &str, released: bool) -> Reply {
@@ -134,8 +134,8 @@ impl Locks {
         let selected =
             |contender: &mut Contender| positions.next().is_some_and(|at| is_removed(at, contender));
         for Contender { owner, .. } in lock.contenders.extract_if(.., selected) {
-            if let Some(rows @ 2..) = self.rows.remove(&owner) {
-                self.rows.insert(owner, rows - 1);
+            if let Some(records @ 2..) = self.records.remove(&owner) {
+                self.records.insert(owner, records - 1);
             }
         }
     }

@@ -10,7 +10,7 @@ impl Locks {
     pub(crate) fn check_invariants(&self) -> Result<(), Violation> {
         const PART: &str = "locks";
         let mut expiries = BTreeSet::new();
-        let mut rows = BTreeMap::<Owner, usize>::new();
+        let mut records = BTreeMap::<Owner, usize>::new();
         for (name, lock) in &self.by_name {
             // The next holder must get a higher fencing token.
             ensure_le!(PART, lock.token, self.last_token);
@@ -23,12 +23,16 @@ impl Locks {
                     holders.insert(&contender.request.holder),
                     "{name} has the same contender twice"
                 );
-                *rows.entry(contender.owner.clone()).or_default() += 1;
+                *records.entry(contender.owner.clone()).or_default() += 1;
             }
             expiries.extend(lock.next_expiry().map(|expiry| (expiry, name.clone())));
         }
-        ensure!(PART, expiries == self.expiries && rows == self.rows, "their indexes differ from their rows");
-        ensure_le!(PART, rows.values().sum::<usize>(), limits::LOCK_ROWS);
+        ensure!(
+            PART,
+            expiries == self.expiries && records == self.records,
+            "their indexes differ from their records"
+        );
+        ensure_le!(PART, records.values().sum::<usize>(), limits::LOCK_RECORDS);
         Ok(())
     }
 }

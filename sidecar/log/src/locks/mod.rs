@@ -69,7 +69,7 @@ impl Lock {
 pub struct Locks {
     #[n(0)]
     by_name: BTreeMap<String, Lock>,
-    /// The newest token of any lock, so that a free lock needs no row.
+    /// The newest token of any lock, so that a free lock needs no record.
     #[n(1)]
     last_token: u64,
     /// The next expiry in each lock. Derived.
@@ -77,7 +77,7 @@ pub struct Locks {
     expiries: BTreeSet<(Duration, String)>,
     /// The number of contenders of each owner that has any. Derived.
     #[cbor(skip)]
-    rows: BTreeMap<Owner, usize>,
+    records: BTreeMap<Owner, usize>,
     #[cbor(skip)]
     changes: HolderChanges,
 }
@@ -115,7 +115,7 @@ impl Locks {
         for (name, lock) in &self.by_name {
             self.expiries.extend(lock.next_expiry().map(|expiry| (expiry, name.clone())));
             for contender in &lock.contenders {
-                *self.rows.entry(contender.owner.clone()).or_default() += 1;
+                *self.records.entry(contender.owner.clone()).or_default() += 1;
             }
         }
         self.forget_changes();
@@ -132,7 +132,7 @@ impl Locks {
 
     /// The number of waiters.
     pub fn waiters(&self) -> usize {
-        self.rows.values().sum::<usize>() - self.held()
+        self.records.values().sum::<usize>() - self.held()
     }
 
     /// The newest token of any lock.
@@ -145,8 +145,8 @@ impl Locks {
         self.expiries.first().map(|(time, _)| *time)
     }
 
-    pub(crate) fn rows_by_owner(&self) -> &BTreeMap<Owner, usize> {
-        &self.rows
+    pub(crate) fn records_by_owner(&self) -> &BTreeMap<Owner, usize> {
+        &self.records
     }
 
     pub(crate) fn is_current(&self, LockToken { name, token }: &LockToken) -> bool {

@@ -1,4 +1,4 @@
-//! Configurations, which say who votes in which slot, and their history (docs: protocol.md,
+//! Configurations, which say who votes in which slot (docs: protocol.md,
 //! "Configurations").
 
 use super::genesis::Genesis;
@@ -182,7 +182,7 @@ pub enum ChangeRejected {
 
 /// All configurations since the genesis, in the order of their versions; never empty.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct ConfigurationHistory {
+pub struct Configurations {
     #[n(0)]
     alpha: u64,
     #[n(1)]
@@ -192,9 +192,9 @@ pub struct ConfigurationHistory {
     removed: BTreeMap<MemberId, Slot>,
 }
 
-impl ConfigurationHistory {
-    /// Returns the history of a new cluster.
-    pub fn new(genesis: &Genesis) -> ConfigurationHistory {
+impl Configurations {
+    /// Returns the list of a new cluster.
+    pub fn new(genesis: &Genesis) -> Configurations {
         let members = genesis.members.iter();
         let members = members.map(|(&id, name)| (id, ConfiguredMember { name: name.clone(), voter: true }));
         let first = Configuration {
@@ -205,11 +205,7 @@ impl ConfigurationHistory {
             operation: [0; 16],
             removed: None,
         };
-        ConfigurationHistory {
-            alpha: u64::from(genesis.alpha),
-            all: Vec::from([first]),
-            removed: BTreeMap::new(),
-        }
+        Configurations { alpha: u64::from(genesis.alpha), all: Vec::from([first]), removed: BTreeMap::new() }
     }
 
     /// Number of slots between a configuration entry and its effect.
@@ -219,10 +215,10 @@ impl ConfigurationHistory {
 
     /// The newest configuration, in force or not.
     pub fn latest(&self) -> &Configuration {
-        self.all.last().expect("a history is never empty")
+        self.all.last().expect("a list is never empty")
     }
 
-    /// conf(slot): the newest configuration that governs `slot`, as far as this history knows.
+    /// conf(slot): the newest configuration that governs `slot`, as far as this list knows.
     pub fn at(&self, slot: Slot) -> &Configuration {
         let governing = self.all.iter().rev().find(|c| c.effective_from <= slot);
         governing.unwrap_or(&self.all[0])
@@ -253,7 +249,7 @@ impl ConfigurationHistory {
         &self.removed
     }
 
-    /// The configuration that `operation` created, if it is in the history.
+    /// The configuration that `operation` created, if it is in the list.
     pub fn find_by_operation(&self, operation: &OperationId) -> Option<&Configuration> {
         self.all.iter().rev().find(|c| c.version > 1 && c.operation == *operation)
     }
@@ -276,7 +272,7 @@ impl ConfigurationHistory {
             self.removed.insert(*member, slot);
         }
         self.all.push(next);
-        if self.all.len() > limits::HISTORY {
+        if self.all.len() > limits::CONFIGURATIONS {
             self.all.remove(0);
         }
         Ok(self.latest())
@@ -302,8 +298,8 @@ impl ConfigurationHistory {
             self.removed.insert(member, slot);
         });
         self.all.push(next);
-        // No version can read back a longer history.
-        if self.all.len() > limits::HISTORY {
+        // No version can read back a longer list.
+        if self.all.len() > limits::CONFIGURATIONS {
             self.all.remove(0);
         }
         self.latest()
@@ -371,7 +367,7 @@ impl ConfigurationHistory {
 
     pub(crate) fn check_invariants(&self, applied: Slot) -> Result<(), Violation> {
         const PART: &str = "configurations";
-        ensure!(PART, (1..=limits::HISTORY).contains(&self.all.len()), "there are {}", self.all.len());
+        ensure!(PART, (1..=limits::CONFIGURATIONS).contains(&self.all.len()), "there are {}", self.all.len());
         let follows = |one: &Configuration, next: &Configuration| {
             one.version.checked_add(1) == Some(next.version) && one.slot < next.slot
         };

@@ -1,4 +1,4 @@
-//! The history of leaderships, and their fencing epochs.
+//! The recent leaderships, and their fencing epochs.
 //!
 //! An epoch has the number of recoveries in the high bits, and the slot of a LeaderStart in the low ones (docs:
 //! decisions/0111). A recovery uses slots again, so a slot alone does not identify a leadership. The log itself stores
@@ -10,7 +10,7 @@ use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 use minicbor::{Decode, Encode};
 
-/// Maximum number of leaderships in the history.
+/// Maximum number of leaderships that the state keeps.
 const MAX_LEADERSHIPS: usize = 1_024;
 /// Bits of an epoch that hold the slot. Epochs stay below 2^53, and so exact in JSON and JavaScript, for 511 recoveries.
 const SLOT_BITS: u32 = 44;
@@ -113,7 +113,7 @@ impl SystemState {
         self.leaders.starts.iter().map(with_epoch).collect()
     }
 
-    /// The slot that a client's fence names in this history. A fence of another history gives a slot that no
+    /// The slot that a client's fence names in this log. A fence of another log gives a slot that no
     /// LeaderStart has.
     pub fn slot_of_fence(&self, fence: Slot) -> Slot {
         Slot(fence.0.saturating_sub(self.epoch(self.recoveries, Slot(0)).0))

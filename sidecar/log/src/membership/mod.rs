@@ -5,8 +5,7 @@ mod genesis;
 mod leaders;
 
 pub use configuration::{
-    Change, ChangeRejected, Configuration, ConfigurationEntry, ConfigurationHistory, ConfiguredMember,
-    OperationId,
+    Change, ChangeRejected, Configuration, ConfigurationEntry, Configurations, ConfiguredMember, OperationId,
 };
 pub use genesis::{Genesis, GenesisError};
 pub use leaders::Leaders;

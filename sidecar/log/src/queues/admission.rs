@@ -1,17 +1,17 @@
-//! How jobs get their rows: from the queue's scan, from the backlogs of groups, and as expedited timers.
+//! How jobs get their records: from the queue's scan, from the backlogs of groups, and as expedited timers.
 //!
-//! Take the jobs `a1 a2 a3 b1` in the groups `a` and `b`. The scan gives `a1` a row. It passes over `a2` and `a3`, of which the
-//! backlog of `a` keeps only the range, and gives `b1` a row. When `a1` is finished, a later claim brings `a2` from that range. So a
-//! group with a million waiting jobs takes one row, and blocks no other group.
+//! Take the jobs `a1 a2 a3 b1` in the groups `a` and `b`. The scan gives `a1` a record. It passes over `a2` and `a3`, of which the
+//! backlog of `a` keeps only the range, and gives `b1` a record. When `a1` is finished, a later claim brings `a2` from that range. So a
+//! group with a million waiting jobs takes one record, and blocks no other group.
 //!
-//! Groups take turns, as in start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM 1996). A row gets the turn after its group's last
+//! Groups take turns, as in start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM 1996). A record gets the turn after its group's last
 //! one, but at least the turn after the queue's current one. With `max_per_group` 3, `a1 a2 a3` get the turns 1, 2 and 3, and `b1`
 //! gets 1, so it is leased second.
 
 use super::command::{Scan, Segment};
 use super::filter::{Backlog, Cursor, Match};
 use super::job::Job;
-use super::pool::RowLimit;
+use super::pool::RecordLimit;
 use super::queue::{Expedited, Queue};
 use crate::appends::{ConflictWindow, Undecided};
 use crate::query::TermHash;
@@ -34,7 +34,7 @@ impl Queue {
         is_ahead && !self.filter.has_fired(job) && !self.is_cancelled_before_replay(job.index)
     }
 
-    /// Whether a seek may have brought back a cancelled job. It has no marker if it had a row then.
+    /// Whether a seek may have brought back a cancelled job. It has no marker if it had a record then.
     fn is_cancelled_before_replay(&self, job: Index) -> bool {
         inject!(SeekRevivesCancelledJobs, return false);
         self.last_seek > 0 && self.was_cancelled(job)
@@ -73,22 +73,23 @@ impl Queue {
         self.turn.max(last_of_group.unwrap_or(0)).saturating_add(1)
     }
 
-    /// Whether the group may have one more row. It gets a second ready job only while few are available: more would take rows
+    /// Whether the group may have one more record. It gets a second ready job only while few are available: more would take records
     /// from the pool, and keep no worker busier.
-    fn may_add_row(&self, group: TermHash) -> bool {
-        let has_spare_rows = self.jobs.leased() + self.jobs.available() < self.config.max_in_flight as usize;
-        self.jobs.has_room(group) && (has_spare_rows || self.jobs.last_ready_turn(group).is_none())
+    fn may_add_record(&self, group: TermHash) -> bool {
+        let has_spare_records =
+            self.jobs.leased() + self.jobs.available() < self.config.max_in_flight as usize;
+        self.jobs.has_room(group) && (has_spare_records || self.jobs.last_ready_turn(group).is_none())
     }
 
     /// Takes jobs from a scan, as far as there is room.
-    pub(super) fn admit(&mut self, scan: &Scan, log: LogEnd<'_>, limit: RowLimit) {
+    pub(super) fn admit(&mut self, scan: &Scan, log: LogEnd<'_>, limit: RecordLimit) {
         // Since the scan, the queue was created again or its cursors were moved back.
         if scan.queue != self.scan_epoch {
             return;
         }
-        // The jobs that have been waiting get the free rows first.
+        // The jobs that have been waiting get the free records first.
         self.admit_expedited(limit);
-        // Round robin, because there may be rows for only some of the groups.
+        // Round robin, because there may be records for only some of the groups.
         let later = scan.groups.range((Bound::Excluded(self.last_refilled), Bound::Unbounded));
         for (group, segment) in later.chain(scan.groups.range(..=self.last_refilled)) {
             self.refill(*group, segment, log, limit);
@@ -98,8 +99,8 @@ impl Queue {
         self.admit_expedited(limit);
     }
 
-    /// Moves the queue's cursor through a segment. Each job that it passes gets a row, joins its group's backlog, or is withdrawn.
-    fn advance(&mut self, segment: &Segment, log: LogEnd<'_>, limit: RowLimit) {
+    /// Moves the queue's cursor through a segment. Each job that it passes gets a record, joins its group's backlog, or is withdrawn.
+    fn advance(&mut self, segment: &Segment, log: LogEnd<'_>, limit: RecordLimit) {
         // Jobs between the cursor and the start of the segment would be lost.
         let leaves_gap = !self.scanned.has_reached(segment.after);
         inject!(ClaimWithGap, leaves_gap = false);
@@ -112,7 +113,7 @@ impl Queue {
         let known = self.scanned;
         inject!(StaleClaimAdmitted, known = Cursor::default());
         let mut jobs = segment.matches.iter().filter(|job| !known.has_passed(job.position())).peekable();
-        while self.free_rows(limit) > 0
+        while self.free_records(limit) > 0
             && let Some(&job) = jobs.peek()
         {
             // If that cannot be decided, a later claim brings the job again, with a newer check.
@@ -125,10 +126,10 @@ impl Queue {
                 continue;
             }
             match job.group {
-                Some(group) if self.jobs.is_blocking(group) || !self.may_add_row(group) => {
+                Some(group) if self.jobs.is_blocking(group) || !self.may_add_record(group) => {
                     self.add_to_backlog(group, job)
                 }
-                _ => self.add_row(job.index, Job::new(job)),
+                _ => self.add_record(job.index, Job::new(job)),
             }
         }
         // In each lane, the cursor also passes the entries that are no jobs, up to the first job that was not taken.
@@ -139,9 +140,9 @@ impl Queue {
         self.scanned = self.scanned.join(end);
     }
 
-    pub(super) fn add_row(&mut self, index: Index, job: Job) {
-        // The deletion of a stream can move an entry that has a row into the backlog of another group.
-        if self.row(index).is_none() {
+    pub(super) fn add_record(&mut self, index: Index, job: Job) {
+        // The deletion of a stream can move an entry that has a record into the backlog of another group.
+        if self.record(index).is_none() {
             self.jobs.insert(index, Job { turn: self.next_turn(job.group), ..job });
         }
     }
@@ -158,10 +159,10 @@ impl Queue {
         self.jobs.set_backlog(group, backlog);
     }
 
-    /// Gives rows to the next jobs in a group's backlog.
-    fn refill(&mut self, group: TermHash, segment: &Segment, log: LogEnd<'_>, limit: RowLimit) {
+    /// Gives records to the next jobs in a group's backlog.
+    fn refill(&mut self, group: TermHash, segment: &Segment, log: LogEnd<'_>, limit: RecordLimit) {
         let Some(mut backlog) = self.jobs.backlogs().get(&group).copied() else { return };
-        let has_room = |queue: &Queue| queue.may_add_row(group) && queue.can_refill(limit);
+        let has_room = |queue: &Queue| queue.may_add_record(group) && queue.can_refill(limit);
         let leaves_gap = !backlog.after.has_reached(segment.after);
         if leaves_gap || !has_room(self) {
             return;
@@ -177,7 +178,7 @@ impl Queue {
             };
             jobs.next();
             if !is_withdrawn {
-                self.add_row(job.index, Job::new(job));
+                self.add_record(job.index, Job::new(job));
                 // The count is an estimate: the deletion of a stream can move jobs from one group to another.
                 backlog.jobs = backlog.jobs.saturating_sub(1);
             }
@@ -195,37 +196,37 @@ impl Queue {
         }
     }
 
-    /// Whether an expedited timer can get a row now. In a group, it runs after the jobs that were due when it was expedited.
-    fn can_admit(&self, timer: &Expedited, limit: RowLimit) -> bool {
+    /// Whether an expedited timer can get a record now. In a group, it runs after the jobs that were due when it was expedited.
+    fn can_admit(&self, timer: &Expedited, limit: RecordLimit) -> bool {
         let group = timer.job.group;
         inject!(ExpeditedJobOvertakes, group = None);
-        let Some(group) = group else { return self.free_rows(limit) > 0 };
+        let Some(group) = group else { return self.free_records(limit) > 0 };
         if !self.jobs.has_room(group) {
             return false;
         }
         match self.jobs.backlogs().get(&group) {
             Some(backlog) => backlog.after.has_reached(timer.after) && self.can_refill(limit),
-            None => self.scanned.has_reached(timer.after) && self.free_rows(limit) > 0,
+            None => self.scanned.has_reached(timer.after) && self.free_records(limit) > 0,
         }
     }
 
     /// The number of expedited timers that a claim would admit, or bring closer to that by its scan.
-    pub(crate) fn expedited_offers(&self, limit: RowLimit) -> usize {
+    pub(crate) fn expedited_offers(&self, limit: RecordLimit) -> usize {
         let awaits_scan =
-            |timer: &Expedited| !self.scanned.has_reached(timer.after) && self.free_rows(limit) > 0;
+            |timer: &Expedited| !self.scanned.has_reached(timer.after) && self.free_records(limit) > 0;
         self.expedited.values().filter(|timer| self.can_admit(timer, limit) || awaits_scan(timer)).count()
     }
 
-    /// Gives rows to the expedited timers that can run, in the order in which they were expedited.
-    pub(super) fn admit_expedited(&mut self, limit: RowLimit) {
+    /// Gives records to the expedited timers that can run, in the order in which they were expedited.
+    pub(super) fn admit_expedited(&mut self, limit: RecordLimit) {
         let mut ready =
             Vec::from_iter(self.expedited.values().filter(|timer| self.can_admit(timer, limit)).copied());
         ready.sort_by_key(|timer| timer.after.index);
         for timer in ready {
-            // An earlier one may have taken the last row, or its group.
+            // An earlier one may have taken the last record, or its group.
             if self.can_admit(&timer, limit) {
                 self.expedited.remove(&timer.job.index);
-                self.add_row(timer.job.index, Job { is_expedited: true, ..Job::new(&timer.job) });
+                self.add_record(timer.job.index, Job { is_expedited: true, ..Job::new(&timer.job) });
             }
         }
     }

@@ -5,7 +5,7 @@ use super::admission::LogEnd;
 use super::command::{QueueAction, QueueOperation, QueueUpdate, Seek, Withdrawal};
 use super::config::QueueConfig;
 use super::filter::{Cursor, Match};
-use super::pool::RowLimit;
+use super::pool::RecordLimit;
 use super::queue::Queue;
 use crate::limits;
 use crate::state_machine::QueueReply;
@@ -31,7 +31,7 @@ impl Queues {
     ) -> Result<QueueReply, ApplyError> {
         // Only a claim needs the limit here.
         let is_claim = matches!(action, QueueAction::Claim { .. });
-        let limit = if is_claim { self.row_limit_of(&name) } else { RowLimit(0) };
+        let limit = if is_claim { self.record_limit_of(&name) } else { RecordLimit(0) };
         Ok(match (action, self.by_name.get_mut(&name)) {
             (QueueAction::Create { config, after }, _) => {
                 QueueReply::Created(self.create(name, config, after, context)?)
@@ -53,7 +53,7 @@ impl Queues {
             (QueueAction::Jobs { action, indexes, generation }, Some(queue)) => {
                 queue.check_generation(generation)?;
                 let count = queue.count_affected(action, &indexes);
-                queue.change_rows(action, &indexes);
+                queue.change_records(action, &indexes);
                 QueueReply::Count(count)
             }
             (QueueAction::Settle(mut receipts, settlement), Some(queue)) => {
@@ -216,14 +216,14 @@ impl Queues {
 
     /// Applies a checked withdrawal, of whose jobs these are still `pending`, in a log that ends at `end`.
     pub(crate) fn withdraw(&mut self, withdrawal: &Withdrawal, pending: &[Match], end: Cursor) {
-        let limit = self.row_limit_of(&withdrawal.queue);
+        let limit = self.record_limit_of(&withdrawal.queue);
         let Some(queue) = self.by_name.get_mut(&withdrawal.queue) else { return };
-        queue.change_rows(withdrawal.action, &withdrawal.indexes);
-        queue.note_marked_rows(&withdrawal.pending);
+        queue.change_records(withdrawal.action, &withdrawal.indexes);
+        queue.note_marked_records(&withdrawal.pending);
         queue.withdraw(withdrawal.action, pending, end, limit);
     }
 
-    fn row_limit_of(&self, name: &str) -> RowLimit {
-        self.by_name.get(name).map_or(RowLimit(0), |queue| self.row_limit(queue))
+    fn record_limit_of(&self, name: &str) -> RecordLimit {
+        self.by_name.get(name).map_or(RecordLimit(0), |queue| self.record_limit(queue))
     }
 }

@@ -1,7 +1,7 @@
 //! Backfills: a wider query applies to entries that the queue may have passed already (docs: decisions/0265).
 //!
 //! The cursors stay where they are, so no finished job runs again. A member finds the entries of a range that only the wider query
-//! matches. Those that a cursor has yet to reach are left to it, and the others get their rows at once. So each step keeps the
+//! matches. Those that a cursor has yet to reach are left to it, and the others get their records at once. So each step keeps the
 //! invariant of [`Queue`], and the queue's queries record how far the backfill has come.
 
 use super::Queues;
@@ -29,9 +29,9 @@ impl Queues {
                 .jobs
                 .iter()
                 .all(|job| context.min_reader_position < job.index && job.index <= context.last_index);
-        let needed_rows = backfill.jobs.iter().filter(|job| queue.has_missed(job)).count();
-        let free_rows = self.row_limit(queue).0.saturating_sub(queue.used_rows());
-        is_current && is_in_log && needed_rows <= free_rows
+        let needed_records = backfill.jobs.iter().filter(|job| queue.has_missed(job)).count();
+        let free_records = self.record_limit(queue).0.saturating_sub(queue.used_records());
+        is_current && is_in_log && needed_records <= free_records
     }
 
     /// Applies all of the backfill or nothing, and returns which.
@@ -50,7 +50,7 @@ impl Queues {
                 let jobs = backlog.jobs.saturating_add(1);
                 queue.jobs.set_backlog(group, Backlog { through: queue.scanned, jobs, ..backlog });
             } else if queue.has_missed(job) {
-                queue.add_row(job.index, Job::new(job));
+                queue.add_record(job.index, Job::new(job));
             }
         }
         true
@@ -58,13 +58,13 @@ impl Queues {
 }
 
 impl Queue {
-    /// Whether a new job needs a row now, because no scan will bring it.
+    /// Whether a new job needs a record now, because no scan will bring it.
     fn has_missed(&self, job: &Match) -> bool {
         !self.is_pending(job) && !self.was_cancelled(job.index) && self.backlog_for(job).is_none()
     }
 
     /// The backlog that a new job joins: the queue's cursor has passed the job, but that of its group has not. A job after the end of
-    /// the backlog must join it too. With a row, it would run a second time once the backlog has grown past it.
+    /// the backlog must join it too. With a record, it would run a second time once the backlog has grown past it.
     fn backlog_for(&self, job: &Match) -> Option<(TermHash, Backlog)> {
         let group = job.group.filter(|_| !self.filter.has_fired(job))?;
         let backlog = *self.jobs.backlogs().get(&group)?;

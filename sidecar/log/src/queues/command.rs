@@ -62,7 +62,7 @@ pub enum JobAction {
     RetryNow,
 }
 
-/// A [`JobAction`], with what a member has found of the jobs that have no row. A marker withdraws those from the scans.
+/// A [`JobAction`], with what a member has found of the jobs that have no record. A marker withdraws those from the scans.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Withdrawal {
     /// The queue's name.
@@ -71,7 +71,7 @@ pub struct Withdrawal {
     /// Its [`id`](super::queue::Queue::id); 0 if the member knows no such queue.
     #[n(1)]
     pub id: u64,
-    /// Its [`last_seek`](super::queue::Queue::last_seek). A later seek may have taken the rows of the jobs.
+    /// Its [`last_seek`](super::queue::Queue::last_seek). A later seek may have taken the records of the jobs.
     #[n(2)]
     pub last_seek: u64,
     /// What to do.
@@ -228,10 +228,10 @@ pub enum QueueAction {
     /// Changes the queue. The reply is a count of 0 if it has another revision.
     #[n(1)]
     Update(#[n(0)] QueueUpdate),
-    /// Turns earlier entries into jobs. The reply is a count of 0 if the queue has another revision, or too few free rows.
+    /// Turns earlier entries into jobs. The reply is a count of 0 if the queue has another revision, or too few free records.
     #[n(2)]
     Backfill(#[n(0)] Backfill),
-    /// Cancels or retries those of these jobs that have rows.
+    /// Cancels or retries those of these jobs that have records.
     #[n(3)]
     Jobs {
         /// What to do.

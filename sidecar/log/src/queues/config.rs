@@ -93,7 +93,7 @@ impl QueueConfig {
             backoff: Duration::from_secs(1),
             max_backoff: Duration::from_secs(600),
             max_in_flight: 1_000,
-            max_dead_letters: limits::QUEUE_ROWS as u32,
+            max_dead_letters: limits::QUEUE_RECORDS as u32,
             timeout: None,
             max_leased: 0,
             millirate: 0,
@@ -137,7 +137,7 @@ impl QueueConfig {
 
     pub(super) fn validate(&self) -> Result<(), CommandError> {
         self.query.check_shape()?;
-        let is_quota = |quota: u32| (1..=limits::QUEUE_ROWS).contains(&(quota as usize));
+        let is_quota = |quota: u32| (1..=limits::QUEUE_RECORDS).contains(&(quota as usize));
         let delays = Duration::from_millis(1)..=limits::QUEUE_DELAY;
         let has_only_typed_jobs =
             !self.query.matches_all() && self.query.items.iter().all(|item| !item.types.is_empty());
@@ -172,7 +172,7 @@ impl QueueConfig {
                 self.timeout.is_none_or(|span| limits::JOB_TIMEOUT.contains(&span)),
                 "`timeout` must be between 1 s and 30 days",
             ),
-            (self.max_leased as usize <= limits::QUEUE_ROWS, "`max_leased` must be at most 65,536"),
+            (self.max_leased as usize <= limits::QUEUE_RECORDS, "`max_leased` must be at most 65,536"),
             (self.millirate <= 1_000_000_000, "`rate` must be at most 1,000,000"),
         ];
         rules.into_iter().try_for_each(|(holds, rule)| require(holds, rule))

@@ -6,7 +6,7 @@ use super::exceptions::Exception;
 use super::filter::{Backlog, Cursor, Match, QueryVersion};
 use super::job::{Job, JobState};
 use super::jobs::Jobs;
-use super::pool::RowLimit;
+use super::pool::RecordLimit;
 use super::queue::{Expedited, Queue, Throttle};
 use crate::limits;
 use crate::types::Index;
@@ -32,12 +32,12 @@ impl Queue {
         limits::JOBS_PER_REQUEST.min(self.config.max_in_flight as usize).saturating_sub(self.expedited.len())
     }
 
-    /// Whether the action changes a row with this index.
+    /// Whether the action changes a record with this index.
     pub(crate) fn is_affected(&self, action: JobAction, index: Index) -> bool {
         if self.dead_letters.contains_key(&index) {
             return action == JobAction::Cancel || self.is_reported_dead(index);
         }
-        let job = self.jobs.rows().get(&index);
+        let job = self.jobs.records().get(&index);
         match action {
             JobAction::Cancel => {
                 job.is_some_and(|job| !job.is_cancelled) || self.expedited.contains_key(&index)
@@ -46,13 +46,13 @@ impl Queue {
         }
     }
 
-    /// The number of rows that [`Queue::change_rows`] would change.
+    /// The number of records that [`Queue::change_records`] would change.
     pub(crate) fn count_affected(&self, action: JobAction, indexes: &[Index]) -> u32 {
         indexes.iter().map(|index| u32::from(self.is_affected(action, *index))).sum()
     }
 
-    /// Applies the action to those of the jobs that have rows.
-    pub(super) fn change_rows(&mut self, action: JobAction, indexes: &[Index]) {
+    /// Applies the action to those of the jobs that have records.
+    pub(super) fn change_records(&mut self, action: JobAction, indexes: &[Index]) {
         for &index in indexes {
             if !self.is_affected(action, index) {
                 continue;
@@ -78,7 +78,7 @@ impl Queue {
         self.record_outcome(index, Exception::Cancelled);
         self.expedited.remove(&index);
         let Some(job) = self.take(index) else { return };
-        // Its worker may still be running. Where the queue promises that jobs do not overlap, the row stays until the lease ends.
+        // Its worker may still be running. Where the queue promises that jobs do not overlap, the record stays until the lease ends.
         let excludes_others = job.group.is_some() || self.config.max_leased > 0;
         inject!(CancelFreesGroup, excludes_others = false);
         if job.is_leased() && excludes_others {
@@ -86,8 +86,8 @@ impl Queue {
         }
     }
 
-    /// A marker also hides the jobs that have got their rows since its member looked, so a seek must keep those rows.
-    pub(super) fn note_marked_rows(&mut self, marked: &[Match]) {
+    /// A marker also hides the jobs that have got their records since its member looked, so a seek must keep those records.
+    pub(super) fn note_marked_records(&mut self, marked: &[Match]) {
         for Match { index, .. } in marked {
             if let Some(dead_letter) = self.dead_letters.get_mut(index) {
                 dead_letter.is_expedited = true;
@@ -97,8 +97,8 @@ impl Queue {
         }
     }
 
-    /// Applies the action to jobs without a row, whose marker is the entry after `end`.
-    pub(super) fn withdraw(&mut self, action: JobAction, jobs: &[Match], end: Cursor, limit: RowLimit) {
+    /// Applies the action to jobs without a record, whose marker is the entry after `end`.
+    pub(super) fn withdraw(&mut self, action: JobAction, jobs: &[Match], end: Cursor, limit: RecordLimit) {
         for job in jobs {
             self.last_marker = end.index.next();
             if let Some((group, backlog)) = job.group.zip(self.backlog_of(job)) {
@@ -149,13 +149,13 @@ impl Queue {
         }
     }
 
-    /// The table with all of its indexes derived again, from the rows and the configuration.
+    /// The table with all of its indexes derived again, from the records and the configuration.
     pub(super) fn rebuilt_jobs(&self) -> Jobs {
         let mut rebuilt = Jobs::new(self.config.max_per_group);
         for (group, backlog) in self.jobs.backlogs() {
             rebuilt.set_backlog(*group, *backlog);
         }
-        for (index, job) in self.jobs.rows() {
+        for (index, job) in self.jobs.records() {
             rebuilt.insert(*index, job.clone());
         }
         for group in self.dead_letters.values().filter_map(|job| self.group_blocked_by(job)) {

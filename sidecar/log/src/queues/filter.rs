@@ -1,7 +1,7 @@
 //! Which entries are the jobs of a queue, and how far it has taken them from the log.
 //!
-//! A queue reads two *lanes*: ordinary jobs by index, and timers by tick and index. A *timer* is a job with a due time, and its
-//! *tick* is that time in units of about 65 ms. Ordinary jobs have the tick 0.
+//! A queue reads two *lanes*: ordinary jobs by index, and timers by jiffy and index. A *timer* is a job with a due time, and its
+//! *jiffy* is that time in units of about 65 ms. Ordinary jobs have the jiffy 0.
 
 use crate::entry::{Entry, JobPosition, SystemEntryKind};
 use crate::query::{Query, TermHash, TermHasher, TermQuery};
@@ -17,9 +17,9 @@ pub struct Match {
     /// Its index.
     #[n(0)]
     pub index: Index,
-    /// See [`JobPosition::tick`].
+    /// See [`JobPosition::jiffy`].
     #[n(1)]
-    pub tick: u64,
+    pub jiffy: u64,
     /// Its ordered group. Groups whose hashes collide are ordered as one.
     #[n(2)]
     pub group: Option<TermHash>,
@@ -31,7 +31,7 @@ pub struct Match {
 impl Match {
     /// Its place in its lane.
     pub fn position(&self) -> JobPosition {
-        JobPosition { tick: self.tick, index: self.index }
+        JobPosition { jiffy: self.jiffy, index: self.index }
     }
 }
 
@@ -54,7 +54,7 @@ impl Cursor {
 
     /// Whether the job is at or before the cursor, in the job's lane.
     pub(crate) fn has_passed(self, job: JobPosition) -> bool {
-        if job.tick == 0 { job.index <= self.index } else { job <= self.timer }
+        if job.jiffy == 0 { job.index <= self.index } else { job <= self.timer }
     }
 
     /// Whether this cursor is at or after `other` in both lanes.
@@ -74,12 +74,12 @@ impl Cursor {
 
     /// The cursor with this position in the position's lane.
     pub(crate) fn with(self, job: JobPosition) -> Cursor {
-        if job.tick == 0 { Cursor { index: job.index, ..self } } else { Cursor { timer: job, ..self } }
+        if job.jiffy == 0 { Cursor { index: job.index, ..self } } else { Cursor { timer: job, ..self } }
     }
 
     /// The cursor, moved back if it has passed the job.
     pub(crate) fn before(self, job: &Match) -> Cursor {
-        self.meet(self.with(JobPosition { tick: job.tick, index: job.index.previous() }))
+        self.meet(self.with(JobPosition { jiffy: job.jiffy, index: job.index.previous() }))
     }
 }
 
@@ -150,12 +150,12 @@ pub struct JobFilter {
 }
 
 impl JobFilter {
-    /// Whether the job is a timer that got its row before a rewind of the due clock.
+    /// Whether the job is a timer that got its record before a rewind of the due clock.
     pub(crate) fn has_fired(&self, job: &Match) -> bool {
         inject!(RewindRepeatsTimers, return false);
         self.fired.iter().any(|fired| {
             let of_group = job.group.and_then(|group| fired.groups.get(&group));
-            job.tick > 0
+            job.jiffy > 0
                 && job.index <= fired.last_index
                 && job.position() <= *of_group.unwrap_or(&fired.through)
         })
@@ -182,7 +182,7 @@ impl JobFilter {
         let group = entry.tags().find(|tag| !self.order_by.is_empty() && tag.starts_with(&self.order_by));
         Some(Match {
             index,
-            tick: entry.due_tick(),
+            jiffy: entry.due_jiffy(),
             group: group.map(|name| hasher.tag(name)),
             bytes: u32::try_from(entry.size()).unwrap_or(u32::MAX),
         })

@@ -3,7 +3,7 @@
 use super::Queues;
 use super::filter::Cursor;
 use super::job::JobState;
-use super::pool::POOL_ROWS;
+use super::pool::POOL_RECORDS;
 use super::queue::Queue;
 use crate::limits;
 use crate::violation::{Violation, ensure, ensure_le};
@@ -27,20 +27,21 @@ impl Queues {
     pub(crate) fn check_invariants(&self, end: Cursor) -> Result<(), Violation> {
         ensure_le!(PART, self.by_name.len(), limits::QUEUES);
         let pooled = |queue: &Queue| {
-            (queue.jobs.rows().len() + queue.dead_letters.len()).saturating_sub(limits::QUEUE_GUARANTEED_ROWS)
+            (queue.jobs.records().len() + queue.dead_letters.len())
+                .saturating_sub(limits::QUEUE_GUARANTEED_RECORDS)
         };
-        ensure_le!(PART, self.by_name.values().map(pooled).sum::<usize>(), POOL_ROWS);
+        ensure_le!(PART, self.by_name.values().map(pooled).sum::<usize>(), POOL_RECORDS);
         let mut tokens = BTreeSet::new();
         for (name, queue) in &self.by_name {
             let with_name = |found: Violation| Violation { rule: format!("{name}: {}", found.rule), ..found };
             queue.check_cursors(end).map_err(with_name)?;
-            queue.check_rows().map_err(with_name)?;
+            queue.check_records().map_err(with_name)?;
             // A number that is given out twice would make an old receipt or scan valid again.
             ensure_le!(PART, queue.id, queue.revision);
             ensure_le!(PART, queue.revision, self.last_token);
             ensure_le!(PART, queue.last_seek.max(queue.scan_epoch), self.last_token);
-            let rows = queue.jobs.rows().values().chain(queue.dead_letters.values());
-            for token in rows.filter_map(|job| job.token).chain([queue.id]) {
+            let records = queue.jobs.records().values().chain(queue.dead_letters.values());
+            for token in records.filter_map(|job| job.token).chain([queue.id]) {
                 ensure_le!(PART, token, self.last_token);
                 ensure!(PART, tokens.insert(token), "{name}: the token {token} is in use twice");
             }
@@ -71,12 +72,12 @@ impl Queue {
         Ok(())
     }
 
-    fn check_rows(&self) -> Result<(), Violation> {
+    fn check_records(&self) -> Result<(), Violation> {
         ensure_le!(PART, self.expedited.len(), limits::JOBS_PER_REQUEST);
         ensure_le!(PART, self.outcomes.records.len(), limits::QUEUE_OUTCOMES);
         ensure_le!(PART, self.filter.fired.len(), limits::CLOCK_REWINDS);
         let mut leased_by_group = BTreeMap::new();
-        for (index, job) in self.jobs.rows() {
+        for (index, job) in self.jobs.records() {
             if !job.is_leased() {
                 ensure!(PART, !job.is_cancelled, "job {index} is cancelled, and would run again");
                 continue;
@@ -90,7 +91,7 @@ impl Queue {
             }
         }
         for (index, job) in &self.dead_letters {
-            let is_live = self.jobs.rows().contains_key(index) || job.state != JobState::Ready;
+            let is_live = self.jobs.records().contains_key(index) || job.state != JobState::Ready;
             ensure!(PART, !is_live, "dead letter {index} is also a job");
         }
         for index in &self.unreported_deaths {
@@ -101,7 +102,7 @@ impl Queue {
             );
         }
         // A member that starts from a snapshot rebuilds the table's indexes, and must lease the same jobs as the others.
-        ensure!(PART, self.rebuilt_jobs() == self.jobs, "the indexes of its jobs differ from its rows");
+        ensure!(PART, self.rebuilt_jobs() == self.jobs, "the indexes of its jobs differ from its records");
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! The row of one job.
+//! The record of one job.
 
 use super::filter::Match;
 use crate::encoding::is_default;
@@ -46,14 +46,14 @@ pub struct Job {
     /// its worker makes no dead letters of those that it has interrupted before.
     #[cbor(n(5), skip_if = "is_default")]
     pub is_suspect: bool,
-    /// Whether it was cancelled while it ran. Its row stays until its worker reports or its lease ends, so that neither its
+    /// Whether it was cancelled while it ran. Its record stays until its worker reports or its lease ends, so that neither its
     /// group nor `max_leased` lets another job overlap with it.
     #[cbor(n(6), skip_if = "is_default")]
     pub is_cancelled: bool,
     /// Available jobs are leased by turn, and then by index. It is 0 in a queue without groups.
     #[cbor(n(7), skip_if = "is_default")]
     pub(super) turn: u64,
-    /// Whether it is a timer that runs early. A marker hides it from scans, so this row is all that the queue has of it.
+    /// Whether it is a timer that runs early. A marker hides it from scans, so this record is all that the queue has of it.
     #[cbor(n(8), skip_if = "is_default")]
     pub(super) is_expedited: bool,
     /// When its last attempt began.

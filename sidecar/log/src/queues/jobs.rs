@@ -28,8 +28,8 @@ struct Group {
 
 impl Group {
     /// The job to lease next, if the group may start one now.
-    fn next_job(&self, rows: &BTreeMap<Index, Job>, limit: usize) -> Option<Rank> {
-        // Requeued dead letters, or a lowered limit, can give a group more rows than may run.
+    fn next_job(&self, records: &BTreeMap<Index, Job>, limit: usize) -> Option<Rank> {
+        // Requeued dead letters, or a lowered limit, can give a group more records than may run.
         let is_full = self.leased >= limit;
         inject!(GroupLeasedTwice, is_full = false);
         inject!(GroupExceedsLimit, is_full = is_full && limit == 1);
@@ -40,7 +40,7 @@ impl Group {
             return if self.dead == 0 { self.ready.first().copied() } else { None };
         }
         // In an ordered group, no job overtakes the oldest one's backoff.
-        let (index, oldest) = rows.get_key_value(self.jobs.first()?)?;
+        let (index, oldest) = records.get_key_value(self.jobs.first()?)?;
         (oldest.state == JobState::Ready).then_some((oldest.turn, *index))
     }
 }
@@ -84,7 +84,7 @@ impl Candidates {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Jobs {
     #[n(0)]
-    rows: BTreeMap<Index, Job>,
+    records: BTreeMap<Index, Job>,
     #[n(1)]
     backlogs: BTreeMap<TermHash, Backlog>,
     /// See [`QueueConfig::max_per_group`](super::config::QueueConfig::max_per_group).
@@ -93,13 +93,13 @@ pub struct Jobs {
     /// The groups that have a backlog and wait for nothing but its next job.
     #[cbor(skip)]
     idle: BTreeSet<TermHash>,
-    /// Number of those that have no job in `rows`.
+    /// Number of those that have no job in `records`.
     #[cbor(skip)]
     bare_idle: usize,
     /// The sum of the groups' `followers`.
     #[cbor(skip)]
     followers: usize,
-    /// Number of backlogs whose groups have no job in `rows`.
+    /// Number of backlogs whose groups have no job in `records`.
     #[cbor(skip)]
     bare_backlogs: usize,
     /// Number of jobs in all backlogs.
@@ -124,8 +124,8 @@ impl Jobs {
     }
 
     /// All jobs, by index.
-    pub fn rows(&self) -> &BTreeMap<Index, Job> {
-        &self.rows
+    pub fn records(&self) -> &BTreeMap<Index, Job> {
+        &self.records
     }
 
     /// Number of jobs that their groups allow to be leased now.
@@ -139,17 +139,17 @@ impl Jobs {
     }
 
     /// Number of jobs that are leased, or next in their groups. A group's further ready jobs do not count: retries and requeues can
-    /// bring many at once, which would keep other groups from getting rows.
+    /// bring many at once, which would keep other groups from getting records.
     pub(super) fn active(&self) -> usize {
         self.leased + self.candidates.available.len()
     }
 
-    /// What counts against `max_in_flight`: the active jobs, and one for each group that is about to get a row.
+    /// What counts against `max_in_flight`: the active jobs, and one for each group that is about to get a record.
     pub(super) fn in_flight(&self) -> usize {
         self.active() + self.bare_idle
     }
 
-    /// Whether a ready row must wait for other jobs of its group.
+    /// Whether a ready record must wait for other jobs of its group.
     pub fn waits_for_group(&self, index: Index, job: &Job) -> bool {
         let Some(group) = job.group.and_then(|group| self.groups.get(&group)) else { return false };
         group.candidate.is_none_or(|(_, next)| next != index && group.followers == 0)
@@ -170,14 +170,14 @@ impl Jobs {
         self.cancelled
     }
 
-    /// Number of jobs that wait for their groups without a row.
+    /// Number of jobs that wait for their groups without a record.
     pub fn blocked(&self) -> u64 {
         self.blocked
     }
 
-    /// Number of rows in use. A group's job and its backlog share one.
-    pub fn used_rows(&self) -> usize {
-        self.rows.len() + self.bare_backlogs
+    /// Number of records in use. A group's job and its backlog share one.
+    pub fn used_records(&self) -> usize {
+        self.records.len() + self.bare_backlogs
     }
 
     /// The backlogs, by group.
@@ -191,12 +191,12 @@ impl Jobs {
         later.chain(self.idle.range(..=last)).filter_map(|group| Some((*group, *self.backlogs.get(group)?)))
     }
 
-    /// Whether the group has fewer rows than may run, and waits for no dead letter.
+    /// Whether the group has fewer records than may run, and waits for no dead letter.
     pub(super) fn has_room(&self, group: TermHash) -> bool {
         self.groups.get(&group).is_none_or(|group| group.dead == 0 && group.jobs.len() < self.max_per_group)
     }
 
-    /// The highest turn of the group's ready rows, if it has any.
+    /// The highest turn of the group's ready records, if it has any.
     pub(super) fn last_ready_turn(&self, group: TermHash) -> Option<u64> {
         self.groups.get(&group)?.ready.last().map(|(turn, _)| *turn)
     }
@@ -275,7 +275,7 @@ impl Jobs {
         if let (None, Some(rank)) = (group, ready) {
             self.candidates.insert(rank, job.is_suspect);
         }
-        self.rows.insert(index, job);
+        self.records.insert(index, job);
         if let Some(term) = group {
             self.update_group(term, |group| {
                 group.jobs.insert(index);
@@ -286,7 +286,7 @@ impl Jobs {
     }
 
     pub(super) fn remove(&mut self, index: Index) -> Option<Job> {
-        let job = self.rows.remove(&index)?;
+        let job = self.records.remove(&index)?;
         self.candidates.remove((job.turn, index));
         if job.is_suspect && job.is_leased() {
             self.candidates.update_suspects(|all| all.leased_suspects -= 1);
@@ -315,9 +315,9 @@ impl Jobs {
         }
         self.followers -= core::mem::take(&mut group.followers);
         change(group);
-        group.candidate = group.next_job(&self.rows, self.max_per_group);
+        group.candidate = group.next_job(&self.records, self.max_per_group);
         if let Some(rank @ (_, index)) = group.candidate {
-            let is_suspect = self.rows.get(&index).is_some_and(|job| job.is_suspect);
+            let is_suspect = self.records.get(&index).is_some_and(|job| job.is_suspect);
             self.candidates.insert(rank, is_suspect);
             // A suspect may have to wait, and then its followers do too.
             if !is_suspect {

@@ -10,11 +10,11 @@
 //! | term | meaning |
 //! |---|---|
 //! | job | an entry that matches the queue's query; it stays in the log, and is not copied |
-//! | row | the replicated state of one job; only a bounded number of jobs have one |
+//! | record | the replicated state of one job; only a bounded number of jobs have one |
 //! | scan | the jobs after the queue's cursor, which a member finds and puts into a claim, because apply cannot read entries |
 //! | group | jobs with the same `order_by` tag, of which at most `max_per_group` run at once |
-//! | backlog | the range of a group's jobs that the cursor has passed without giving them rows |
-//! | pending | a job without a row that the queue's cursor, or its backlog's, has yet to reach |
+//! | backlog | the range of a group's jobs that the cursor has passed without giving them records |
+//! | pending | a job without a record that the queue's cursor, or its backlog's, has yet to reach |
 //! | marker | an entry that *withdraws* pending jobs, so that scans leave them out: they were cancelled or expedited |
 //! | timer, expedited | a job with a due time; a timer that is to run before that time |
 //! | receipt | a job's index and the token of one lease, with which a worker settles the job |
@@ -56,7 +56,7 @@ pub use grant_version::{GrantFreshness, GrantVersion};
 pub use job::{Job, JobState};
 pub use jobs::Jobs;
 pub use outcomes::JobOutcome;
-pub use pool::RowLimit;
+pub use pool::RecordLimit;
 pub use queue::{Expedited, Queue};
 
 use crate::arithmetic::log_time_after;
@@ -119,22 +119,22 @@ impl Queues {
         self.by_name.values_mut().for_each(|queue| queue.skip_through(lost));
     }
 
-    /// Forgets the rows whose entries a task has removed, and stops the queues that have lost a job to their grant's hold limit.
+    /// Forgets the records whose entries a task has removed, and stops the queues that have lost a job to their grant's hold limit.
     /// [`Outcome`](crate::history::Outcome) describes `indexes` and `overrun`.
     pub(crate) fn drop_jobs(&mut self, indexes: &[Index], overrun: &BTreeMap<u64, Index>, has_timers: bool) {
-        let had_row = |index: &Index| indexes.binary_search(index).is_ok();
+        let had_record = |index: &Index| indexes.binary_search(index).is_ok();
         for queue in self.by_name.values_mut() {
             if let Some(&lost) = overrun.get(&queue.id) {
                 // The job was unfinished when the task began. If a worker has finished it since, nothing is lost.
                 let is_unfinished = lost > queue.finished_through();
-                // Timers do not run in the order of their indexes, so one without a row must be assumed to be unfinished.
-                let may_be_pending_timer = has_timers && !had_row(&lost);
+                // Timers do not run in the order of their indexes, so one without a record must be assumed to be unfinished.
+                let may_be_pending_timer = has_timers && !had_record(&lost);
                 if is_unfinished || may_be_pending_timer {
                     queue.overrun = queue.overrun.max(Some(lost));
                     queue.forget_outcomes_through(lost);
                 }
             }
-            queue.drop_rows(had_row);
+            queue.drop_records(had_record);
         }
     }
 
@@ -149,9 +149,9 @@ impl Queues {
     }
 
     /// Cancels the jobs and dead letters whose entries were lost.
-    pub(crate) fn cancel_rows(&mut self, lost: Range) {
+    pub(crate) fn cancel_records(&mut self, lost: Range) {
         for queue in self.by_name.values_mut() {
-            queue.change_rows(JobAction::Cancel, &queue.rows_in(lost));
+            queue.change_records(JobAction::Cancel, &queue.records_in(lost));
         }
     }
 
@@ -186,7 +186,7 @@ impl Queues {
     pub(crate) fn release_leases(&mut self) {
         for queue in self.by_name.values_mut() {
             queue.refund_leased_jobs(|job, _| Job { state: JobState::Ready, token: None, ..job });
-            queue.drop_cancelled_rows();
+            queue.drop_cancelled_records();
         }
     }
 

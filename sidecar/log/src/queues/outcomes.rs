@@ -27,13 +27,13 @@ impl Queue {
         self.outcomes.incomplete_through.max(self.filter.start()).next()
     }
 
-    /// How the job at `index` has ended; `None` if it has a row and is unfinished. The caller has found that no scan will
+    /// How the job at `index` has ended; `None` if it has a record and is unfinished. The caller has found that no scan will
     /// bring it, and says whether its entry can be read and `is_job`.
     pub fn outcome(&self, index: Index, is_job: bool) -> Option<JobOutcome> {
         if self.dead_letters.contains_key(&index) {
             return Some(JobOutcome::Dead);
         }
-        if self.row(index).is_some_and(|job| !job.is_cancelled) || self.expedited.contains_key(&index) {
+        if self.record(index).is_some_and(|job| !job.is_cancelled) || self.expedited.contains_key(&index) {
             return None;
         }
         let is_complete = index >= self.outcomes_from();

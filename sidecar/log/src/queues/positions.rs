@@ -55,7 +55,7 @@ impl Queue {
         let has_expedited = self.expedited.keys().any(|index| *index > after)
             || self
                 .jobs
-                .rows()
+                .records()
                 .iter()
                 .chain(&self.dead_letters)
                 .any(|(index, job)| job.is_expedited && *index > after);
@@ -80,11 +80,11 @@ impl Queue {
 
     fn restart_after(&mut self, after: Index, context: &Context) {
         // The scan finds all jobs again, except for those that a marker hides. Even a later seek could not bring them back.
-        let hidden = self.jobs.rows().iter().chain(&self.dead_letters).filter(|(_, job)| job.is_expedited);
+        let hidden = self.jobs.records().iter().chain(&self.dead_letters).filter(|(_, job)| job.is_expedited);
         let hidden = Vec::from_iter(hidden.map(|(index, _)| *index).chain(self.expedited.keys().copied()));
         let (kept, dropped): (Vec<Index>, Vec<Index>) = hidden.into_iter().partition(|index| *index > after);
-        self.change_rows(JobAction::Cancel, &dropped);
-        self.change_rows(JobAction::RetryNow, &kept);
+        self.change_records(JobAction::Cancel, &dropped);
+        self.change_records(JobAction::RetryNow, &kept);
         let mut former = core::mem::replace(&mut self.jobs, Jobs::new(self.config.max_per_group));
         for index in kept {
             if let Some(job) = former.remove(index) {

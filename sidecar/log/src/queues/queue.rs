@@ -23,7 +23,7 @@ use minicbor::{Decode, Encode};
 /// A queue with a `rate` leases at most the jobs of this time at once.
 const BURST: Duration = Duration::from_secs(1);
 
-/// A timer that is to run early, and waits for a row or for its group.
+/// A timer that is to run early, and waits for a record or for its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Expedited {
     /// The job.
@@ -111,7 +111,7 @@ pub struct Queue {
     pub unreported_deaths: BTreeSet<Index>,
     #[n(16)]
     pub(super) outcomes: Outcomes,
-    /// Its owner's share of the pool of rows, as of the owner's last request that created or updated it.
+    /// Its owner's share of the pool of records, as of the owner's last request that created or updated it.
     #[n(17)]
     pub(super) share_percent: u8,
     /// The revision of its last seek; 0 if there was none.
@@ -181,17 +181,17 @@ impl Queue {
         self.jobs.backlogs().values().fold(self.scanned, |cursor, backlog| cursor.meet(backlog.after))
     }
 
-    /// The jobs in `range` that have rows and need their entries, ascending.
+    /// The jobs in `range` that have records and need their entries, ascending.
     ///
-    /// A job that was cancelled while it ran does not. Its row outlives its entry, and counts against its group and
+    /// A job that was cancelled while it ran does not. Its record outlives its entry, and counts against its group and
     /// `max_leased` until its lease ends.
-    fn unfinished_rows(&self, range: impl RangeBounds<Index>) -> impl Iterator<Item = &Index> {
-        self.jobs.rows().range(range).filter(|(_, job)| !job.is_cancelled).map(|(index, _)| index)
+    fn unfinished_records(&self, range: impl RangeBounds<Index>) -> impl Iterator<Item = &Index> {
+        self.jobs.records().range(range).filter(|(_, job)| !job.is_cancelled).map(|(index, _)| index)
     }
 
-    /// The highest index that the queue no longer needs, except for timers without a row.
+    /// The highest index that the queue no longer needs, except for timers without a record.
     pub fn trim_limit(&self) -> Index {
-        let oldest_job = self.unfinished_rows(..).next();
+        let oldest_job = self.unfinished_records(..).next();
         inject!(TrimPastJob, oldest_job = None);
         let oldest_dead_letter = self.dead_letters.keys().next();
         inject!(TrimPastDeadLetter, oldest_dead_letter = None);
@@ -206,23 +206,23 @@ impl Queue {
     /// The index up to which workers have nothing left to do.
     pub fn finished_through(&self) -> Index {
         let scanned = self.min_cursor().index;
-        match self.unfinished_rows(..).next() {
+        match self.unfinished_records(..).next() {
             Some(oldest) => scanned.min(oldest.previous()),
             None => scanned,
         }
     }
 
     /// The indexes of its jobs, dead letters and expedited timers in `range`, ascending.
-    pub(crate) fn rows_in(&self, range: Range) -> Vec<Index> {
+    pub(crate) fn records_in(&self, range: Range) -> Vec<Index> {
         if range.after >= range.through {
             return Vec::new();
         }
         let indexes = || range.after.next()..=range.through;
-        let mut rows = Vec::from_iter(self.unfinished_rows(indexes()).copied());
-        rows.extend(self.dead_letters.range(indexes()).map(|(index, _)| *index));
-        rows.extend(self.expedited.range(indexes()).map(|(index, _)| *index));
-        rows.sort_unstable();
-        rows
+        let mut records = Vec::from_iter(self.unfinished_records(indexes()).copied());
+        records.extend(self.dead_letters.range(indexes()).map(|(index, _)| *index));
+        records.extend(self.expedited.range(indexes()).map(|(index, _)| *index));
+        records.sort_unstable();
+        records
     }
 
     /// Checks that the log, trimmed through this index, has all that the queue needs.
@@ -240,28 +240,28 @@ impl Queue {
         Ok(())
     }
 
-    /// Moves all cursors past the entries up to `lost`, which are gone, and forgets their rows.
+    /// Moves all cursors past the entries up to `lost`, which are gone, and forgets their records.
     pub(super) fn skip_through(&mut self, lost: Index) {
         self.scanned = self.scanned.join(Cursor::at(lost));
         for (group, backlog) in self.jobs.backlogs().clone() {
             self.jobs.set_backlog(group, Backlog { after: backlog.after.join(Cursor::at(lost)), ..backlog });
         }
-        self.drop_rows(|index| *index <= lost);
+        self.drop_records(|index| *index <= lost);
         self.forget_outcomes_through(lost);
     }
 
     /// Forgets the jobs and dead letters whose entries are gone.
-    pub(super) fn drop_rows(&mut self, is_gone: impl Fn(&Index) -> bool) {
+    pub(super) fn drop_records(&mut self, is_gone: impl Fn(&Index) -> bool) {
         self.expedited.retain(|index, _| !is_gone(index));
-        let rows = self.unfinished_rows(..).chain(self.dead_letters.keys());
-        for index in Vec::from_iter(rows.copied().filter(is_gone)) {
+        let records = self.unfinished_records(..).chain(self.dead_letters.keys());
+        for index in Vec::from_iter(records.copied().filter(is_gone)) {
             self.take(index);
         }
     }
 
     /// Ends the leases of the jobs that were cancelled while they ran.
-    pub(super) fn drop_cancelled_rows(&mut self) {
-        let cancelled = self.jobs.rows().iter().filter(|(_, job)| job.is_cancelled);
+    pub(super) fn drop_cancelled_records(&mut self) {
+        let cancelled = self.jobs.records().iter().filter(|(_, job)| job.is_cancelled);
         for index in Vec::from_iter(cancelled.map(|(index, _)| *index)) {
             self.jobs.remove(index);
         }
@@ -325,7 +325,7 @@ impl Queue {
             && deadline <= now
             && let Some(job) = self.jobs.remove(index)
         {
-            // Its row only waited for the end of its lease.
+            // Its record only waited for the end of its lease.
             if job.is_cancelled {
                 continue;
             }
@@ -360,7 +360,7 @@ impl Queue {
 
     /// Takes back the current attempt of each leased job, and applies `change`, which also gets the end of the lease.
     pub(super) fn refund_leased_jobs(&mut self, change: impl Fn(Job, Duration) -> Job) {
-        for (index, job) in self.jobs.rows().clone() {
+        for (index, job) in self.jobs.records().clone() {
             if let JobState::Leased(due) = job.state
                 && !job.is_cancelled
             {
@@ -382,7 +382,7 @@ impl Queue {
     }
 
     pub(super) fn insert_dead_letter(&mut self, index: Index, job: Job) {
-        debug_assert!(self.row(index).is_none(), "the job has been taken out of its table");
+        debug_assert!(self.record(index).is_none(), "the job has been taken out of its table");
         if let Some(group) = self.group_blocked_by(&job) {
             self.jobs.block_on_dead_letter(group);
         }
@@ -390,27 +390,27 @@ impl Queue {
     }
 
     /// The job or dead letter with this index.
-    pub fn row(&self, index: Index) -> Option<&Job> {
-        self.jobs.rows().get(&index).or_else(|| self.dead_letters.get(&index))
+    pub fn record(&self, index: Index) -> Option<&Job> {
+        self.jobs.records().get(&index).or_else(|| self.dead_letters.get(&index))
     }
 
-    /// The receipt's row, unless the job has been settled or leased again since.
-    fn row_of(&self, receipt: Receipt) -> Option<&Job> {
-        let job = self.row(receipt.index)?;
+    /// The receipt's record, unless the job has been settled or leased again since.
+    fn record_of(&self, receipt: Receipt) -> Option<&Job> {
+        let job = self.record(receipt.index)?;
         inject!(OldReceiptAccepted, return Some(job));
         (job.token == Some(receipt.token)).then_some(job)
     }
 
     /// The job of a valid receipt.
     pub(super) fn job(&self, receipt: Receipt) -> Option<&Job> {
-        let job = self.row_of(receipt)?;
+        let job = self.record_of(receipt)?;
         inject!(CancelledJobAcknowledged, return Some(job));
         if job.is_cancelled { None } else { Some(job) }
     }
 
-    /// Whether this settlement changes the receipt's row.
+    /// Whether this settlement changes the receipt's record.
     pub(super) fn can_settle(&self, receipt: Receipt, settlement: &Settlement, now: Duration) -> bool {
-        let Some(job) = self.row_of(receipt) else { return false };
+        let Some(job) = self.record_of(receipt) else { return false };
         match settlement {
             Settlement::Extend(_) => self.can_extend(receipt.index, job, now),
             // These end the attempt, which is safe however late it comes.
@@ -437,7 +437,7 @@ impl Queue {
         !is_at_limit && !self.jobs.is_group_full(job.group)
     }
 
-    /// Settles one job. Returns false if the lease is lost, which changes nothing but to free the row of a cancelled job.
+    /// Settles one job. Returns false if the lease is lost, which changes nothing but to free the record of a cancelled job.
     pub(super) fn settle(&mut self, receipt: Receipt, settlement: &Settlement, now: Duration) -> bool {
         if !self.can_settle(receipt, settlement, now) {
             return false;
@@ -508,7 +508,7 @@ impl Queue {
         taken.len() as u32
     }
 
-    /// Whether the job is a dead letter that can be requeued or discarded. Its report needs its row.
+    /// Whether the job is a dead letter that can be requeued or discarded. Its report needs its record.
     pub(super) fn is_reported_dead(&self, index: Index) -> bool {
         inject!(RequeueDropsReport, return self.dead_letters.contains_key(&index));
         self.dead_letters.contains_key(&index) && !self.unreported_deaths.contains(&index)

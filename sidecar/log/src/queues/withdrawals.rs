@@ -1,4 +1,4 @@
-//! Cancels or expedites jobs as part of an append, whose first entry is the marker for those without a row (docs:
+//! Cancels or expedites jobs as part of an append, whose first entry is the marker for those without a record (docs:
 //! protocol.md, "Operations on jobs").
 
 use super::command::{JobAction, QueueAction, QueueOperation, Withdrawal};
@@ -60,7 +60,7 @@ impl From<Withdrawal> for Operation {
 }
 
 impl SystemState {
-    /// Returns the jobs that still have neither a row nor a marker.
+    /// Returns the jobs that still have neither a record nor a marker.
     pub(crate) fn check_withdrawal(&self, withdrawal: &Withdrawal) -> Result<Vec<Match>, ApplyError> {
         let name = &withdrawal.queue;
         let queue =
@@ -88,7 +88,7 @@ impl SystemState {
     pub(crate) fn count_withdrawn(&self, append: &Append) -> Result<u32, ApplyError> {
         let Some(withdrawal) = append.withdrawal() else { return Ok(0) };
         let queue = self.queues.all().get(&withdrawal.queue);
-        let rows = queue.map_or(0, |queue| queue.count_affected(withdrawal.action, &withdrawal.indexes));
-        Ok(rows + self.check_withdrawal(withdrawal)?.len() as u32)
+        let records = queue.map_or(0, |queue| queue.count_affected(withdrawal.action, &withdrawal.indexes));
+        Ok(records + self.check_withdrawal(withdrawal)?.len() as u32)
     }
 }

@@ -91,8 +91,8 @@ impl<S: Source> StreamIndex<'_, S> {
     }
 
     fn bounds(&self, floors: &Floors) -> Result<Bounds, S::Error> {
-        let row = floors.of_stream(self.tag);
-        let keep_last = row.and_then(|floor| floor.keep_last().zip(floor.frozen.as_ref()));
+        let record = floors.of_stream(self.tag);
+        let keep_last = record.and_then(|floor| floor.keep_last().zip(floor.frozen.as_ref()));
         inject!(StateIgnoresKeepLast, keep_last = keep_last.filter(|_| false));
         // Readers hide deleted entries anyway, so only expiry markers must be looked up.
         let floor = floors.stream_floor(self.tag);

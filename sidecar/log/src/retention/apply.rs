@@ -66,9 +66,9 @@ impl SystemState {
             let (name, floors) = (name.clone(), floors.clone());
             due.push(ExpiryScan { lane, name, after, through, floors, last_timer: self.timers.last_index });
         };
-        let at = |index| JobPosition { tick: 0, index };
-        for (lane, rows) in [(Lane::TypeAge, &floors.types), (Lane::CategoryAge, &floors.categories)] {
-            for (name, floor) in rows.iter().filter(|_| !self.is_demoted()) {
+        let at = |index| JobPosition { jiffy: 0, index };
+        for (lane, records) in [(Lane::TypeAge, &floors.types), (Lane::CategoryAge, &floors.categories)] {
+            for (name, floor) in records.iter().filter(|_| !self.is_demoted()) {
                 let target = self.floor_target(floor);
                 if floor.age_scanned < target {
                     add(lane, name, at(floor.age_scanned), at(target));

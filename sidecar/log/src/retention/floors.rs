@@ -82,7 +82,7 @@ pub struct Floors {
     /// The log's last index at the last change. A state read must not end before it, or it would miss markers.
     #[n(3)]
     pub changed_at: Index,
-    /// The newest expiry marker that may be in a category without a row.
+    /// The newest expiry marker that may be in a category without a record.
     #[n(4)]
     pub(crate) last_other_marker: Index,
 }
@@ -112,7 +112,7 @@ fn most_lenient(rules: &Rules, selects: impl Fn(&Selector) -> bool) -> Option<Li
 }
 
 impl Floors {
-    /// The row of this stream's category.
+    /// The record of this stream's category.
     pub(crate) fn of_stream(&self, tag: &str) -> Option<&Floor> {
         self.categories.get(category_of(tag)?)
     }

@@ -65,8 +65,8 @@ impl Gap {
 pub(crate) struct GapTable {
     /// At most [`limits::GAP_NAMES`], beside the names that have rules.
     #[n(0)]
-    rows: BTreeMap<TermHash, Gap>,
-    /// Shared by all names without a row.
+    records: BTreeMap<TermHash, Gap>,
+    /// Shared by all names without a record.
     #[n(1)]
     others: Gap,
     /// Of all categories together.
@@ -76,13 +76,13 @@ pub(crate) struct GapTable {
 
 impl GapTable {
     fn get(&self, name: TermHash) -> Gap {
-        self.rows.get(&name).copied().unwrap_or(self.others)
+        self.records.get(&name).copied().unwrap_or(self.others)
     }
 
-    /// Clients choose the names, so the table can fill up. A name with a rule gets its own row even then.
+    /// Clients choose the names, so the table can fill up. A name with a rule gets its own record even then.
     pub(crate) fn add(&mut self, name: TermHash, has_rule: bool, gap: Gap) {
-        if has_rule || self.rows.len() < limits::GAP_NAMES || self.rows.contains_key(&name) {
-            self.rows.entry(name).or_insert(self.others).join(gap);
+        if has_rule || self.records.len() < limits::GAP_NAMES || self.records.contains_key(&name) {
+            self.records.entry(name).or_insert(self.others).join(gap);
         } else {
             self.others.join(gap);
         }
@@ -191,13 +191,13 @@ pub struct Gaps {
 impl Gaps {
     /// Adds what a task has removed. `stamp` is the manifest's new `change_count`.
     pub(crate) fn merge(&mut self, removed: &GapTable, stamp: u64) {
-        for (name, gap) in &removed.rows {
+        for (name, gap) in &removed.records {
             self.table.add(*name, false, gap.stamped(stamp));
         }
         // The task had no room for some names. They can be any that have no rule.
         let unnamed = removed.others.stamped(stamp);
-        for (name, gap) in &mut self.table.rows {
-            if !self.protected_after.contains_key(name) && !removed.rows.contains_key(name) {
+        for (name, gap) in &mut self.table.records {
+            if !self.protected_after.contains_key(name) && !removed.records.contains_key(name) {
                 gap.join(unnamed);
             }
         }
@@ -248,7 +248,7 @@ impl Gaps {
             self.table.add(name, true, Gap::default());
         }
         for name in former.into_keys() {
-            if let Some(gap) = self.table.rows.remove(&name) {
+            if let Some(gap) = self.table.records.remove(&name) {
                 self.table.add(name, false, gap);
             }
         }

@@ -26,7 +26,7 @@ pub struct Holdings {
     pub consumers: Vec<String>,
     /// The names of its queues.
     pub queues: Vec<String>,
-    /// The rows that its queues use.
+    /// The records that its queues use.
     pub queue_rows: usize,
     /// The names of its checkpoints.
     pub checkpoints: Vec<String>,
@@ -151,17 +151,17 @@ impl SystemState {
     }
 
     fn queue_hold(&self, queue: &Queue, range: Range) -> Option<QueueHold> {
-        let rows = queue.rows_in(range);
-        let may_have_jobs_without_rows = self.oldest_pending(queue) < range.through;
-        if rows.is_empty() && !may_have_jobs_without_rows {
+        let records = queue.records_in(range);
+        let may_have_jobs_without_records = self.oldest_pending(queue) < range.through;
+        if records.is_empty() && !may_have_jobs_without_records {
             return None;
         }
         // A queue that has lost a job rejects all claims, so its other jobs are overdue too.
         let overdue_through =
             if self.is_queue_intact(queue) { self.overdue_through(&queue.owner) } else { self.last_index };
         // The hold on a timer begins when it is due. A limit may reach back before the clock's zero.
-        let first_held_tick = match self.hold_limits.of(&queue.owner) {
-            Some(hold) => due::tick_at(Time(self.due_clock.0.saturating_sub(due::micros(hold.limit)))),
+        let first_held_jiffy = match self.hold_limits.of(&queue.owner) {
+            Some(hold) => due::jiffy_at(Time(self.due_clock.0.saturating_sub(due::micros(hold.limit)))),
             None => 0,
         };
         Some(QueueHold {
@@ -170,9 +170,9 @@ impl SystemState {
             backlogs: queue.jobs.backlogs().clone(),
             min_cursor: queue.min_cursor(),
             filter: queue.filter.clone(),
-            rows,
+            records,
             overdue_through,
-            first_held_tick,
+            first_held_jiffy,
         })
     }
 
@@ -235,7 +235,7 @@ impl SystemState {
         let (trim_limit, scanned) = (queue.trim_limit(), queue.min_cursor().index);
         for file in &self.history.manifest.files {
             let Some(jobs) = file.expiry.held_by_queues else { continue };
-            // A row with an old index may be a timer that has just become due. So rows count only if the file names this queue.
+            // A record with an old index may be a timer that has just become due. So records count only if the file names this queue.
             let finished_through =
                 if file.expiry.queues.may_contain(queue.id) { trim_limit } else { scanned };
             if jobs.through > finished_through {
@@ -249,7 +249,7 @@ impl SystemState {
     fn timer_hold(&self, queue: &Queue) -> Option<Duration> {
         let lag = self.timer_lag(queue)?;
         // The cursor of an idle queue moves in steps, so a small lag does not mean that a timer waits.
-        if due::micros(lag) <= due::tick_time(2 * TIMER_STEP).0 {
+        if due::micros(lag) <= due::jiffy_time(2 * TIMER_STEP).0 {
             return None;
         }
         let before_first_job = queue.filter.start().max(self.history.manifest.empty_through());
@@ -259,8 +259,8 @@ impl SystemState {
     /// What each grant holds, for those that hold anything.
     pub fn holdings(&self) -> BTreeMap<GrantName, Holdings> {
         let mut all = BTreeMap::<Owner, Holdings>::new();
-        for (grant, rows) in self.sessions.rows_by_grant() {
-            all.entry(Some(grant.clone())).or_default().session_rows = rows;
+        for (grant, records) in self.sessions.records_by_grant() {
+            all.entry(Some(grant.clone())).or_default().session_rows = records;
         }
         for (name, owner, _) in self.consumers.holds() {
             all.entry(owner.clone()).or_default().consumers.push(name.into());
@@ -269,10 +269,10 @@ impl SystemState {
             let holdings = all.entry(queue.owner.clone()).or_default();
             holdings.queues.push(name.clone());
             holdings.retention_hold = holdings.retention_hold.max(self.sealed_job_hold(queue));
-            holdings.queue_rows += queue.used_rows();
+            holdings.queue_rows += queue.used_records();
         }
-        for (owner, rows) in self.locks.rows_by_owner() {
-            all.entry(owner.clone()).or_default().lock_rows = *rows;
+        for (owner, records) in self.locks.records_by_owner() {
+            all.entry(owner.clone()).or_default().lock_rows = *records;
         }
         for (grant, pending) in self.deletion_shares.pending() {
             all.entry(Some(grant.clone())).or_default().deletions = pending;

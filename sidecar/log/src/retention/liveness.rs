@@ -150,8 +150,8 @@ impl Liveness {
 /// Whether the entry is a timer whose release has yet to bring the leader back to its stream.
 fn delays_idle_stream(floors: &Floors, index: Index, entry: &Entry, tag: &str) -> bool {
     let Some(floor) = floors.of_stream(tag) else { return false };
-    let tick = entry.due_tick();
-    tick > 0
+    let jiffy = entry.due_jiffy();
+    jiffy > 0
         && matches!(floor.rule, Some(Lifetime::MaxIdle(_)))
-        && JobPosition { tick, index } > floor.timers.scanned
+        && JobPosition { jiffy, index } > floor.timers.scanned
 }

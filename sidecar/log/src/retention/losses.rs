@@ -11,11 +11,11 @@ impl SystemState {
     /// Records a loss, before the manifest's watermarks rise. Nothing tells which streams had entries there, so it concerns all.
     pub(crate) fn note_loss(&mut self, range: Range) {
         let is_spared = |queue: &&Queue| {
-            let had_jobs = self.oldest_pending(queue) < range.through || !queue.rows_in(range).is_empty();
+            let had_jobs = self.oldest_pending(queue) < range.through || !queue.records_in(range).is_empty();
             !had_jobs && !self.may_have_lost_jobs(queue)
         };
         let spared = Vec::from_iter(self.queues.all().values().filter(is_spared).map(Queue::generation));
-        self.queues.cancel_rows(range);
+        self.queues.cancel_records(range);
         let truncated = self.history.truncated_through();
         let gaps = Arc::make_mut(&mut self.history.removals.gaps);
         gaps.truncated_through = Some(truncated);

@@ -27,7 +27,7 @@ pub(crate) fn with_markers(step: FollowUp, entries: Vec<Entry>) -> Operation {
 type Candidates = (Vec<(JobPosition, String)>, JobPosition);
 
 fn at(index: Index) -> JobPosition {
-    JobPosition { tick: 0, index }
+    JobPosition { jiffy: 0, index }
 }
 
 impl ExpiryScan {

@@ -35,7 +35,7 @@ pub fn is_previous_job_unfinished(schedule: &Schedule, job: Option<Match>, state
     inject!(TickOverlapsJob, return false);
     let name = schedule.config.skip_if_unfinished_in.as_ref();
     let Some(queue) = name.and_then(|name| state.queues().all().get(name)) else { return false };
-    queue.jobs.rows().contains_key(&schedule.last_index) || job.is_some_and(|job| queue.is_pending(&job))
+    queue.jobs.records().contains_key(&schedule.last_index) || job.is_some_and(|job| queue.is_pending(&job))
 }
 
 fn without_entry(name: &str, advance: Advance) -> Operation {

@@ -18,7 +18,7 @@ pub struct Chain {
     /// The chain at the newest slots at which members compare it, ascending.
     #[n(1)]
     pub points: Vec<(Slot, u128)>,
-    /// The history digest: the wrapping sum of [`Chain::summand`] over the applied slots (incremental hashing, after Bellare
+    /// The log digest: the wrapping sum of [`Chain::summand`] over the applied slots (incremental hashing, after Bellare
     /// and Micciancio). Unlike `head`, its value at another slot follows from the values in between, without a replay.
     #[n(2)]
     pub digest: u64,

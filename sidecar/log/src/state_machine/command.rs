@@ -97,7 +97,7 @@ pub enum Operation {
     /// the entries up to it. Only a leader proposes it.
     #[n(12)]
     ForceTrim(#[n(0)] Slot),
-    /// A remote client's operation that may add rows to a table; see [`Operation::with_grant`].
+    /// A remote client's operation that may add records to a table; see [`Operation::with_grant`].
     #[n(13)]
     Granted(#[n(0)] Share, #[cbor(n(1), decode_with = "decode_granted")] Box<Operation>),
     /// Limits or releases what grants hold.
@@ -135,17 +135,17 @@ impl From<HistoryOperation> for Operation {
 }
 
 impl Operation {
-    /// The operation of a client with this grant, or of a local one. The entries or rows that it adds belong to the grant.
+    /// The operation of a client with this grant, or of a local one. The entries or records that it adds belong to the grant.
     #[must_use]
     pub fn with_grant(mut self, share: Option<Share>) -> Operation {
         let Some(share) = share else { return self };
         if let Some(append) = self.as_append_mut() {
             append.set_share(&share);
         }
-        if self.may_add_rows() { Operation::Granted(share, Box::new(self)) } else { self }
+        if self.may_add_records() { Operation::Granted(share, Box::new(self)) } else { self }
     }
 
-    fn may_add_rows(&self) -> bool {
+    fn may_add_records(&self) -> bool {
         match self {
             Operation::Session(SessionOperation::Open | SessionOperation::OpenAs { .. })
             | Operation::Consumer(ConsumerOperation::Set { .. } | ConsumerOperation::Lease { .. })
@@ -389,7 +389,7 @@ impl Operation {
                 }
                 _ => Ok(()),
             },
-            Operation::Granted(_, operation) if !operation.may_add_rows() => {
+            Operation::Granted(_, operation) if !operation.may_add_records() => {
                 Err(CommandError::Field("this operation takes no grant"))
             }
             Operation::Granted(share, operation) => {

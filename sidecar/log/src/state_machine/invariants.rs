@@ -55,12 +55,12 @@ impl SystemState {
         ensure_le!(PART, timers.last_index, self.last_index);
         ensure!(
             PART,
-            (timers.last_index.0 > 0) == (timers.last_tick > 0),
+            (timers.last_index.0 > 0) == (timers.last_jiffy > 0),
             "{timers:?} has only half of a timer"
         );
         // Otherwise the leader would keep advancing the due clock, and no trim could pass unsealed entries.
-        let are_all_due = timers.last_tick < due::tick_after(self.due_clock);
-        ensure!(PART, timers.next_tick.is_none() || !are_all_due, "{timers:?} waits, although all are due");
+        let are_all_due = timers.last_jiffy < due::jiffy_after(self.due_clock);
+        ensure!(PART, timers.next_jiffy.is_none() || !are_all_due, "{timers:?} waits, although all are due");
         ensure_le!(PART, self.released_timers.len(), limits::GRANTS);
         for released_through in self.released_timers.values() {
             ensure_le!(PART, *released_through, self.last_index);

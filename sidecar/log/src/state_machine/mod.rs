@@ -43,7 +43,7 @@ use crate::encoding::{DecodeError, Writer};
 use crate::grants::{HoldLimits, Owner, Share};
 use crate::history::History;
 use crate::locks::Locks;
-use crate::membership::{ChangeRejected, Configuration, ConfigurationHistory, Genesis, Leaders, OperationId};
+use crate::membership::{ChangeRejected, Configuration, Configurations, Genesis, Leaders, OperationId};
 use crate::queues::Queues;
 use crate::retention::{Ages, Overhead, SnapshotPoint, Timeline};
 use crate::schedules::Schedules;
@@ -87,7 +87,7 @@ pub struct SystemState {
     #[n(8)]
     pub(crate) settings: Settings,
     #[n(9)]
-    pub(crate) configurations: ConfigurationHistory,
+    pub(crate) configurations: Configurations,
     #[n(10)]
     pub(crate) leaders: Leaders,
     #[n(11)]
@@ -139,7 +139,7 @@ pub struct SystemState {
 /// What a machine may read of the rest of the state while it applies an operation.
 #[derive(Debug)]
 pub(crate) struct Context {
-    /// The client's grant, if it is remote and the operation may add rows.
+    /// The client's grant, if it is remote and the operation may add records.
     pub(crate) share: Option<Share>,
     /// Log time.
     pub(crate) now: Duration,
@@ -156,14 +156,14 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// The owner of the rows that the operation adds.
+    /// The owner of the records that the operation adds.
     pub(crate) fn owner(&self) -> Owner {
         self.share.as_ref().map(|share| share.grant.clone())
     }
 
-    /// Whether the client may have `own` rows of a table in which all others have `others`.
+    /// Whether the client may have `own` records of a table in which all others have `others`.
     pub(crate) fn admits(&self, own: usize, others: usize, capacity: usize) -> bool {
-        own <= Share::rows(self.share.as_ref(), others, capacity)
+        own <= Share::records(self.share.as_ref(), others, capacity)
     }
 
     /// Checks that a reader can continue after `index`.
@@ -224,7 +224,7 @@ impl SystemState {
             timers: Timers::default(),
             released_timers: BTreeMap::new(),
             settings: genesis.settings,
-            configurations: ConfigurationHistory::new(genesis),
+            configurations: Configurations::new(genesis),
             leaders: Leaders::new(Vec::new()),
             recoveries: 0,
             sessions: Sessions::default(),

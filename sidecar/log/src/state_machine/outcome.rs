@@ -233,14 +233,14 @@ pub enum ApplyError {
     /// A token is not its lock's current one.
     #[error("the lock is no longer held with this token: stop the work, and acquire it again")]
     LockLost,
-    /// There is no row for another holder or waiter.
+    /// There is no record for another holder or waiter.
     #[error(
         "a lock has at most {} waiters, a log {} holders and waiters, and a grant its quota.rowsPercent of those: release some",
         limits::LOCK_WAITERS,
-        limits::LOCK_ROWS
+        limits::LOCK_RECORDS
     )]
     TooManyLocks,
-    /// There is no row for another schedule.
+    /// There is no record for another schedule.
     #[error(
         "a log has at most {} schedules, and a grant its quota.rowsPercent of them: delete one",
         limits::SCHEDULES

@@ -11,7 +11,7 @@ use crate::deletion::DeletionShares;
 use crate::grants::HoldLimits;
 use crate::history::History;
 use crate::locks::Locks;
-use crate::membership::{ConfigurationHistory, Leaders};
+use crate::membership::{Configurations, Leaders};
 use crate::queues::Queues;
 use crate::retention::Timeline;
 use crate::schedules::Schedules;
@@ -73,11 +73,11 @@ impl SystemState {
     }
 
     /// The configurations, which say who votes in which slot.
-    pub fn configurations(&self) -> &ConfigurationHistory {
+    pub fn configurations(&self) -> &Configurations {
         &self.configurations
     }
 
-    /// The history of leaderships.
+    /// The recent leaderships.
     pub fn leaders(&self) -> &Leaders {
         &self.leaders
     }
@@ -198,7 +198,7 @@ impl SystemState {
 #[derive(Debug)]
 pub struct MutableParts<'a> {
     pub last_index: &'a mut Index,
-    pub configurations: &'a mut ConfigurationHistory,
+    pub configurations: &'a mut Configurations,
     pub sessions: &'a mut Sessions,
     pub consumers: &'a mut Consumers,
     pub trimming: &'a mut Trimming,

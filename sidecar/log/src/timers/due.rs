@@ -4,14 +4,14 @@ use crate::types::Time;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Timers are ordered by *ticks* of this many microseconds.
-const TICK_MICROS: u64 = 1 << 16;
+/// Timers are ordered by *jiffies* of this many microseconds, as in Linux's timer wheel.
+const JIFFY_MICROS: u64 = 1 << 16;
 /// Each level of the timing wheel has buckets of 2 to this power of those of the level below.
 pub(crate) const WHEEL_BITS: u32 = 8;
-/// The level whose only bucket has all timers. The buckets of level 0 are ticks.
+/// The level whose only bucket has all timers. The buckets of level 0 are jiffies.
 pub(crate) const WHEEL_ROOT: u32 = 5;
-/// The last tick, in the year 4253.
-pub const LAST_TICK: u64 = (1 << (WHEEL_BITS * WHEEL_ROOT)) - 1;
+/// The last jiffy, in the year 4253.
+pub const LAST_JIFFY: u64 = (1 << (WHEEL_BITS * WHEEL_ROOT)) - 1;
 
 /// When a client wants queues to deliver an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,19 +22,19 @@ pub enum Due {
     At(Time),
 }
 
-/// The first tick that begins at or after `time`.
-pub(crate) fn tick_at(time: Time) -> u64 {
-    time.0.div_ceil(TICK_MICROS).min(LAST_TICK)
+/// The first jiffy that begins at or after `time`.
+pub(crate) fn jiffy_at(time: Time) -> u64 {
+    time.0.div_ceil(JIFFY_MICROS).min(LAST_JIFFY)
 }
 
-/// The first tick that is not due at `clock`.
-pub(crate) fn tick_after(clock: Time) -> u64 {
-    (clock.0 / TICK_MICROS + 1).min(LAST_TICK)
+/// The first jiffy that is not due at `clock`.
+pub(crate) fn jiffy_after(clock: Time) -> u64 {
+    (clock.0 / JIFFY_MICROS + 1).min(LAST_JIFFY)
 }
 
-/// The time at which a tick is due.
-pub fn tick_time(tick: u64) -> Time {
-    Time(tick.min(LAST_TICK) * TICK_MICROS)
+/// The time at which a jiffy is due.
+pub fn jiffy_time(jiffy: u64) -> Time {
+    Time(jiffy.min(LAST_JIFFY) * JIFFY_MICROS)
 }
 
 /// A duration in microseconds, rounded up.

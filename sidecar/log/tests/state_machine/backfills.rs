@@ -71,7 +71,7 @@ impl Log {
                 ClaimStep::Search(search) => {
                     let jobs =
                         self.jobs(&progress.filter, search.range()).into_iter().map(|job| (job, Time(0)));
-                    let through = JobPosition { tick: 0, index: search.range().through };
+                    let through = JobPosition { jiffy: 0, index: search.range().through };
                     lookahead.record(&progress, search, JobPage { jobs: jobs.collect(), through });
                 }
                 ClaimStep::Propose(scan) => {
@@ -146,6 +146,6 @@ proptest! {
         let expected = Vec::from_iter((1..).map(Index).zip(&log.entries).filter(is_wanted).map(|(index, _)| index));
         log.delivered.sort_unstable();
         prop_assert_eq!(&log.delivered, &expected);
-        prop_assert_eq!((log.first_gap(), log.queue().used_rows()), (None, 0));
+        prop_assert_eq!((log.first_gap(), log.queue().used_records()), (None, 0));
     }
 }

@@ -44,7 +44,7 @@ fn grant_gets_its_share_until_it_is_released() {
     let granted = |operation: Operation| operation.with_grant(Some(share.clone()));
     assert_eq!(
         fill(&mut state, |n| granted(acquire(n, 9_999))),
-        (limits::LOCK_ROWS / 2, ApplyError::TooManyLocks)
+        (limits::LOCK_RECORDS / 2, ApplyError::TooManyLocks)
     );
     assert_eq!(fill(&mut state, |n| acquire(0, n)), (limits::LOCK_WAITERS, ApplyError::TooManyLocks));
     let half = (limits::SCHEDULES / 2, ApplyError::TooManySchedules);

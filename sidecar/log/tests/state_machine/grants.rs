@@ -57,7 +57,7 @@ fn outcomes_that_are_never_acknowledged_lock_nobody_out() {
         for sequence in 1..100 {
             command(&mut state, append(session_identity(session, sequence), None, "x")).0.unwrap();
         }
-        assert_eq!(state.sessions().rows(), rows);
+        assert_eq!(state.sessions().records(), rows);
         command(&mut state, opening).0.unwrap();
         assert_eq!(SystemState::decode(state.encode()).unwrap(), state);
     }

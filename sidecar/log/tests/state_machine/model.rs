@@ -82,7 +82,7 @@ proptest! {
                 Ok(other) => prop_assert!(false, "{:?}", other),
                 Err(_) => prop_assert!(entries.is_empty()),
             }
-            prop_assert!(state.sessions().rows() <= 2 * 16);
+            prop_assert!(state.sessions().records() <= 2 * 16);
         }
         prop_assert_eq!(SystemState::decode(state.encode()), Ok(state));
     }

@@ -29,7 +29,7 @@ fn create(state: &mut SystemState, name: &str, tag: &str, quota: u32) -> Result<
 /// Claims from a queue of which every entry is a job of `bytes`.
 pub(super) fn claim(state: &mut SystemState, max: u32, bytes: u32) -> Vec<Receipt> {
     let matches = (1..=state.last_index().0)
-        .map(|index| Match { index: Index(index), tick: 0, group: None, bytes })
+        .map(|index| Match { index: Index(index), jiffy: 0, group: None, bytes })
         .collect();
     let scan = Scan::new(state.queues().all()["jobs"].id, Index(0), state.last_index(), matches);
     match act(state, "jobs", QueueAction::Claim { max, scan, worker: String::new() }) {
@@ -97,7 +97,7 @@ fn a_receipt_of_a_deleted_queue_is_not_valid_in_its_successor() {
 }
 
 pub(super) fn attempts(state: &SystemState) -> Vec<u32> {
-    state.queues().all()["jobs"].jobs.rows().values().map(|job| job.attempts).collect()
+    state.queues().all()["jobs"].jobs.records().values().map(|job| job.attempts).collect()
 }
 
 #[test]
@@ -200,7 +200,7 @@ fn extensions_end_at_the_timeout() {
             Ok(QueueReply::Settled(lost))
         );
     }
-    let job = state.queues().all()["jobs"].row(Index(1)).unwrap();
+    let job = state.queues().all()["jobs"].record(Index(1)).unwrap();
     assert!(job.attempts == 1 && job.error.contains("`timeout`"), "{job:?}");
 }
 
@@ -221,11 +221,11 @@ fn ninth_query_needs_the_jobs_of_the_first_finished() {
 #[test]
 fn blocked_group_takes_one_row() {
     let mut state = with_jobs(100, 2);
-    let job = |index| Match { index: Index(index), tick: 0, group: Some(TermHash(index / 100)), bytes: 1 };
+    let job = |index| Match { index: Index(index), jiffy: 0, group: Some(TermHash(index / 100)), bytes: 1 };
     let scan = Scan::new(1, Index(0), Index(100), (1..=100).map(job).collect());
     act(&mut state, "jobs", QueueAction::Claim { max: 9, scan, worker: String::new() }).unwrap();
     let jobs = &state.queues().all()["jobs"].jobs;
-    assert_eq!((jobs.used_rows(), jobs.leased(), jobs.blocked()), (2, 2, 98));
+    assert_eq!((jobs.used_records(), jobs.leased(), jobs.blocked()), (2, 2, 98));
 }
 
 #[test]

@@ -46,7 +46,7 @@ impl Member {
         let Opened { state, mut storage, reader } = open_with(dir.path(), None, options).unwrap();
         storage.run_background_work();
         assert!(dir.path().join("log/wal-0").is_file(), "there is no WAL to measure");
-        let mut node = Node::new(state, Instant(0), member.0, TermKey([7; 16])).unwrap();
+        let node = Node::new(state, Instant(0), member.0, TermKey([7; 16])).unwrap();
         Member {
             node,
             storage,

@@ -38,7 +38,7 @@ impl Node {
             lease: self.proposer.is_some() && self.has_lease(now),
             reads_under_lease: self.reads.under_lease,
             snapshot_through: self.snapshots.durable_through(),
-            session_rows: system.map_or(0, |system| system.sessions().rows()),
+            session_rows: system.map_or(0, |system| system.sessions().records()),
             snapshot_points: system.map_or(0, |system| system.trimming().points.len()),
             chain: system.map_or(0, |system| system.chain().head),
             caught_up_once: self.catch_up.has_ever_caught_up() || self.is_serving(),

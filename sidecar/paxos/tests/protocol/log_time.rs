@@ -36,7 +36,7 @@ fn claim(lab: &mut Lab) -> Receipt {
     append(lab);
     let config = QueueConfig { lease: SPAN, ..QueueConfig::new(Query { items: Vec::new() }) };
     on_queue(lab, QueueAction::Create { config, after: None });
-    let matches = vec![Match { index: Index(1), tick: 0, group: None, bytes: 3 }];
+    let matches = vec![Match { index: Index(1), jiffy: 0, group: None, bytes: 3 }];
     let scan = Scan::new(1, Index(0), Index(1), matches);
     match on_queue(lab, QueueAction::Claim { max: 1, scan, worker: String::new() }) {
         Reply::Queue(QueueReply::Claimed(leases, _)) => leases[0].receipt,

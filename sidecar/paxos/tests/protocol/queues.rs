@@ -16,7 +16,7 @@ fn a_lease_outlasts_an_election_and_then_expires_in_an_idle_log() {
     lab.input(1, append(1, None, "job"));
     let config =
         QueueConfig { lease: Duration::from_secs(1), ..QueueConfig::new(Query { items: Vec::new() }) };
-    let matches = vec![Match { index: Index(1), tick: 0, group: None, bytes: 3 }];
+    let matches = vec![Match { index: Index(1), jiffy: 0, group: None, bytes: 3 }];
     let scan = Scan::new(1, Index(0), Index(1), matches);
     for (request, action) in [
         (2, QueueAction::Create { config, after: None }),

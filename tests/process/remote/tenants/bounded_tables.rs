@@ -29,9 +29,9 @@ const SHARED: [(Table, &str); 9] = [
     (Table::Sessions, "SESSION_ROWS"),
     (Table::Consumers, "CONSUMERS"),
     (Table::Queues, "QUEUES"),
-    (Table::RetryingJobs, "QUEUE_ROWS"),
-    (Table::DeadLetters, "QUEUE_ROWS"),
-    (Table::Locks, "LOCK_ROWS"),
+    (Table::RetryingJobs, "QUEUE_RECORDS"),
+    (Table::DeadLetters, "QUEUE_RECORDS"),
+    (Table::Locks, "LOCK_RECORDS"),
     (Table::Schedules, "SCHEDULES"),
     (Table::Checkpoints, "CHECKPOINT_NAMES"),
     (Table::Deletions, "TOMBSTONES"),
@@ -46,7 +46,7 @@ const NOT_SHARED: [&str; 7] = [
     // It forgets its oldest rows, and a watch that needs them lists the locks again.
     "LOCK_CHANGES",
     // They bound one object, which belongs to one grant.
-    "QUEUE_GUARANTEED_ROWS QUEUE_OUTCOMES CLOCK_REWINDS QUEUE_QUERIES LOCK_WAITERS SESSION_WINDOW CHECKPOINTS",
+    "QUEUE_GUARANTEED_RECORDS QUEUE_OUTCOMES CLOCK_REWINDS QUEUE_QUERIES LOCK_WAITERS SESSION_WINDOW CHECKPOINTS",
     // Only administrators add rows.
     "GRANTS DISMISSED_SUCCESSORS MEMBERS ALPHA HISTORY FORMER_RULES FLOORS",
     // The log evicts, merges or thins out the rows, and rejects no request.
@@ -128,9 +128,9 @@ impl Table {
             Table::Consumers => (limits::CONSUMERS, Reason::TooManyConsumers),
             Table::Queues => (limits::QUEUES, Reason::TooManyQueues),
             Table::RetryingJobs | Table::DeadLetters => {
-                (2 * limits::QUEUE_ROWS / FAILED_JOBS as usize, Reason::QuotaExceeded)
+                (2 * limits::QUEUE_RECORDS / FAILED_JOBS as usize, Reason::QuotaExceeded)
             }
-            Table::Locks => (limits::LOCK_ROWS, Reason::TooManyLocks),
+            Table::Locks => (limits::LOCK_RECORDS, Reason::TooManyLocks),
             Table::Schedules => (limits::SCHEDULES, Reason::TooManySchedules),
             Table::Checkpoints => (limits::CHECKPOINT_NAMES, Reason::TooManyCheckpoints),
             Table::Deletions => (limits::TOMBSTONES as usize / limits::BATCH_ENTRIES, Reason::Invalid),

@@ -113,11 +113,11 @@ pub fn ticks(log: &LogView<'_>, state: &SystemState) -> Vec<Operation> {
 /// The report that lets the due clock rest until the next timer, if the state does not know that.
 pub(crate) fn next_timer_report(log: &LogView<'_>, state: &SystemState) -> Option<Operation> {
     let (now, checked) = (state.due_end().timer, state.timers().last_index);
-    if state.timers().next_tick? >= now.tick {
+    if state.timers().next_jiffy? >= now.jiffy {
         return None;
     }
-    let Ok(until) = TimerSearch::all(now, checked).first_tick(log);
-    Some(Operation::Clock(ClockOperation::Sleep { from: now.tick, until, checked }))
+    let Ok(until) = TimerSearch::all(now, checked).first_jiffy(log);
+    Some(Operation::Clock(ClockOperation::Sleep { from: now.jiffy, until, checked }))
 }
 
 /// Runs a member's searches for a claim of `max` jobs. Returns `None` if they find none.

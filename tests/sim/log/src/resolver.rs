@@ -114,7 +114,7 @@ pub(crate) fn job_page(log: &LogView<'_>, queue: &QueueProgress, search: JobSear
         let (range, terms) = (search.range(), search.terms(queue, search.range()));
         let Ok(after) = skip_timers(log, &terms, range);
         let Ok((found, index)) = log.find(&terms, Range { after, ..range }, limit);
-        (found, JobPosition { tick: 0, index })
+        (found, JobPosition { jiffy: 0, index })
     };
     let job = |index| Some((find_job(log, queue, index)?, log.time_of(index).unwrap_or_default()));
     JobPage { jobs: candidates.into_iter().filter_map(job).collect(), through }

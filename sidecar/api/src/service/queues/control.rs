@@ -232,7 +232,7 @@ impl Service {
         let untracked = handle.inspect(move |system| {
             let queue = system.queues().all().get(&name)?;
             let oldest = system.oldest_pending(queue);
-            indexes.retain(|index| *index > oldest && queue.row(*index).is_none());
+            indexes.retain(|index| *index > oldest && queue.record(*index).is_none());
             Some(indexes)
         });
         let indexes = untracked.await?.flatten().unwrap_or_default();

@@ -81,7 +81,7 @@ impl<'a> JobReader<'a> {
             if let Ok(index) = look_up(self.handle, timers.through, self.deadline, skip).await
                 && index >= long_run
             {
-                return Ok(JobPage { jobs: Vec::new(), through: JobPosition { tick: 0, index } });
+                return Ok(JobPage { jobs: Vec::new(), through: JobPosition { jiffy: 0, index } });
             }
         }
         self.search(&terms, range, limit).await
@@ -102,7 +102,7 @@ impl<'a> JobReader<'a> {
         let (jobs, index) = with_view(self.handle, self.deadline, read).await?;
         Ok(JobPage {
             jobs: self.drop_withdrawn(jobs, |(job, _)| job.index).await?,
-            through: JobPosition { tick: 0, index },
+            through: JobPosition { jiffy: 0, index },
         })
     }
 

@@ -50,7 +50,7 @@ impl JobSelection {
     ) -> BTreeMap<Index, (u32, JobInfo)> {
         let mut jobs = BTreeMap::new();
         let is_wanted = |index: &Index| only.is_none_or(|only| only.binary_search(index).is_ok());
-        for tracked in [queue.jobs.rows(), &queue.dead_letters] {
+        for tracked in [queue.jobs.records(), &queue.dead_letters] {
             let tracked = tracked
                 .range(self.range.after.next()..)
                 .take_while(|(index, _)| **index <= self.range.through);
@@ -65,10 +65,10 @@ impl JobSelection {
                     .map(|(index, job, state)| (index, (job.bytes, tracked_job_info(job, state, system)))),
             );
         }
-        let pending = found.iter().filter(|job| queue.is_pending(job) && queue.row(job.index).is_none());
+        let pending = found.iter().filter(|job| queue.is_pending(job) && queue.record(job.index).is_none());
         for job in pending.chain(queue.expedited.values().map(|timer| &timer.job)) {
             let state =
-                if job.tick >= system.due_end().timer.tick && !queue.expedited.contains_key(&job.index) {
+                if job.jiffy >= system.due_end().timer.jiffy && !queue.expedited.contains_key(&job.index) {
                     JobState::Scheduled
                 } else if job.group.is_some_and(|group| queue.jobs.is_blocking(group)) {
                     JobState::Blocked

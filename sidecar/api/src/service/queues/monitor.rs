@@ -99,10 +99,10 @@ fn read_states(system: &SystemState) -> Vec<(QueueState, Option<Index>)> {
         .collect()
 }
 
-/// The search for the next timer, if the state does not know its tick.
+/// The search for the next timer, if the state does not know its jiffy.
 fn next_timer_search(system: &SystemState) -> Option<TimerSearch> {
     let now = system.due_end().timer;
-    (system.timers().next_tick? < now.tick && !system.is_demoted())
+    (system.timers().next_jiffy? < now.jiffy && !system.is_demoted())
         .then(|| TimerSearch::all(now, system.timers().last_index))
 }
 
@@ -111,9 +111,9 @@ async fn report_next_timer(shared: &Shared, search: TimerSearch) -> Result<()> {
     let (handle, deadline, checked) =
         (shared.handle(), Instant::now() + shared.handle().extend(TIMEOUT), search.range.through);
     handle.applied(checked, deadline).await?;
-    let from = search.after.tick;
+    let from = search.after.jiffy;
     let until =
-        look_up(&handle, checked, deadline, move |postings: &Searcher| search.first_tick(postings)).await?;
+        look_up(&handle, checked, deadline, move |postings: &Searcher| search.first_jiffy(postings)).await?;
     handle
         .propose_and_wait(Operation::Clock(ClockOperation::Sleep { from, until, checked }), Some(deadline))
         .await?;
@@ -126,7 +126,7 @@ async fn advance(shared: &Shared, state: &QueueState, point: Option<Index>, dead
     let (handle, queue) = (shared.handle(), &state.progress);
     let is_timer_step = |to: JobPosition| {
         queue.may_have_timers(queue.scanned.timer)
-            && (to.tick >= queue.scanned.timer.tick + TIMER_STEP || !queue.may_have_timers(to))
+            && (to.jiffy >= queue.scanned.timer.jiffy + TIMER_STEP || !queue.may_have_timers(to))
     };
     if point.is_none() && !is_timer_step(queue.end.timer) {
         return Ok(());

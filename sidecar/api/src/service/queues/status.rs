@@ -74,7 +74,8 @@ fn depends_on_grant(filter: &JobFilter) -> bool {
 impl QueueState {
     pub(super) fn new(name: &str, queue: &Queue, system: &SystemState) -> QueueState {
         let (jobs, progress) = (&queue.jobs, QueueProgress::new(queue, system));
-        let tracked = (jobs.rows().len() - jobs.cancelled() + queue.expedited.len()) as u64 + jobs.blocked();
+        let tracked =
+            (jobs.records().len() - jobs.cancelled() + queue.expedited.len()) as u64 + jobs.blocked();
         let has_lost_jobs = system.may_have_lost_jobs(queue);
         QueueState {
             name: name.to_owned(),
@@ -93,14 +94,14 @@ impl QueueState {
             tracked,
             leased: jobs.leased(),
             retrying: jobs.retrying(),
-            rows: queue.used_rows(),
-            row_limit: system.queues().row_limit(queue).0,
+            rows: queue.used_records(),
+            row_limit: system.queues().record_limit(queue).0,
             outcomes_from: queue.outcomes_from(),
             has_unmarked_skips: queue.has_unmarked_skips(),
             has_unreported_deaths: !queue.unreported_deaths.is_empty(),
             dead_letters: queue.dead_letters.len(),
             acknowledged: queue.acknowledged,
-            oldest: jobs.rows().iter().find(|(_, job)| !job.is_cancelled).map(|(index, _)| *index),
+            oldest: jobs.records().iter().find(|(_, job)| !job.is_cancelled).map(|(index, _)| *index),
             cancelled: queue.cancelled,
             is_paused: queue.is_paused,
             revision: queue.revision,

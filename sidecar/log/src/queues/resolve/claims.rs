@@ -37,8 +37,8 @@ pub struct QueueProgress {
     pub filter: Arc<JobFilter>,
     /// See [`Queue::scanned`].
     pub scanned: Cursor,
-    /// See [`Queue::free_rows`].
-    pub free_rows: usize,
+    /// See [`Queue::free_records`].
+    pub free_records: usize,
     /// Number of tracked jobs that a claim can lease now.
     pub available: usize,
     /// See [`SystemState::due_end`].
@@ -71,7 +71,7 @@ pub struct QueueProgress {
 impl QueueProgress {
     /// The progress of a queue of this state.
     pub fn new(queue: &Queue, state: &SystemState) -> QueueProgress {
-        let limit = state.queues().row_limit(queue);
+        let limit = state.queues().record_limit(queue);
         let groups = if queue.can_refill(limit) { limits::SCAN_GROUPS } else { 0 };
         let last_markers = state.queues().all().values().map(|queue| queue.last_marker);
         QueueProgress {
@@ -81,7 +81,7 @@ impl QueueProgress {
             group_matches: GROUP_PAGE.min(queue.config.max_per_group as usize),
             filter: queue.filter.clone(),
             scanned: queue.scanned,
-            free_rows: queue.free_rows(limit),
+            free_records: queue.free_records(limit),
             available: queue.jobs.available(),
             end: state.due_end(),
             timers: state.timers(),
@@ -121,15 +121,15 @@ impl QueueProgress {
     pub fn needs_catch_up(&self) -> bool {
         let is_far_behind = self.end.index > self.scanned.index.plus(MAIN_PAGE as u64)
             || self.scanned.timer < self.end.timer && self.may_have_timers(self.scanned.timer);
-        (self.backlogs > 0 || self.group_matches > 1) && self.free_rows > 0 && is_far_behind
+        (self.backlogs > 0 || self.group_matches > 1) && self.free_records > 0 && is_far_behind
     }
 
-    /// How many jobs after the queue's cursor a claim should carry: usually one for each free row.
+    /// How many jobs after the queue's cursor a claim should carry: usually one for each free record.
     fn wanted_matches(&self) -> usize {
-        // The jobs of blocked groups need no rows, and any number of them may precede the next one that can run.
-        let must_pass_blocked_jobs = self.backlogs > 0 && self.free_rows > 0;
+        // The jobs of blocked groups need no records, and any number of them may precede the next one that can run.
+        let must_pass_blocked_jobs = self.backlogs > 0 && self.free_records > 0;
         let at_least = if must_pass_blocked_jobs { MAIN_PAGE } else { 0 };
-        self.free_rows.clamp(at_least, limits::SCAN_MATCHES)
+        self.free_records.clamp(at_least, limits::SCAN_MATCHES)
     }
 }
 
@@ -172,7 +172,7 @@ impl JobSearch {
     pub fn timers(&self, queue: &QueueProgress) -> Option<TimerSearch> {
         let range = Range { after: queue.filter.start(), through: queue.timers.last_index };
         let JobSearch { after, through, .. } = *self;
-        (through.tick > 0).then(|| TimerSearch { query: self.terms(queue, range), range, after, through })
+        (through.jiffy > 0).then(|| TimerSearch { query: self.terms(queue, range), range, after, through })
     }
 
     /// The range of a search for ordinary jobs.
@@ -250,12 +250,12 @@ impl Buffer {
         }
         if self.ordinary.len() < wanted && self.through.index < end.index {
             let [after, through] =
-                [self.through.index, end.index].map(|index| JobPosition { tick: 0, index });
+                [self.through.index, end.index].map(|index| JobPosition { jiffy: 0, index });
             return Some(JobSearch { group, after, through });
         }
         if self.timers.len() < wanted && self.through.timer < end.timer {
-            // No timer has the tick 0.
-            let after = self.through.timer.max(JobPosition { tick: 1, index: Index(0) });
+            // No timer has the jiffy 0.
+            let after = self.through.timer.max(JobPosition { jiffy: 1, index: Index(0) });
             return Some(JobSearch { group, after, through: end.timer });
         }
         None
@@ -274,7 +274,7 @@ impl Buffer {
             let is_timer_next = match (ordinary.peek(), due_timer) {
                 // Clocks differ, so the indexes are compared too: no timer overtakes a job that was appended before it.
                 (Some((job, appended_at)), Some((timer, _))) => {
-                    timer.index < job.index && crate::timers::due::tick_time(timer.tick) <= *appended_at
+                    timer.index < job.index && crate::timers::due::jiffy_time(timer.jiffy) <= *appended_at
                 }
                 (Some(_), None) if are_all_timers_known => false,
                 (None, Some(_)) if are_all_ordinary_known => true,
@@ -397,7 +397,7 @@ impl Lookahead {
         });
         jobs.sort_by_key(|(job, _)| job.position());
         jobs.dedup();
-        let lane = if through.tick == 0 { &mut buffer.ordinary } else { &mut buffer.timers };
+        let lane = if through.jiffy == 0 { &mut buffer.ordinary } else { &mut buffer.timers };
         lane.extend(jobs);
         buffer.through = buffer.through.with(through);
         // This claim may have read an older state than the last one, and so have seen fewer markers.

@@ -1,15 +1,15 @@
 //! Finds timers and the markers of withdrawn jobs among the postings of the tag index and of history files.
 //!
 //! The terms of timers form a hierarchical timing wheel (Varghese and Lauck, SOSP 1987): each timer is in one bucket of each
-//! level, so a depth-first search yields timers by tick, and skips empty years as quickly as empty seconds.
+//! level, so a depth-first search yields timers by jiffy, and skips empty years as quickly as empty seconds.
 //!
-//! A bucket of level 0 is one tick, and each higher bucket spans 256 of the level below. So a timer with the tick `0x01_02_03` has
+//! A bucket of level 0 is one jiffy, and each higher bucket spans 256 of the level below. So a timer with the jiffy `0x01_02_03` has
 //! the terms of bucket `0x01_02_03` at level 0, `0x01_02` at level 1, `0x01` at level 2, and 0 at the levels above.
 
 use crate::entry::JobPosition;
 use crate::history::Range;
 use crate::query::{TermHash, TermQuery};
-use crate::timers::due::{LAST_TICK, WHEEL_BITS, WHEEL_ROOT};
+use crate::timers::due::{LAST_JIFFY, WHEEL_BITS, WHEEL_ROOT};
 use crate::types::Index;
 use alloc::vec::Vec;
 
@@ -56,7 +56,7 @@ pub fn skip_timers<P: Postings>(postings: &P, query: &TermQuery, range: Range) -
 
 /// The position before all timers of a bucket.
 fn bucket_start(level: u32, bucket: u64) -> JobPosition {
-    JobPosition { tick: bucket << (level * WHEEL_BITS), index: Index(0) }
+    JobPosition { jiffy: bucket << (level * WHEEL_BITS), index: Index(0) }
 }
 
 /// The markers of one queue.
@@ -118,7 +118,7 @@ impl TimerSearch {
             query: TermQuery { items: Vec::new() },
             range: Range { after: Index(0), through: last_index },
             after,
-            through: JobPosition { tick: LAST_TICK + 1, index: Index(0) },
+            through: JobPosition { jiffy: LAST_JIFFY + 1, index: Index(0) },
         }
     }
 
@@ -135,7 +135,7 @@ impl TimerSearch {
             if position >= self.through || timers.len() >= limit {
                 break;
             }
-            let bucket = position.tick >> (level * WHEEL_BITS);
+            let bucket = position.jiffy >> (level * WHEEL_BITS);
             if level > 0 && self.may_have_timers(postings, level, bucket)? {
                 level -= 1;
                 continue;
@@ -144,7 +144,7 @@ impl TimerSearch {
                 let range = self.range_of(bucket, position);
                 let (found, through) =
                     postings.find(&self.in_bucket(0, bucket), range, limit - timers.len())?;
-                timers.extend(found.into_iter().map(|index| JobPosition { tick: bucket, index }));
+                timers.extend(found.into_iter().map(|index| JobPosition { jiffy: bucket, index }));
                 let may_have_more = through < range.through;
                 if may_have_more {
                     position.index = through;
@@ -153,22 +153,22 @@ impl TimerSearch {
             }
             // This bucket is done. Continue with the largest one that begins where it ends, to skip as much as possible at once.
             position = bucket_start(level, bucket + 1);
-            level = (position.tick.trailing_zeros() / WHEEL_BITS).min(WHEEL_ROOT);
+            level = (position.jiffy.trailing_zeros() / WHEEL_BITS).min(WHEEL_ROOT);
         }
         Ok(TimerPage { timers, through: position.min(self.through) })
     }
 
-    /// A tick before which there is no timer; `None` if there is none at all.
+    /// A jiffy before which there is no timer; `None` if there is none at all.
     ///
     /// # Errors
     /// The first error of the postings.
-    pub fn first_tick<P: Postings>(&self, postings: &P) -> Result<Option<u64>, P::Error> {
+    pub fn first_jiffy<P: Postings>(&self, postings: &P) -> Result<Option<u64>, P::Error> {
         let page = self.page(postings, 1)?;
         if let Some(first) = page.timers.first() {
-            return Ok(Some(first.tick));
+            return Ok(Some(first.jiffy));
         }
         let has_ended_early = page.through < self.through;
-        Ok(has_ended_early.then_some(page.through.tick))
+        Ok(has_ended_early.then_some(page.through.jiffy))
     }
 
     /// The terms and ranges of the largest buckets that together have each of the timers once, for counting.
@@ -188,7 +188,7 @@ impl TimerSearch {
             if is_inside {
                 found.push((TermHash::timers(level, bucket), self.range));
             } else if level == 0 {
-                // The search begins or ends within this tick, whose timers are ordered by index.
+                // The search begins or ends within this jiffy, whose timers are ordered by index.
                 found.push((TermHash::timers(0, bucket), self.range_of(bucket, self.after)));
             } else {
                 let children = bucket << WHEEL_BITS..(bucket + 1) << WHEEL_BITS;
@@ -208,12 +208,12 @@ impl TimerSearch {
         Ok(!found.is_empty() || through < self.range.through)
     }
 
-    /// The indexes of one tick from a position to the end of the search.
-    fn range_of(&self, tick: u64, from: JobPosition) -> Range {
+    /// The indexes of one jiffy from a position to the end of the search.
+    fn range_of(&self, jiffy: u64, from: JobPosition) -> Range {
         let Range { after, through } = self.range;
         Range {
-            after: if tick == from.tick { after.max(from.index) } else { after },
-            through: if tick == self.through.tick { through.min(self.through.index) } else { through },
+            after: if jiffy == from.jiffy { after.max(from.index) } else { after },
+            through: if jiffy == self.through.jiffy { through.min(self.through.index) } else { through },
         }
     }
 }

@@ -33,11 +33,11 @@ const MAX_STREAM_BYTES: usize = 320 << 10;
 const MAX_COPY_BYTES: usize = 64 << 10;
 /// An entry with more tags takes its streams out of the cache. Each copy encodes all tags, so their cost grows with the square.
 const MAX_COPIES: usize = 8;
-/// Approximate memory of a row beside its name and its entries.
-const ROW_OVERHEAD: usize = 256;
+/// Approximate memory of a record beside its name and its entries.
+const RECORD_OVERHEAD: usize = 256;
 /// The cache remembers one miss for this many bytes of its size.
 const BYTES_PER_MISS: usize = 4_096;
-/// The most recently used rows that one eviction passes over, which bounds its time.
+/// The most recently used records that one eviction passes over, which bounds its time.
 const MAX_SECOND_CHANCES: usize = 64;
 
 #[derive(Debug)]
@@ -48,7 +48,7 @@ enum Content {
 }
 
 #[derive(Debug)]
-struct Row {
+struct Record {
     tag: String,
     generation: u64,
     /// Whether it had a hit since the eviction last passed it.
@@ -56,10 +56,10 @@ struct Row {
     content: Content,
 }
 
-impl Row {
+impl Record {
     fn bytes(&self) -> usize {
         let content = if let Content::Filled(stream) = &self.content { stream.bytes() } else { 0 };
-        ROW_OVERHEAD + self.tag.len() + content
+        RECORD_OVERHEAD + self.tag.len() + content
     }
 }
 
@@ -67,11 +67,11 @@ impl Row {
 #[derive(Debug)]
 pub struct StreamCache {
     /// By the term of the tag. Terms can collide, so each use compares the name. Unlike a hash table, a tree never pauses to grow.
-    rows: BTreeMap<TermHash, Box<Row>>,
+    records: BTreeMap<TermHash, Box<Record>>,
     /// `None` while the log's terms or the meaning of its rules may still change.
     hasher: Option<TermHasher>,
     through: Index,
-    /// Rows of other generations are out of date. Freeing them all at once would stall apply.
+    /// Records of other generations are out of date. Freeing them all at once would stall apply.
     generation: u64,
     bytes: usize,
     max_bytes: usize,
@@ -87,7 +87,7 @@ impl StreamCache {
     /// An empty cache of at most `max_bytes`.
     pub fn new(max_bytes: usize, encode: Encoder) -> StreamCache {
         StreamCache {
-            rows: BTreeMap::new(),
+            records: BTreeMap::new(),
             hasher: None,
             through: Index(0),
             generation: 0,
@@ -126,10 +126,10 @@ impl StreamCache {
     pub fn apply(&mut self, entries: &[Entry], time: Option<Time>, history: &History) {
         let first = self.through.next();
         self.through = self.through.plus(entries.len() as u64);
-        let Some(hasher) = self.hasher.filter(|_| !self.rows.is_empty()) else { return };
+        let Some(hasher) = self.hasher.filter(|_| !self.records.is_empty()) else { return };
         for (index, entry) in (first.0..).map(Index).zip(entries) {
             for tag in entry.tag_bytes() {
-                self.apply_to_row(hasher.tag(tag), tag, (index, time, entry), history);
+                self.apply_to_record(hasher.tag(tag), tag, (index, time, entry), history);
             }
             // A restore erases streams of which it knows only the digest.
             if entry.system_kind() == Some(SystemEntryKind::Erase)
@@ -141,7 +141,7 @@ impl StreamCache {
         self.evict();
     }
 
-    fn apply_to_row(
+    fn apply_to_record(
         &mut self,
         term: TermHash,
         tag: &[u8],
@@ -149,9 +149,11 @@ impl StreamCache {
         history: &History,
     ) {
         let max_stream_bytes = self.max_stream_bytes();
-        let Some(row) = self.rows.get_mut(&term).filter(|row| row.tag.as_bytes() == tag) else { return };
-        let Content::Filled(stream) = &mut row.content else {
-            // The load that has reserved the row may lack this entry.
+        let Some(record) = self.records.get_mut(&term).filter(|record| record.tag.as_bytes() == tag) else {
+            return;
+        };
+        let Content::Filled(stream) = &mut record.content else {
+            // The load that has reserved the record may lack this entry.
             inject!(FillRacesWithApply, return);
             return self.remove(term);
         };
@@ -159,24 +161,24 @@ impl StreamCache {
         let is_too_large = copies > MAX_COPIES
             || entry.size() * copies > MAX_COPY_BYTES
             || stream.bytes() + entry.size() > max_stream_bytes;
-        if entry.system_kind().is_some() || is_too_large || row.generation != self.generation {
+        if entry.system_kind().is_some() || is_too_large || record.generation != self.generation {
             return self.remove(term);
         }
         self.bytes -= stream.bytes();
-        stream.extend(&row.tag, index, &LogEntry { time, entry: entry.clone() }, history, self.encode);
+        stream.extend(&record.tag, index, &LogEntry { time, entry: entry.clone() }, history, self.encode);
         self.bytes += stream.bytes();
     }
 
     /// The stream's state at [`StreamCache::through`], if it is cached and a load of it would succeed.
     pub fn get(&mut self, tag: &str, history: &History) -> Option<&CachedStream> {
         let hasher = self.hasher.filter(|_| history.min_state_index() <= self.through)?;
-        let row = self.rows.get_mut(&hasher.tag(tag))?;
-        let Content::Filled(stream) = &row.content else { return None };
-        let is_hit = row.tag == tag
-            && row.generation == self.generation
+        let record = self.records.get_mut(&hasher.tag(tag))?;
+        let Content::Filled(stream) = &record.content else { return None };
+        let is_hit = record.tag == tag
+            && record.generation == self.generation
             && stream.is_current(tag, history)
             && !is_truncated(tag, history, hasher);
-        row.was_used = is_hit;
+        record.was_used = is_hit;
         is_hit.then_some(stream)
     }
 
@@ -184,8 +186,8 @@ impl StreamCache {
     /// up to [`StreamCache::through`].
     pub fn reserve(&mut self, tag: &str) -> bool {
         let Some(term) = self.hasher.map(|hasher| hasher.tag(tag)) else { return false };
-        match self.rows.get(&term) {
-            Some(row) if self.reserved_since(row, tag).is_some() => return true,
+        match self.records.get(&term) {
+            Some(record) if self.reserved_since(record, tag).is_some() => return true,
             Some(_) => self.remove(term),
             None => {
                 if !self.admits(term) {
@@ -194,9 +196,9 @@ impl StreamCache {
             }
         }
         let content = Content::Reserved(self.through);
-        let row = Row { tag: tag.into(), generation: self.generation, was_used: false, content };
-        self.bytes += row.bytes();
-        self.rows.insert(term, Box::new(row));
+        let record = Record { tag: tag.into(), generation: self.generation, was_used: false, content };
+        self.bytes += record.bytes();
+        self.records.insert(term, Box::new(record));
         self.evict();
         true
     }
@@ -204,14 +206,14 @@ impl StreamCache {
     /// Takes the whole state of a stream from a load that has succeeded at `through`, unless the stream has changed since.
     pub fn fill(&mut self, tag: &str, stream: CachedStream, through: Index) {
         let Some(term) = self.hasher.map(|hasher| hasher.tag(tag)) else { return };
-        let since = self.rows.get(&term).and_then(|row| self.reserved_since(row, tag));
+        let since = self.records.get(&term).and_then(|record| self.reserved_since(record, tag));
         let is_unchanged = since.is_some_and(|since| (since..=self.through).contains(&through));
         if is_unchanged
             && stream.bytes() <= self.max_stream_bytes()
-            && let Some(row) = self.rows.get_mut(&term)
+            && let Some(record) = self.records.get_mut(&term)
         {
             self.bytes += stream.bytes();
-            row.content = Content::Filled(stream);
+            record.content = Content::Filled(stream);
             self.evict();
         }
     }
@@ -240,15 +242,15 @@ impl StreamCache {
     /// The first invariant that does not hold.
     pub fn check_invariants(&self) -> Result<(), Violation> {
         const PART: &str = "stream cache";
-        let bytes: usize = self.rows.values().map(|row| row.bytes()).sum();
-        ensure!(PART, bytes == self.bytes, "its rows have {bytes} bytes, not {}", self.bytes);
+        let bytes: usize = self.records.values().map(|record| record.bytes()).sum();
+        ensure!(PART, bytes == self.bytes, "its records have {bytes} bytes, not {}", self.bytes);
         ensure_le!(PART, self.bytes, self.max_bytes);
         Ok(())
     }
 
-    fn reserved_since(&self, row: &Row, tag: &str) -> Option<Index> {
-        let Content::Reserved(since) = row.content else { return None };
-        (row.tag == tag && row.generation == self.generation).then_some(since)
+    fn reserved_since(&self, record: &Record, tag: &str) -> Option<Index> {
+        let Content::Reserved(since) = record.content else { return None };
+        (record.tag == tag && record.generation == self.generation).then_some(since)
     }
 
     fn max_stream_bytes(&self) -> usize {
@@ -276,18 +278,18 @@ impl StreamCache {
     }
 
     fn remove(&mut self, term: TermHash) {
-        self.bytes -= self.rows.remove(&term).map_or(0, |row| row.bytes());
+        self.bytes -= self.records.remove(&term).map_or(0, |record| record.bytes());
     }
 
     fn evict(&mut self) {
         let mut second_chances = 0;
         while self.bytes > self.max_bytes {
-            let Some((&term, row)) = self.rows.range_mut(self.hand..).next() else {
+            let Some((&term, record)) = self.records.range_mut(self.hand..).next() else {
                 self.hand = TermHash(0);
                 continue;
             };
             self.hand = TermHash(term.0.wrapping_add(1));
-            if core::mem::take(&mut row.was_used) && second_chances < MAX_SECOND_CHANCES {
+            if core::mem::take(&mut record.was_used) && second_chances < MAX_SECOND_CHANCES {
                 second_chances += 1;
             } else {
                 self.remove(term);

@@ -30,7 +30,7 @@ impl QueueSummary {
             due: may_have_timers.then(|| state.due_end().timer),
             available: queue.jobs.available(),
             free_leases: queue.free_leases(),
-            tracked_jobs: queue.jobs.rows().len(),
+            tracked_jobs: queue.jobs.records().len(),
             dead_letters: queue.dead_letters.len(),
             expedited: queue.expedited.len(),
             finished: queue.acknowledged + queue.cancelled,

@@ -456,7 +456,7 @@ impl Node {
         self.step_down("a snapshot shows that the log advanced without this leader");
         inject!(SnapshotWithoutSessions, *system.tamper().sessions = Default::default());
         inject!(SnapshotWithoutConfiguration, system.tamper().configurations.forget_pending(slot));
-        inject!(SessionRowLost, system.tamper().sessions.drop_one_outcome());
+        inject!(SessionOutcomeLost, system.tamper().sessions.drop_one_outcome());
         let index = system.last_index();
         // The snapshot's log time corresponds to now: it includes the time that passed here since the last
         // batch.

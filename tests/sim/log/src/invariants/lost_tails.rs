@@ -7,7 +7,7 @@ use crate::disk::{SimDisk, Vote};
 use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_log::SystemState;
-use synod_log::membership::ConfigurationHistory;
+use synod_log::membership::Configurations;
 use synod_paxos::{DurableState, MemberId, Slot};
 
 /// The votes that disks have lost.
@@ -20,7 +20,7 @@ pub struct LostTails {
     /// The chosen prefix of each disk at its last write as an active member.
     stored_prefix: BTreeMap<MemberId, Slot>,
     /// The newest configurations that any member has applied.
-    configurations: Option<ConfigurationHistory>,
+    configurations: Option<Configurations>,
 }
 
 impl LostTails {
@@ -56,7 +56,7 @@ impl LostTails {
     /// Returns a violation if it lacks a configuration that its member had stored while it was active.
     pub fn check_start(&mut self, state: &DurableState) -> Result<(), Violation> {
         let stored = self.stored_prefix.remove(&state.member).unwrap_or_default();
-        let configurations = self.configurations.iter().flat_map(ConfigurationHistory::all);
+        let configurations = self.configurations.iter().flat_map(Configurations::all);
         for configuration in configurations.filter(|_| state.undecided) {
             let lost = state.chosen_through.next()..=stored;
             if lost.contains(&configuration.slot) || lost.contains(&configuration.effective_from.previous()) {

@@ -3,7 +3,7 @@
 
 use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
-use synod_log::membership::ConfigurationHistory;
+use synod_log::membership::Configurations;
 use synod_log::{MemberId, Slot};
 
 /// The highest chosen prefix that each disk ever had.
@@ -21,7 +21,7 @@ impl Retirement {
     ///
     /// # Errors
     /// Returns a violation if its vote may still be needed.
-    pub fn check(&self, member: MemberId, configurations: &ConfigurationHistory) -> Result<(), Violation> {
+    pub fn check(&self, member: MemberId, configurations: &Configurations) -> Result<(), Violation> {
         let gone = |c: &&synod_log::membership::Configuration| {
             c.removed.as_ref().is_some_and(|(removed, _)| *removed == member)
         };

@@ -40,7 +40,7 @@ impl Job {
         if !is_same_group(&self.place, &other.place) || self.was_passed || self.is_expedited {
             return false;
         }
-        match self.place.tick {
+        match self.place.jiffy {
             0 => self.place.index <= other.behind,
             _ => !other.is_expedited && self.place.position() < other.place.position(),
         }
@@ -316,7 +316,7 @@ impl JobModel {
 }
 
 fn is_tracked(queue: &Queue, index: Index) -> bool {
-    queue.row(index).is_some() || queue.expedited.contains_key(&index)
+    queue.record(index).is_some() || queue.expedited.contains_key(&index)
 }
 
 fn count_cases(queue: &Queue, coverage: &mut Coverage) {
@@ -415,7 +415,12 @@ impl QueueModel {
         }
         let group = self.config.group_tag(entry).filter(|tag| record.is_in_stream(tag));
         let job = Job {
-            place: Match { index, tick: entry.due_tick(), group: group.map(|tag| HASHER.tag(tag)), bytes: 0 },
+            place: Match {
+                index,
+                jiffy: entry.due_jiffy(),
+                group: group.map(|tag| HASHER.tag(tag)),
+                bytes: 0,
+            },
             group: group.map(String::from),
             due: entry.due_time().unwrap_or_default(),
             is_expedited: false,

@@ -288,7 +288,7 @@ impl RemovalModel {
             self.now
         );
         let is_waiting =
-            |index: &&Index| self.record(**index).original.due_tick() >= state.due_end().timer.tick;
+            |index: &&Index| self.record(**index).original.due_jiffy() >= state.due_end().timer.jiffy;
         let timer = entries.iter().find(is_waiting).filter(|_| self.streams.is_idle(tag));
         ensure!(timer.is_none(), "a pending timer delays maxIdle", "{tag} with {timer:?}");
         Ok(())

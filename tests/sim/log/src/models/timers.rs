@@ -11,7 +11,7 @@ use synod_log::timers::due::Due;
 use synod_log::value::Entry;
 use synod_log::{Index, Time};
 
-/// How long after its due time a job must be available: one tick, in microseconds.
+/// How long after its due time a job must be available: one jiffy, in microseconds.
 pub(super) const MAX_LATENESS: u64 = 65_536;
 /// The timing wheel is checked once in this many slots.
 const WHEEL_CHECK_INTERVAL: u64 = 256;
@@ -48,7 +48,7 @@ impl TimerModel {
         ensure!(clock <= now, "the due clock is not ahead of the majority", "{clock:?} at {now:?}");
         if let Some((requested, (index, entry))) = intent.due.zip(step.appended().next()) {
             let due = check_due_time(step, intent, requested, entry)?;
-            if entry.due_tick() > 0 {
+            if entry.due_jiffy() > 0 {
                 self.waiting.insert(index, Timer { due, owner: entry.grant.clone(), is_released: false });
             }
         }
@@ -105,10 +105,10 @@ fn check_buckets(step: &Transition<'_>, after: JobPosition) -> Result<(), Violat
     let Ok(buckets) = TimerSearch::all(after, step.after.last_index()).buckets(step.log);
     for index in (1..=step.after.last_index().0).map(Index) {
         let Some(entry) = step.log.stored(index) else { continue };
-        let position = JobPosition { tick: entry.due_tick(), index };
+        let position = JobPosition { jiffy: entry.due_jiffy(), index };
         let found =
             buckets.iter().filter(|(term, range)| range.contains(index) && step.log.has_term(index, *term));
-        let expected = usize::from(position.tick > 0 && position > after);
+        let expected = usize::from(position.jiffy > 0 && position > after);
         ensure!(found.count() == expected, "each timer is counted once", "{position:?} after {after:?}");
     }
     Ok(())

@@ -19,7 +19,8 @@ pub(super) struct TurnModel {
 
 /// The groups that wait for nothing but a claim.
 fn waiting_groups(queue: &Queue) -> BTreeSet<TermHash> {
-    let ready = queue.jobs.rows().iter().filter(|(_, job)| job.state == JobState::Ready && !job.is_suspect);
+    let ready =
+        queue.jobs.records().iter().filter(|(_, job)| job.state == JobState::Ready && !job.is_suspect);
     ready
         .filter(|(index, job)| !queue.jobs.waits_for_group(**index, job))
         .filter_map(|(_, job)| job.group)
@@ -34,7 +35,8 @@ impl TurnModel {
             return Ok(());
         };
         let [before, after] = [step.before, step.after].map(|state| &state.queues().all()[&operation.name]);
-        let leased = Vec::from_iter(leases.iter().filter_map(|lease| after.row(lease.receipt.index)?.group));
+        let leased =
+            Vec::from_iter(leases.iter().filter_map(|lease| after.record(lease.receipt.index)?.group));
         let mut waiting = waiting_groups(before);
         waiting.retain(|group| !leased.contains(group));
         let overtakes = self.overtakes.entry(after.generation()).or_default();

@@ -182,11 +182,11 @@ impl QueueModel {
     pub(super) fn compare(&mut self, real: Option<&Queue>) -> Result<(), Violation> {
         let Some(real) = real else { return violation("queues exist", "a queue has vanished") };
         self.scanned = real.scanned.index;
-        self.jobs.iter_mut().for_each(|(index, job)| job.is_tracked = real.row(*index).is_some());
+        self.jobs.iter_mut().for_each(|(index, job)| job.is_tracked = real.record(*index).is_some());
         let is_blocked = |(index, job): &(&Index, &ModelJob)| {
             real.is_pending(&Match {
                 index: **index,
-                tick: 0,
+                jiffy: 0,
                 group: job.group.as_ref().map(|name| HASHER.tag(name)),
                 bytes: 0,
             })
@@ -194,7 +194,7 @@ impl QueueModel {
         let (blocked, tracked): (Vec<_>, Vec<_>) = self.jobs.range(..=self.scanned).partition(is_blocked);
         let wanted = |is_dead| tracked.iter().copied().filter(move |(_, job)| job.is_dead == is_dead);
         if blocked.len() as u64 == real.jobs.blocked()
-            && wanted(false).map(|(index, _)| index).eq(real.jobs.rows().keys())
+            && wanted(false).map(|(index, _)| index).eq(real.jobs.records().keys())
             && wanted(true).map(|(index, _)| index).eq(real.dead_letters.keys())
         {
             return Ok(());

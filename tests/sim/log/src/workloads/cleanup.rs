@@ -88,7 +88,7 @@ pub(crate) fn next(client: &mut Client<'_>, lost: &[MemberId]) -> Option<Unfinis
 fn drain(client: &mut Client<'_>, name: &str, queue: &Queue) -> Remedy {
     let next_due = client.models.jobs.unfinished(name).into_iter().map(|(_, due)| due).min();
     let is_overrun = queue.check_retained(client.state.history().manifest.min_reader_position()).is_err();
-    if is_overrun || next_due.is_none() && queue.jobs.used_rows() == 0 {
+    if is_overrun || next_due.is_none() && queue.jobs.used_records() == 0 {
         return Remedy::Send(vec![on_queue(name, QueueAction::Delete).into()]);
     }
     let mut actions = Vec::new();
@@ -105,7 +105,7 @@ fn drain(client: &mut Client<'_>, name: &str, queue: &Queue) -> Remedy {
     if !queue.dead_letters.is_empty() {
         actions.push(QueueAction::Requeue(None));
     }
-    for (&index, job) in queue.jobs.rows() {
+    for (&index, job) in queue.jobs.records() {
         match job.token {
             Some(token) => actions.push(QueueAction::Settle(vec![Receipt { index, token }], Settlement::Ack)),
             None if job.due().is_some() => actions.push(QueueAction::Jobs {

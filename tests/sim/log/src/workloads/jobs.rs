@@ -242,7 +242,7 @@ fn withdrawal(client: &mut Client<'_>, action: JobAction) -> Option<Withdrawal> 
     }
     let (request, progress) =
         (Withdrawal::new(name.clone(), action, indexes), QueueProgress::new(queue, client.state));
-    let untracked = request.indexes.iter().filter(|index| queue.row(**index).is_none());
+    let untracked = request.indexes.iter().filter(|index| queue.record(**index).is_none());
     let jobs = untracked.filter_map(|index| find_job(log, &progress, *index));
     let pending = jobs.filter(|job| queue.needs_marker(action, job, progress.end)).collect();
     Some(Withdrawal {

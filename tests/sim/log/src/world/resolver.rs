@@ -158,7 +158,7 @@ impl World {
                     lookahead.record(
                         progress,
                         search,
-                        JobPage { jobs: jobs.collect(), through: JobPosition { tick: 0, index } },
+                        JobPage { jobs: jobs.collect(), through: JobPosition { jiffy: 0, index } },
                     );
                     has_searched = true;
                 }

@@ -459,7 +459,7 @@ fn an_expedited_timer_waits_for_the_earlier_jobs_of_its_group() {
     log.append(event("job", "a:1"));
     log.append(event("job", "a:1").with_due(Due::At(Time(2 * START.0))));
     log.apply(withdraw_last(&log, JobAction::RetryNow)).unwrap();
-    assert_eq!((queue(&log).expedited.len(), queue(&log).jobs.rows().len()), (1, 0));
+    assert_eq!((queue(&log).expedited.len(), queue(&log).jobs.records().len()), (1, 0));
 }
 
 /// The due clock stands still while no timer is due, and is at 1970 before the first one.

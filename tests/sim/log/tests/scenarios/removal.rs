@@ -219,7 +219,7 @@ fn a_worker_that_has_seen_an_erased_payload_appends_no_result() {
     log.on_queue(QueueAction::Create { config, after: None }).unwrap();
     log.append(shared_job());
     log.on_queue(claim_last(&log)).unwrap();
-    let token = |log: &Log| queue(log).row(Index(1)).unwrap().token;
+    let token = |log: &Log| queue(log).record(Index(1)).unwrap().token;
     let leased = token(&log);
     log.append(tombstone("user:1", SystemEntryKind::Erase));
     log.follow_up();
