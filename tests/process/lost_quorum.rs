@@ -25,7 +25,7 @@ fn run_verify(dir: &Path) -> Output {
 
 fn checkpoint_file(dir: &Path) -> PathBuf {
     let mut files = fs::read_dir(dir.join("checkpoints")).unwrap().map(|entry| entry.unwrap().path());
-    files.find(|path| path.extension().unwrap() == "checkpoint").unwrap()
+    files.find(|path| path.extension().is_some_and(|end| end == "checkpoint")).unwrap()
 }
 
 /// Three stopped members whose log names a checkpoint of `state` at index 3, followed by an entry.

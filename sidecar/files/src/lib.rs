@@ -2,9 +2,11 @@
 //!
 //! | module | content |
 //! |---|---|
+//! | [`store`] | folders of immutable files, and their durable creation: for history files and checkpoints |
 //! | [`index`] | the tag index, which finds the entries that are not sealed yet |
 //! | [`history`] | the format of history files, which hold the sealed entries |
 #![forbid(unsafe_code)]
 
 pub mod history;
 pub mod index;
+pub mod store;

@@ -61,7 +61,7 @@ fn files(member: &Member) -> Vec<PathBuf> {
 }
 
 fn is_complete(path: &Path) -> bool {
-    path.extension().unwrap() == "checkpoint"
+    path.extension().is_some_and(|end| end == "checkpoint")
 }
 
 fn complete_files(member: &Member) -> Vec<PathBuf> {

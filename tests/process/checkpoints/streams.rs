@@ -128,7 +128,7 @@ async fn incomplete_checkpoint_is_not_saved() {
     let member = &mut cluster.members[0];
     let part = fs::OpenOptions::new().write(true).open(&files(member)[0]).unwrap();
     part.write_all_at(&[0; 4_096], 12_288).unwrap();
-    fs::write(member.data_dir.join("checkpoints/77.tmp"), one).unwrap();
+    fs::write(member.data_dir.join("checkpoints/unfinished-77"), one).unwrap();
     member.start();
     member.ready().await;
     assert_eq!(received_bytes(member, 9, &state).await, MIB as u64);

@@ -1,12 +1,11 @@
-//! The files in a data directory. A file gets its name only when it is complete and synced.
+//! History files in the [store](crate::store) of a data directory.
 //!
 //! An evicted file keeps its name, and has only its tables. So one rename evicts or recalls it, and its length says which it is.
 
 use crate::history::error::Error;
-use sha2::{Digest as _, Sha256};
-use std::fs::{self, DirEntry, File, Permissions};
+use crate::store::{ContentHasher, Folder, FolderEntry, NewFile};
+use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use synod_log::Digest;
 use synod_log::history::{Content, FileKey, HistoryFile, Layout, LocalCopy};
@@ -14,9 +13,6 @@ use tempfile::NamedTempFile;
 
 /// The folder of the files in a data directory.
 pub const FOLDER: &str = "history";
-const UNFINISHED_PREFIX: &str = "unfinished-";
-/// Bytes between two syncs of a new file, so that a sync of the WAL never waits behind all of it.
-pub(crate) const SYNC_BYTES: u64 = 8 << 20;
 const READ_BYTES: u64 = 1 << 20;
 
 /// The path of the file with this digest.
@@ -37,11 +33,14 @@ pub fn copy_of(file: &HistoryFile, length: u64) -> LocalCopy {
     }
 }
 
-fn read_folder(data_dir: &Path) -> io::Result<Vec<DirEntry>> {
-    match fs::read_dir(data_dir.join(FOLDER)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        entries => entries?.collect(),
-    }
+/// The folder of the history files in a data directory.
+pub fn folder(data_dir: &Path) -> Folder {
+    Folder::new(data_dir, FOLDER)
+}
+
+/// Whether a copy with this content is the intact file or its intact tables.
+pub fn is_intact(file: &HistoryFile, content: Content) -> bool {
+    content == file.content() || content == tables_of(file)
 }
 
 /// The files of a data directory, by their names and lengths.
@@ -49,70 +48,23 @@ fn read_folder(data_dir: &Path) -> io::Result<Vec<DirEntry>> {
 /// # Errors
 /// If the folder cannot be read.
 pub fn list(data_dir: &Path) -> io::Result<Vec<Content>> {
-    let content = |entry: DirEntry| {
-        let digest = Digest(hex::decode(entry.file_name().to_str()?).ok()?.try_into().ok()?);
-        Some(Content { length: entry.metadata().map_or(0, |metadata| metadata.len()), digest })
+    let content = |entry: FolderEntry| {
+        let digest = Digest(hex::decode(entry.name).ok()?.try_into().ok()?);
+        Some(Content { length: entry.length, digest })
     };
-    Ok(read_folder(data_dir)?.into_iter().filter_map(content).collect())
+    Ok(folder(data_dir).list()?.into_iter().filter_map(content).collect())
 }
 
-/// Removes what a killed process was writing.
-///
-/// # Errors
-/// If a file cannot be removed.
-pub fn remove_unfinished(data_dir: &Path) -> io::Result<()> {
-    for entry in read_folder(data_dir)? {
-        if entry.file_name().to_string_lossy().starts_with(UNFINISHED_PREFIX) {
-            ignore_missing(fs::remove_file(entry.path()))?;
-        }
-    }
-    Ok(())
-}
-
-/// Makes the creations and removals of files durable.
-///
-/// # Errors
-/// If the disk fails.
-pub fn sync(data_dir: &Path) -> io::Result<()> {
-    ignore_missing([&data_dir.join(FOLDER), data_dir].iter().try_for_each(|dir| File::open(dir)?.sync_all()))
-}
-
-pub(crate) fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
-    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
-}
-
-/// Creates a file that is removed when it is dropped.
+/// Creates a scratch file that is removed when it is dropped.
 pub(crate) fn create_unfinished(data_dir: &Path) -> Result<NamedTempFile, Error> {
-    let folder = data_dir.join(FOLDER);
-    let mut builder = tempfile::Builder::new();
-    // The mode of any new file; the process's mask applies.
-    builder.prefix(UNFINISHED_PREFIX).permissions(Permissions::from_mode(0o666));
-    fs::create_dir_all(&folder)
-        .and_then(|()| builder.tempfile_in(&folder))
-        .map_err(|error| Error::io(&folder, error))
+    let folder = folder(data_dir);
+    folder.create_temporary().map_err(|error| Error::io(folder.path(), error))
 }
 
-#[derive(Clone, Debug, Default)]
-struct ContentHasher {
-    length: u64,
-    sha256: Sha256,
-}
-
-impl ContentHasher {
-    fn update(&mut self, bytes: &[u8]) {
-        self.length += bytes.len() as u64;
-        self.sha256.update(bytes);
-    }
-
-    fn content(&self) -> Content {
-        Content { length: self.length, digest: Digest(self.sha256.clone().finalize().into()) }
-    }
-
-    fn check(&self, expected: &HistoryFile, path: &Path) -> Result<(), Error> {
-        match [expected.content(), tables_of(expected)].contains(&self.content()) {
-            true => Ok(()),
-            false => Err(Error::damaged(path, "its length or SHA-256 differs from the manifest")),
-        }
+fn check(hasher: &ContentHasher, expected: &HistoryFile, path: &Path) -> Result<(), Error> {
+    match is_intact(expected, hasher.content()) {
+        true => Ok(()),
+        false => Err(Error::damaged(path, "its length or SHA-256 differs from the manifest")),
     }
 }
 
@@ -120,8 +72,7 @@ impl ContentHasher {
 #[derive(Debug)]
 pub struct Import {
     data_dir: PathBuf,
-    file: NamedTempFile,
-    hasher: ContentHasher,
+    file: NewFile,
     /// Of the tables alone, once a writer has reached them.
     tables: Option<ContentHasher>,
 }
@@ -132,17 +83,14 @@ impl Import {
     /// # Errors
     /// If the disk fails.
     pub fn create(data_dir: &Path) -> Result<Import, Error> {
-        Ok(Import {
-            data_dir: data_dir.to_owned(),
-            file: create_unfinished(data_dir)?,
-            hasher: ContentHasher::default(),
-            tables: None,
-        })
+        let folder = folder(data_dir);
+        let file = NewFile::create(&folder).map_err(|error| Error::io(folder.path(), error))?;
+        Ok(Import { data_dir: data_dir.to_owned(), file, tables: None })
     }
 
     /// The number of bytes so far.
     pub fn length(&self) -> u64 {
-        self.hasher.length
+        self.file.hasher().length()
     }
 
     /// Appends bytes.
@@ -158,7 +106,7 @@ impl Import {
     /// # Errors
     /// [`Error::Damaged`] if the bytes are neither `expected` nor its tables; or if the disk fails.
     pub fn finish(self, expected: &HistoryFile) -> Result<(), Error> {
-        self.hasher.check(expected, &path(&self.data_dir, &expected.digest))?;
+        check(self.file.hasher(), expected, &path(&self.data_dir, &expected.digest))?;
         self.persist(&expected.digest)
     }
 
@@ -168,32 +116,25 @@ impl Import {
 
     /// As [`Import::finish`], for a file that no manifest lists yet.
     pub(crate) fn finish_new(mut self) -> Result<(Content, Layout), Error> {
-        let (content, tables) = (self.hasher.content(), self.tables.take().unwrap_or_default().content());
-        let key = FileKey(self.hasher.sha256.clone().chain_update(b"synod history key").finalize().into());
+        let (content, tables) =
+            (self.file.hasher().content(), self.tables.take().unwrap_or_default().content());
+        let mut key = self.file.hasher().clone();
+        key.update(b"synod history key");
+        let key = FileKey(key.content().digest.0);
         self.persist(&content.digest)?;
         Ok((content, Layout { data_bytes: content.length - tables.length, tables: tables.digest, key }))
     }
 
     fn persist(self, digest: &Digest) -> Result<(), Error> {
         let path = path(&self.data_dir, digest);
-        let persist = || {
-            self.file.as_file().sync_all()?;
-            fs::rename(self.file.path(), &path)?;
-            sync(&self.data_dir)
-        };
-        persist().map_err(|error| Error::io(&path, error))
+        self.file.commit(&hex::encode(digest.0)).map_err(|error| Error::io(&path, error))
     }
 }
 
 impl Write for Import {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let syncs = self.length() / SYNC_BYTES;
-        self.file.as_file().write_all(bytes)?;
-        self.hasher.update(bytes);
+        self.file.push(bytes)?;
         self.tables.iter_mut().for_each(|tables| tables.update(bytes));
-        if self.length() / SYNC_BYTES > syncs {
-            self.file.as_file().sync_data()?;
-        }
         Ok(bytes.len())
     }
 
@@ -204,7 +145,7 @@ impl Write for Import {
 
 /// Reads a file, whole or evicted, in chunks, and compares it with its digest at the end.
 #[derive(Debug)]
-pub struct Verifier {
+struct Verifier {
     path: PathBuf,
     file: File,
     expected: HistoryFile,
@@ -212,19 +153,10 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    /// Opens the file.
-    ///
-    /// # Errors
-    /// If it is missing or unreadable.
-    pub fn open(data_dir: &Path, expected: &HistoryFile) -> Result<Verifier, Error> {
+    fn open(data_dir: &Path, expected: &HistoryFile) -> Result<Verifier, Error> {
         let path = path(data_dir, &expected.digest);
         let file = File::open(&path).map_err(|error| Error::of_read(&path, error))?;
         Ok(Verifier { path, file, expected: expected.clone(), hasher: ContentHasher::default() })
-    }
-
-    /// The number of bytes so far.
-    pub fn length(&self) -> u64 {
-        self.hasher.length
     }
 
     fn copy_to(mut self, data_dir: &Path) -> Result<(), Error> {
@@ -236,10 +168,7 @@ impl Verifier {
     }
 
     /// The next MiB; `None` at the end of an intact file.
-    ///
-    /// # Errors
-    /// If the file is unreadable or damaged.
-    pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
+    fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
         let mut chunk = Vec::with_capacity(READ_BYTES.min(self.expected.length) as usize);
         (&self.file)
             .take(READ_BYTES)
@@ -247,7 +176,7 @@ impl Verifier {
             .map_err(|error| Error::of_read(&self.path, error))?;
         self.hasher.update(&chunk);
         if chunk.is_empty() {
-            self.hasher.check(&self.expected, &self.path).map(|()| None)
+            check(&self.hasher, &self.expected, &self.path).map(|()| None)
         } else {
             Ok(Some(chunk))
         }
@@ -272,7 +201,7 @@ pub fn verify(data_dir: &Path, file: &HistoryFile) -> Result<(), Error> {
 pub fn verify_any(data_dir: &Path, file: &HistoryFile) -> Result<LocalCopy, Error> {
     let mut verifier = Verifier::open(data_dir, file)?;
     while verifier.next_chunk()?.is_some() {}
-    Ok(copy_of(file, verifier.length()))
+    Ok(copy_of(file, verifier.hasher.length()))
 }
 
 /// Copies a whole or evicted file from one data directory to another.

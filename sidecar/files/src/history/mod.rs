@@ -36,9 +36,7 @@ pub use crate::index::Direction;
 pub use block::WriteCheck;
 pub use cache::Cache;
 pub use error::Error;
-pub use folder::{
-    FOLDER, Import, Verifier, copy, copy_of, evict, list, path, remove_unfinished, sync, verify, verify_any,
-};
+pub use folder::{FOLDER, Import, copy, copy_of, evict, folder, is_intact, list, path, verify, verify_any};
 pub use fuzzing::check_decoders;
 pub use lookup::{
     FileCompactor, FileIndex, FileSource, LOOKUP_FOLDER, LastEntry, NameIndex, NameKind, NamePart, RunCheck,

@@ -393,7 +393,7 @@ fn failed_writes_and_imports_leave_nothing() {
         (files_in(to.path()), synod_files::history::list(to.path()).unwrap()),
         (2, vec![file.content()])
     );
-    synod_files::history::remove_unfinished(to.path()).unwrap();
+    synod_files::history::folder(to.path()).remove_unfinished().unwrap();
     assert_eq!(files_in(to.path()), 1);
 }
 

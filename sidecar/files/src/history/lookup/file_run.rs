@@ -10,9 +10,9 @@ use crate::history::block::{Access, Block, BlockReader, Pointer, WriteCheck, che
 use crate::history::cache::Cache;
 use crate::history::columns::{ColumnReader, ColumnWriter};
 use crate::history::error::Error;
-use crate::history::folder::SYNC_BYTES;
 use crate::history::table::{Record, Records, Table, TableWriter};
 use crate::index::Direction;
+use crate::store::SYNC_BYTES;
 use bytes::Bytes;
 use std::cmp::Ordering;
 use std::io::Write;

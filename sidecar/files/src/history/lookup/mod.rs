@@ -48,5 +48,5 @@ fn create_run(
 }
 
 fn remove_run(path: &Path) -> Result<(), Error> {
-    crate::history::folder::ignore_missing(fs::remove_file(path)).map_err(|error| Error::io(path, error))
+    crate::store::remove(path).map_err(|error| Error::io(path, error))
 }

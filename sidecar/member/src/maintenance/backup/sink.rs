@@ -91,7 +91,7 @@ fn move_history(dir: &Path, files: &[HistoryFile]) -> std::io::Result<()> {
             synod_files::history::path(dir, digest),
         )?;
     }
-    synod_files::history::sync(dir)
+    synod_files::history::folder(dir).sync()
 }
 
 impl Sink for DraftSink {
@@ -145,7 +145,7 @@ impl Sink for DraftSink {
     ) -> Result<Vec<(&'a HistoryFile, LocalCopy)>> {
         let (draft, verified) = (Draft::directory(&self.dir), std::mem::take(&mut self.verified));
         self.import = None;
-        synod_files::history::remove_unfinished(&draft).map_err(history_error)?;
+        synod_files::history::folder(&draft).remove_unfinished().map_err(history_error)?;
         for content in synod_files::history::list(&draft).map_err(history_error)? {
             let listed = files.iter().find(|(file, copy)| content_of(file, *copy) == content);
             if listed.is_some_and(|(file, _)| {

@@ -3,7 +3,7 @@
 //! ```text
 //!  INDEX-DIGEST.checkpoint:  state | xxh3-64 of each block | footer      complete, synced, never changed
 //!  INDEX-DIGEST.part:        the first bytes of the state                resumed after a cut or a restart
-//!  N.tmp:                    the same, its digest not known yet          removed with its writer or at start
+//!  unfinished-*:             the same, its digest not known yet          removed with its writer or at start
 //!
 //!  footer, little-endian:    magic 8 | index 8 | length 8 | SHA-256 32 | xxh3-64 of the checksums and fields
 //! ```
@@ -12,12 +12,12 @@
 
 use crate::storage::is_bad_sector;
 use bytes::Bytes;
-use sha2::{Digest as _, Sha256};
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::sync::Arc;
+use synod_files::store::{self, Folder, NewFile};
 use synod_log::value::Checkpoint;
 use synod_log::{Digest, Index};
 use synod_net::runtime::descriptors;
@@ -28,8 +28,6 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 pub(super) const BLOCK_BYTES: u64 = 1 << 20;
 const MAGIC: &[u8; 8] = b"SYNODCP1";
 const FOOTER_BYTES: u64 = 64;
-/// Bytes written between two syncs: syncing a whole state at once would delay the log's own syncs for long.
-const SYNC_INTERVAL_BYTES: u64 = 16 << 20;
 
 /// An exclusive lock on writing the file of one checkpoint. The writer holds it as well, because
 /// its thread continues when the caller that waits for it goes away.
@@ -119,11 +117,7 @@ impl CheckpointReader {
 
     /// Whether this is the file that is at `path` now.
     pub(super) fn is_same_file(&self, path: &Path) -> bool {
-        let same = |here: &fs::Metadata, there: &fs::Metadata| {
-            (here.dev(), here.ino()) == (there.dev(), there.ino())
-        };
-        let both = self.file.metadata().and_then(|here| Ok(same(&here, &fs::metadata(path)?)));
-        both.unwrap_or(false)
+        store::is_same_file(&self.file, path)
     }
 
     /// Returns the bytes from `offset` to the end of its block, checked; empty at the end of the state.
@@ -161,90 +155,23 @@ fn encode_footer(name: &FileId, length: u64, checksums: &[u8]) -> [u8; FOOTER_BY
     footer
 }
 
-/// A checkpoint in progress. Everything is hashed as it is written.
-pub(super) struct CheckpointWriter {
-    file: File,
-    path: PathBuf,
-    length: u64,
-    synced: u64,
-    digest: Sha256,
+/// Computes the checksums of a state's blocks.
+#[derive(Default)]
+struct BlockHasher {
     checksums: Vec<u8>,
+    /// The current block, seeded with its number.
     block: Xxh3,
-    /// The file is removed when this is dropped, because no later writer could resume it.
-    temporary: bool,
-    /// The lock for writing a part.
-    _write_lock: Option<WriteLock>,
+    block_length: usize,
 }
 
-impl Drop for CheckpointWriter {
-    fn drop(&mut self) {
-        if self.temporary {
-            // A file that stays is removed at the next start.
-            drop(fs::remove_file(&self.path));
-        }
-    }
-}
-
-impl CheckpointWriter {
-    /// Creates a file that is removed with its writer.
-    pub(super) fn temporary(path: PathBuf) -> io::Result<CheckpointWriter> {
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(true);
-        let file = descriptors::wait("a checkpoint", || options.open(&path))?;
-        Ok(CheckpointWriter::new(file, path, None))
-    }
-
-    /// Creates a part or resumes an existing one, which is cut to the state's `length`.
-    pub(super) fn resume(path: PathBuf, length: u64, write_lock: WriteLock) -> io::Result<CheckpointWriter> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false);
-        let file = descriptors::wait("a checkpoint", || options.open(&path))?;
-        if file.metadata()?.len() > length {
-            // This removes the end of a file that was complete except for its name.
-            file.set_len(length)?;
-        }
-        let mut writer = CheckpointWriter::new(file, path, Some(write_lock));
-        let mut buffer = vec![0; to_usize(BLOCK_BYTES)];
-        loop {
-            let count = writer.file.read(&mut buffer)?;
-            if count == 0 {
-                break;
-            }
-            writer.hash_bytes(&buffer[..count]);
-        }
-        writer.synced = writer.length;
-        writer.file.seek(SeekFrom::Start(writer.length))?;
-        Ok(writer)
-    }
-
-    fn new(file: File, path: PathBuf, write_lock: Option<WriteLock>) -> CheckpointWriter {
-        let (digest, block, temporary) = (Sha256::new(), Xxh3::with_seed(0), write_lock.is_none());
-        CheckpointWriter {
-            file,
-            path,
-            length: 0,
-            synced: 0,
-            digest,
-            checksums: Vec::new(),
-            block,
-            temporary,
-            _write_lock: write_lock,
-        }
-    }
-
-    /// Length of the state so far, in bytes.
-    pub(super) fn length(&self) -> u64 {
-        self.length
-    }
-
-    fn hash_bytes(&mut self, mut bytes: &[u8]) {
-        self.digest.update(bytes);
+impl BlockHasher {
+    fn update(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            let length_in_block = to_usize(BLOCK_BYTES - self.length % BLOCK_BYTES).min(bytes.len());
-            let (now, rest) = bytes.split_at(length_in_block);
+            let room = to_usize(BLOCK_BYTES) - self.block_length;
+            let (now, rest) = bytes.split_at(room.min(bytes.len()));
             self.block.update(now);
-            self.length += now.len() as u64;
-            if self.length.is_multiple_of(BLOCK_BYTES) {
+            self.block_length += now.len();
+            if now.len() == room {
                 self.end_block();
             }
             bytes = rest;
@@ -254,51 +181,77 @@ impl CheckpointWriter {
     fn end_block(&mut self) {
         self.checksums.extend_from_slice(&self.block.digest().to_le_bytes());
         self.block = Xxh3::with_seed((self.checksums.len() / 8) as u64);
+        self.block_length = 0;
+    }
+
+    fn finish(mut self) -> Vec<u8> {
+        if self.block_length > 0 {
+            self.end_block();
+        }
+        self.checksums
+    }
+}
+
+/// A checkpoint in progress. Everything is hashed as it is written.
+pub(super) struct CheckpointWriter {
+    file: NewFile,
+    blocks: BlockHasher,
+    /// The lock for writing a part. It is the last field, so that a failed part is removed before the next writer gets it.
+    _write_lock: Option<WriteLock>,
+}
+
+impl CheckpointWriter {
+    /// Creates a file that is removed with its writer.
+    pub(super) fn temporary(folder: &Folder) -> io::Result<CheckpointWriter> {
+        let file = descriptors::wait("a checkpoint", || NewFile::create(folder))?;
+        Ok(CheckpointWriter { file, blocks: BlockHasher::default(), _write_lock: None })
+    }
+
+    /// Creates a part or resumes an existing one. It is cut to the state's `length`, which removes the checksums and the
+    /// footer of a file that was complete except for its name.
+    pub(super) fn resume(
+        folder: &Folder,
+        name: &str,
+        length: u64,
+        write_lock: WriteLock,
+    ) -> io::Result<CheckpointWriter> {
+        descriptors::wait("a checkpoint", || {
+            let mut blocks = BlockHasher::default();
+            let file = NewFile::resume(folder, name, length, |bytes| blocks.update(bytes))?;
+            Ok(CheckpointWriter { file, blocks, _write_lock: Some(write_lock.clone()) })
+        })
+    }
+
+    /// Length of the state so far, in bytes.
+    pub(super) fn length(&self) -> u64 {
+        self.file.hasher().length()
     }
 
     /// Appends the next bytes.
     pub(super) fn push(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.file.write_all(bytes)?;
-        self.hash_bytes(bytes);
-        if self.length - self.synced >= SYNC_INTERVAL_BYTES {
-            // The part must not be resumed, for the reason given in `finish`.
-            self.file.sync_data().inspect_err(|_| self.temporary = true)?;
-            self.synced = self.length;
-        }
-        Ok(())
+        self.blocks.update(bytes);
+        self.file.push(bytes)
     }
 
     /// The digest of the bytes so far, which is the state's once all of them are written.
     pub(super) fn digest(&self) -> Digest {
-        Digest(self.digest.clone().finalize().into())
+        self.file.hasher().content().digest
     }
 
-    /// Makes this the complete checkpoint at `index` in `dir`: syncs it, renames it, then syncs the
-    /// directory. A crash leaves either a part or the complete file.
-    pub(super) fn finish(mut self, dir: &Path, index: Index) -> io::Result<Checkpoint> {
-        // After a failed sync the kernel marks the pages as clean, although the disk may not have them: a part that
-        // was resumed then would seem durable. So it is removed, whatever fails.
-        self.temporary = true;
-        let checkpoint = Checkpoint { index, length: self.length, digest: self.digest() };
+    /// Makes this the complete and durable checkpoint at `index`. A crash leaves either a part or the complete file.
+    pub(super) fn finish(mut self, index: Index) -> io::Result<Checkpoint> {
+        let checkpoint = Checkpoint { index, length: self.length(), digest: self.digest() };
         let name = FileId::of(&checkpoint);
-        if !self.length.is_multiple_of(BLOCK_BYTES) {
-            self.end_block();
-        }
-        let footer = encode_footer(&name, self.length, &self.checksums);
-        self.file.write_all(&self.checksums)?;
-        self.file.write_all(&footer)?;
-        self.file.sync_all()?;
-        let complete = dir.join(name.file(COMPLETE_EXTENSION));
-        fs::rename(&self.path, &complete)?;
-        self.temporary = false;
-        // A file that a crash could still remove must not count as durable for the next reader.
-        sync_dir(dir).inspect_err(|_| drop(fs::remove_file(&complete)))?;
+        let checksums = self.blocks.finish();
+        self.file.push(&checksums)?;
+        self.file.push(&encode_footer(&name, checkpoint.length, &checksums))?;
+        self.file.commit(&name.file(COMPLETE_EXTENSION))?;
         Ok(checkpoint)
     }
 
     /// Abandons the checkpoint and removes its file.
-    pub(super) fn discard(mut self) {
-        self.temporary = true;
+    pub(super) fn discard(self) {
+        self.file.discard();
     }
 }
 
@@ -306,29 +259,16 @@ impl CheckpointWriter {
 pub(super) const COMPLETE_EXTENSION: &str = "checkpoint";
 /// Extension of a part that can be resumed.
 pub(super) const PART_EXTENSION: &str = "part";
-/// Extension of a file whose state has no known digest yet.
-pub(super) const TEMPORARY_EXTENSION: &str = "tmp";
 /// Extension of a file that failed a checksum.
 pub(super) const DAMAGED: &str = "damaged";
-
-/// Makes the names in a directory durable.
-pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
-    descriptors::wait("the directory", || File::open(dir))?.sync_all()
-}
-
-/// Removes a file; succeeds if it does not exist.
-pub(super) fn remove_if_exists(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
-}
 
 #[cfg(test)]
 #[allow(clippy::cast_possible_truncation)]
 mod tests {
     use super::*;
-    use std::sync::Arc;
+    use sha2::{Digest as _, Sha256};
+    use std::fs::{self, OpenOptions};
+    use std::path::PathBuf;
 
     fn state(length: usize) -> Vec<u8> {
         let mut number = 1_u64;
@@ -340,9 +280,9 @@ mod tests {
     }
 
     fn write(dir: &Path, bytes: &[u8]) -> (PathBuf, FileId) {
-        let mut writer = CheckpointWriter::temporary(dir.join("1.tmp")).unwrap();
+        let mut writer = CheckpointWriter::temporary(&Folder::new(dir, "")).unwrap();
         bytes.chunks(700_001).for_each(|chunk| writer.push(chunk).unwrap());
-        let checkpoint = writer.finish(dir, Index(7)).unwrap();
+        let checkpoint = writer.finish(Index(7)).unwrap();
         let name = FileId::of(&checkpoint);
         assert_eq!(checkpoint.length, bytes.len() as u64);
         assert_eq!(checkpoint.digest.0, <[u8; 32]>::from(Sha256::digest(bytes)));
@@ -411,9 +351,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let bytes = state(2 * BLOCK_BYTES as usize + 5);
         let length = bytes.len() as u64;
+        let folder = Folder::new(dir.path(), "");
         let part = dir.path().join("x.part");
         let write_lock: WriteLock = Arc::new(Arc::new(tokio::sync::Mutex::new(())).try_lock_owned().unwrap());
-        let resume = |length| CheckpointWriter::resume(part.clone(), length, write_lock.clone()).unwrap();
+        let resume =
+            |length| CheckpointWriter::resume(&folder, "x.part", length, write_lock.clone()).unwrap();
         for stop in [0, 10, BLOCK_BYTES as usize, bytes.len()] {
             let mut writer = resume(length);
             let from = writer.length() as usize;
@@ -421,13 +363,13 @@ mod tests {
         }
         fs::write(&part, [&bytes[..], b"some of a footer"].concat()).unwrap();
         let writer = resume(length);
-        let checkpoint = writer.finish(dir.path(), Index(3)).unwrap();
+        let checkpoint = writer.finish(Index(3)).unwrap();
         let name = FileId::of(&checkpoint);
         assert!(read(&dir.path().join(name.file(COMPLETE_EXTENSION)), &name).unwrap() == bytes);
         let mut writer = resume(length);
         writer.push(b"wrong").unwrap();
         writer.discard();
-        drop(CheckpointWriter::temporary(dir.path().join("2.tmp")).unwrap());
+        drop(CheckpointWriter::temporary(&folder).unwrap());
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 }

@@ -1,13 +1,15 @@
 //! Checkpoints in data directories that no process uses: checks them and copies them to a new directory.
 
-use super::file::{COMPLETE_EXTENSION, CheckpointReader, CheckpointWriter, FileId, sync_dir};
-use super::store::FOLDER;
+use super::file::{COMPLETE_EXTENSION, CheckpointReader, CheckpointWriter, FileId};
+use super::store::{FOLDER, folder};
 use crate::storage::is_bad_sector;
 use sha2::{Digest as _, Sha256};
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use synod_files::store::Folder;
 use synod_log::value::Checkpoint;
+use synod_net::runtime::descriptors;
 
 /// State of a checkpoint, named by the log, in a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,14 +46,11 @@ pub fn copy(
     checkpoint: &Checkpoint,
     progress: impl FnMut(u64),
 ) -> Result<(), io::Error> {
-    let folder = to.join(FOLDER);
-    fs::create_dir_all(&folder)?;
-    sync_dir(to)?;
     let name = FileId::of(checkpoint);
-    let mut writer = CheckpointWriter::temporary(folder.join("copy.tmp"))?;
+    let mut writer = CheckpointWriter::temporary(&folder(to))?;
     let source = from.join(FOLDER).join(name.file(COMPLETE_EXTENSION));
     for_each_block(&source, checkpoint, progress, |block| writer.push(block))?;
-    writer.finish(&folder, checkpoint.index)?;
+    writer.finish(checkpoint.index)?;
     Ok(())
 }
 
@@ -60,35 +59,28 @@ pub fn copy(
 /// # Errors
 /// If a file cannot be read or written. A retry starts over.
 pub fn copy_all(from: &Path, to: &Path) -> io::Result<()> {
-    let files = match fs::read_dir(from.join(FOLDER)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        files => files?,
-    };
-    let folder = to.join(FOLDER);
-    fs::create_dir_all(&folder)?;
-    for file in files {
-        let file = file?.file_name();
-        if file.to_str().and_then(FileId::parse).is_some_and(|(_, kind)| kind == COMPLETE_EXTENSION) {
-            let copy = folder.join(&file);
-            match fs::copy(from.join(FOLDER).join(&file), &copy) {
-                // The log can still be saved.
-                Err(error) if is_bad_sector(&error) => {
-                    tracing::warn!(%error, file = %file.display(), "a checkpoint cannot be read, and is not copied");
-                    fs::remove_file(&copy)?;
-                }
-                copied => {
-                    copied?;
-                    fs::File::open(copy)?.sync_all()?;
-                }
+    let (from, to) = (folder(from), folder(to));
+    for file in from.list()? {
+        let Some((_, COMPLETE_EXTENSION)) = FileId::parse(&file.name) else { continue };
+        match from.copy(&file.name, &to) {
+            // The log can still be saved.
+            Err(error) if is_bad_sector(&error) && !is_readable(&from.path().join(&file.name)) => {
+                tracing::warn!(%error, file = file.name, "a checkpoint cannot be read, and is not copied");
             }
+            copied => copied?,
         }
     }
-    sync_dir(&folder)
+    Ok(())
+}
+
+/// Tells a failure of the source from one of the destination, which has the same error code.
+fn is_readable(path: &Path) -> bool {
+    fs::File::open(path).and_then(|mut file| io::copy(&mut file, &mut io::sink())).is_ok()
 }
 
 /// Checkpoints that a restore writes to a directory of its own, and then moves to a data directory.
 pub struct Import {
-    folder: PathBuf,
+    folder: Folder,
     writer: Option<CheckpointWriter>,
 }
 
@@ -98,8 +90,8 @@ impl Import {
     /// # Errors
     /// If that cannot be removed.
     pub fn new(dir: &Path) -> io::Result<Import> {
-        let folder = dir.join(FOLDER);
-        match fs::remove_dir_all(&folder) {
+        let folder = folder(dir);
+        match fs::remove_dir_all(folder.path()) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(Import { folder, writer: None }),
         }
@@ -112,15 +104,12 @@ impl Import {
     pub fn push(&mut self, checkpoint: &Checkpoint, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut writer = match self.writer.take().filter(|_| offset > 0) {
             Some(writer) => writer,
-            None => {
-                fs::create_dir_all(&self.folder)?;
-                CheckpointWriter::temporary(self.folder.join("import.tmp"))?
-            }
+            None => CheckpointWriter::temporary(&self.folder)?,
         };
         writer.push(bytes)?;
         if writer.length() < checkpoint.length {
             self.writer = Some(writer);
-        } else if writer.finish(&self.folder, checkpoint.index)? != *checkpoint {
+        } else if writer.finish(checkpoint.index)? != *checkpoint {
             return Err(io::Error::other("a checkpoint does not match its digest"));
         }
         Ok(())
@@ -131,7 +120,7 @@ impl Import {
     /// # Errors
     /// If it cannot be removed.
     pub fn remove(&self, checkpoint: &Checkpoint) -> io::Result<()> {
-        fs::remove_file(self.folder.join(FileId::of(checkpoint).file(COMPLETE_EXTENSION)))
+        fs::remove_file(self.folder.path().join(FileId::of(checkpoint).file(COMPLETE_EXTENSION)))
     }
 
     /// Moves the complete checkpoints to `data_dir`, durably.
@@ -140,13 +129,12 @@ impl Import {
     /// If one cannot be moved.
     pub fn move_to(mut self, data_dir: &Path) -> io::Result<()> {
         self.writer = None;
-        let to = data_dir.join(FOLDER);
-        [&self.folder, &to].into_iter().try_for_each(fs::create_dir_all)?;
-        for file in fs::read_dir(&self.folder)? {
-            let file = file?;
-            fs::rename(file.path(), to.join(file.file_name()))?;
+        let to = folder(data_dir);
+        fs::create_dir_all(to.path())?;
+        for file in self.folder.list()? {
+            fs::rename(self.folder.path().join(&file.name), to.path().join(&file.name))?;
         }
-        sync_dir(&to).and_then(|()| sync_dir(data_dir))
+        descriptors::wait("the checkpoints", || to.sync())
     }
 }
 

@@ -133,7 +133,7 @@ impl Checkpoints {
                 return Err(Error::Mismatch);
             }
             let store = &this.0.store;
-            writer.finish(store.dir(), wanted.index).map_err(|error| store.failed(error))?;
+            writer.finish(wanted.index).map_err(|error| store.failed(error))?;
             Ok(())
         })
         .await

@@ -2,19 +2,18 @@
 
 use super::Error;
 use super::file::{
-    self, COMPLETE_EXTENSION, CheckpointReader, CheckpointWriter, DAMAGED, FileId, PART_EXTENSION, ReadError,
-    TEMPORARY_EXTENSION, WriteLock, sync_dir,
+    COMPLETE_EXTENSION, CheckpointReader, CheckpointWriter, DAMAGED, FileId, PART_EXTENSION, ReadError,
+    WriteLock,
 };
 use crate::storage::StorageError;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::ffi::OsString;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
+use synod_files::store::{Folder, FolderEntry};
 use synod_log::Index;
 use synod_log::value::Checkpoint;
 use synod_net::runtime::{descriptors, space};
@@ -32,11 +31,10 @@ pub(super) const PENDING_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Files of checkpoints, and who writes which of them. Functions that touch files block.
 #[derive(Debug)]
 pub(super) struct Store {
-    dir: PathBuf,
+    folder: Folder,
     /// Free bytes that are left for the log.
     reserve: u64,
     write_locks: Mutex<HashMap<FileId, Arc<tokio::sync::Mutex<()>>>>,
-    next_temporary: AtomicU64,
     references: Mutex<References>,
 }
 
@@ -74,44 +72,37 @@ impl References {
 /// # Errors
 /// Returns an error if a directory cannot be synced. The member must not start then.
 pub fn sync_existing(data_dir: &Path) -> Result<(), StorageError> {
-    let dir = data_dir.join(FOLDER);
-    if !dir.is_dir() {
-        return Ok(());
-    }
-    sync_dir(data_dir).and_then(|()| sync_dir(&dir)).map_err(|error| StorageError::Unusable { dir, error })
+    let folder = folder(data_dir);
+    descriptors::wait("the checkpoints", || folder.sync())
+        .map_err(|error| StorageError::Unusable { dir: folder.path().to_owned(), error })
+}
+
+/// The folder of the checkpoints in a data directory.
+pub(super) fn folder(data_dir: &Path) -> Folder {
+    Folder::new(data_dir, FOLDER)
 }
 
 impl Store {
-    /// Opens the directory in `data_dir`, and removes unfinished files without a name
-    /// that the last process left.
+    /// Opens the directory in `data_dir`, and removes the temporary files that the last process left.
     pub(super) fn open(data_dir: &Path, reserve: u64) -> Store {
-        let dir = data_dir.join(FOLDER);
-        for (path, _) in list_files(&dir).into_iter().filter(|(path, _)| has_kind(path, TEMPORARY_EXTENSION))
-        {
-            if let Err(error) = file::remove_if_exists(&path) {
-                tracing::warn!(%error, path = %path.display(), "a leftover file cannot be removed");
-            }
+        let folder = folder(data_dir);
+        if let Err(error) = descriptors::wait("the checkpoints", || folder.remove_unfinished()) {
+            tracing::warn!(%error, path = %folder.path().display(), "a leftover file cannot be removed");
         }
-        let (write_locks, references) = (Mutex::default(), Mutex::default());
-        Store { dir, reserve, write_locks, next_temporary: AtomicU64::new(1), references }
+        Store { folder, reserve, write_locks: Mutex::default(), references: Mutex::default() }
     }
 
-    pub(super) fn dir(&self) -> &Path {
-        &self.dir
+    fn dir(&self) -> &Path {
+        self.folder.path()
     }
 
-    /// Creates the directory if it does not exist.
-    fn ensure_dir(&self) -> io::Result<()> {
-        if !self.dir.is_dir() {
-            fs::create_dir_all(&self.dir)?;
-            // A directory that stayed would count as durable at the next request.
-            self.dir.parent().map_or(Ok(()), sync_dir).inspect_err(|_| drop(fs::remove_dir(&self.dir)))?;
-        }
-        Ok(())
+    /// All files; none if the directory cannot be read.
+    fn list(&self) -> Vec<FolderEntry> {
+        descriptors::wait("the checkpoints", || self.folder.list()).unwrap_or_default()
     }
 
     fn path(&self, name: &FileId, kind: &str) -> PathBuf {
-        self.dir.join(name.file(kind))
+        self.dir().join(name.file(kind))
     }
 
     /// Waits until no other caller writes this checkpoint.
@@ -186,9 +177,8 @@ impl Store {
         checkpoint: &Checkpoint,
         write_lock: WriteLock,
     ) -> Result<CheckpointWriter, Error> {
-        let path = self.path(&FileId::of(checkpoint), PART_EXTENSION);
-        let begin =
-            self.ensure_dir().and_then(|()| CheckpointWriter::resume(path, checkpoint.length, write_lock));
+        let name = FileId::of(checkpoint).file(PART_EXTENSION);
+        let begin = CheckpointWriter::resume(&self.folder, &name, checkpoint.length, write_lock);
         let writer = begin.map_err(|error| self.failed(error))?;
         let rest = checkpoint.length - writer.length();
         let space_check = self.check_space(rest).or_else(|_| {
@@ -205,16 +195,13 @@ impl Store {
     /// Creates the file of a checkpoint whose digest is not known yet.
     pub(super) fn begin(&self) -> Result<CheckpointWriter, Error> {
         self.check_space(0)?;
-        let number = self.next_temporary.fetch_add(1, Ordering::Relaxed);
-        let path = self.dir.join(format!("{number}.{TEMPORARY_EXTENSION}"));
-        let begin = self.ensure_dir().and_then(|()| CheckpointWriter::temporary(path));
-        begin.map_err(|error| self.failed(error))
+        CheckpointWriter::temporary(&self.folder).map_err(|error| self.failed(error))
     }
 
     /// The free space beyond the log's reserve.
     pub(super) fn free_bytes(&self) -> u64 {
         // The directory does not exist before the first checkpoint.
-        self.dir
+        self.dir()
             .ancestors()
             .take(2)
             .find_map(space::free_bytes)
@@ -245,13 +232,13 @@ impl Store {
 
     /// The parts that are not being written, newest first.
     fn idle_parts(&self) -> impl Iterator<Item = PathBuf> {
-        let is_free = |path: &Path| {
-            let found = path.file_name().and_then(|file| file.to_str()).and_then(FileId::parse);
-            found.is_some_and(|(name, kind)| kind == PART_EXTENSION && !self.is_locked(&name))
-        };
-        let mut parts: Vec<_> = list_files(&self.dir).into_iter().filter(|(path, _)| is_free(path)).collect();
-        parts.sort_by_key(|(_, modified)| std::cmp::Reverse(*modified));
-        parts.into_iter().map(|(path, _)| path)
+        let mut parts = self.list();
+        parts.retain(|file| {
+            FileId::parse(&file.name)
+                .is_some_and(|(name, kind)| kind == PART_EXTENSION && !self.is_locked(&name))
+        });
+        parts.sort_by_key(|file| std::cmp::Reverse(file.modified));
+        parts.into_iter().map(|file| self.dir().join(file.name))
     }
 
     /// Converts an error of the system.
@@ -259,7 +246,7 @@ impl Store {
         if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
             return Error::Full { needed: 0, free: 0 };
         }
-        Error::Disk { dir: self.dir.clone(), source }
+        Error::Disk { dir: self.dir().to_owned(), source }
     }
 
     /// Removes the files that are no longer needed when the log lists `listed`. Returns complete checkpoints
@@ -277,9 +264,8 @@ impl Store {
         let mut references = self.references.lock();
         let expected = references.settle(listed);
         let References { decided, pending, .. } = &mut *references;
-        for (path, modified) in list_files(&self.dir) {
-            let Some(file) = path.file_name().and_then(|file| file.to_str()) else { continue };
-            let Some((name, kind)) = FileId::parse(file) else { continue };
+        for file in self.list() {
+            let Some((name, kind)) = FileId::parse(&file.name) else { continue };
             if self.is_locked(&name) {
                 continue;
             }
@@ -298,13 +284,13 @@ impl Store {
                     superseded
                         || is_late
                         || self.path(&name, COMPLETE_EXTENSION).is_file()
-                        || is_old(modified)
+                        || is_old(file.modified)
                 }
                 DAMAGED => !is_named(&name) || self.path(&name, COMPLETE_EXTENSION).is_file(),
                 _ => false,
             };
             if gone {
-                self.remove(&path);
+                self.remove(&self.path(&name, kind));
             }
         }
         self.drop_parts(MAX_ABANDONED_PARTS);
@@ -333,30 +319,16 @@ impl Store {
     }
 
     fn remove(&self, path: &Path) {
-        match file::remove_if_exists(path) {
+        match synod_files::store::remove(path) {
             Ok(()) => tracing::info!(path = %path.display(), "a checkpoint that is not needed was removed"),
             Err(error) => tracing::warn!(%error, path = %path.display(), "a checkpoint cannot be removed"),
         }
     }
 }
 
-fn has_kind(path: &Path, kind: &str) -> bool {
-    path.extension().is_some_and(|found| *found == *OsString::from(kind))
-}
-
 fn is_old(modified: Option<SystemTime>) -> bool {
     let age = modified.and_then(|modified| modified.elapsed().ok());
     age.is_some_and(|age| age > PART_TIMEOUT)
-}
-
-/// The files of a directory and their modification times; none if the directory does not exist.
-fn list_files(dir: &Path) -> Vec<(PathBuf, Option<SystemTime>)> {
-    let Ok(entries) = descriptors::wait("the checkpoints", || fs::read_dir(dir)) else { return Vec::new() };
-    let file = |entry: fs::DirEntry| {
-        let modified = entry.metadata().and_then(|metadata| metadata.modified()).ok();
-        (entry.path(), modified)
-    };
-    entries.flatten().map(file).collect()
 }
 
 #[cfg(test)]
@@ -367,14 +339,11 @@ mod tests {
     fn save(store: &Store, index: u64, bytes: &[u8]) -> Checkpoint {
         let mut writer = store.begin().unwrap();
         writer.push(bytes).unwrap();
-        writer.finish(store.dir(), Index(index)).unwrap()
+        writer.finish(Index(index)).unwrap()
     }
 
     fn file_names(store: &Store) -> Vec<String> {
-        let mut names: Vec<_> = list_files(store.dir())
-            .iter()
-            .map(|(path, _)| path.file_name().unwrap().to_str().unwrap().into())
-            .collect();
+        let mut names: Vec<_> = store.list().into_iter().map(|file| file.name).collect();
         names.sort();
         names
     }

@@ -3,7 +3,7 @@
 use super::storage::{Items, TaskError};
 use crate::storage::LogReader;
 use std::path::{Path, PathBuf};
-use synod_files::history::{Cache, Direction, FileReader, FileWriter, WriteOptions};
+use synod_files::history::{Cache, Direction, FileReader, FileWriter, WriteOptions, folder};
 use synod_log::Index;
 use synod_log::deletion::Tombstones;
 use synod_log::history::{Content, HistoryFile, Layout, Manifest, Range, Source, Storage, StreamSummary};
@@ -21,12 +21,9 @@ const PAGE_BYTES: usize = 4 << 20;
 /// If a file cannot be read or written.
 pub fn copy_all(from: &Path, to: &Path) -> std::io::Result<()> {
     for Content { digest, .. } in synod_files::history::list(from)? {
-        let copy = synod_files::history::path(to, &digest);
-        std::fs::create_dir_all(to.join(synod_files::history::FOLDER))?;
-        std::fs::copy(synod_files::history::path(from, &digest), &copy)?;
-        std::fs::File::open(copy)?.sync_all()?;
+        folder(from).copy(&hex::encode(digest.0), &folder(to))?;
     }
-    synod_files::history::sync(to)
+    Ok(())
 }
 
 /// The slots and files of one or more members of a log.

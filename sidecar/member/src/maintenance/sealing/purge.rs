@@ -82,5 +82,5 @@ fn clear_other_files(dir: &Path, through: Index) -> io::Result<bool> {
         }
     }
     File::open(dir)?.sync_all()?;
-    synod_files::history::sync(dir).map(|()| true)
+    synod_files::history::folder(dir).sync().map(|()| true)
 }

@@ -77,7 +77,7 @@ impl HistoryStore {
         }));
         let found = synod_net::runtime::descriptors::wait("the history", || {
             // A killed process may have renamed a file without making its name durable.
-            synod_files::history::sync(data_dir)?;
+            synod_files::history::folder(data_dir).sync()?;
             synod_files::history::list(data_dir)
         })?;
         found.into_iter().for_each(|content| store.add(content));
@@ -233,13 +233,11 @@ impl HistoryStore {
     pub(crate) fn remove(&self, digest: &Digest) -> io::Result<()> {
         // First, so that a reader that misses the file does not report damage.
         let removed = self.0.files.lock().remove(digest);
-        match std::fs::remove_file(synod_files::history::path(self.data_dir(), digest)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                self.0.files.lock().extend(removed.map(|local| (*digest, local)));
-                return Err(error);
-            }
-            _ => self.0.changes.send_replace(()),
+        if let Err(error) = synod_files::store::remove(&synod_files::history::path(self.data_dir(), digest)) {
+            self.0.files.lock().extend(removed.map(|local| (*digest, local)));
+            return Err(error);
         }
+        self.0.changes.send_replace(());
         Ok(())
     }
 }
