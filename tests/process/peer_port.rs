@@ -2,9 +2,10 @@
 
 use crate::common::{Cluster, Member, id, stderr, until};
 use std::io::Cursor;
-use synod_proto::peer::v1::peer_checkpoints_client::PeerCheckpointsClient;
 use synod_proto::peer::v1::peer_disk_client::PeerDiskClient;
-use synod_proto::peer::v1::{Between, HoldCheckpointRequest, ReadCheckpointRequest, ReadDiskRequest};
+use synod_proto::peer::v1::peer_files_client::PeerFilesClient;
+use synod_proto::peer::v1::read_file_request::File;
+use synod_proto::peer::v1::{Between, HoldCheckpointRequest, ReadDiskRequest, ReadFileRequest};
 use synod_proto::v1::Checkpoint;
 use tonic::Code;
 use tonic::transport::Endpoint;
@@ -30,17 +31,23 @@ async fn removed_member_is_denied_by_every_data_service() {
             to: status.member,
             ..Between::default()
         });
-        let mut checkpoints = PeerCheckpointsClient::new(channel.clone());
-        let read =
-            ReadCheckpointRequest { between: between.clone(), checkpoint: checkpoint.clone(), offset: 0 };
+        let mut checkpoints = PeerFilesClient::new(channel.clone());
+        let read = ReadFileRequest {
+            between: between.clone(),
+            file: checkpoint.clone().map(File::Checkpoint),
+            last_bytes: saved.length,
+        };
         let hold = HoldCheckpointRequest {
             name: "default".into(),
             between: between.clone(),
             checkpoint: checkpoint.clone(),
         };
         let disk = PeerDiskClient::new(channel.clone()).read(ReadDiskRequest { between, from: 1 }).await;
-        let results =
-            [checkpoints.read(read).await.map(drop), checkpoints.hold(hold).await.map(drop), disk.map(drop)];
+        let results = [
+            checkpoints.read(read).await.map(drop),
+            checkpoints.hold_checkpoint(hold).await.map(drop),
+            disk.map(drop),
+        ];
         results.map(|result| result.map_or_else(|status| status.code(), |()| Code::Ok))
     };
     assert_eq!(codes(removed).await, [Code::PermissionDenied; 3]);

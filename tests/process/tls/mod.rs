@@ -6,8 +6,9 @@ use crate::common::ca::Ca;
 use crate::common::{Cluster, free_address, id, stderr, until};
 use synod_proto::admin::v1::RenewRequest;
 use synod_proto::admin::v1::admin_client::AdminClient;
-use synod_proto::peer::v1::peer_checkpoints_client::PeerCheckpointsClient;
-use synod_proto::peer::v1::{Between, ReadCheckpointRequest};
+use synod_proto::peer::v1::peer_files_client::PeerFilesClient;
+use synod_proto::peer::v1::read_file_request::File;
+use synod_proto::peer::v1::{Between, ReadFileRequest};
 use synod_proto::v1::{Checkpoint, StatusRequest};
 use tonic::Code;
 use tonic::transport::Endpoint;
@@ -114,20 +115,24 @@ async fn checkpoints_are_for_members() {
     other.fetch_newest().await.unwrap().unwrap().copy_to(&mut copy).await.unwrap();
     assert!(copy == state);
     let status = cluster.members[0].status().await;
-    let request = ReadCheckpointRequest {
+    let request = ReadFileRequest {
         between: Some(Between {
             cluster_id: status.cluster_id,
             from: 1,
             to: status.member,
             namespace: String::new(),
         }),
-        checkpoint: Some(Checkpoint { index: 1, length: saved.length, digest: saved.digest.to_vec().into() }),
-        offset: 0,
+        file: Some(File::Checkpoint(Checkpoint {
+            index: 1,
+            length: saved.length,
+            digest: saved.digest.to_vec().into(),
+        })),
+        last_bytes: saved.length,
     };
     for (role, let_in) in [("member/n1", true), ("operator", false)] {
         let address = format!("https://{}", cluster.members[0].peer);
         let endpoint = Endpoint::from_shared(address).unwrap().tls_config(ca.client(role)).unwrap();
-        let mut peer = PeerCheckpointsClient::new(endpoint.connect().await.unwrap());
+        let mut peer = PeerFilesClient::new(endpoint.connect().await.unwrap());
         match peer.read(request.clone()).await {
             Ok(chunks) => {
                 let (mut chunks, mut received) = (chunks.into_inner(), Vec::new());

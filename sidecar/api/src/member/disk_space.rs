@@ -53,7 +53,8 @@ impl DiskOpener<'_> {
                     opened => {
                         // Only now is it certain that no other process writes them.
                         let (opened, dir) = (opened?, self.config.data_dir.clone());
-                        synod_files::history::folder(&dir).remove_unfinished()
+                        synod_files::history::folder(&dir)
+                            .remove_unfinished()
                             .map_err(|error| StorageError::Unusable { dir, error })?;
                         return Ok(opened);
                     }

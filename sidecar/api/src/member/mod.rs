@@ -24,10 +24,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use supervisor::Supervisor;
 use synod_member::maintenance::backup::{self, Backup};
-use synod_member::maintenance::checkpoints::{CheckpointWorker, Checkpoints, PeerCheckpointsService};
+use synod_member::maintenance::checkpoints::{CheckpointWorker, Checkpoints};
+use synod_member::maintenance::peer_files::PeerFilesService;
 use synod_member::maintenance::recovery::{PeerDiskService, Recovery};
 use synod_member::maintenance::scrub::{self, Scrubber};
-use synod_member::maintenance::sealing::{self, PeerHistoryService};
+use synod_member::maintenance::sealing;
 use synod_member::replica::driver::{Driver, Fatal, Handle, Identity};
 use synod_member::replica::indexer;
 use synod_member::replica::shared::Shared;
@@ -393,7 +394,7 @@ impl Member {
         let secured =
             |listener, limits| Incoming::new(listener, limits, context.tls.clone(), context.known.clone());
         let streams = PeerService::server(context.clone());
-        let transfers = PeerCheckpointsService::server(checkpoints.clone());
+        let transfers = PeerFilesService::server(context.clone(), checkpoints.clone());
         let peer = server()
             .max_frame_size(PEER_FRAME_BYTES)
             .initial_stream_window_size(transport::WINDOW_BYTES)
@@ -401,7 +402,6 @@ impl Member {
             .http2_keepalive_timeout(Some(transport::BULK_PING_TIMEOUT))
             .add_service(streams)
             .add_service(Offload::new(transfers))
-            .add_service(Offload::new(PeerHistoryService::server(context.clone())))
             .add_service(Offload::new(PeerDiskService::server(context.clone())));
         let shared = self.shared.clone();
         // The dialling side knows the round trip, and closes a stalled connection sooner. This frees the other end.
@@ -468,11 +468,12 @@ impl Member {
 
     fn start_background_tasks(&mut self, context: &Context, services: Services, metrics: Arc<Metrics>) {
         let Services { checkpoints, .. } = services;
-        let worker = CheckpointWorker::new(checkpoints);
+        let worker = CheckpointWorker::new(checkpoints.clone());
         self.tasks.push(spawn(worker.run().in_current_span()));
         self.tasks.push(spawn(indexer::run(self.shared.clone()).in_current_span()));
         self.tasks.push(spawn(sealing::run(context.clone(), self.backup.start_tier()).in_current_span()));
         let scrubber = Scrubber {
+            checkpoints,
             shared: self.shared.clone(),
             metrics,
             data_dir: self.config.data_dir.clone(),

@@ -2,8 +2,9 @@
 
 pub mod backup;
 pub mod checkpoints;
+mod file_store;
+pub mod peer_files;
 pub mod recovery;
 pub mod replacement;
 pub mod scrub;
 pub mod sealing;
-mod transfer;

@@ -1,6 +1,8 @@
 //! The scrubber: rereads the whole log in the background at intervals, and has damaged slot records repaired from peers
 //! (docs: storage.md, "The scrubber"; protocol.md, "Integrity").
 
+use crate::maintenance::checkpoints::Checkpoints;
+use crate::maintenance::file_store::local::Pacer;
 use crate::maintenance::sealing;
 use crate::replica::indexer;
 use crate::replica::shared::Shared;
@@ -38,6 +40,8 @@ impl Default for Options {
 
 /// Scrubs the log of this process's current member: a renewed disk gets a new identity.
 pub struct Scrubber {
+    /// The application's checkpoints, which are scrubbed too.
+    pub checkpoints: Checkpoints,
     /// The member's shared state.
     pub shared: Arc<Shared>,
     /// Where passes and damage are counted.
@@ -51,26 +55,41 @@ pub struct Scrubber {
 impl Scrubber {
     /// Runs until the process stops.
     pub async fn run(self) {
+        let pacer =
+            Pacer { limiter: RateLimiter::new(self.options.rate), bytes: self.metrics.scrub_bytes.clone() };
         tokio::select! {
             () = self.shared.stopped() => {}
-            () = self.scrub() => {}
+            () = self.scrub(&pacer) => {}
+            () = self.scrub_checkpoints(&pacer) => {}
             () = self.report_unhealed_records() => {}
         }
     }
 
-    async fn scrub(&self) {
-        let limiter = RateLimiter::new(self.options.rate);
+    async fn scrub(&self, pacer: &Pacer) {
         loop {
             let began = Instant::now();
-            let scrubbed = self.scrub_once(&limiter).await;
-            sealing::scrub(&self.shared.handle(), &limiter).await;
+            let scrubbed = self.scrub_once(&pacer.limiter).await;
+            sealing::scrub(&self.shared.handle(), pacer).await;
             match scrubbed {
                 Ok(()) => drop(self.metrics.scrub_passes.inc()),
                 // The scrubber only reports an unreadable log. The member fails when it needs the data itself.
                 Err(error) => tracing::error!(%error, "the log cannot be scrubbed; {}", self.advice()),
             }
-            sleep(self.options.every.saturating_sub(began.elapsed()).max(Duration::from_secs(1))).await;
+            self.wait_for_next_pass(began).await;
         }
+    }
+
+    /// Checkpoints have their own passes, because a pass over a long history can take days.
+    async fn scrub_checkpoints(&self, pacer: &Pacer) {
+        loop {
+            let began = Instant::now();
+            self.checkpoints.scrub(pacer).await;
+            self.wait_for_next_pass(began).await;
+        }
+    }
+
+    async fn wait_for_next_pass(&self, began: Instant) {
+        sleep(self.options.every.saturating_sub(began.elapsed()).max(Duration::from_secs(1))).await;
     }
 
     /// Reads the whole log once, and compares the tag index with it.

@@ -11,15 +11,14 @@
 //! against its digest before it gets its name, and block by block whenever it is read.
 
 mod file;
+mod local;
 mod offline;
-mod peer;
 mod pull;
 mod save;
 mod store;
 mod worker;
 
 pub use offline::{Import, Integrity, copy, copy_all, verify};
-pub use peer::PeerCheckpointsService;
 pub use save::{SaveTarget, Upload};
 pub use store::FOLDER;
 pub use store::sync_existing;
@@ -30,7 +29,6 @@ use crate::replica::shared::Shared;
 use crate::replica::telemetry::Metrics;
 use crate::transport::Context;
 use bytes::Bytes;
-use file::{CheckpointReader, ReadError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -45,9 +43,6 @@ use tokio::sync::{Notify, Semaphore};
 pub const CHUNK_BYTES: usize = 1 << 20;
 /// Number of states that one member receives at a time.
 const MAX_UPLOADS: usize = 8;
-/// Rate at which one member sends checkpoints to all its peers together, in
-/// bytes per second (docs: decisions/0010).
-const PEER_RATE: u64 = 128 << 20;
 
 /// Reasons why a checkpoint cannot be saved, fetched or pulled.
 #[derive(Debug, thiserror::Error)]
@@ -250,70 +245,6 @@ impl Checkpoints {
     /// How many of the state's bytes this member has.
     pub fn received_bytes(&self, checkpoint: &Checkpoint) -> u64 {
         self.0.store.received_bytes(checkpoint)
-    }
-
-    /// Opens the checkpoint on this disk; `None` if it is not here, or damaged.
-    async fn open_local(&self, checkpoint: Checkpoint) -> Option<LocalCheckpoint> {
-        let this = self.clone();
-        match run_blocking(move || this.open_reader(&checkpoint)).await {
-            Ok(reader) => {
-                Some(LocalCheckpoint { checkpoints: self.clone(), checkpoint, reader: Arc::new(reader?) })
-            }
-            Err(error) => {
-                tracing::warn!(%error, index = checkpoint.index.0, "a checkpoint cannot be read");
-                None
-            }
-        }
-    }
-
-    /// Opens the checkpoint's file. A damaged file is moved aside, and the worker is woken. Blocks.
-    fn open_reader(&self, checkpoint: &Checkpoint) -> io::Result<Option<CheckpointReader>> {
-        match self.0.store.open_reader(checkpoint) {
-            Ok(reader) => Ok(Some(reader).filter(|reader| reader.length() == checkpoint.length)),
-            Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(bad) if bad.is_damage() => self.quarantine(checkpoint, None, &bad).map(|()| None),
-            Err(bad) => Err(io::Error::other(bad)),
-        }
-    }
-
-    /// Moves a damaged file aside and wakes the worker. Blocks.
-    fn quarantine(
-        &self,
-        checkpoint: &Checkpoint,
-        reader: Option<&CheckpointReader>,
-        bad: &ReadError,
-    ) -> io::Result<()> {
-        if self.0.store.quarantine(checkpoint, reader, bad)? {
-            self.0.metrics.checkpoints_damaged.inc();
-        }
-        self.0.wake.notify_one();
-        Ok(())
-    }
-}
-
-/// An open checkpoint on this disk.
-#[derive(Clone)]
-struct LocalCheckpoint {
-    checkpoints: Checkpoints,
-    checkpoint: Checkpoint,
-    reader: Arc<CheckpointReader>,
-}
-
-impl LocalCheckpoint {
-    /// The checked bytes from `offset` to the end of their block; `None` if they are damaged or unreadable.
-    async fn read(&self, offset: u64) -> Option<Bytes> {
-        let this = self.clone();
-        let reading = run_blocking(move || match this.reader.read(offset) {
-            Ok(bytes) => Ok(Some(bytes)),
-            Err(bad) if bad.is_damage() => {
-                this.checkpoints.quarantine(&this.checkpoint, Some(&this.reader), &bad).map(|()| None)
-            }
-            Err(bad) => Err(io::Error::other(bad)),
-        });
-        reading.await.unwrap_or_else(|error| {
-            tracing::warn!(%error, index = self.checkpoint.index.0, "a checkpoint cannot be read");
-            None
-        })
     }
 }
 

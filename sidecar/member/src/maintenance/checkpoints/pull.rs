@@ -1,46 +1,21 @@
 //! Gets a checkpoint from a peer that has it: to this disk, or through to a client.
 
 use super::file::{CheckpointWriter, FileId, WriteLock};
-use super::{Checkpoints, Error, LocalCheckpoint, to_proto};
-use crate::maintenance::transfer::{self, next_chunk};
+use super::{Checkpoints, Error, to_proto};
+use crate::maintenance::file_store::fetch::{Destination, Download, FetchError};
+use crate::maintenance::file_store::local::{self, LocalFile};
+use crate::maintenance::file_store::transfer::{self, next_chunk};
 use bytes::Bytes;
 use futures::Stream;
+use std::sync::Arc;
 use synod_log::MemberId;
 use synod_log::value::Checkpoint;
 use synod_net::runtime::blocking::run_blocking;
-use synod_proto::peer::v1::peer_checkpoints_client::PeerCheckpointsClient;
-use synod_proto::peer::v1::{Between, FileChunk, ReadCheckpointRequest};
-use tonic::transport::Channel;
+use synod_proto::peer::v1::FileChunk;
+use synod_proto::peer::v1::read_file_request::File;
 use tonic::{Status, Streaming};
 
 impl Checkpoints {
-    /// The header of each message between members.
-    pub(super) fn between(&self, to: MemberId) -> Result<Between, Error> {
-        self.0.context.between(to).ok_or(Error::NotActive)
-    }
-
-    /// Opens a separate connection to `peer`: a large transfer must not delay a heartbeat.
-    pub(super) async fn connect_to_peer(
-        &self,
-        peer: MemberId,
-    ) -> Result<PeerCheckpointsClient<Channel>, Status> {
-        let channel = self.0.context.channel(peer).await?;
-        Ok(PeerCheckpointsClient::new(channel))
-    }
-
-    /// Opens a peer's copy of a checkpoint.
-    async fn open_at_peer(
-        &self,
-        peer: MemberId,
-        checkpoint: &Checkpoint,
-        offset: u64,
-    ) -> Result<Streaming<FileChunk>, Status> {
-        let between = self.between(peer).map_err(|error| Status::failed_precondition(error.to_string()))?;
-        let request =
-            ReadCheckpointRequest { between: Some(between), checkpoint: Some(to_proto(checkpoint)), offset };
-        transfer::open(async { self.connect_to_peer(peer).await?.read(request).await }).await
-    }
-
     /// Fetches the checkpoint to this disk if it is missing, from `first` or any other member that has it. An
     /// interrupted transfer is resumed. Returns when the checkpoint is durable.
     pub(crate) async fn ensure_local(
@@ -55,88 +30,21 @@ impl Checkpoints {
         if reader.map_err(|error| self.0.store.failed(error))?.is_some() {
             return Ok(());
         }
-        let mut why = "no peer is connected".to_owned();
-        for peer in transfer::sources(&self.0.context, first) {
-            match self.pull(&checkpoint, peer, write_lock.clone()).await {
-                Ok(()) => {
-                    tracing::info!(index = checkpoint.index.0, bytes = checkpoint.length, %peer, "a checkpoint was fetched");
-                    return Ok(());
-                }
-                Err(PullError::Peer(status)) => why = format!("{peer}: {}", status.message()),
-                Err(PullError::Local(error)) => return Err(error),
+        let part = Part { checkpoints: self.clone(), checkpoint, writer: None, write_lock };
+        let download = Download::new(part, checkpoint.length);
+        match download.fetch_from_peers(&self.0.context, File::Checkpoint(to_proto(&checkpoint)), first).await
+        {
+            Ok(()) => {
+                tracing::info!(
+                    index = checkpoint.index.0,
+                    bytes = checkpoint.length,
+                    "a checkpoint was fetched"
+                );
+                Ok(())
             }
+            Err(FetchError::Source(why)) => Err(Error::NoSource(why)),
+            Err(FetchError::Local(error)) => Err(error),
         }
-        Err(Error::NoSource(why))
-    }
-
-    /// Resumes the part on this disk with bytes from one peer.
-    async fn pull(
-        &self,
-        checkpoint: &Checkpoint,
-        peer: MemberId,
-        write_lock: WriteLock,
-    ) -> Result<(), PullError> {
-        let (this, wanted) = (self.clone(), *checkpoint);
-        let mut writer = run_blocking(move || this.0.store.resume(&wanted, write_lock)).await?;
-        if writer.length() < checkpoint.length {
-            let mut chunks = self.open_at_peer(peer, checkpoint, writer.length()).await?;
-            while let Some(bytes) = next_chunk(&mut chunks).await? {
-                self.0.metrics.checkpoint_bytes_received.inc_by(bytes.len() as u64);
-                writer = self.push(writer, bytes, checkpoint.length).await?;
-            }
-        }
-        if writer.length() < checkpoint.length {
-            return Err(Status::unavailable("the stream ended before the end of the checkpoint").into());
-        }
-        Ok(self.commit_file(writer, checkpoint).await?)
-    }
-
-    /// Appends bytes to a file in progress, if the disk has space.
-    pub(super) async fn push(
-        &self,
-        mut writer: CheckpointWriter,
-        bytes: Bytes,
-        length: u64,
-    ) -> Result<CheckpointWriter, Error> {
-        let this = self.clone();
-        run_blocking(move || {
-            if writer.length() + bytes.len() as u64 > length {
-                writer.discard();
-                return Err(Error::Mismatch);
-            }
-            let pushed = this.0.store.check_space(bytes.len() as u64);
-            let pushed =
-                pushed.and_then(|()| writer.push(&bytes).map_err(|error| this.0.store.failed(error)));
-            match pushed {
-                Ok(()) => Ok(writer),
-                // Nothing incomplete may remain on a full disk.
-                Err(error) => {
-                    writer.discard();
-                    Err(error)
-                }
-            }
-        })
-        .await
-    }
-
-    /// Called when all bytes are there: makes the file a durable checkpoint, or removes it
-    /// if its digest is wrong.
-    pub(super) async fn commit_file(
-        &self,
-        writer: CheckpointWriter,
-        checkpoint: &Checkpoint,
-    ) -> Result<(), Error> {
-        let (this, wanted) = (self.clone(), *checkpoint);
-        run_blocking(move || {
-            if writer.length() != wanted.length || writer.digest() != wanted.digest {
-                writer.discard();
-                return Err(Error::Mismatch);
-            }
-            let store = &this.0.store;
-            writer.finish(wanted.index).map_err(|error| store.failed(error))?;
-            Ok(())
-        })
-        .await
     }
 
     /// Streams a checkpoint from `offset` on: from this disk, or else from a peer, continuing with another
@@ -159,8 +67,8 @@ impl Checkpoints {
 enum Source {
     /// No source yet, or the last one failed.
     Unknown,
-    Local(LocalCheckpoint),
-    Peer(Streaming<FileChunk>),
+    Local(Arc<dyn LocalFile>),
+    Peer(Box<Streaming<FileChunk>>),
 }
 
 struct CheckpointStream {
@@ -176,7 +84,7 @@ impl CheckpointStream {
             return Ok(None);
         }
         let bytes = match &mut self.source {
-            Source::Local(local) => local.read(self.offset).await,
+            Source::Local(file) => local::read(file, self.offset).await,
             Source::Peer(chunks) => next_chunk(chunks).await.ok().flatten(),
             Source::Unknown => None,
         };
@@ -184,21 +92,24 @@ impl CheckpointStream {
             return Ok(Some(self.consume(bytes)));
         }
         self.source = Source::Unknown;
-        if let Some(local) = self.checkpoints.open_local(self.checkpoint).await
-            && let Some(bytes) = local.read(self.offset).await
+        if let Some(file) = self.checkpoints.open_local(FileId::of(&self.checkpoint)).await
+            && file.length() == self.checkpoint.length
+            && let Some(bytes) = local::read(&file, self.offset).await
         {
-            self.source = Source::Local(local);
+            self.source = Source::Local(file);
             return Ok(Some(self.consume(bytes)));
         }
         let mut why = "no peer is connected".to_owned();
         for peer in transfer::sources(&self.checkpoints.0.context, None) {
             let opened = async {
-                let mut chunks = self.checkpoints.open_at_peer(peer, &self.checkpoint, self.offset).await?;
+                let file = File::Checkpoint(to_proto(&self.checkpoint));
+                let rest = self.checkpoint.length - self.offset;
+                let mut chunks = transfer::request(&self.checkpoints.0.context, peer, file, rest).await?;
                 Ok::<_, Status>((next_chunk(&mut chunks).await?, chunks))
             };
             match opened.await {
                 Ok((Some(bytes), chunks)) if self.fits(&bytes) => {
-                    self.source = Source::Peer(chunks);
+                    self.source = Source::Peer(Box::new(chunks));
                     return Ok(Some(self.consume(bytes)));
                 }
                 Ok(_) => why = format!("{peer} sent other bytes than were requested"),
@@ -218,27 +129,44 @@ impl CheckpointStream {
     }
 }
 
-enum PullError {
-    /// The attempt failed because of this peer: another may succeed.
-    Peer(Status),
-    /// The attempt failed because of this member: no other peer would help.
-    Local(Error),
+/// A checkpoint that is being fetched. Its file outlives the download, and an upload of the same state can complete it.
+struct Part {
+    checkpoints: Checkpoints,
+    checkpoint: Checkpoint,
+    writer: Option<CheckpointWriter>,
+    write_lock: WriteLock,
 }
 
-impl From<Status> for PullError {
-    fn from(status: Status) -> Self {
-        PullError::Peer(status)
+impl Part {
+    fn take_writer(&mut self) -> Result<CheckpointWriter, Error> {
+        match self.writer.take() {
+            Some(writer) => Ok(writer),
+            None => self.checkpoints.0.store.resume(&self.checkpoint, self.write_lock.clone()),
+        }
     }
 }
 
-impl From<Error> for PullError {
-    fn from(error: Error) -> Self {
-        match error {
-            // The peer sent wrong bytes, or a crash had left some.
-            Error::Mismatch => {
-                PullError::Peer(Status::data_loss("the local partial file does not match the digest"))
-            }
-            error => PullError::Local(error),
+impl Destination for Part {
+    type Error = Error;
+
+    fn resume(&mut self) -> Result<u64, Error> {
+        let writer = self.take_writer()?;
+        Ok(self.writer.insert(writer).length())
+    }
+
+    fn push(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        self.checkpoints.0.metrics.checkpoint_bytes_received.inc_by(bytes.len() as u64);
+        let writer = self.take_writer()?;
+        self.writer = Some(self.checkpoints.0.store.push(writer, bytes)?);
+        Ok(())
+    }
+
+    fn commit(&mut self) -> Result<bool, Error> {
+        let writer = self.take_writer()?;
+        match self.checkpoints.0.store.commit(writer, &self.checkpoint) {
+            Ok(()) => Ok(true),
+            Err(Error::Mismatch) => Ok(false),
+            Err(error) => Err(error),
         }
     }
 }

@@ -3,6 +3,7 @@
 use super::file::{CheckpointWriter, FileId, WriteLock};
 use super::store::PENDING_TIMEOUT;
 use super::{CHUNK_BYTES, Checkpoints, Error, to_proto};
+use crate::maintenance::file_store::transfer;
 use crate::replica::driver::{ApplicationState, RequestError};
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -19,7 +20,6 @@ use synod_paxos::{Consistency, Digest, Index, MemberId, Rejection};
 use synod_proto::peer::v1::HoldCheckpointRequest;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
-use tonic::Status;
 
 /// Pause between two attempts to make a member fetch a checkpoint: the first one, and the longest.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
@@ -239,7 +239,7 @@ impl Checkpoints {
     }
 
     /// Handles a peer's request to store a copy of a checkpoint. Returns when it is durable.
-    pub(super) async fn hold(&self, name: &str, checkpoint: Checkpoint, from: MemberId) -> Result<(), Error> {
+    pub(crate) async fn hold(&self, name: &str, checkpoint: Checkpoint, from: MemberId) -> Result<(), Error> {
         let named = self.application().await?.checkpoints;
         if let Some(newest) = named.get(name).last()
             && checkpoint.index < newest.index
@@ -258,13 +258,12 @@ impl Checkpoints {
         let mut logged_error = None;
         loop {
             let replicating = async {
-                let between = self.between(member).map_err(|e| Status::failed_precondition(e.to_string()))?;
                 let request = HoldCheckpointRequest {
-                    between: Some(between),
+                    between: self.0.context.between(member),
                     checkpoint: Some(to_proto(&checkpoint)),
                     name: name.to_owned(),
                 };
-                self.connect_to_peer(member).await?.hold(request).await
+                transfer::connect(&self.0.context, member).await?.hold_checkpoint(request).await
             };
             match replicating.await {
                 Ok(_) => return member,
@@ -395,8 +394,12 @@ impl Upload {
                 run_blocking(move || writer.discard()).await;
                 return Err(Error::ShareFull { allowance: self.allowance });
             }
-            let bound = self.announced.map_or(u64::MAX, |announced| announced.length);
-            self.writer = Some(self.checkpoints.push(writer, bytes, bound).await?);
+            if self.announced.is_some_and(|announced| self.length > announced.length) {
+                run_blocking(move || writer.discard()).await;
+                return Err(Error::Mismatch);
+            }
+            let checkpoints = self.checkpoints.clone();
+            self.writer = Some(run_blocking(move || checkpoints.0.store.push(writer, &bytes)).await?);
         }
         Ok(())
     }
@@ -427,7 +430,8 @@ impl Upload {
                     self.write_lock =
                         Some(self.checkpoints.0.store.lock_for_write(FileId::of(&checkpoint)).await);
                 }
-                self.checkpoints.commit_file(writer, &checkpoint).await?;
+                let checkpoints = self.checkpoints.clone();
+                run_blocking(move || checkpoints.0.store.commit(writer, &checkpoint)).await?;
                 checkpoint
             }
         };

@@ -132,9 +132,17 @@ impl Store {
         self.path(&FileId::of(checkpoint), COMPLETE_EXTENSION).is_file()
     }
 
+    /// The complete files, whether the log lists them or not.
+    pub(super) fn complete_files(&self) -> Vec<FileId> {
+        let complete = |file: FolderEntry| match FileId::parse(&file.name) {
+            Some((name, COMPLETE_EXTENSION)) => Some(name),
+            _ => None,
+        };
+        self.list().into_iter().filter_map(complete).collect()
+    }
+
     /// Opens the complete checkpoint.
-    pub(super) fn open_reader(&self, checkpoint: &Checkpoint) -> Result<CheckpointReader, ReadError> {
-        let name = FileId::of(checkpoint);
+    pub(super) fn open_reader(&self, name: FileId) -> Result<CheckpointReader, ReadError> {
         CheckpointReader::open(&self.path(&name, COMPLETE_EXTENSION), &name)
     }
 
@@ -143,17 +151,16 @@ impl Store {
     /// reader had already moved it.
     pub(super) fn quarantine(
         &self,
-        checkpoint: &Checkpoint,
+        name: FileId,
         reader: Option<&CheckpointReader>,
-        bad: &ReadError,
+        why: &str,
     ) -> io::Result<bool> {
-        let name = FileId::of(checkpoint);
         let path = self.path(&name, COMPLETE_EXTENSION);
         // Another reader may have found the damage first, and an intact copy may already be in its place.
         if reader.is_some_and(|reader| !reader.is_same_file(&path)) {
             return Ok(false);
         }
-        tracing::error!(path = %path.display(), %bad, "a checkpoint is damaged: it is fetched again from a peer");
+        tracing::error!(path = %path.display(), why, "a checkpoint is damaged: it is fetched again from a peer");
         match fs::rename(&path, self.path(&name, DAMAGED)) {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
@@ -196,6 +203,26 @@ impl Store {
     pub(super) fn begin(&self) -> Result<CheckpointWriter, Error> {
         self.check_space(0)?;
         CheckpointWriter::temporary(&self.folder).map_err(|error| self.failed(error))
+    }
+
+    /// Appends bytes to a file in progress, if the disk has space. Otherwise the file is removed: nothing incomplete may
+    /// remain on a full disk.
+    pub(super) fn push(&self, mut writer: CheckpointWriter, bytes: &[u8]) -> Result<CheckpointWriter, Error> {
+        if let Err(error) = self.check_space(bytes.len() as u64) {
+            writer.discard();
+            return Err(error);
+        }
+        writer.push(bytes).map_err(|error| self.failed(error))?;
+        Ok(writer)
+    }
+
+    /// Makes a file with all its bytes a durable checkpoint, or removes it if it is not the `expected` one.
+    pub(super) fn commit(&self, writer: CheckpointWriter, expected: &Checkpoint) -> Result<(), Error> {
+        if writer.length() != expected.length || writer.digest() != expected.digest {
+            writer.discard();
+            return Err(Error::Mismatch);
+        }
+        writer.finish(expected.index).map(drop).map_err(|error| self.failed(error))
     }
 
     /// The free space beyond the log's reserve.
@@ -311,11 +338,16 @@ impl Store {
         self.references.lock().pending.remove(&FileId::of(checkpoint));
     }
 
-    /// Removes a complete checkpoint that the log certainly does not name.
-    pub(super) fn forget(&self, name: &FileId) {
-        if !self.is_locked(name) {
-            self.remove(&self.path(name, COMPLETE_EXTENSION));
+    /// Removes a checkpoint that the last sweep has returned, and that the log certainly does not name. Returns whether it
+    /// is gone.
+    pub(super) fn forget(&self, name: &FileId) -> bool {
+        let path = self.path(name, COMPLETE_EXTENSION);
+        // A save may have renewed the file since the sweep, and counted it towards its quorum.
+        let references = self.references.lock();
+        if references.pending.contains_key(name) && !self.is_locked(name) {
+            self.remove(&path);
         }
+        !path.exists()
     }
 
     fn remove(&self, path: &Path) {
@@ -367,6 +399,17 @@ mod tests {
         assert!(store.has(&shared) && !store.has(&newer));
         sweep(&store, &[]);
         assert!(!store.has(&shared));
+    }
+
+    #[test]
+    fn checkpoint_that_is_saved_again_during_its_collection_is_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path(), 0);
+        let (abandoned, saved_again) = (save(&store, 1, b"one"), save(&store, 2, b"other"));
+        sweep(&store, &[]);
+        store.mark_expected("app", &saved_again);
+        assert!(store.forget(&FileId::of(&abandoned)));
+        assert!(!store.forget(&FileId::of(&saved_again)));
     }
 
     #[test]

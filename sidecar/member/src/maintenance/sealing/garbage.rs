@@ -1,23 +1,19 @@
-//! Removes the files that the manifest does not list.
-//!
-//! Such a file is not always garbage. After a restart the applied state may be older than a commit that counted on it, and
-//! a recovery imports files for the next log. So it must be known to be replaced, or the state must be known to be current.
+//! Which history files are garbage. A file that the manifest does not list is still needed if it may be the output of the
+//! running task, or until its replacement is safe.
 
 use super::peer::replaced_at_leader;
+use crate::maintenance::file_store::garbage::{self, Policy};
 use crate::replica::driver::Handle;
 use crate::replica::files::store::HistoryStore;
 use crate::transport::Context;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use synod_files::history::Error;
-use synod_log::Digest;
 use synod_log::history::{History, Range};
+use synod_log::{Digest, Index};
 use synod_net::runtime::blocking::run_blocking;
 use synod_net::runtime::space::{Space, SpaceLevel};
-use synod_paxos::Consistency;
-use tokio::time::Instant;
 
-const READ_POINT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval and timeout of the requests of a member without space.
 const LIST_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -79,33 +75,48 @@ impl Collector {
         if count == 0 {
             return true;
         }
-        let mut garbage = read_ranges(store.clone(), unlisted).await;
-        let spare_protected = async |garbage: &mut Vec<Candidate>| {
-            let protection = Protection::read(handle, space).await;
-            garbage.retain(|file| protection.as_ref().is_some_and(|state| !state.protects(file, store)));
+        let candidates = read_ranges(store.clone(), unlisted).await;
+        let has_opened_all = candidates.len() == count;
+        let pass = Pass {
+            handle,
+            space,
+            once_listed: &mut self.once_listed,
+            empty_through: manifest.empty_through(),
         };
-        spare_protected(&mut garbage).await;
-        // A member that is out of space gets no read point until it has removed these.
-        let is_replaced = |file: &Candidate| {
-            self.once_listed.contains(&file.digest)
-                || file.range.is_some_and(|range| range.through <= manifest.empty_through())
-        };
-        if !garbage.iter().all(is_replaced) {
-            match handle
-                .read_point(Consistency::Linearizable, Instant::now() + handle.extend(READ_POINT_TIMEOUT))
-                .await
-            {
-                Ok(_) => spare_protected(&mut garbage).await,
-                Err(_) => garbage.retain(is_replaced),
-            }
+        garbage::collect(handle, pass, candidates).await && has_opened_all
+    }
+}
+
+/// One run of the collector.
+struct Pass<'a> {
+    handle: &'a Handle,
+    space: &'a Space,
+    once_listed: &'a mut BTreeSet<Digest>,
+    /// The log has no entries up to this index any more.
+    empty_through: Index,
+}
+
+#[tonic::async_trait]
+impl Policy for Pass<'_> {
+    type File = Candidate;
+
+    async fn unneeded(&self, mut files: Vec<Candidate>) -> Vec<Candidate> {
+        let Some(protection) = Protection::read(self.handle, self.space).await else { return Vec::new() };
+        files.retain(|file| !protection.protects(file, self.handle.history_store()));
+        files
+    }
+
+    fn is_obsolete(&self, file: &Candidate) -> bool {
+        self.once_listed.contains(&file.digest)
+            || file.range.is_some_and(|range| range.through <= self.empty_through)
+    }
+
+    async fn remove(&mut self, file: Candidate) -> bool {
+        let is_gone = remove(self.handle.history_store(), file.digest).await;
+        if is_gone {
+            self.once_listed.remove(&file.digest);
         }
-        for &Candidate { digest, .. } in &garbage {
-            if !remove(store, digest).await {
-                return false;
-            }
-            self.once_listed.remove(&digest);
-        }
-        garbage.len() == count
+        is_gone
     }
 }
 

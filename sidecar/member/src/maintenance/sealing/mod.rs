@@ -9,6 +9,7 @@
 //! ```
 
 mod admission;
+mod copies;
 mod eviction;
 mod expired_slots;
 mod garbage;
@@ -20,10 +21,11 @@ mod repair;
 mod storage;
 mod worker;
 
+pub use copies::confirm_no_copy;
+pub(crate) use copies::{fetch_from_peers, open_intact};
 pub use offline::{Disks, copy_all};
-pub(crate) use peer::fetch_from_peers;
-pub use peer::{PeerHistoryService, confirm_no_copy};
-pub use repair::scrub;
+pub(crate) use peer::list_files;
+pub(crate) use repair::scrub;
 pub use storage::TaskError;
 
 use crate::replica::files::tier::Tier;
