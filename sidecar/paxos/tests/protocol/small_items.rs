@@ -66,7 +66,7 @@ fn hung_disk_bounds_the_snapshots_that_wait() {
     lab.elect(1);
     let now = lab.now;
     // Sessions make the state large.
-    for number in 0..40_000 {
+    for number in 0..90_000 {
         let (request, operation) = (RequestId(1 << 20 | number), Operation::Session(SessionOperation::Open));
         lab.member(1).node.handle(now, Input::Command { request, operation });
     }
