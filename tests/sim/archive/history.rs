@@ -1,5 +1,6 @@
 //! History files in the archive. Their bytes are arbitrary here; `history` tests what they contain.
 
+use super::erasures::files::follow_up;
 use super::logs::{Log, checkpoint_content, history_file};
 use super::{Bucket, MemorySink, test_keys};
 use futures::executor::block_on;
@@ -103,6 +104,7 @@ fn erasure_is_listed_by_earlier_restores_until_it_expires_from_a_merged_object()
         Operation::Append(Append { entries, ..Append::plain(Vec::new()) }),
         HistoryOperation::Purge.into(),
     ]);
+    follow_up(&mut log);
     (0..2).for_each(|_| append_and_seal(&mut log));
     let bucket = Bucket::new(&log);
     bucket.follow(&log);

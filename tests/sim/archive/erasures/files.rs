@@ -4,6 +4,7 @@ use super::super::logs::Log;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::Path;
+use std::rc::Rc;
 use synod_files::history::{Cache, Direction, FileReader, FileWriter, WriteOptions};
 use synod_log::Index;
 use synod_log::deletion::Tombstones;
@@ -12,6 +13,8 @@ use synod_log::history::{
 };
 use synod_log::query::TermHasher;
 use synod_log::value::{HistoryOperation, LogEntry, Value};
+use synod_sim::files::{LogView, Segment};
+use synod_sim::maintenance::deletion_step;
 
 struct Disk<'a>(&'a Log);
 
@@ -117,8 +120,24 @@ pub(super) fn seal(log: &mut Log, upload: &dyn Fn(&Log)) {
     assert_eq!(log.last().trimming().base.slot, through);
 }
 
+/// Runs the leader's follow-up of deletions, which appends the redaction markers. A purge waits for it.
+pub(crate) fn follow_up(log: &mut Log) {
+    while log.last().has_unfollowed_deletions() {
+        // A view takes only its range from each part, so one segment can stand for all files and the slots.
+        let mut all = Segment::default();
+        stored(log).0.into_iter().for_each(|(index, logged)| all.push(index, logged));
+        let (all, state) = (Rc::new(all), log.last());
+        let files = state.history().manifest.files.iter().map(|file| (file.digest, all.clone())).collect();
+        let before = state.history().removals.followed;
+        let steps = deletion_step(&LogView::of(&all, &files, state).unwrap(), state, 4);
+        log.batch(steps);
+        assert!(log.last().history().removals.followed > before, "the follow-up is stuck");
+    }
+}
+
 /// Purges all deletions from the files and the slots.
 pub(super) fn purge(log: &mut Log, upload: &dyn Fn(&Log)) {
+    follow_up(log);
     seal(log, upload);
     log.batch(vec![HistoryOperation::Purge.into()]);
     for pair in log.last().history().manifest.files.clone().chunks(2) {

@@ -9,7 +9,7 @@
 //! | A standby purges, and says so. | `purge` |
 //! | No entry is given up while all slots are there. | `lose_objects` |
 
-mod files;
+pub(super) mod files;
 mod site;
 mod world;
 

@@ -225,6 +225,7 @@ pub(super) fn simulate(seed: u64, coverage: &mut BTreeSet<&'static str>) {
             11 => world.clone_volumes(),
             12 => world.lose_objects(),
             13..=15 if step > STEPS / 3 => world.maintain(),
+            16 | 17 => files::follow_up(&mut world.production),
             _ => world.serve(),
         }
     }
