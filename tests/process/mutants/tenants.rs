@@ -55,8 +55,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "retention-counts-all-requests",
         file: "log/src/retention/holds.rs",
-        original: "self.overhead.as_ref()",
-        patched: "ORIGINAL.filter(|_| !ACTIVE)",
+        original: "self.overhead.discount(point, self.end_point())",
+        patched: "if ACTIVE { self.end_point() } else { ORIGINAL }",
         killed_by: "bounds::requests_without_entries_are_trimmed",
     },
     Mutant {

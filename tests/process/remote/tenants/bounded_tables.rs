@@ -38,7 +38,7 @@ const SHARED: [(Table, &str); 9] = [
 ];
 
 /// The other constants, except for sizes in bytes, by the reason why no tenant can exhaust them for another.
-const NOT_SHARED: [&str; 7] = [
+const NOT_SHARED: [&str; 8] = [
     // They bound one request.
     "BATCH_ENTRIES CONDITIONS HEADERS REQUEST_HEADERS TAGS REQUEST_TAGS QUERY_ITEMS QUERY_TERMS PAGE_CANDIDATES",
     "SCAN_GROUPS SCAN_MATCHES JOBS_PER_REQUEST JOB_TIMEOUT QUEUE_DELAY QUEUE_LEASE LOCK_TTL CONSUMER_EXPIRY",
@@ -48,9 +48,11 @@ const NOT_SHARED: [&str; 7] = [
     // They bound one object, which belongs to one grant.
     "QUEUE_GUARANTEED_RECORDS QUEUE_OUTCOMES CLOCK_REWINDS QUEUE_QUERIES LOCK_WAITERS SESSION_WINDOW CHECKPOINTS",
     // Only administrators add rows.
-    "GRANTS DISMISSED_SUCCESSORS MEMBERS ALPHA HISTORY FORMER_RULES FLOORS",
+    "GRANTS DISMISSED_SUCCESSORS MEMBERS ALPHA CONFIGURATIONS FORMER_RULES FLOORS",
     // The log evicts, merges or thins out the rows, and rejects no request.
     "CONFLICT_WINDOW SNAPSHOT_POINTS HISTORY_FILES TIMELINE_POINTS GAP_NAMES",
+    // No log gets near it.
+    "COUNTER",
 ];
 
 /// The same for the fields of the state.
@@ -70,8 +72,10 @@ fn every_field_of_the_state_has_an_attack_or_needs_none() {
     let source = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../log/src/state_machine/mod.rs"));
     let (_, rest) = source.split_once("pub struct SystemState {").unwrap();
     let (fields, _) = rest.split_once('}').unwrap();
-    let declared: BTreeSet<_> =
-        fields.lines().filter_map(|line| Some(line.trim().split_once(':')?.0)).collect();
+    let declared: BTreeSet<_> = fields
+        .lines()
+        .filter_map(|line| Some(line.trim().trim_start_matches("pub(crate) ").split_once(':')?.0))
+        .collect();
     let listed: BTreeSet<_> = STATE_FIELDS.iter().flat_map(|names| names.split(' ')).collect();
     assert_eq!(declared, listed);
 }
