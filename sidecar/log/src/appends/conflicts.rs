@@ -178,7 +178,7 @@ impl<C> Encode<C> for ConflictWindow {
     }
 }
 
-/// The postings are not chained until [`ConflictWindow::resize`], because the capacity is among the settings.
+/// The postings are not chained until `resize`, because the capacity is among the settings.
 impl<C> Decode<'_, C> for ConflictWindow {
     fn decode(d: &mut Decoder<'_>, _: &mut C) -> Decoded<Self> {
         let StoredWindow { start, first_indexed, terms, distances } = d.decode()?;

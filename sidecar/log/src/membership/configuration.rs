@@ -298,7 +298,6 @@ impl Configurations {
             self.removed.insert(member, slot);
         });
         self.all.push(next);
-        // No version can read back a longer list.
         if self.all.len() > limits::CONFIGURATIONS {
             self.all.remove(0);
         }

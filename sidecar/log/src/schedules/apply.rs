@@ -8,7 +8,7 @@ use crate::state_machine::{ApplyError, CommandError, Context, Reply};
 use crate::types::{Index, Time};
 use alloc::string::String;
 
-/// An upper bound of what [`TICK_HEADERS`] add to an entry beside the schedule's name, in bytes.
+/// An upper bound of what [`super::TICK_HEADERS`] add to an entry beside the schedule's name, in bytes.
 const TICK_HEADER_BYTES: usize = 48;
 
 impl Schedules {

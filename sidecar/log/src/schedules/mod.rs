@@ -1,6 +1,6 @@
 //! Schedules: entries that the leader appends by a cron expression (docs: decisions/0170).
 //!
-//! [`next_tick`](resolve::next_tick) decides what the leader proposes.
+//! [`next_tick`] decides what the leader proposes.
 
 mod apply;
 mod command;

@@ -373,7 +373,7 @@ impl Operation {
         }
     }
 
-    /// Checks the bounds of the decoder, which are wider than those of [`Command::validate`].
+    /// Checks the bounds of a decoded operation, which are wider than those of [`Command::validate`].
     pub(crate) fn check_readable(&self) -> Result<(), CommandError> {
         match self {
             Operation::Append(append)

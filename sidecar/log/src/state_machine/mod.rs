@@ -150,7 +150,7 @@ pub(crate) struct Context {
     pub(crate) last_changed: Index,
     /// The archive may have allowed a removal up to this index already, without knowing of the operation.
     pub(crate) archived: Index,
-    /// See [`JobFilter::earlier_deletions`](queues::JobFilter::earlier_deletions).
+    /// See [`JobFilter::earlier_deletions`](crate::queues::JobFilter::earlier_deletions).
     pub(crate) unfollowed_deletion: Index,
     pub(crate) last_index: Index,
 }

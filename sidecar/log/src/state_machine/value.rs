@@ -169,7 +169,7 @@ impl Value {
 }
 
 /// Returns the entries that a batch added to the log: all but those of the commands in `skipped`, which are
-/// positions in the batch (see [`crate::Applied::skipped`]). Other values add none.
+/// positions in the batch (see [`super::Effect::Batch`]). Other values add none.
 ///
 /// # Errors
 /// Returns an error if the bytes are not a value.

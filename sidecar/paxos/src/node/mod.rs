@@ -220,7 +220,7 @@ impl Node {
         self.shared.next_output()
     }
 
-    /// When the next [`Input::Timeout`] is due.
+    /// When the next [`crate::Input::Timeout`] is due.
     pub fn next_deadline(&self) -> Option<Instant> {
         if self.halted || self.has_stopped() || self.lifecycle == MemberState::Uninitialized {
             return None;
