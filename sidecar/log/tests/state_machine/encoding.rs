@@ -20,11 +20,13 @@ fn new_field_changes_no_byte_until_it_is_set() {
         attempts: u32,
         #[n(1)]
         expiry: Option<Duration>,
+        #[cbor(n(2), skip_if = "String::is_empty")]
+        label: String,
     }
-    let (old, unset) = (Old { attempts: 5 }, New { attempts: 5, expiry: None });
+    let (old, unset) = (Old { attempts: 5 }, New { attempts: 5, expiry: None, label: String::new() });
     assert_eq!(encode(&unset), encode(&old));
     assert_eq!(decode(encode(&old)), Ok(unset));
-    let set = New { attempts: 5, expiry: Some(Duration::ZERO) };
+    let set = New { attempts: 5, expiry: Some(Duration::ZERO), label: String::new() };
     assert_eq!(decode::<Old>(encode(&set)), Err(DecodeError::UnknownField));
 }
 
