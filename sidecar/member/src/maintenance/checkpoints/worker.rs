@@ -59,7 +59,8 @@ impl Inventory for CheckpointWorker {
         tracing::warn!(
             why,
             index = checkpoint.index.0,
-            "a checkpoint is missing on this disk: connect a member that has it, or save a new one"
+            "a checkpoint is missing on this disk: connect a member that has it. If none has, readers need a newer \
+             one, and this warning ends once eight newer ones are saved"
         );
     }
 
