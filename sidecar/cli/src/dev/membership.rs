@@ -7,6 +7,7 @@ use super::Target;
 use super::cluster::{Cluster, MAX_MEMBERS};
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use synod_api::member::ADMIN_SOCKET;
 use synod_client::Client;
@@ -117,13 +118,31 @@ async fn retry<T, F: Future<Output = anyhow::Result<T>>>(attempt: impl Fn() -> F
 /// begun to vote, so a member that is about to be deleted may have the only copy.
 async fn check_files(cluster: &Cluster, members: &[usize]) -> anyhow::Result<()> {
     for &number in members {
-        let checkpoints = Client::connect(cluster.socket(number))?.checkpoints().list_all().await?;
-        ensure!(checkpoints.iter().all(|listed| listed.here), "member {number} lacks a checkpoint");
-        let (_, status) = connect(cluster, number).await?;
-        let history = status.history.unwrap_or_default();
-        ensure!(history.missing_files.is_empty(), "member {number} lacks a history file");
+        let missing = missing_files(cluster, number).await?;
+        if missing.is_empty() {
+            continue;
+        }
+        // A file that every member has lost is no reason to wait.
+        for other in 0..cluster.size() {
+            let missing_there = missing_files(cluster, other).await.unwrap_or_default();
+            ensure!(
+                missing.is_subset(&missing_there),
+                "member {number} lacks a checkpoint or a history file that member {other} may have"
+            );
+        }
     }
     Ok(())
+}
+
+/// Descriptions of the listed files that a member lacks, which are the same at every member.
+async fn missing_files(cluster: &Cluster, number: usize) -> anyhow::Result<BTreeSet<String>> {
+    let checkpoints = Client::connect(cluster.socket(number))?.checkpoints().list_all().await?;
+    let (_, status) = connect(cluster, number).await?;
+    let mut missing = BTreeSet::from_iter(
+        checkpoints.iter().filter(|listed| !listed.here).map(|listed| format!("{listed:?}")),
+    );
+    missing.extend(status.history.unwrap_or_default().missing_files.iter().map(|file| format!("{file:?}")));
+    Ok(missing)
 }
 
 /// Takes the next step of an addition. Fails until the addition is complete.
