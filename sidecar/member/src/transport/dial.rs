@@ -208,7 +208,12 @@ async fn dial_loop(context: Context, address: String, list: watch::Receiver<Hash
                 let why = error_chain(&error);
                 // A repeated reason is logged once until the peer was reached.
                 if !logged.contains(&why) && logged.len() < MAX_LOGGED_REASONS {
-                    tracing::info!(address, why, "a peer cannot be reached; retrying");
+                    if matches!(&error, DialError::Rpc(status) if status.code() == Code::FailedPrecondition) {
+                        // Unlike a restart, another version or another cluster does not go away by itself.
+                        tracing::warn!(address, why, "a peer rejects this member; retrying");
+                    } else {
+                        tracing::info!(address, why, "a peer cannot be reached; retrying");
+                    }
                     logged.insert(why);
                 }
                 backoff.next_delay()
