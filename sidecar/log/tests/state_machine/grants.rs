@@ -8,11 +8,6 @@ use synod_log::queues::{QueueAction, QueueConfig, QueueOperation, Scan, Settleme
 use synod_log::timers::due::{ClockReading, Due};
 use synod_log::value::{Checkpoint, CheckpointOperation, ClockOperation, ConsumerOperation, GrantOperation};
 
-/// A log whose first leader has started, so that its queues do not reserve rows as those of version 0.2 did.
-pub(super) fn state(limits: Limits) -> SystemState {
-    super::state(limits)
-}
-
 fn name(grant: &str) -> GrantName {
     grant.to_owned().into()
 }

@@ -24,7 +24,7 @@ fn load(cache: &mut StreamCache, tag: &str, bytes: usize) -> bool {
 
 fn new_cache() -> StreamCache {
     let mut cache = StreamCache::new(1 << 20, encode);
-    cache.enable_for(&super::grants::state(Default::default()));
+    cache.enable_for(&super::state(Default::default()));
     cache.reset(Index(1));
     cache
 }

@@ -92,7 +92,7 @@ fn change_hold(client: &mut Client<'_>) -> Option<Request> {
     Some(Operation::Archive(operation).into())
 }
 
-/// Files are verified and recalled, which pins the hold. Evictions need an object store: see `tests/archive/tiering`.
+/// Files are verified and recalled, which pins the hold. Evictions need an object store: see `tests/sim/archive/tiering`.
 fn set_tiering(client: &mut Client<'_>) -> Option<Request> {
     let is_enabled = !client.state.history().tiering.is_enabled;
     Some(Operation::from(HistoryOperation::SetTiering { is_enabled, local_bytes: None }).into())
