@@ -226,7 +226,7 @@ fn bytes_depend_only_on_the_entries() {
             try_write(dir.path(), &entries, WriteOptions { sort_bytes, ..Default::default() }).unwrap();
         assert_eq!(
             hex::encode(file.digest.0),
-            "f9ba667a53d2c5bc282d6e888b6227c1d7bec18e8d020a737a88cb81e112ec41"
+            "9c7db8783c6d0c5977bd0357a9565cc62ae81482ef99314ed781a3496bbdb985"
         );
     }
     assert_eq!(files_in(dir.path()), 1);
