@@ -67,7 +67,9 @@ fn hung_disk_bounds_the_snapshots_that_wait() {
     let now = lab.now;
     // Sessions make the state large.
     for number in 0..90_000 {
-        let (request, operation) = (RequestId(1 << 20 | number), Operation::Session(SessionOperation::Open));
+        let session = synod_log::SessionId(u64::MAX - number);
+        let (request, operation) =
+            (RequestId(1 << 20 | number), Operation::Session(SessionOperation::OpenAs { session }));
         lab.member(1).node.handle(now, Input::Command { request, operation });
     }
     lab.drain_outputs(1);
