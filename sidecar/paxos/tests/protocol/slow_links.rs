@@ -94,6 +94,23 @@ fn appends_saturate_a_slow_link() {
     assert_eq!(lab.status(1).promised, ballot(1, 1), "one leader all along");
 }
 
+/// The other follower completes each quorum, so only the pipeline's limit keeps Accepts from piling up on a stalled link.
+#[test]
+fn stalled_link_gets_a_bounded_number_of_bytes() {
+    let mut lab = Lab::with_leader(3);
+    for request in 1..=32 {
+        lab.submit(1, request, Operation::Append(Append::plain(vec![Bytes::from(vec![7; MEGABYTE])])));
+        for member in [1, 2, 1, 2] {
+            lab.sync(member);
+            while lab.deliver(|incoming| incoming.to != m(3)) {}
+        }
+        lab.log.clear();
+    }
+    assert_eq!(lab.member(1).node.system().unwrap().last_index().0, 32);
+    let stalled: usize = lab.messages.iter().map(|incoming| incoming.message.value_bytes()).sum();
+    assert!((MEGABYTE..=synod_paxos::bounds::PIPELINE_BYTES).contains(&stalled), "{stalled} bytes");
+}
+
 /// An election with 64 undecided records of 1 MB: each voter's promise crosses its link once, no other member
 /// campaigns meanwhile, and then each record is proposed again once to each follower.
 #[test]
