@@ -64,7 +64,28 @@ fn a_disk_that_hangs_is_reported() {
     assert!(!lab.status(3).disk_hangs);
 }
 
-/// A leader of an earlier version does not limit what it sends: the follower drops everything above its own
+/// Only the response to a heartbeat has a peer's write time. A new leader took the peers' disks to be fast until then, and so
+/// stepped down after each election if all disks were slow.
+#[test]
+fn new_leader_does_not_compare_its_disk_with_unknown_ones() {
+    let mut lab = Lab::new(3, |_, _| {});
+    lab.campaign(1);
+    let is_accept = |incoming: &Incoming| matches!(incoming.message, Message::Accept(_));
+    while !lab.messages.iter().any(is_accept) {
+        [1, 2, 3].into_iter().for_each(|n| lab.sync(n));
+        assert!(lab.deliver(|_| true), "the election is stuck");
+    }
+    while lab.deliver(is_accept) {}
+    lab.advance(Duration::from_millis(600));
+    [2, 3].into_iter().for_each(|n| lab.sync(n));
+    while lab.deliver(|incoming| matches!(incoming.message, Message::Accepted(_))) {}
+    assert_eq!(lab.status(1).role, Role::Leader);
+    // The leader's own write has now taken longer than an election timeout.
+    lab.advance(Duration::from_millis(600));
+    assert_eq!(lab.status(1).role, Role::Leader, "it has stepped down");
+}
+
+/// If a leader does not limit what it sends, the follower drops everything above its own
 /// limit.
 #[test]
 fn accepts_beyond_the_backlog_limit_are_dropped() {

@@ -40,6 +40,8 @@ pub(crate) struct PeerProgress {
     pub(crate) load: u64,
     /// The wall-clock time that it reported, and when that heartbeat was sent.
     pub(crate) wall: Option<(Time, Instant)>,
+    /// Whether it has responded to a heartbeat. Until then, the following fields are unknown.
+    pub(crate) has_reported: bool,
     /// The fields of the same names in its last [`HeartbeatReply`].
     pub(crate) write_time: Duration,
     pub(crate) write_pending: Duration,
@@ -289,6 +291,7 @@ impl Node {
         progress.chosen_through = progress.chosen_through.max(reply.chosen_through);
         progress.snapshot_through = progress.snapshot_through.max(reply.snapshot_through);
         progress.format_level = reply.format_level;
+        progress.has_reported = true;
         progress.load = reply.load;
         progress.chain = reply.chain;
         (progress.write_time, progress.write_pending) = (reply.write_time, reply.write_pending);

@@ -34,6 +34,7 @@ impl Node {
         for voter in self.shared.current_configuration().voters() {
             if let Some(peer) = proposer.progress.get(&voter)
                 && peer.responded_within(now, timeout)
+                && peer.has_reported
                 && !peer.is_window_full
             {
                 times.push(peer.write_time.max(peer.write_pending));
