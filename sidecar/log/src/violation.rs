@@ -2,7 +2,7 @@
 
 use alloc::string::String;
 
-/// An invariant that does not hold. It is a value and not a panic, so that `synod fsck` can report it and continue.
+/// An invariant that does not hold. It is a value and not a panic, so that `synod admin fsck` can report it and continue.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{prefix} {part} is violated: {rule}", prefix = Violation::PREFIX)]
 pub struct Violation {

@@ -150,8 +150,8 @@ pub enum StorageError {
     },
     /// A file of the log cannot be read.
     #[error(
-        "{} cannot be read: {why}; `synod fsck {} --copy-to EMPTY_DIR` lists what else is damaged; remove \
-         this member and give it an empty volume if the others are a quorum, or else run `synod recover` on that copy", file.display(), dir.display()
+        "{} cannot be read: {why}; `synod admin fsck {} --copy-to EMPTY_DIR` lists what else is damaged; remove \
+         this member and give it an empty volume if the others are a quorum, or else run `synod admin recover` on that copy", file.display(), dir.display()
     )]
     File {
         /// The data directory.

@@ -10,7 +10,7 @@ use core::time::Duration;
 impl SystemState {
     /// Checks the invariants of every part, and those between the parts, in a time that is about linear in the state's size.
     ///
-    /// The simulator, the fuzzers and `synod fsck` call this. Apply does not: all members would fail at the same slot.
+    /// The simulator, the fuzzers and `synod admin fsck` call this. Apply does not: all members would fail at the same slot.
     ///
     /// # Errors
     /// The first invariant that does not hold.

@@ -378,14 +378,14 @@ pub enum CommandError {
     Policy(Box<PolicyError>),
     /// Too many deletions await their purge.
     #[error(
-        "{} deletions await their purge: run `synod purge`, which says what delays it, and retry",
+        "{} deletions await their purge: run `synod admin purge`, which says what delays it, and retry",
         limits::TOMBSTONES
     )]
     TooManyDeletions,
     /// The client's grant has used its share of those.
     #[error(
         "this grant has used its share of the deletions that await their purge: retry after the purge, or raise its \
-         quota.rowsPercent. `synod purge` says what delays it"
+         quota.rowsPercent. `synod admin purge` says what delays it"
     )]
     DeletionShareUsed,
     /// An entry has a marker that only the log may append.

@@ -90,7 +90,7 @@ pub(crate) fn replay(store: &mut RedbStorage, on_corruption: OnCorruption) -> Re
         }
         Some((file, why)) => Some(Write::Quarantined(format!(
             "{GAP} ({}: {why}); this copy has the database and the {} WAL records before the gap, and may lack \
-             later acknowledged entries; it must not rejoin its cluster, but `export` and `recover --quarantined` read it",
+             later acknowledged entries; it must not rejoin its cluster, but `admin export` and `admin recover --quarantined` read it",
             FILE_NAMES[file],
             scan.entries.len()
         ))),

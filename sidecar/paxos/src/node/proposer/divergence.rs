@@ -212,7 +212,7 @@ impl Node {
             None => format!("some of its entries up to index {last} may exist on no other member"),
         };
         let why = format!(
-            "{} at slot {}: {entries}; its volume is kept until a person decides: save it with `synod \
+            "{} at slot {}: {entries}; its volume is kept until a person decides: save it with `synod admin \
              export`, then replace this member",
             MemberState::DIVERGED,
             slot
