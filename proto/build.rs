@@ -27,6 +27,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut socket = descriptors.clone();
     socket.file.retain(|file| !matches!(file.package(), "synod.admin.v1" | "synod.peer.v1"));
     std::fs::write(out.join("socket.binpb"), socket.encode_to_vec())?;
+    // Comments are most of the descriptors, and a command that prints JSON should not wait for them to be decoded.
+    let mut bare = descriptors.clone();
+    bare.file.retain(|file| file.package() != "synod.peer.v1");
+    bare.file.iter_mut().for_each(|file| file.source_code_info = None);
+    std::fs::write(out.join("bare.binpb"), bare.encode_to_vec())?;
+    let mut config = tonic_prost_build::Config::new();
+    config.enable_type_names();
     tonic_prost_build::configure()
         .bytes(".")
         .btree_map(".")
@@ -34,6 +41,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .server_mod_attribute(".", "#[cfg(feature = \"server\")]")
         // Reasons are added: whoever goes by them bears one that it does not know.
         .enum_attribute("synod.v1.Reason", "#[non_exhaustive]")
-        .compile_fds(descriptors)?;
+        .compile_fds_with_config(descriptors, config)?;
     Ok(())
 }

@@ -7,6 +7,8 @@
 
 pub mod codec;
 mod failure;
+#[cfg(feature = "json")]
+pub mod json;
 mod reason;
 pub mod table;
 mod times;
