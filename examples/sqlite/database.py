@@ -28,9 +28,8 @@ RETAINED_RESULTS = 10_000
 #: A retry of such a request would fail again.
 CALLER_ERRORS = {
     synod.Reason.INVALID,
-    synod.Reason.KEY_REUSED,
-    synod.Reason.ENTRY_TOO_LARGE,
-    synod.Reason.REQUEST_TOO_LARGE,
+    synod.Reason.CONFLICT,
+    synod.Reason.TOO_LARGE,
 }
 #: Their results would differ between the replicas.
 NONDETERMINISTIC_FUNCTIONS = (

@@ -142,7 +142,7 @@ def test_a_retry_after_a_restart_gets_the_first_result(start):
     server = start()
     assert [server.execute(take, key="take"), server.execute(overdraw, key="overdraw")] == results
     assert (server.execute(*CREATE, key="forgotten")["applied"], server.status) == (1, 410)
-    assert "KEY_REUSED" in server.execute(overdraw, key="take")["error"]
+    assert "CONFLICT/KEY" in server.execute(overdraw, key="take")["error"]
     assert server.status == 400
     assert server.select() == [[9]]
 

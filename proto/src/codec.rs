@@ -3,7 +3,7 @@
 //! The library's own codec says INTERNAL with no details, as if the fault were this side's.
 
 use crate::v1::{
-    AppendStreamRequest, Entry, Failure, ReadBatchResponse, ReadResponse, Reason, SubscribeResponse,
+    AppendStreamRequest, Entry, Failure, ReadBatchResponse, ReadResponse, Reason, Resource, SubscribeResponse,
 };
 use bytes::{BufMut, Bytes};
 use prost::Message;
@@ -142,7 +142,7 @@ impl<D: Message + Default + 'static> Decoder for Reader<D> {
                     return Ok(Some(message));
                 }
                 let why = format!("the message cannot be read: {error}");
-                Err(Failure::new(Reason::Malformed, why).to_status())
+                Err(Failure::new(Reason::Invalid.of(Resource::Request), why).to_status())
             }
         }
     }

@@ -1,7 +1,8 @@
 //! Failures in a status's details, as every gRPC library reads them.
 
+use crate::ErrorKind;
 use crate::times::{duration, span};
-use crate::v1::{Failure, MemberState, Outcome, Reason};
+use crate::v1::{Failure, MemberState, Outcome};
 use prost::Message;
 use prost_types::Any;
 use std::collections::HashMap;
@@ -42,13 +43,20 @@ fn shortened(mut message: String) -> String {
 impl Failure {
     /// A failure with the code that goes with its reason, and a sentence that says what to do; of a longer one than 1,024
     /// bytes the rest is left out.
-    pub fn new(reason: Reason, message: impl Into<String>) -> Failure {
+    pub fn new(kind: impl Into<ErrorKind>, message: impl Into<String>) -> Failure {
+        let ErrorKind { reason, resource } = kind.into();
         Failure {
             code: u32::try_from(i32::from(reason.code())).unwrap_or_default(),
             message: shortened(message.into()),
             reason: reason.into(),
+            resource: resource.into(),
             ..Failure::default()
         }
+    }
+
+    /// Its reason and its resource.
+    pub fn kind(&self) -> ErrorKind {
+        self.reason().of(self.resource())
     }
 
     /// The same failure of an append: with what its reason tells of the outcome.
@@ -74,7 +82,7 @@ impl Failure {
     pub fn to_status(&self) -> Status {
         let code = Code::from_i32(i32::try_from(self.code).unwrap_or(i32::from(Code::Unknown)));
         let word = self.reason().word();
-        let message = format!("{} ({word})", self.message);
+        let message = format!("{} ({})", self.message, self.kind().word());
         let info =
             pb::ErrorInfo { reason: word.to_owned(), domain: DOMAIN.to_owned(), metadata: self.metadata() };
         let mut details = vec![any("google.rpc.ErrorInfo", &info)];
@@ -112,7 +120,8 @@ impl Failure {
             let word = self.state().as_str_name();
             word.strip_prefix("MEMBER_STATE_").unwrap_or(word).to_owned()
         });
-        let words = [("outcome", outcome), ("state", state)];
+        let words =
+            [("outcome", outcome), ("state", state), ("resource", self.resource().word().map(str::to_owned))];
         let words = words.into_iter().filter_map(|(name, value)| Some((name, value?)));
         numbers.chain(words).map(|(name, value)| (name.to_owned(), value)).collect()
     }
@@ -142,6 +151,7 @@ impl Outcome {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+    use crate::v1::{Reason, Resource};
     use tonic_types::StatusExt;
 
     /// Found by random calls: a name of 5,000 bytes in a message took the status beyond what its caller's library reads.
@@ -158,6 +168,14 @@ mod tests {
         }
         let short = "y".repeat(MESSAGE_BYTES);
         assert_eq!(Failure::new(Reason::Invalid, short.clone()).message, short);
+    }
+
+    #[test]
+    fn a_client_without_our_messages_gets_the_resource() {
+        let status = Failure::new(Reason::NotFound.of(Resource::Queue), "create it").to_status();
+        assert_eq!((status.code(), status.message()), (Code::NotFound, "create it (NOT_FOUND/QUEUE)"));
+        let info = status.get_details_error_info().unwrap();
+        assert_eq!((info.reason.as_str(), info.metadata["resource"].as_str()), ("NOT_FOUND", "QUEUE"));
     }
 
     /// Regression: helpers of other languages read google.rpc.Status, and nothing else.

@@ -15,7 +15,7 @@ mod times;
 
 pub use failure::DOMAIN;
 pub use prost_types::Timestamp;
-pub use reason::RetryClass;
+pub use reason::{ErrorKind, RetryClass};
 pub use times::{duration, micros, span, timestamp};
 
 /// The descriptors of all packages, for reflection and for tests: an encoded `google.protobuf.FileDescriptorSet`.

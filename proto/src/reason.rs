@@ -1,6 +1,8 @@
 //! What goes with each reason: its code, whether it is final, and what an append that fails with it has come to.
 
-use crate::v1::{Outcome, Reason};
+use crate::v1::{Outcome, Reason, Resource};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
 use tonic::Code;
 
 /// What a client does after an error (docs: sdk-contract.md, "Which errors are final").
@@ -14,17 +16,54 @@ pub enum RetryClass {
     Final,
 }
 
+/// The reason of a failure together with what it is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ErrorKind {
+    /// What the caller can do.
+    pub reason: Reason,
+    /// What the failure is about; `Unspecified` if the reason says enough.
+    pub resource: Resource,
+}
+
+impl From<Reason> for ErrorKind {
+    fn from(reason: Reason) -> ErrorKind {
+        reason.of(Resource::Unspecified)
+    }
+}
+
+impl ErrorKind {
+    /// Its name in messages, metrics and the audit log, such as `NO_LEADER` or `NOT_FOUND/QUEUE`.
+    pub fn word(self) -> &'static str {
+        // Labels of metrics are static strings. Each pair is allocated once, and the two enums bound their number.
+        static WORDS: Mutex<BTreeMap<ErrorKind, &'static str>> = Mutex::new(BTreeMap::new());
+        let Some(resource) = self.resource.word() else { return self.reason.word() };
+        let mut words = WORDS.lock().unwrap_or_else(PoisonError::into_inner);
+        words.entry(self).or_insert_with(|| format!("{}/{resource}", self.reason.word()).leak())
+    }
+}
+
+impl Resource {
+    /// Its name for programs and people, such as `QUEUE`; `None` if it is unspecified.
+    pub fn word(self) -> Option<&'static str> {
+        self.as_str_name().strip_prefix("RESOURCE_").filter(|_| self != Resource::Unspecified)
+    }
+}
+
 impl Reason {
+    /// This reason, about `resource`.
+    pub const fn of(self, resource: Resource) -> ErrorKind {
+        ErrorKind { reason: self, resource }
+    }
+
     /// What a client does after it. The SDKs' tables and the one in the documentation are generated from this.
     pub fn retry_class(self) -> RetryClass {
         use Reason as R;
         match (self, self.code()) {
-            (_, Code::Unavailable | Code::Aborted | Code::DeadlineExceeded) => RetryClass::Retry,
+            (_, Code::Unavailable | Code::DeadlineExceeded) => RetryClass::Retry,
             // It is about one member: a remote client reaches another, and a pod's own member is replaced.
             (R::NotActive, _) => RetryClass::Retry,
-            (R::Backpressure | R::QuotaExceeded | R::SlowReader, _) => RetryClass::Retry,
-            (R::SequenceGap | R::TooManySessions, _) => RetryClass::Retry,
-            (R::DiskFull | R::Disk | R::Subscribers | R::Connections, _) => RetryClass::Wait,
+            (R::Backpressure | R::QuotaExceeded | R::SequenceGap, _) => RetryClass::Retry,
+            (R::DiskFull | R::NoCapacity, _) => RetryClass::Wait,
             // The token may be renewed late, or its file be half written.
             (R::Unauthenticated, _) => RetryClass::Wait,
             _ => RetryClass::Final,
@@ -42,39 +81,22 @@ impl Reason {
         use Reason as R;
         match self {
             R::Unspecified => Code::Unknown,
-            R::NoLeader | R::OutcomeUnknown | R::Stopping | R::Behind | R::NoSource => Code::Unavailable,
-            R::DiskUnavailable | R::NotTransferred | R::Transport | R::Demoted => Code::Unavailable,
-            R::Deadline | R::Stalled => Code::DeadlineExceeded,
-            R::SessionExpired | R::SequenceGap | R::SequenceForgotten => Code::FailedPrecondition,
-            R::KeyExpired | R::NotActive | R::Superseded | R::FormatLevel | R::Fenced => {
-                Code::FailedPrecondition
-            }
-            R::NotEveryMember | R::VersionConflict | R::ChangePending => Code::FailedPrecondition,
-            R::AlreadyVoter | R::LastVoter | R::TooManyMembers | R::NotCaughtUp => Code::FailedPrecondition,
-            R::NotLeader | R::OtherCluster | R::OtherLog | R::OtherGenesis | R::NotRenewable => {
-                Code::FailedPrecondition
-            }
-            R::ConditionFailed | R::LeaseLost | R::DemotionConflict => Code::FailedPrecondition,
-            R::KeyReused | R::UsedMember | R::QueueExists => Code::AlreadyExists,
-            R::TooManySessions | R::TooManyConsumers | R::TooManyQueues => Code::ResourceExhausted,
-            R::QuotaExceeded | R::TooManyCheckpoints => Code::ResourceExhausted,
-            R::ChunkTooLarge | R::Backpressure | R::DiskFull | R::EntryTooLarge => Code::ResourceExhausted,
-            R::RequestTooLarge | R::Subscribers | R::Connections | R::SlowReader => Code::ResourceExhausted,
+            R::NoLeader | R::OutcomeUnknown | R::Behind | R::Demoted => Code::Unavailable,
+            R::Unavailable | R::Interrupted | R::Transport => Code::Unavailable,
+            R::Deadline => Code::DeadlineExceeded,
+            R::ConditionFailed | R::Conflict | R::Fenced | R::LeaseLost => Code::FailedPrecondition,
+            R::SequenceGap | R::Forgotten => Code::FailedPrecondition,
+            R::NotActive | R::OtherLog | R::LogMoved => Code::FailedPrecondition,
+            R::Backpressure | R::QuotaExceeded | R::DiskFull | R::NoCapacity => Code::ResourceExhausted,
+            R::TooMany | R::TooLarge => Code::ResourceExhausted,
             R::Compacted | R::BeyondTail => Code::OutOfRange,
-            R::UnknownConsumer | R::NoCheckpoint | R::UnknownMember | R::UnknownQueue => Code::NotFound,
-            R::LockLost | R::LogMoved => Code::FailedPrecondition,
-            R::TooManyLocks | R::TooManySchedules => Code::ResourceExhausted,
-            R::UnknownSchedule => Code::NotFound,
-            R::Closed => Code::Cancelled,
-            R::Mismatch | R::Offset => Code::Aborted,
-            R::Disk | R::Unreadable | R::Internal => Code::Internal,
-            R::EmptyRequest | R::Invalid | R::Malformed | R::Index | R::Consistency => Code::InvalidArgument,
-            R::RequestId | R::InvalidName | R::NotListed | R::InvalidGenesis => Code::InvalidArgument,
-            R::InvalidSettings => Code::InvalidArgument,
-            R::Uid | R::NotTheOperator | R::PermissionDenied => Code::PermissionDenied,
+            R::NotFound => Code::NotFound,
+            R::Invalid => Code::InvalidArgument,
             R::Unauthenticated => Code::Unauthenticated,
-            R::TokenExpired | R::KeysUnavailable | R::Unreachable => Code::Unavailable,
-            R::Damaged | R::OutOfOrder => Code::DataLoss,
+            R::PermissionDenied => Code::PermissionDenied,
+            R::Damaged => Code::DataLoss,
+            R::Internal => Code::Internal,
+            R::Closed => Code::Cancelled,
         }
     }
 
@@ -82,10 +104,10 @@ impl Reason {
     pub fn append_outcome(self) -> Outcome {
         use Reason as R;
         match self {
-            R::Unspecified | R::OutcomeUnknown | R::Deadline | R::Stopping => Outcome::Unknown,
-            R::Internal | R::Transport | R::Stalled | R::TokenExpired => Outcome::Unknown,
+            R::Unspecified | R::OutcomeUnknown | R::Deadline | R::Interrupted => Outcome::Unknown,
+            R::Internal | R::Transport => Outcome::Unknown,
             // This try was not appended; whether an earlier one was is forgotten.
-            R::SessionExpired | R::SequenceForgotten | R::KeyExpired => Outcome::Unknown,
+            R::Forgotten => Outcome::Unknown,
             _ => Outcome::NotAppended,
         }
     }

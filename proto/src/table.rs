@@ -63,6 +63,16 @@ fn screaming(name: &str) -> String {
 mod tests {
     use super::*;
 
+    /// A client that is written from the comments must retry what the SDKs retry.
+    #[test]
+    fn the_comments_list_the_reasons_that_are_not_final() {
+        let text = SOURCE.replace("\n// ", " ");
+        for class in [RetryClass::Retry, RetryClass::Wait] {
+            let list = format!(": {}.", reasons_of(class).join(", "));
+            assert!(text.contains(&list), "errors.proto must list{list}");
+        }
+    }
+
     #[test]
     fn every_reason_is_documented() {
         let documented = documented();

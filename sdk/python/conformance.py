@@ -209,7 +209,13 @@ def consumer_json(consumer: synod.Consumer) -> dict:
 def error_json(error: Exception) -> dict:
     if isinstance(error, synod.SynodError):
         kind = KINDS.get(type(error), "request")
-        return {"kind": kind, "reason": error.reason.value, "message": error.message, "metadata": error.metadata}
+        return {
+            "kind": kind,
+            "reason": error.reason.value,
+            "resource": error.resource.value,
+            "message": error.message,
+            "metadata": error.metadata,
+        }
     return {"kind": "usage" if isinstance(error, (ValueError, TypeError)) else "broken", "message": repr(error)}
 
 
@@ -521,8 +527,8 @@ class Adapter:
     async def consumer_seek(self, args):
         return {"index": await invoke(args, self._log(args).consumers.seek, **options(args, "name", "index"))}
 
-    async def consumer_remove(self, args):
-        await invoke(args, self._log(args).consumers.remove, **options(args, "name"))
+    async def consumer_delete(self, args):
+        await invoke(args, self._log(args).consumers.delete, **options(args, "name"))
         return {}
 
     async def consumer_get(self, args):
@@ -567,8 +573,8 @@ class Adapter:
     async def queue_cancel(self, args):
         return {"count": await invoke(args, self._queue(args).cancel, **options(args, "indexes"))}
 
-    async def queue_retry_now(self, args):
-        return {"count": await invoke(args, self._queue(args).retry_now, **options(args, "indexes"))}
+    async def queue_retry(self, args):
+        return {"count": await invoke(args, self._queue(args).retry, **options(args, "indexes"))}
 
     async def queue_claim(self, args):
         jobs = await invoke(args, claim_source(self._log(args), args).claim, **options(args, "max", "wait_ms"))
@@ -589,15 +595,11 @@ class Adapter:
         await invoke(args, self._queue(args).delete, **options(args))
         return {}
 
-    async def queue_dead_letters(self, args):
-        letters = await invoke(args, self._queue(args).dead_letters, **options(args))
-        return {"dead_letters": [{**vars(letter), "entry": entry_json(letter.entry)} for letter in letters]}
+    async def queue_retry_all_dead(self, args):
+        return {"count": await invoke(args, self._queue(args).retry_all_dead, **options(args))}
 
-    async def queue_requeue(self, args):
-        return {"count": await invoke(args, self._queue(args).requeue, **options(args, "indexes"))}
-
-    async def queue_discard(self, args):
-        return {"count": await invoke(args, self._queue(args).discard, **options(args, "indexes"))}
+    async def queue_cancel_all_dead(self, args):
+        return {"count": await invoke(args, self._queue(args).cancel_all_dead, **options(args))}
 
     async def worker_start(self, args):
         self._worker = TestWorker(self._clients[args.get("client")], args)

@@ -8,6 +8,7 @@ use std::time::Duration;
 use synod_client::wire::channel;
 use synod_client::{
     AppendError, AppendOptions, Consistency, Deduplication, IdempotencyKey, Outcome, Reason, RequestError,
+    Resource,
 };
 use synod_proto::v1::append_stream_response::Outcome as Response;
 use synod_proto::v1::log_client::LogClient;
@@ -35,27 +36,27 @@ async fn oversized_requests_are_rejected() {
     let cluster = Cluster::start_formed(1).await;
     let large = Bytes::from(vec![b'x'; (1 << 20) + 1]);
     let error = append_expecting_error(&cluster, vec![large]).await;
-    assert_eq!(error.reason, Reason::EntryTooLarge);
+    assert_eq!(error.kind(), Reason::TooLarge.of(Resource::Entry));
     let error = append_expecting_error(&cluster, vec![Bytes::from(vec![b'x'; 600 << 10]); 2]).await;
-    assert_eq!(error.reason, Reason::RequestTooLarge);
+    assert_eq!(error.kind(), Reason::TooLarge.of(Resource::Request));
     let error = append_expecting_error(&cluster, vec![Bytes::new(); 4_097]).await;
-    assert_eq!(error.reason, Reason::RequestTooLarge);
+    assert_eq!(error.kind(), Reason::TooLarge.of(Resource::Request));
     let error = append_expecting_error(&cluster, vec![Bytes::from(vec![b'x'; 5 << 20])]).await;
-    assert_eq!(error.reason, Reason::RequestTooLarge);
+    assert_eq!(error.kind(), Reason::TooLarge.of(Resource::Request));
     let error = append_expecting_error(&cluster, Vec::new()).await;
-    assert_eq!(error.reason, Reason::EmptyRequest);
+    assert_eq!(error.kind(), Reason::Invalid.of(Resource::Entry));
     assert_eq!(error.outcome, Outcome::NotAppended);
     // Far beyond the bounds: not even decoded.
     let mut log = LogClient::new(channel(&cluster.members[0].socket).unwrap());
     let huge = || AppendRequest { entries: vec![vec![b'x'; 5 << 20].into()], ..Default::default() };
     let error = synod_client::wire::error(&log.append(huge()).await.unwrap_err());
-    assert_eq!(error.reason, Reason::RequestTooLarge, "{error}");
+    assert_eq!(error.kind(), Reason::TooLarge.of(Resource::Request), "{error}");
     assert_eq!(error.outcome, Outcome::NotAppended);
     let request =
         AppendStreamRequest { request_id: 1, append: Some(huge()), timeout_ms: 0, group: Vec::new() };
     let mut status = log.append_stream(futures::stream::iter([request])).await.unwrap().into_inner();
     let error = synod_client::wire::error(&status.message().await.unwrap_err());
-    assert_eq!(error.reason, Reason::RequestTooLarge, "{error}");
+    assert_eq!(error.kind(), Reason::TooLarge.of(Resource::Request), "{error}");
     let status = log
         .subscribe(SubscribeRequest {
             start: Some(Start::From(0)),
@@ -90,7 +91,7 @@ async fn unfinished_stream_reports_an_error() {
     assert_eq!(status.message().await.unwrap().map(|response| response.request_id), Some(1));
     assert_eq!(cluster.members[0].terminate(), Some(0));
     let ended = status.message().await.expect_err("not all was read");
-    assert_eq!(synod_client::wire::error(&ended).reason, Reason::Stopping, "{ended}");
+    assert_eq!(synod_client::wire::error(&ended).kind(), Reason::Interrupted.of(Resource::Member), "{ended}");
 }
 
 /// Every bound of headers, over gRPC and HTTP; headers just within the bounds are accepted.
@@ -111,29 +112,29 @@ async fn headers_out_of_their_bounds() {
     let mib = 1 << 20;
     let new = |entries| AppendRequest { entries, ..AppendRequest::default() };
     for (request, reason) in [
-        (new(vec![entry(1, &[("", 1)])]), Reason::Invalid),
-        (new(vec![entry(1, &[(&longer, 1)])]), Reason::Invalid),
-        (new(vec![entry(1, &[("two words", 1)])]), Reason::Invalid),
-        (new(vec![entry(1, &[("line\n", 1)])]), Reason::Invalid),
-        (new(vec![entry(1, &[("a", 1_025)])]), Reason::Invalid),
-        (new(vec![many(33)]), Reason::Invalid),
-        (new(vec![many(32); 257]), Reason::RequestTooLarge),
-        (new(vec![many(2); 4_097]), Reason::RequestTooLarge),
-        (new(vec![entry(mib, &[("a", 1)])]), Reason::EntryTooLarge),
-        (new(vec![entry(mib / 2, &[("a", 1)]); 2]), Reason::RequestTooLarge),
+        (new(vec![entry(1, &[("", 1)])]), Reason::Invalid.into()),
+        (new(vec![entry(1, &[(&longer, 1)])]), Reason::Invalid.into()),
+        (new(vec![entry(1, &[("two words", 1)])]), Reason::Invalid.into()),
+        (new(vec![entry(1, &[("line\n", 1)])]), Reason::Invalid.into()),
+        (new(vec![entry(1, &[("a", 1_025)])]), Reason::Invalid.into()),
+        (new(vec![many(33)]), Reason::Invalid.into()),
+        (new(vec![many(32); 257]), Reason::TooLarge.of(Resource::Request)),
+        (new(vec![many(2); 4_097]), Reason::TooLarge.of(Resource::Request)),
+        (new(vec![entry(mib, &[("a", 1)])]), Reason::TooLarge.of(Resource::Entry)),
+        (new(vec![entry(mib / 2, &[("a", 1)]); 2]), Reason::TooLarge.of(Resource::Request)),
     ] {
         let status = log.append(request.clone()).await.unwrap_err();
         let failure = Failure::from_status(&status).unwrap();
-        let reported = (failure.reason(), failure.outcome());
+        let reported = (failure.kind(), failure.outcome());
         assert_eq!(reported, (reason, Outcome::NotAppended), "{status}");
         let request =
             AppendStreamRequest { request_id: 1, append: Some(request), timeout_ms: 0, group: Vec::new() };
         let mut status = log.append_stream(futures::stream::iter([request])).await.unwrap().into_inner();
         let reported = match status.message().await {
             Ok(Some(AppendStreamResponse { outcome: Some(Response::Failure(failure)), .. })) => {
-                failure.reason()
+                failure.kind()
             }
-            Err(status) => Failure::from_status(&status).unwrap().reason(),
+            Err(status) => Failure::from_status(&status).unwrap().kind(),
             other => panic!("{other:?}"),
         };
         assert_eq!(reported, reason);
@@ -189,7 +190,11 @@ async fn append_of_version_0_1_0_is_rejected() {
     client.ready().await.unwrap();
     let request = tonic::Request::new(Bytes::from_static(b"\x0a\x07\x0a\x05alice"));
     let status = client.unary(request, "/synod.v1.Log/Append".parse().unwrap(), Raw).await.unwrap_err();
-    assert_eq!(Failure::from_status(&status).unwrap().reason(), Reason::EmptyRequest, "{status}");
+    assert_eq!(
+        Failure::from_status(&status).unwrap().kind(),
+        Reason::Invalid.of(Resource::Entry),
+        "{status}"
+    );
 }
 
 /// docs: reliability.md, fault 53: malformed protobuf ends its request, not the member.
@@ -204,7 +209,11 @@ async fn malformed_messages() {
         let request = tonic::Request::new(Bytes::from_static(garbage));
         let status = client.unary(request, path, Raw).await.unwrap_err();
         let failure = Failure::from_status(&status).unwrap();
-        assert_eq!((status.code(), failure.reason()), (Code::InvalidArgument, Reason::Malformed), "{status}");
+        assert_eq!(
+            (status.code(), failure.kind()),
+            (Code::InvalidArgument, Reason::Invalid.of(Resource::Request)),
+            "{status}"
+        );
         assert_eq!(failure.outcome(), Outcome::NotAppended);
     }
     assert_eq!(cluster.members[0].client().append("fine").await.unwrap().first_index, 1);
@@ -236,7 +245,10 @@ async fn malformed_append_fails_only_its_request() {
         assert!(matches!(status[n].outcome, Some(Response::Appended(_))), "{status:?}");
     }
     let Some(Response::Failure(failure)) = &status[1].outcome else { panic!("{status:?}") };
-    assert_eq!((failure.reason(), failure.outcome()), (Reason::Malformed, Outcome::NotAppended));
+    assert_eq!(
+        (failure.kind(), failure.outcome()),
+        (Reason::Invalid.of(Resource::Request), Outcome::NotAppended)
+    );
 }
 
 /// Regression: at the deadline, a unary append returned UNAVAILABLE and a streamed one DEADLINE_EXCEEDED.
@@ -271,9 +283,15 @@ async fn deadline_has_the_same_code_on_every_rpc() {
     let tail = log.tail(request).await.unwrap_err();
     let unary_failure = Failure::from_status(&unary).unwrap();
     assert_eq!(unary_failure, streamed);
-    assert_eq!((unary_failure.reason(), unary_failure.outcome()), (Reason::NoLeader, Outcome::NotAppended));
+    assert_eq!(
+        (unary_failure.kind(), unary_failure.outcome()),
+        (Reason::NoLeader.into(), Outcome::NotAppended)
+    );
     let tail_failure = Failure::from_status(&tail).unwrap();
-    assert_eq!((tail_failure.reason(), tail_failure.outcome()), (Reason::NoLeader, Outcome::Unspecified));
+    assert_eq!(
+        (tail_failure.kind(), tail_failure.outcome()),
+        (Reason::NoLeader.into(), Outcome::Unspecified)
+    );
     assert_eq!((unary.code(), tail.code()), (Code::Unavailable, Code::Unavailable));
 }
 
@@ -353,7 +371,7 @@ async fn full_disk() {
     cluster.members[0].start();
     cluster.members[0].ready().await;
     let error = append_expecting_error(&cluster, vec!["after".into()]).await;
-    assert_eq!(error.reason, Reason::DiskFull);
+    assert_eq!(error.kind(), Reason::DiskFull.into());
     // Regression: a repeat of an append that is in the log needs no space.
     let again = cluster.members[0].client().append_with(vec!["before".into()], key()).await.unwrap();
     assert_eq!((again.first_index, again.duplicate), (first.first_index, true));
@@ -485,7 +503,7 @@ async fn names_are_rejected_before_the_log() {
 async fn uninitialized_member_reports_its_state() {
     let cluster = Cluster::start_uninitialized(1).await;
     let error = append_expecting_error(&cluster, vec!["early".into()]).await;
-    assert_eq!(error.reason, Reason::NotActive);
+    assert_eq!(error.kind(), Reason::NotActive.into());
     assert!(error.message.contains("initialize it"), "{error}");
     let health = |path: &'static str| {
         let address = cluster.members[0].health;

@@ -8,7 +8,9 @@ use futures::{StreamExt, TryStreamExt};
 use rustix::process::Signal;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use synod_client::{AppendOptions, Client, Consistency, ReadOptions, Reason, Start, Subscription, Until};
+use synod_client::{
+    AppendOptions, Client, Consistency, ReadOptions, Reason, Resource, Start, Subscription, Until,
+};
 
 /// Appends `count` entries in parallel, and returns their indexes in the order in which the
 /// futures were first polled.
@@ -124,7 +126,7 @@ async fn subscriptions_honor_start_and_end() {
         [4, 5]
     );
     let unknown = client.subscribe(Start::Consumer("nobody".to_owned())).await.unwrap_err();
-    assert_eq!(unknown.reason, Reason::UnknownConsumer);
+    assert_eq!(unknown.kind(), Reason::NotFound.of(Resource::Consumer));
     assert_eq!(indexes(client.subscribe_until(Start::Now, Until::Tail).await.unwrap()).await, [0_u64; 0]);
     let mut live = client.subscribe(Start::Now).await.unwrap();
     client.append("live").await.unwrap();

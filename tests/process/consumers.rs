@@ -4,7 +4,7 @@ use crate::common::append_numbers;
 use crate::common::{Cluster, Member, binary, stderr, until};
 use futures::TryStreamExt;
 use serde_json::Value;
-use synod_client::{Consistency, Consumer, ReadOptions, Reason, RequestError};
+use synod_client::{Consistency, Consumer, ErrorKind, ReadOptions, Reason, RequestError, Resource};
 
 async fn set_retention(cluster: &Cluster, entries: &str) {
     let output = cluster.members[0].admin(&["settings", "--retain-entries", entries]);
@@ -29,8 +29,8 @@ async fn append_until_trimmed_past(cluster: &Cluster, index: u64) {
     .await;
 }
 
-fn reason<T: std::fmt::Debug>(outcome: Result<T, RequestError>) -> Reason {
-    outcome.unwrap_err().reason
+fn reason<T: std::fmt::Debug>(outcome: Result<T, RequestError>) -> ErrorKind {
+    outcome.unwrap_err().kind()
 }
 
 /// Name, position and lag of each consumer, none of which expires.
@@ -66,9 +66,9 @@ async fn positions_are_durable_and_only_advance() {
         assert_eq!(consumer_rows(&list.consumers), [("a", 20, 0), ("b", 9, 11)]);
         assert_eq!((list.first_index, list.last_index), (1, 20));
     }
-    consumers[0].remove("a").await.unwrap();
+    consumers[0].delete("a").await.unwrap();
     // A repeat, as after a lost response.
-    consumers[1].remove("a").await.unwrap();
+    consumers[1].delete("a").await.unwrap();
     let list = consumers[2].list(Consistency::Linearizable).await.unwrap();
     assert_eq!(consumer_rows(&list.consumers), [("b", 9, 11)]);
 }
@@ -82,19 +82,19 @@ async fn rejections_have_reasons() {
     append_numbers(&client, 3).await;
     let consumers = client.consumers();
     let before = synod_client::wire::status(&client).await.unwrap().applied_slot;
-    assert_eq!(reason(consumers.register("").await), Reason::Invalid);
-    assert_eq!(reason(consumers.register("n".repeat(254)).await), Reason::Invalid);
-    assert_eq!(reason(consumers.register("n".repeat(5_000)).await), Reason::RequestTooLarge);
+    assert_eq!(reason(consumers.register("").await), Reason::Invalid.into());
+    assert_eq!(reason(consumers.register("n".repeat(254)).await), Reason::Invalid.into());
+    assert_eq!(reason(consumers.register("n".repeat(5_000)).await), Reason::TooLarge.of(Resource::Request));
     assert_eq!(synod_client::wire::status(&client).await.unwrap().applied_slot, before);
     // Only the log decides whether a consumer is registered.
-    assert_eq!(reason(consumers.advance("x", 1).await), Reason::UnknownConsumer);
+    assert_eq!(reason(consumers.advance("x", 1).await), Reason::NotFound.of(Resource::Consumer));
     assert_eq!(consumers.register("n".repeat(253)).await.unwrap(), 0);
     let beyond = consumers.register_at("x", 4).await.unwrap_err();
-    assert_eq!(beyond.reason, Reason::BeyondTail);
+    assert_eq!(beyond.kind(), Reason::BeyondTail.into());
     assert_eq!(beyond.tail, Some(3));
     let many = futures::future::join_all((1..1_024).map(|n| consumers.register(format!("c{n}")))).await;
     assert!(many.iter().all(Result::is_ok));
-    let rejected = Reason::TooManyConsumers;
+    let rejected = Reason::TooMany.of(Resource::Consumer);
     assert_eq!(reason(consumers.register("one more").await), rejected);
     assert_eq!(consumers.register("c1").await.unwrap(), 0);
 }
@@ -124,10 +124,10 @@ async fn the_slowest_consumer_holds_back_the_trim() {
     append_until_trimmed_past(&cluster, 50).await;
     assert!(first_index(&cluster.members[0]).await <= 901);
     let gone = consumers.register_at("late", 3).await.unwrap_err();
-    assert_eq!(gone.reason, Reason::Compacted);
+    assert_eq!(gone.kind(), Reason::Compacted.into());
     assert!(gone.first_index.unwrap() > 50 && gone.checkpoint.is_none());
-    consumers.remove("slow").await.unwrap();
-    consumers.remove("fast").await.unwrap();
+    consumers.delete("slow").await.unwrap();
+    consumers.delete("fast").await.unwrap();
     append_until_trimmed_past(&cluster, 901).await;
     // The consumer begins where the log does, though this member may learn of a trim
     // only during the registration.

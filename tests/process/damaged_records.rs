@@ -74,7 +74,10 @@ async fn only_the_readers_of_a_damaged_record_wait_and_the_status_names_it() {
         };
         let mut jobs = log.subscribe(subscribe).await.unwrap().into_inner();
         let config = Some(QueueConfig { query: of_type("job"), ..QueueConfig::default() });
-        queues.create(CreateQueueRequest { name: "jobs".into(), config, after: Some(last) }).await.unwrap();
+        queues
+            .create_queue(CreateQueueRequest { name: "jobs".into(), config, after: Some(last) })
+            .await
+            .unwrap();
         log.append(typed("job", "new")).await.unwrap();
         while jobs.message().await.unwrap().unwrap().entries.is_empty() {}
         let ranges = [1, last + 1].map(|from| ReadRange { from, limit: 1, ..ReadRange::default() }).into();
@@ -83,8 +86,8 @@ async fn only_the_readers_of_a_damaged_record_wait_and_the_status_names_it() {
         assert_eq!([pages[0].entries.len(), pages[1].entries.len()], [0, 1]);
         let claimed = queues
             .claim(ClaimRequest {
-                queues: Vec::new(),
-                name: "jobs".into(),
+                queues: vec!["jobs".into()],
+                weights: Vec::new(),
                 max: 1,
                 wait: None,
                 worker: String::new(),

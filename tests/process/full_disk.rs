@@ -230,7 +230,7 @@ async fn removing_a_forgotten_consumer_frees_a_full_disk() {
         }
     };
     assert_eq!(error.reason, Reason::DiskFull);
-    consumers.remove("forgotten").await.unwrap();
+    consumers.delete("forgotten").await.unwrap();
     until("appends are accepted again", || append(member, "more".into())).await;
 }
 

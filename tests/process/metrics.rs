@@ -70,7 +70,7 @@ async fn requests_are_counted_by_name_and_reason() {
     let expected = [
         (call("Log.AppendStream (one append)", "OK"), 3),
         (call("Log.AppendStream (one append)", "BEYOND_TAIL"), 1),
-        (call("Consumers.Advance", "UNKNOWN_CONSUMER"), 1),
+        (call("Consumers.AdvanceConsumer", "NOT_FOUND/CONSUMER"), 1),
         (call("Log.Subscribe", "OK"), 1),
         (call("Log.Subscribe", "GONE"), 1),
         (call("POST /v1/entries", "OK"), 1),
@@ -78,7 +78,7 @@ async fn requests_are_counted_by_name_and_reason() {
         // An unknown request does not create a label.
         (call("other", "INVALID"), 2),
         ("synod_request_seconds_count{method=\"Log.AppendStream (one append)\"}".to_owned(), 4),
-        ("synod_request_seconds_count{method=\"Consumers.Advance\"}".to_owned(), 1),
+        ("synod_request_seconds_count{method=\"Consumers.AdvanceConsumer\"}".to_owned(), 1),
         ("synod_request_seconds_count{method=\"POST /v1/entries\"}".to_owned(), 2),
         ("synod_member_state{state=\"ACTIVE\"}".to_owned(), 1),
         ("synod_member_state{state=\"QUARANTINED\"}".to_owned(), 0),

@@ -153,7 +153,13 @@ fn valid_base(message: &str) -> Option<Vec<u8>> {
         "GetRowsRequest" => {
             GetRowsRequest { table: name.clone(), keys: vec![name], consistency: None }.encode_to_vec()
         }
-        "JobsRequest" => JobsRequest { name, indexes: vec![1] }.encode_to_vec(),
+        "CancelJobsRequest" => {
+            CancelJobsRequest { queue: name, indexes: vec![1], all_dead: false }.encode_to_vec()
+        }
+        "RetryJobsRequest" => {
+            RetryJobsRequest { queue: name, indexes: vec![1], all_dead: false }.encode_to_vec()
+        }
+        "ClaimRequest" => ClaimRequest { queues: vec![name], ..Default::default() }.encode_to_vec(),
         "PutScheduleRequest" => {
             let config =
                 ScheduleConfig { cron: "@yearly".into(), entry: Some("x".into()), ..Default::default() };
@@ -331,7 +337,7 @@ fn error_defect(method: &Method, status: &Status) -> Option<&'static str> {
     let is_append = method.path.path().ends_with("Log/Append");
     match failure.reason() {
         Reason::Unspecified => Some("it has no reason"),
-        Reason::Internal | Reason::Unreadable | Reason::Damaged => Some("it is a fault of the member's"),
+        Reason::Internal | Reason::Damaged => Some("it is a fault of the member's"),
         _ if matches!(status.code(), Code::Internal | Code::Unknown | Code::Cancelled | Code::Ok) => {
             Some("its code tells nothing")
         }
@@ -359,7 +365,7 @@ fn streamed_failure_reasons(response: Bytes) -> Vec<&'static str> {
         assert_ne!(failure.outcome(), Outcome::Unspecified, "{failure:?}");
         assert!(!matches!(failure.reason(), Reason::Unspecified | Reason::Internal), "{failure:?}");
     }
-    failures.iter().map(|failure| failure.reason().word()).collect()
+    failures.iter().map(|failure| failure.kind().word()).collect()
 }
 
 /// Replaces the queues that random requests name, and often delete.
@@ -421,7 +427,7 @@ async fn random_requests_fail_only_with_a_reason() {
                     judged += 1;
                     let fault = error_defect(method, &status);
                     assert_eq!(fault, None, "round {round}: {method:?} {:?}: {status:?}", printed());
-                    reasons.insert(Failure::from_status(&status).unwrap().reason().word());
+                    reasons.insert(Failure::from_status(&status).unwrap().kind().word());
                 }
             }
         }
@@ -435,7 +441,8 @@ async fn random_requests_fail_only_with_a_reason() {
     // The random messages were useful: every request succeeded at least once, and failed for many reasons.
     let silent = methods.iter().map(|method| method.path.path()).filter(|path| !done.contains(path));
     // Except for two: a random state never matches the announced one, and a queue's options are hardly ever all valid.
-    let is_exception = |path: &&str| path.ends_with("Checkpoints/Save") || path.ends_with("Queues/Create");
+    let is_exception =
+        |path: &&str| path.ends_with("Checkpoints/SaveCheckpoint") || path.ends_with("Queues/CreateQueue");
     let silent: Vec<_> = silent.filter(|path| !is_exception(path)).collect();
     assert!(silent.is_empty(), "never carried out: {silent:?}");
     assert!(reasons.len() >= 12, "{reasons:?}");

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 use synod_client::{
     AppendError, AppendOptions, ConnectionEvent, Consistency, Deduplication, IdempotencyKey, Reason,
-    SubscribeOptions,
+    Resource, SubscribeOptions,
 };
 
 fn new_key() -> AppendOptions {
@@ -85,7 +85,11 @@ async fn a_minted_key_is_as_old_as_the_append() {
         drop(busy.append_with(vec![Bytes::new()], new_key()).await);
         let options = AppendOptions { deduplication: Deduplication::Key(key()), ..AppendOptions::default() };
         match busy.append_with(vec!["old".into()], options).await {
-            Err(AppendError::OutcomeUnknown(error)) if error.reason == Reason::KeyExpired => Ok(()),
+            Err(AppendError::OutcomeUnknown(error))
+                if error.kind() == Reason::Forgotten.of(Resource::Key) =>
+            {
+                Ok(())
+            }
             other => Err(format!("{other:?}")),
         }
     })

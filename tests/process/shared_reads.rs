@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
 use synod_client::wire::channel;
-use synod_client::{Client, Consistency, Entry, ReadOptions, Reason, Start, Until};
+use synod_client::{Client, Consistency, Entry, ReadOptions, Reason, Resource, Start, Until};
 use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::{Failure, ReadBatchRequest, ReadRange};
 
@@ -50,11 +50,13 @@ async fn batch_is_bounded_and_the_sdk_reads_the_rest_alone() {
     let pages = log.read_batch(batch(&[u64::MAX, 30, 1, 29, 28])).await.unwrap().into_inner().pages;
     let served: Vec<_> = pages.iter().map(|page| (page.entries.len(), page.next)).collect();
     assert_eq!(served, [(0, u64::MAX), (1, 31), (1, 2), (1, 30), (0, 0)]);
-    for (starts, reason) in
-        [(&[][..], Reason::Invalid), (&[1; 257], Reason::Invalid), (&[1, 0], Reason::Index)]
-    {
+    for (starts, reason) in [
+        (&[][..], Reason::Invalid.into()),
+        (&[1; 257], Reason::Invalid.into()),
+        (&[1, 0], Reason::Invalid.of(Resource::Index)),
+    ] {
         let status = log.read_batch(batch(starts)).await.unwrap_err();
-        assert_eq!(Failure::from_status(&status).unwrap().reason(), reason);
+        assert_eq!(Failure::from_status(&status).unwrap().kind(), reason);
     }
     let reads = (1..=ENTRIES + 1).map(|from| read(&client, from, 2, Consistency::Sequential));
     for (from, found) in (1..).zip(join_all(reads).await) {

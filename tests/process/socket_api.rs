@@ -4,6 +4,7 @@ use crate::common::{Cluster, Member, until};
 use futures::TryStreamExt;
 use std::time::Duration;
 use synod_client::wire::channel;
+use synod_proto::ErrorKind;
 use synod_proto::v1::cluster_client::ClusterClient;
 use synod_proto::v1::consistency::Kind;
 use synod_proto::v1::log_client::LogClient;
@@ -11,7 +12,7 @@ use synod_proto::v1::subscribe_request::{End, Start};
 use synod_proto::v1::subscribe_response::Event;
 use synod_proto::v1::{
     self, AppendRequest, Consistency, Failure, FirstRetained, MemberState, Now, ReadRequest, Reason,
-    ServerInfoRequest, SubscribeRequest, SubscribeResponse, TailRequest, WatchRoleRequest,
+    Resource, ServerInfoRequest, SubscribeRequest, SubscribeResponse, TailRequest, WatchRoleRequest,
 };
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
@@ -25,8 +26,8 @@ fn cluster_of(member: &Member) -> ClusterClient<Channel> {
     ClusterClient::new(channel(&member.socket).unwrap())
 }
 
-fn reason(status: &Status) -> Reason {
-    Failure::from_status(status).unwrap().reason()
+fn reason(status: &Status) -> ErrorKind {
+    Failure::from_status(status).unwrap().kind()
 }
 
 async fn append(member: &Member, entries: usize) {
@@ -110,7 +111,11 @@ async fn a_subscription_begins_at_a_time() {
         let time = synod_proto::Timestamp { seconds: bad.0, nanos: bad.1 };
         let request =
             SubscribeRequest { start: Some(Start::Time(time)), query: None, end: None, ..Default::default() };
-        assert_eq!(reason(&log(member).subscribe(request).await.unwrap_err()), Reason::Invalid, "{bad:?}");
+        assert_eq!(
+            reason(&log(member).subscribe(request).await.unwrap_err()),
+            Reason::Invalid.into(),
+            "{bad:?}"
+        );
     }
     // The same with the SDK, also across a disconnect.
     let client = member.client();
@@ -169,7 +174,7 @@ async fn a_subscription_says_when_it_has_caught_up() {
     }
     assert_eq!(output.iter().flatten().count(), 1);
     let missing = log(member).subscribe(SubscribeRequest::default()).await.unwrap_err();
-    assert_eq!(reason(&missing), Reason::Index);
+    assert_eq!(reason(&missing), Reason::Invalid.of(Resource::Index));
 }
 
 /// Regression: members that take no part continued to serve, and a subscription at an uninitialized one hung.
@@ -260,7 +265,7 @@ async fn responses_carry_log_id_and_mismatch_is_rejected() {
         [("00000000-0000-4000-8000-000000000000", Reason::OtherLog), ("no id", Reason::Invalid)]
     {
         let rejected = log(member).tail(wanting(other)).await.unwrap_err();
-        assert_eq!(reason(&rejected), why, "{rejected}");
+        assert_eq!(reason(&rejected), why.into(), "{rejected}");
         // A rejection is a response, too.
         assert_eq!(rejected.metadata().get("synod-log").unwrap(), name.as_str());
     }
@@ -348,13 +353,16 @@ async fn consumer_reports_its_lag() {
     append(member, 5).await;
     let mut consumers = ConsumersClient::new(channel(&member.socket).unwrap());
     let get = || GetConsumerRequest { name: "one".to_owned(), consistency: None };
-    assert_eq!(reason(&consumers.get(get()).await.unwrap_err()), Reason::UnknownConsumer);
+    assert_eq!(
+        reason(&consumers.get_consumer(get()).await.unwrap_err()),
+        Reason::NotFound.of(Resource::Consumer)
+    );
     for created in [true, false] {
         let request = RegisterConsumerRequest { name: "one".to_owned(), index: Some(2), expiry: None };
-        let registered = consumers.register(request).await.unwrap().into_inner();
+        let registered = consumers.register_consumer(request).await.unwrap().into_inner();
         assert_eq!((registered.index, registered.created, registered.lag), (2, created, 3));
     }
-    let got = consumers.get(get()).await.unwrap().into_inner();
+    let got = consumers.get_consumer(get()).await.unwrap().into_inner();
     let consumer = got.consumer.unwrap();
     assert_eq!((consumer.index, consumer.lag, got.first_index, got.last_index), (2, 3, 1, 5));
 }

@@ -551,7 +551,7 @@ test("kubectl synod ui --allow-actions settles dead letters in bulk, as its user
   await fail(30);
   await settle("Discard all dead letters", [0, 50, 20]);
   const audited = () => dev.log().split("\n").filter((line) => line.includes("claimed:alice@example.com"));
-  await until(audited, (lines) => lines.map((line) => /Queues\.(\w+)/.exec(line)[1]).join() === "Cancel,RetryNow,Requeue,Discard");
+  await until(audited, (lines) => lines.map((line) => /Queues\.(\w+)/.exec(line)[1]).join() === "CancelJobs,RetryJobs,RetryJobs,CancelJobs");
 
   assert.deepEqual([await post(url, "entries"), await post(url, "queues/ship/update?type=other")], [405, 403]);
   // The open connections still read, but an action needs the permission now.

@@ -29,7 +29,7 @@ groups:
       - alert: SynodRequestsFailing
         expr: >-
           sum by (namespace, paxoscluster) (rate(synod_requests_total{reason=~
-          "NO_LEADER|OUTCOME_UNKNOWN|DEADLINE|STALLED|BACKPRESSURE|SUBSCRIBERS|CONNECTIONS|DISK.*|DAMAGED|UNREADABLE|INTERNAL"}[5m]))
+          "NO_LEADER|OUTCOME_UNKNOWN|DEADLINE.*|BACKPRESSURE|NO_CAPACITY.*|DISK_FULL|UNAVAILABLE/DISK|DAMAGED.*|INTERNAL"}[5m]))
           / sum by (namespace, paxoscluster) (rate(synod_requests_total[5m])) > 0.01
         for: 5m
         labels: {severity: warning}
@@ -100,7 +100,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The session table of {{ $labels.namespace }}/{{ $labels.paxoscluster }} is {{ $value | humanizePercentage }} full.
-          description: At 100%, new clients fail with TOO_MANY_SESSIONS.
+          description: At 100%, new clients fail with QUOTA_EXCEEDED/SESSION.
       - alert: SynodQueueFailing
         expr: >-
           max by (namespace, paxoscluster, queue) (
@@ -109,7 +109,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The queue {{ $labels.queue }} of {{ $labels.namespace }}/{{ $labels.paxoscluster }} has dead letters or is stalled.
-          description: The log is not trimmed past these jobs until they are finished, requeued or discarded.
+          description: The log is not trimmed past these jobs until they are finished, retried or cancelled.
       - alert: SynodClockWasAhead
         expr: >-
           min by (namespace, paxoscluster) (synod_schedule_ahead_seconds) > 0
@@ -150,7 +150,7 @@ groups:
       - alert: SynodAccessFailing
         expr: >-
           sum by (namespace, paxoscluster, grant, reason) (
-          increase(synod_remote_denials_total{reason!="TOKEN_EXPIRED"}[15m])) > 10
+          increase(synod_remote_denials_total{reason!="INTERRUPTED/TOKEN"}[15m])) > 10
           or label_replace(sum by (namespace, paxoscluster) (rate(synod_key_fetch_failures_total[3m])) > 0,
           "reason", "KEY_FETCH_FAILED", "", "")
         for: 5m

@@ -138,8 +138,8 @@ fn report(
     let (last, duplicate) = outcome.as_ref().map_or((0, false), |a| (a.last_index, a.duplicate));
     let (index, outcome, slot, reason) = match outcome {
         Ok(appended) => (Some(appended.first_index), "ok", 0, None),
-        Err(AppendError::OutcomeUnknown(error)) => (None, "unknown", 1, Some(error.reason.word())),
-        Err(AppendError::NotAppended(error)) => (None, "rejected", 2, Some(error.reason.word())),
+        Err(AppendError::OutcomeUnknown(error)) => (None, "unknown", 1, Some(error.kind().word())),
+        Err(AppendError::NotAppended(error)) => (None, "rejected", 2, Some(error.kind().word())),
         Err(AppendError::ConditionFailed { .. }) => (None, "rejected", 2, Some("CONDITION_FAILED")),
     };
     tally[slot] += 1;

@@ -126,7 +126,7 @@ pub enum StartPosition {
 pub enum OnDeadLetter {
     /// Its next job runs.
     Continue,
-    /// It waits until the dead letter is requeued, discarded or cancelled.
+    /// It waits until the dead letter is retried or cancelled.
     Block,
 }
 

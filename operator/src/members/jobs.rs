@@ -45,6 +45,7 @@ pub(crate) fn placeholder_declarations(cluster: ClusterId, placeholders: &Placeh
         // The queue that gets the jobs decides whether a redacted one runs.
         let config = v1::QueueConfig {
             query: Some(placeholder.query.clone()),
+            all_entries: placeholder.query.items.is_empty(),
             run_redacted: Some(true),
             ..Default::default()
         };
@@ -104,6 +105,7 @@ fn queue_request(queue: Queue) -> v1::CreateQueueRequest {
         Some(OnDeadLetter::Continue) | None => v1::OnDeadLetter::Continue,
     };
     let config = v1::QueueConfig {
+        all_entries: item == v1::QueryItem::default(),
         query: Some(v1::Query {
             items: Vec::from_iter(Some(item).filter(|item| *item != v1::QueryItem::default())),
         }),

@@ -17,7 +17,7 @@ use synod_proto::admin::v1::{
     JobDeclarations, JoinRequest, PlanRecoveryRequest, PlanRecoveryResponse, RecoverRequest, RenewRequest,
     SpecRecord, TransferLeaderRequest,
 };
-use synod_proto::v1::{Failure, Reason, StatusRequest};
+use synod_proto::v1::{Failure, Reason, Resource, StatusRequest};
 
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
@@ -457,7 +457,7 @@ fn status_error(status: tonic::Status) -> MemberError {
 
 fn promotion_error(status: tonic::Status) -> MemberError {
     match Failure::from_status(&status) {
-        Some(failure) if failure.reason() == Reason::NotCaughtUp => {
+        Some(failure) if failure.kind() == Reason::Conflict.of(Resource::Learner) => {
             MemberError::NotCaughtUp(status.message().to_owned())
         }
         _ => rpc_error("Promote")(status),

@@ -61,7 +61,7 @@ pub(crate) struct Arguments {
     pub(crate) action: String,
     pub(crate) delay_ms: Option<u64>,
     pub(crate) error: String,
-    pub(crate) indexes: Option<AllOr<u64>>,
+    pub(crate) indexes: Option<Vec<u64>>,
     pub(crate) concurrency: Option<usize>,
     pub(crate) name: String,
     pub(crate) index: Option<u64>,

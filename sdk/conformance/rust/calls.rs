@@ -326,8 +326,8 @@ impl Adapter {
             }
             "consumer_advance" => Ok(json!({"index": consumers.advance(name, index).await?})),
             "consumer_seek" => Ok(json!({"index": consumers.seek(name, index).await?})),
-            "consumer_remove" => {
-                consumers.remove(name).await?;
+            "consumer_delete" => {
+                consumers.delete(name).await?;
                 Ok(json!({}))
             }
             "consumer_get" => {

@@ -32,7 +32,7 @@ impl Problem {
             Problem::Request(kind, error) => {
                 let RequestError { tail, first_index, checkpoint, fencing_epoch, .. } = **error;
                 let metadata = json!({"tail": tail, "first_index": first_index, "checkpoint": checkpoint, "fencing_epoch": fencing_epoch});
-                json!({"kind": kind, "reason": error.reason.word(), "message": error.message, "metadata": metadata})
+                json!({"kind": kind, "reason": error.reason.word(), "resource": error.resource.word(), "message": error.message, "metadata": metadata})
             }
             Problem::ConditionFailed(conflict) => {
                 let conflict = Some(conflict).filter(|index| **index > 0);

@@ -1,6 +1,6 @@
 //! The suite's calls on queues, and its worker.
 
-use crate::arguments::{AllOr, Arguments, entry_to_json, epoch_millis, millis};
+use crate::arguments::{Arguments, entry_to_json, epoch_millis, millis};
 use crate::calls::unknown_call;
 use crate::problem::Problem;
 use futures::{FutureExt, TryStreamExt};
@@ -11,8 +11,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_client::{
-    AppendOptions, Client, DeadLetter, Job, JobError, JobInfo, JobOutcome, JobState, NewEntry, OnDeadLetter,
-    Queue, QueueOptions, QueueSet, QueueStatus, RequestError, Selection, WorkOptions,
+    AppendOptions, Client, Job, JobError, JobInfo, JobOutcome, JobState, NewEntry, OnDeadLetter, Queue,
+    QueueOptions, QueueSet, QueueStatus, RequestError, WorkOptions,
 };
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -53,11 +53,6 @@ impl Queues {
         arguments: &Arguments,
     ) -> Result<Value, Problem> {
         let (queue, consistency) = (client.queue(&arguments.name), arguments.consistency.into());
-        let selection = || match &arguments.indexes {
-            Some(AllOr::All) => Ok(Selection::All),
-            Some(AllOr::List(indexes)) => Ok(Selection::Indexes(indexes.clone())),
-            None => Err(Problem::usage("indexes are required")),
-        };
         match call {
             "queue_create" => Ok(
                 json!({"created": queue.create_with(arguments.required_query()?, options(arguments)).await?}),
@@ -78,13 +73,8 @@ impl Queues {
                 queue.delete().await?;
                 Ok(json!({}))
             }
-            "queue_dead_letters" => {
-                let letters: Vec<Value> =
-                    queue.dead_letters().map_ok(dead_letter_to_json).try_collect().await?;
-                Ok(json!({"dead_letters": letters}))
-            }
-            "queue_requeue" => Ok(json!({"count": queue.requeue(selection()?).await?})),
-            "queue_discard" => Ok(json!({"count": queue.discard(selection()?).await?})),
+            "queue_retry_all_dead" => Ok(json!({"count": queue.retry_all_dead().await?})),
+            "queue_cancel_all_dead" => Ok(json!({"count": queue.cancel_all_dead().await?})),
             _ => operate(call, &queue, arguments).await,
         }
     }
@@ -215,16 +205,13 @@ fn options(arguments: &Arguments) -> QueueOptions {
 }
 
 async fn operate(call: &str, queue: &Queue, arguments: &Arguments) -> Result<Value, Problem> {
-    let indexes = || match &arguments.indexes {
-        Some(AllOr::List(indexes)) => Ok(indexes),
-        _ => Err(Problem::usage("a list of indexes is required")),
-    };
+    let indexes = || arguments.indexes.as_ref().ok_or_else(|| Problem::usage("indexes are required"));
     Ok(match call {
         "queue_update" => queue.update(arguments.query()?, options(arguments)).await.map(|()| json!({}))?,
         "queue_pause" => queue.pause().await.map(|()| json!({}))?,
         "queue_resume" => queue.resume().await.map(|()| json!({}))?,
         "queue_cancel" => json!({"count": queue.cancel(indexes()?).await?}),
-        "queue_retry_now" => json!({"count": queue.retry_now(indexes()?).await?}),
+        "queue_retry" => json!({"count": queue.retry(indexes()?).await?}),
         "queue_job" => json!({"job": queue.job(arguments.index.unwrap_or(0)).await?.map(job_info_to_json)}),
         "queue_skip_expired" => queue.skip_expired().await.map(|()| json!({}))?,
         "queue_outcome" => {
@@ -248,7 +235,7 @@ async fn settle(queue: &Queue, arguments: &Arguments) -> Result<Value, Problem> 
         "ack" => queue.ack(receipts).await?,
         "release" => queue.release(receipts).await?,
         "snooze" => queue.snooze(receipts, Duration::from_millis(delay_ms.unwrap_or(0))).await?,
-        "retry" => queue.retry(receipts, delay_ms.map(Duration::from_millis), error).await?,
+        "fail" => queue.fail(receipts, delay_ms.map(Duration::from_millis), error).await?,
         "extend" => queue.extend(receipts, lease_ms.map(Duration::from_millis)).await?,
         "dead_letter" => queue.dead_letter(receipts, error).await?,
         action => return unknown_call(action),
@@ -279,10 +266,6 @@ fn job_info_to_json(job: JobInfo) -> Value {
     })
 }
 
-fn dead_letter_to_json(letter: DeadLetter) -> Value {
-    json!({"entry": entry_to_json(letter.entry), "attempts": letter.attempts, "error": letter.error})
-}
-
 fn queue_to_json(queue: QueueStatus) -> Value {
     json!({
         "name": queue.name,
@@ -291,8 +274,8 @@ fn queue_to_json(queue: QueueStatus) -> Value {
         "retrying": queue.retrying,
         "estimated": queue.estimated,
         "outcomes_from": queue.outcomes_from,
-        "rows": queue.rows,
-        "row_limit": queue.row_limit,
+        "records": queue.records,
+        "record_limit": queue.record_limit,
         "max_in_flight": queue.max_in_flight,
         "max_per_group": queue.max_per_group,
         "dead_letter_type": queue.dead_letter_type.unwrap_or_default(),

@@ -46,10 +46,9 @@ func (r *Replica[R]) retry(what string, attempt func() error) error {
 		if err == nil {
 			return nil
 		}
-		for _, fatal := range []synod.Reason{synod.ErrOtherLog, synod.ErrCompacted, synod.ErrOutOfOrder} {
-			if errors.Is(err, fatal) {
-				r.stop(err)
-			}
+		isOutOfOrder := errors.Is(err, synod.ErrInternal) && errors.Is(err, synod.ResourceIndex)
+		if isOutOfOrder || errors.Is(err, synod.ErrOtherLog) || errors.Is(err, synod.ErrCompacted) {
+			r.stop(err)
 		}
 		if err := r.stopped(); err != nil {
 			return err
@@ -215,7 +214,8 @@ func (r *Replica[R]) ensureCheckpoint(ctx context.Context) (bool, error) {
 		slog.Warn("synod: the log has no checkpoint, so retention may trim entries that replicas need", "error", rejection)
 		return false, nil
 	}
-	if !errors.Is(rejection, synod.ErrSuperseded) && !errors.Is(rejection, synod.ErrCompacted) {
+	isSuperseded := errors.Is(rejection, synod.ErrConflict) && errors.Is(rejection, synod.ResourceCheckpoint)
+	if !isSuperseded && !errors.Is(rejection, synod.ErrCompacted) {
 		return rejection == nil, rejection
 	}
 	if listed, err = r.client.Checkpoints(ctx, r.set.name, synod.Linearizable); err != nil || len(listed) > 0 {

@@ -122,7 +122,7 @@ func WithCancel(queue string, indexes ...uint64) AppendOption {
 	return func(a *appendOptions) { a.cancellations = append(a.cancellations, cancellation) }
 }
 
-// WithLock appends only while this acquisition holds its lock. Otherwise the append fails with [ErrLockLost].
+// WithLock appends only while this acquisition holds its lock. Otherwise the append fails with [ErrLeaseLost].
 func WithLock(held *HeldLock) AppendOption {
 	return func(a *appendOptions) { a.locks = append(a.locks, held) }
 }
@@ -140,7 +140,7 @@ func WithKey(key string) AppendOption {
 }
 
 // WithMintedAt sets an index that the log had when the key was created; store it with the key. It needs [WithKey]. A retry that
-// comes after the log has forgotten the key fails with [ErrKeyExpired], instead of being appended again.
+// comes after the log has forgotten the key fails with [ErrForgotten], instead of being appended again.
 func WithMintedAt(index uint64) AppendOption {
 	return func(a *appendOptions) { a.mintedAt = &index }
 }
@@ -279,13 +279,15 @@ const (
 // causes as a worker does.
 func classify(err *Error, hasAck bool) failureKind {
 	switch err.Reason {
-	case ErrConditionFailed, ErrCompacted, ErrBeyondTail, ErrLeaseLost, ErrLockLost:
+	case ErrConditionFailed, ErrCompacted, ErrBeyondTail, ErrLeaseLost:
 		if err.Outcome == ErrNotAppended {
 			return decided
 		}
-	case ErrKeyReused:
-		return reused
-	case ErrKeyExpired, ErrSequenceForgotten, ErrSessionExpired:
+	case ErrConflict:
+		if err.Resource == ResourceKey {
+			return reused
+		}
+	case ErrForgotten:
 		return forgotten
 	}
 	switch {

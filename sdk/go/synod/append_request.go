@@ -57,9 +57,9 @@ func (a *appendOptions) request(entries []NewEntry) (*synodpb.AppendRequest, *Er
 	size := proto.Size(request)
 	a.size = size + itemBytes*(len(entries)+headers+tags)
 	if len(entries) > requestEntries || headers > requestHeaders || tags > requestTags || size > requestBytes {
-		return nil, local(ErrRequestTooLarge, "the append has %d entries, %d headers, %d tags and about %d bytes; the limits "+
+		return nil, local(ErrTooLarge, "the append has %d entries, %d headers, %d tags and about %d bytes; the limits "+
 			"are %d entries, %d headers, %d tags and 1 MiB: split it",
-			len(entries), headers, tags, size, requestEntries, requestHeaders, requestTags)
+			len(entries), headers, tags, size, requestEntries, requestHeaders, requestTags).about(ResourceRequest)
 	}
 	return request, nil
 }

@@ -62,7 +62,7 @@ func (c *Client) Checkpoints(ctx context.Context, name string, consistency Consi
 		return nil, err
 	}
 	request := &synodpb.ListCheckpointsRequest{Name: name, Consistency: c.wire(consistency)}
-	response, err := retry(ctx, c, c.checkpoints.List, request)
+	response, err := retry(ctx, c, c.checkpoints.ListCheckpoints, request)
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func (c *Client) DeleteCheckpoints(ctx context.Context, name string) error {
 	if err := validText("name", name); err != nil {
 		return err
 	}
-	if _, err := retry(ctx, c, c.checkpoints.Delete, &synodpb.DeleteCheckpointsRequest{Name: name}); err != nil {
+	if _, err := retry(ctx, c, c.checkpoints.DeleteCheckpoints, &synodpb.DeleteCheckpointsRequest{Name: name}); err != nil {
 		return err
 	}
 	return nil
@@ -99,7 +99,7 @@ func (c *Client) watchProgress(ctx context.Context, length uint64) (context.Cont
 	ctx, unlink := linked(ctx, c.ctx)
 	timeout := transferTimeout + time.Duration(length/slowest)*time.Second
 	timer := time.AfterFunc(timeout, func() {
-		cancel(abort{local(ErrStalled, "no progress for %s: is a quorum of members up, with free space on their disks?", timeout)})
+		cancel(abort{local(ErrDeadline, "no progress for %s: is a quorum of members up, with free space on their disks?", timeout).about(ResourceTransfer)})
 	})
 	return ctx, &progress{timer: timer, timeout: timeout}, func() { timer.Stop(); unlink(); cancel(nil) }
 }
@@ -136,7 +136,7 @@ func (c *Client) SaveCheckpoint(ctx context.Context, name string, index uint64, 
 		if failure == nil {
 			return saved, nil
 		}
-		if failure.Reason == ErrMismatch {
+		if failure.Reason == ErrInterrupted && failure.Resource == ResourceCheckpoint {
 			damaged++
 		}
 		if damaged > mismatches {
@@ -154,14 +154,14 @@ func unreadable(err error) *Error {
 
 // send sends what the member lacks.
 func (c *Client) send(ctx context.Context, name string, wanted Checkpoint, state io.ReadSeeker, progress *progress) (Checkpoint, *Error) {
-	there, err := c.checkpoints.Resume(ctx, &synodpb.ResumeRequest{Checkpoint: wanted.wire()})
+	there, err := c.checkpoints.GetUpload(ctx, &synodpb.GetUploadRequest{Checkpoint: wanted.wire()})
 	if err != nil {
 		return Checkpoint{}, failed(err)
 	}
 	if _, err := state.Seek(int64(there.GetBytes()), io.SeekStart); err != nil {
 		return Checkpoint{}, unreadable(err)
 	}
-	stream, err := c.checkpoints.Save(ctx)
+	stream, err := c.checkpoints.SaveCheckpoint(ctx)
 	if err != nil {
 		return Checkpoint{}, failed(err)
 	}
@@ -218,12 +218,12 @@ type State struct {
 	err *Error
 }
 
-// FetchCheckpoint returns the state at an index, or [ErrNoCheckpoint]. Close it in any case. The context bounds the reading, too.
+// FetchCheckpoint returns the state at an index, or [ErrNotFound]. Close it in any case. The context bounds the reading, too.
 func (c *Client) FetchCheckpoint(ctx context.Context, name string, index uint64, consistency Consistency) (*State, error) {
 	return c.fetch(ctx, name, &index, consistency)
 }
 
-// NewestCheckpoint returns the newest state, or [ErrNoCheckpoint] if none was saved yet. Close it in any case. The context
+// NewestCheckpoint returns the newest state, or [ErrNotFound] if none was saved yet. Close it in any case. The context
 // bounds the reading, too.
 func (c *Client) NewestCheckpoint(ctx context.Context, name string, consistency Consistency) (*State, error) {
 	return c.fetch(ctx, name, nil, consistency)
@@ -252,7 +252,7 @@ func (c *Client) fetch(ctx context.Context, name string, index *uint64, consiste
 
 func (s *State) open(request *synodpb.FetchCheckpointRequest) *Error {
 	request.Name, request.Consistency = s.name, s.client.wire(s.consistency)
-	stream, err := s.client.checkpoints.Fetch(s.ctx, request)
+	stream, err := s.client.checkpoints.FetchCheckpoint(s.ctx, request)
 	if err != nil {
 		return failed(err)
 	}

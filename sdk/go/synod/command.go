@@ -174,8 +174,8 @@ func (c *command[S]) append(ctx context.Context, change Change) (Appended, error
 
 // isConflict reports whether an append may succeed after another read.
 func isConflict(err error) bool {
-	// With ErrKeyReused, a concurrent attempt of this command came first. The next lookup finds it.
-	if errors.Is(err, ErrConditionFailed) || errors.Is(err, ErrKeyReused) {
+	// If the key is in use, a concurrent attempt of this command came first. The next lookup finds it.
+	if errors.Is(err, ErrConditionFailed) || errors.Is(err, ErrConflict) && errors.Is(err, ResourceKey) {
 		return true
 	}
 	return errors.Is(err, ErrNotAppended) && errors.Is(err, ErrCompacted)

@@ -13,7 +13,7 @@ import (
 // Consumer is a durable named position in the log, the same whichever member is asked. The log is not trimmed past the
 // slowest one, so a reader that goes by its consumer's position finds every entry after it, after any restart.
 //
-// A position goes back only by [Consumer.Seek], so every request is idempotent. Remove a consumer that is no longer used:
+// A position goes back only by [Consumer.Seek], so every request is idempotent. Delete a consumer that is no longer used:
 // it holds the whole log back.
 type Consumer struct {
 	client *Client
@@ -56,7 +56,7 @@ func (c *Consumer) Register(ctx context.Context, options ...RegisterOption) (Reg
 	if expiry := request.GetExpiry().AsDuration(); expiry < 0 {
 		return Registered{}, invalid("WithExpiry must not be negative, as %v is", expiry)
 	}
-	response, err := retry(ctx, c.client, c.client.consumers.Register, request)
+	response, err := retry(ctx, c.client, c.client.consumers.RegisterConsumer, request)
 	return Registered{Index: response.GetIndex(), Created: response.GetCreated()}, err
 }
 
@@ -67,7 +67,7 @@ func (c *Consumer) Advance(ctx context.Context, index uint64) (uint64, error) {
 		return 0, err
 	}
 	request := &synodpb.AdvanceConsumerRequest{Name: c.name, Index: index}
-	response, err := retry(ctx, c.client, c.client.consumers.Advance, request)
+	response, err := retry(ctx, c.client, c.client.consumers.AdvanceConsumer, request)
 	return response.GetIndex(), err
 }
 
@@ -76,17 +76,17 @@ func (c *Consumer) Seek(ctx context.Context, index uint64) (uint64, error) {
 	if err := c.validate(); err != nil {
 		return 0, err
 	}
-	request := &synodpb.SeekConsumerRequest{Name: c.name, Index: index}
-	response, err := retry(ctx, c.client, c.client.consumers.Seek, request)
+	request := &synodpb.SeekConsumerRequest{Name: c.name, Index: &index}
+	response, err := retry(ctx, c.client, c.client.consumers.SeekConsumer, request)
 	return response.GetIndex(), err
 }
 
-// Remove forgets the consumer: the log may be trimmed past it.
-func (c *Consumer) Remove(ctx context.Context) error {
+// Delete forgets the consumer: the log may be trimmed past it.
+func (c *Consumer) Delete(ctx context.Context) error {
 	if err := c.validate(); err != nil {
 		return err
 	}
-	_, err := retry(ctx, c.client, c.client.consumers.Remove, &synodpb.RemoveConsumerRequest{Name: c.name})
+	_, err := retry(ctx, c.client, c.client.consumers.DeleteConsumer, &synodpb.DeleteConsumerRequest{Name: c.name})
 	return err
 }
 
@@ -105,13 +105,13 @@ func infoOf(wire *synodpb.Consumer) ConsumerInfo {
 	return ConsumerInfo{Name: wire.GetName(), Index: wire.GetIndex(), Lag: wire.GetLag(), Expiry: wire.GetExpiry().AsDuration()}
 }
 
-// Get returns the consumer's position, or [ErrUnknownConsumer].
+// Get returns the consumer's position, or [ErrNotFound].
 func (c *Consumer) Get(ctx context.Context, consistency Consistency) (ConsumerInfo, error) {
 	if err := cmp.Or(c.validate(), consistency.validate()); err != nil {
 		return ConsumerInfo{}, err
 	}
 	request := &synodpb.GetConsumerRequest{Name: c.name, Consistency: c.client.wire(consistency)}
-	response, err := retry(ctx, c.client, c.client.consumers.Get, request)
+	response, err := retry(ctx, c.client, c.client.consumers.GetConsumer, request)
 	return infoOf(response.GetConsumer()), err
 }
 
@@ -120,7 +120,7 @@ func (c *Client) Consumers(ctx context.Context, consistency Consistency) ([]Cons
 	if err := consistency.validate(); err != nil {
 		return nil, err
 	}
-	response, err := retry(ctx, c, c.consumers.List, &synodpb.ListConsumersRequest{Consistency: c.wire(consistency)})
+	response, err := retry(ctx, c, c.consumers.ListConsumers, &synodpb.ListConsumersRequest{Consistency: c.wire(consistency)})
 	if err != nil {
 		return nil, err
 	}

@@ -17,12 +17,14 @@ import (
 	"synod.dev/sdk/go/synodpb"
 )
 
-// Error is the error of every failed request. errors.Is compares it with a [Reason], an [Outcome] and
+// Error is the error of every failed request. errors.Is compares it with a [Reason], a [Resource], an [Outcome] and
 // [ErrInvalidArgument], and with context.Canceled and context.DeadlineExceeded if the context ended the request, or
 // would have before the next retry.
 type Error struct {
 	// Reason says why, for programs. It is empty for an invalid argument.
 	Reason Reason
+	// Resource says what the failure is about. It is empty if the reason says enough.
+	Resource Resource
 	// Message says why and what to do, for people.
 	Message string
 	// Outcome says what is known of an append. It is empty for other requests.
@@ -33,7 +35,7 @@ type Error struct {
 	Tail uint64
 	// FirstIndex is the first index that can still be read, for ErrCompacted.
 	FirstIndex uint64
-	// Checkpoint is the index of the newest checkpoint, for ErrSuperseded, and for ErrCompacted if there is one.
+	// Checkpoint is the index of the newest checkpoint, for ErrConflict, and for ErrCompacted if there is one.
 	Checkpoint uint64
 	// Conflict is the index of an entry that matches the condition, for ErrConditionFailed; 0 if there is none, but the
 	// stream never had the expected version.
@@ -47,6 +49,9 @@ type Error struct {
 
 func (e *Error) Error() string {
 	text := fmt.Sprintf("%s (%s)", e.Message, e.Reason)
+	if e.Resource != "" {
+		text = fmt.Sprintf("%s (%s/%s)", e.Message, e.Reason, e.Resource)
+	}
 	switch {
 	case e.cause == ErrInvalidArgument:
 		return "synod: invalid argument: " + e.Message
@@ -58,15 +63,17 @@ func (e *Error) Error() string {
 	return "synod: " + text
 }
 
-// Is compares the error with a Reason or an Outcome.
+// Is compares the error with a Reason, a Resource or an Outcome.
 func (e *Error) Is(target error) bool {
 	switch target := target.(type) {
 	case Reason:
 		return e.Reason == target
+	case Resource:
+		return e.Resource == target && target != ""
 	case Outcome:
 		return e.Outcome == target && target != ""
 	}
-	return target == context.DeadlineExceeded && e.Reason == ErrDeadline
+	return target == context.DeadlineExceeded && e.Reason == ErrDeadline && e.Resource != ResourceTransfer
 }
 
 // Unwrap returns the context's error if that ended the request, and the system's if the state of a checkpoint could not be
@@ -98,6 +105,9 @@ func fromFailure(failure *synodpb.Failure) *Error {
 			err.Metadata[name] = strconv.FormatUint(*value, 10)
 		}
 	}
+	if failure.GetResource() != synodpb.Resource_RESOURCE_UNSPECIFIED {
+		err.Resource = Resource(strings.TrimPrefix(failure.GetResource().String(), "RESOURCE_"))
+	}
 	if failure.GetOutcome() != synodpb.Outcome_OUTCOME_UNSPECIFIED {
 		err.Outcome = Outcome(strings.TrimPrefix(failure.GetOutcome().String(), "OUTCOME_"))
 		err.Metadata["outcome"] = string(err.Outcome)
@@ -116,9 +126,9 @@ func local(reason Reason, format string, args ...any) *Error {
 		err.code = codes.Unavailable
 	case ErrDeadline:
 		err.code = codes.DeadlineExceeded
-	case ErrBackpressure, ErrRequestTooLarge:
+	case ErrBackpressure, ErrTooLarge:
 		err.code = codes.ResourceExhausted
-	case ErrOutOfOrder, ErrDamaged:
+	case ErrDamaged:
 		err.code = codes.DataLoss
 	default:
 		err.code = codes.Internal
@@ -129,7 +139,7 @@ func local(reason Reason, format string, args ...any) *Error {
 func closed() *Error { return local(ErrClosed, "the client is closed: create a new one") }
 
 func outOfOrder(got, due uint64) *Error {
-	return local(ErrOutOfOrder, "the member sent entry %d instead of %d", got, due)
+	return local(ErrInternal, "the member sent entry %d instead of %d", got, due).about(ResourceIndex)
 }
 
 // dialError matches what gRPC puts around the cause of a failed connection.
@@ -167,6 +177,13 @@ func (e *Error) with(outcome Outcome) *Error {
 	return &other
 }
 
+// about returns a copy that has a resource.
+func (e *Error) about(resource Resource) *Error {
+	other := *e
+	other.Resource = resource
+	return &other
+}
+
 // because returns a copy that unwraps to cause.
 func (e *Error) because(cause error) *Error {
 	other := *e
@@ -195,7 +212,7 @@ func (e *Error) endsAppends() bool {
 // after returns the error to report when e follows previous, which may be nil. A proxy that is still dialing says nothing;
 // the cause of its previous failure says more.
 func (e *Error) after(previous *Error) *Error {
-	if e.Reason == ErrDeadline && previous != nil && previous.Reason == ErrUnreachable {
+	if e.Reason == ErrDeadline && previous != nil && previous.Reason == ErrUnavailable && previous.Resource == ResourceConnection {
 		return previous
 	}
 	return e

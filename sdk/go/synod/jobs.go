@@ -7,8 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"synod.dev/sdk/go/synodpb"
 )
 
@@ -22,7 +20,7 @@ const (
 	JobLeased    JobState = "leased"    // its worker
 	JobRetrying  JobState = "retrying"  // the end of its backoff
 	JobBlocked   JobState = "blocked"   // an earlier job of its group
-	JobDead      JobState = "dead"      // a requeue: it is a dead letter
+	JobDead      JobState = "dead"      // a retry: it is a dead letter
 )
 
 const jobStatePrefix = "JOB_STATE_"
@@ -66,7 +64,7 @@ func (q *Queue) Jobs(ctx context.Context, options ListJobsOptions) ([]JobInfo, e
 	if state == 0 && options.State != "" {
 		return nil, invalid("State must be a JobState constant, not %q", options.State)
 	}
-	request := &synodpb.ListJobsRequest{Name: q.name, State: state, After: options.After, Consistency: q.client.wire(options.Consistency)}
+	request := &synodpb.ListJobsRequest{Queue: q.name, State: state, After: options.After, Consistency: q.client.wire(options.Consistency)}
 	request.Stream = options.Stream
 	misuse := cmp.Or(options.Consistency.validate(), validText("Stream", options.Stream))
 	var jobs []JobInfo
@@ -87,7 +85,7 @@ func (q *Queue) Jobs(ctx context.Context, options ListJobsOptions) ([]JobInfo, e
 
 // Job returns the job at an index; nil if it has finished or was cancelled, or if the entry is no job of this queue.
 func (q *Queue) Job(ctx context.Context, index uint64, consistency Consistency) (*JobInfo, error) {
-	request := &synodpb.GetJobRequest{Name: q.name, Index: index, Consistency: q.client.wire(consistency)}
+	request := &synodpb.GetJobRequest{Queue: q.name, Index: index, Consistency: q.client.wire(consistency)}
 	response, err := queueRequest(ctx, q, consistency.validate(), q.client.queues.GetJob, request)
 	if response.GetJob() == nil {
 		return nil, err
@@ -101,14 +99,14 @@ type JobOutcome string
 // The outcomes of a job.
 const (
 	JobOutcomeDone      JobOutcome = "done"      // a worker has acknowledged it
-	JobOutcomeDead      JobOutcome = "dead"      // it is a dead letter, or was discarded as one
+	JobOutcomeDead      JobOutcome = "dead"      // it is a dead letter, or was removed together with all dead letters
 	JobOutcomeCancelled JobOutcome = "cancelled" // by a request, or by the deletion of its stream
 	JobOutcomeUnknown   JobOutcome = "unknown"   // it is before the queue's OutcomesFrom, or its entry is gone
 )
 
 // Outcome returns how the job at an index has ended; "" if it is unfinished, or if the entry is no job of this queue.
 func (q *Queue) Outcome(ctx context.Context, index uint64, consistency Consistency) (JobOutcome, error) {
-	request := &synodpb.GetJobRequest{Name: q.name, Index: index, Consistency: q.client.wire(consistency)}
+	request := &synodpb.GetJobRequest{Queue: q.name, Index: index, Consistency: q.client.wire(consistency)}
 	response, err := queueRequest(ctx, q, consistency.validate(), q.client.queues.GetJob, request)
 	switch response.GetOutcome() {
 	case synodpb.JobOutcome_JOB_OUTCOME_UNSPECIFIED:
@@ -123,24 +121,34 @@ func (q *Queue) Outcome(ctx context.Context, index uint64, consistency Consisten
 	return JobOutcomeUnknown, nil
 }
 
-type jobsRPC = func(context.Context, *synodpb.JobsRequest, ...grpc.CallOption) (*synodpb.JobsResponse, error)
-
-func (q *Queue) changeJobs(ctx context.Context, rpc jobsRPC, indexes []uint64) (int, error) {
+// Cancel cancels the unfinished jobs and dead letters at up to 1,000 indexes. A running job loses its lease, which its
+// handler learns at the next extension. It returns the number that the last attempt of this request changed.
+func (q *Queue) Cancel(ctx context.Context, indexes ...uint64) (int, error) {
 	if len(indexes) == 0 {
 		return 0, nil
 	}
-	response, err := queueRequest(ctx, q, nil, rpc, &synodpb.JobsRequest{Name: q.name, Indexes: indexes})
+	response, err := queueRequest(ctx, q, nil, q.client.queues.CancelJobs, &synodpb.CancelJobsRequest{Queue: q.name, Indexes: indexes})
 	return int(response.GetCount()), err
 }
 
-// Cancel cancels the unfinished jobs and dead letters at up to 1,000 indexes. A running job loses its lease, which its
-// handler learns at the next extension. It returns their number, as [Queue.Requeue] does.
-func (q *Queue) Cancel(ctx context.Context, indexes ...uint64) (int, error) {
-	return q.changeJobs(ctx, q.client.queues.Cancel, indexes)
+// CancelAllDead removes all dead letters, so that they no longer hold back trimming, and returns their number.
+func (q *Queue) CancelAllDead(ctx context.Context) (int, error) {
+	response, err := queueRequest(ctx, q, nil, q.client.queues.CancelJobs, &synodpb.CancelJobsRequest{Queue: q.name, AllDead: true})
+	return int(response.GetCount()), err
 }
 
-// RetryNow ends the wait of the scheduled, retrying and dead jobs at up to 1,000 indexes. It returns their number, as
-// [Queue.Requeue] does.
-func (q *Queue) RetryNow(ctx context.Context, indexes ...uint64) (int, error) {
-	return q.changeJobs(ctx, q.client.queues.RetryNow, indexes)
+// Retry makes the scheduled, retrying and dead jobs at up to 1,000 indexes available now. A dead one starts again with no
+// attempts counted. It returns their number, as [Queue.Cancel] does.
+func (q *Queue) Retry(ctx context.Context, indexes ...uint64) (int, error) {
+	if len(indexes) == 0 {
+		return 0, nil
+	}
+	response, err := queueRequest(ctx, q, nil, q.client.queues.RetryJobs, &synodpb.RetryJobsRequest{Queue: q.name, Indexes: indexes})
+	return int(response.GetCount()), err
+}
+
+// RetryAllDead is [Queue.Retry] for all dead letters.
+func (q *Queue) RetryAllDead(ctx context.Context) (int, error) {
+	response, err := queueRequest(ctx, q, nil, q.client.queues.RetryJobs, &synodpb.RetryJobsRequest{Queue: q.name, AllDead: true})
+	return int(response.GetCount()), err
 }

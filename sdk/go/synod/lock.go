@@ -94,7 +94,7 @@ func (l *Lock) acquire(ctx context.Context, end time.Time, options []LockOption)
 	if err != nil {
 		// The request may have taken effect. If this fails too, the TTL undoes it.
 		abandon := &synodpb.ReleaseLockRequest{Name: l.name, Holder: request.Holder}
-		l.client.spawn(func() { _, _ = retry(context.Background(), l.client, l.client.locks.Release, abandon) })
+		l.client.spawn(func() { _, _ = retry(context.Background(), l.client, l.client.locks.ReleaseLock, abandon) })
 	}
 	return held, err
 }
@@ -107,7 +107,7 @@ func (l *Lock) poll(ctx context.Context, end time.Time, request *synodpb.Acquire
 			round = max(end.Sub(sentAt), 0)
 		}
 		request.Wait = durationpb.New(round)
-		response, err := retry(ctx, l.client, l.client.locks.Acquire, request)
+		response, err := retry(ctx, l.client, l.client.locks.AcquireLock, request)
 		lock, start := lockInfoOf(response.GetLock()), sentAt.Add(response.GetWaited().AsDuration())
 		switch {
 		case err != nil:
@@ -148,7 +148,7 @@ func (l *Lock) hold(ctx context.Context, lock LockInfo, start time.Time) (*HeldL
 
 // renew runs until the lock is released, lost or about to expire. The TTL began no earlier than start.
 func (h *HeldLock) renew(lock LockInfo, start time.Time) {
-	defer h.cancel(ErrLockLost)
+	defer h.cancel(local(ErrLeaseLost, "the lock could not be renewed").about(ResourceLock))
 	ctx, unlink := linked(h.ctx, h.client.ctx)
 	defer unlink()
 	request := &synodpb.RenewLockRequest{Name: lock.Name, Token: lock.Token}
@@ -159,7 +159,7 @@ func (h *HeldLock) renew(lock LockInfo, start time.Time) {
 		}
 		sentAt := time.Now()
 		attempt, cancel := context.WithTimeout(ctx, min(time.Until(deadline), attemptTimeout))
-		_, err := h.client.locks.Renew(attempt, request)
+		_, err := h.client.locks.RenewLock(attempt, request)
 		cancel()
 		switch {
 		case err == nil:
@@ -173,7 +173,7 @@ func (h *HeldLock) renew(lock LockInfo, start time.Time) {
 }
 
 // Context returns a context that ends before the lock can pass to another client; the work must then stop. Its cause is
-// [ErrLockLost] if the lock could not be renewed or the client was closed, and context.Canceled after Release.
+// [ErrLeaseLost] if the lock could not be renewed or the client was closed, and context.Canceled after Release.
 func (h *HeldLock) Context() context.Context { return h.ctx }
 
 // Release stops the renewals, and passes the lock on. It succeeds if the lock is already lost or released. If it fails,
@@ -183,14 +183,14 @@ func (h *HeldLock) Release(ctx context.Context) error {
 		return err
 	}
 	h.cancel(nil)
-	_, err := retry(ctx, h.client, h.client.locks.Release, &synodpb.ReleaseLockRequest{Name: h.Name, Token: h.Token})
+	_, err := retry(ctx, h.client, h.client.locks.ReleaseLock, &synodpb.ReleaseLockRequest{Name: h.Name, Token: h.Token})
 	return err
 }
 
 // Get returns the lock's state.
 func (l *Lock) Get(ctx context.Context, consistency Consistency) (LockInfo, error) {
 	request := &synodpb.GetLockRequest{Name: l.name, Consistency: l.client.wire(consistency)}
-	response, err := retryIfValid(ctx, l.client, cmp.Or(l.validate(), consistency.validate()), l.client.locks.Get, request)
+	response, err := retryIfValid(ctx, l.client, cmp.Or(l.validate(), consistency.validate()), l.client.locks.GetLock, request)
 	return lockInfoOf(response.GetLock()), err
 }
 
@@ -198,7 +198,7 @@ func (l *Lock) Get(ctx context.Context, consistency Consistency) (LockInfo, erro
 // and may miss holders. An error is the last element.
 func (l *Lock) Watch(ctx context.Context) iter.Seq2[LockInfo, error] {
 	open := func(ctx context.Context) iter.Seq2[*synodpb.WatchLockResponse, *Error] {
-		return messages(ctx, l.client.locks.Watch, &synodpb.WatchLockRequest{Name: l.name})
+		return messages(ctx, l.client.locks.WatchLock, &synodpb.WatchLockRequest{Name: l.name})
 	}
 	return func(yield func(LockInfo, error) bool) {
 		var last *LockInfo
@@ -237,7 +237,7 @@ func (c *Client) LocksWithPrefix(ctx context.Context, prefix string, consistency
 	request := &synodpb.ListLocksRequest{Prefix: prefix, Consistency: c.wire(consistency)}
 	var locks []LockInfo
 	for {
-		page, err := retryIfValid(ctx, c, consistency.validate(), c.locks.List, request)
+		page, err := retryIfValid(ctx, c, consistency.validate(), c.locks.ListLocks, request)
 		if err != nil {
 			return nil, err
 		}

@@ -37,8 +37,8 @@ func (u LockUpdate) ApplyTo(holders map[string]LockInfo) {
 // WatchLocks iterates over updates of the locks whose names begin with prefix, until the context ends: all holders, then
 // each arrival and end. Whenever changes may have been missed, it has all holders again. An error is the last element.
 func (c *Client) WatchLocks(ctx context.Context, prefix string) iter.Seq2[LockUpdate, error] {
-	open := func(ctx context.Context) iter.Seq2[*synodpb.WatchLockPrefixResponse, *Error] {
-		return messages(ctx, c.locks.WatchPrefix, &synodpb.WatchLockPrefixRequest{Prefix: prefix})
+	open := func(ctx context.Context) iter.Seq2[*synodpb.WatchLocksResponse, *Error] {
+		return messages(ctx, c.locks.WatchLocks, &synodpb.WatchLocksRequest{Prefix: prefix})
 	}
 	return func(yield func(LockUpdate, error) bool) {
 		watcher := prefixWatcher{yield: yield}
@@ -58,7 +58,7 @@ type prefixWatcher struct {
 	isCurrent bool
 }
 
-func (w *prefixWatcher) receive(message *synodpb.WatchLockPrefixResponse) bool {
+func (w *prefixWatcher) receive(message *synodpb.WatchLocksResponse) bool {
 	var update LockUpdate
 	for _, change := range message.GetChanges() {
 		lock := lockInfoOf(change.GetLock())

@@ -255,7 +255,7 @@ func (o *ordered) failed(sequence uint64, err *Error, left bool, now time.Time) 
 		case decided, reused:
 			return o.settle(slot, Appended{}, err.with(ErrNotAppended))
 		case forgotten:
-			if err.Reason != ErrSessionExpired {
+			if err.Resource != ResourceSession {
 				return o.settle(slot, Appended{}, err.with(ErrOutcomeUnknown))
 			}
 			o.expired = true
@@ -367,7 +367,7 @@ func (o *ordered) drained(hint time.Duration) next {
 	o.session = 0
 	err := o.last
 	if err == nil {
-		err = local(ErrSessionExpired, "the session has expired")
+		err = local(ErrForgotten, "the session has expired").about(ResourceSession)
 	}
 	for _, slot := range o.slots {
 		if slot.maybe {

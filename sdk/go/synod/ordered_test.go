@@ -53,19 +53,19 @@ func (m *model) apply(request *synodpb.AppendRequest) (Appended, *Error) {
 	call := request.GetSession()
 	session := m.sessions[call.GetSession()]
 	if session == nil {
-		return Appended{}, rejection(ErrSessionExpired, codes.FailedPrecondition, ErrOutcomeUnknown)
+		return Appended{}, rejection(ErrForgotten, codes.FailedPrecondition, ErrOutcomeUnknown).about(ResourceSession)
 	}
 	if known, ok := session.rows[call.Sequence]; ok {
 		samePayload := func(a, b *synodpb.NewEntry) bool { return slices.Equal(a.Payload, b.Payload) }
 		if !slices.EqualFunc(known.request.Entries, request.Entries, samePayload) ||
 			known.request.GetCondition().GetAfter() != request.GetCondition().GetAfter() {
-			return Appended{}, rejection(ErrKeyReused, codes.AlreadyExists, ErrNotAppended)
+			return Appended{}, rejection(ErrConflict, codes.AlreadyExists, ErrNotAppended).about(ResourceKey)
 		}
 		known.appended.Duplicate = true
 		return known.appended, known.err
 	}
 	if call.Sequence <= session.acknowledged {
-		return Appended{}, rejection(ErrSequenceForgotten, codes.FailedPrecondition, ErrOutcomeUnknown)
+		return Appended{}, rejection(ErrForgotten, codes.FailedPrecondition, ErrOutcomeUnknown).about(ResourceSequence)
 	}
 	if call.Sequence != session.last+1 {
 		gap := rejection(ErrSequenceGap, codes.FailedPrecondition, ErrNotAppended)
@@ -73,7 +73,7 @@ func (m *model) apply(request *synodpb.AppendRequest) (Appended, *Error) {
 		return Appended{}, gap
 	}
 	if slices.ContainsFunc(request.Entries, func(entry *synodpb.NewEntry) bool { return string(entry.Payload) == oversized }) {
-		return Appended{}, rejection(ErrEntryTooLarge, codes.ResourceExhausted, ErrNotAppended)
+		return Appended{}, rejection(ErrTooLarge, codes.ResourceExhausted, ErrNotAppended).about(ResourceEntry)
 	}
 	session.last = call.Sequence
 	session.acknowledged = max(session.acknowledged, call.Acknowledged)
@@ -420,7 +420,7 @@ func TestARejectedAppendFailsAlone(t *testing.T) {
 	world.heal()
 	world.check()
 	for at, caller := range world.callers {
-		if _, err := caller.Wait(); (at == 1 && !errors.Is(err, ErrEntryTooLarge)) || (at != 1 && err != nil) {
+		if _, err := caller.Wait(); (at == 1 && !errors.Is(err, ErrTooLarge)) || (at != 1 && err != nil) {
 			t.Errorf("append %d ended with %v", at, err)
 		}
 	}

@@ -22,7 +22,7 @@ const (
 )
 
 // Queue is a work queue. Each entry that matches its query is a job, which is delivered at least once. The log is not
-// trimmed past an unfinished job or a dead letter. If the queue does not exist, requests fail with [ErrUnknownQueue].
+// trimmed past an unfinished job or a dead letter. If the queue does not exist, requests fail with [ErrNotFound].
 type Queue struct {
 	client *Client
 	name   string
@@ -77,7 +77,7 @@ type OnDeadLetter int32
 const (
 	// DeadLetterContinue, the default, runs the group's next job.
 	DeadLetterContinue = OnDeadLetter(synodpb.OnDeadLetter_ON_DEAD_LETTER_CONTINUE)
-	// DeadLetterBlock waits until the dead letter is requeued, discarded or cancelled.
+	// DeadLetterBlock waits until the dead letter is retried or cancelled.
 	DeadLetterBlock = OnDeadLetter(synodpb.OnDeadLetter_ON_DEAD_LETTER_BLOCK)
 )
 
@@ -91,6 +91,7 @@ func (c QueueConfig) encode(withQuery bool) (wire *synodpb.QueueConfig, misuse *
 	}
 	if withQuery {
 		wire.Query, misuse = c.Query.encode("Query")
+		wire.AllEntries = len(wire.Query.GetItems()) == 0
 	}
 	return wire, cmp.Or(misuse, validText("OrderBy", c.OrderBy), validText("DeadLetterType", wire.GetDeadLetterType()),
 		validDuration("Lease", c.Lease),
@@ -122,12 +123,12 @@ func optionalDuration(span time.Duration) *durationpb.Duration {
 }
 
 // Create creates the queue, or sets the given options, and reports whether this request created it. It fails with
-// [ErrQueueExists] if the queue has another OrderBy, or if Query is none of its last eight.
+// [ErrConflict] if the queue has another OrderBy, or if Query is none of its last eight.
 func (q *Queue) Create(ctx context.Context, config QueueConfig, options ...CreateOption) (created bool, err error) {
 	wire, misuse := config.encode(true)
 	request := &synodpb.CreateQueueRequest{Name: q.name, Config: wire}
 	misuse = cmp.Or(misuse, applyOptions(request, options))
-	response, err := queueRequest(ctx, q, misuse, q.client.queues.Create, request)
+	response, err := queueRequest(ctx, q, misuse, q.client.queues.CreateQueue, request)
 	return response.GetCreated(), err
 }
 
@@ -140,14 +141,14 @@ func (q *Queue) Update(ctx context.Context, config QueueConfig, options ...Creat
 	var position synodpb.CreateQueueRequest
 	misuse = cmp.Or(misuse, applyOptions(&position, options))
 	request := &synodpb.UpdateQueueRequest{Name: q.name, Config: wire, After: position.After}
-	_, err := queueRequest(ctx, q, misuse, q.client.queues.Update, request)
+	_, err := queueRequest(ctx, q, misuse, q.client.queues.UpdateQueue, request)
 	return err
 }
 
 // SkipExpired lets a queue that has exceeded its grant's retention hold continue with the jobs that are left.
 func (q *Queue) SkipExpired(ctx context.Context) error {
 	request := &synodpb.UpdateQueueRequest{Name: q.name, SkipExpired: true}
-	_, err := queueRequest(ctx, q, nil, q.client.queues.Update, request)
+	_, err := queueRequest(ctx, q, nil, q.client.queues.UpdateQueue, request)
 	return err
 }
 
@@ -158,7 +159,7 @@ func (q *Queue) Pause(ctx context.Context) error { return q.setPaused(ctx, true)
 func (q *Queue) Resume(ctx context.Context) error { return q.setPaused(ctx, false) }
 
 func (q *Queue) setPaused(ctx context.Context, paused bool) error {
-	_, err := queueRequest(ctx, q, nil, q.client.queues.Update, &synodpb.UpdateQueueRequest{Name: q.name, Paused: &paused})
+	_, err := queueRequest(ctx, q, nil, q.client.queues.UpdateQueue, &synodpb.UpdateQueueRequest{Name: q.name, Paused: &paused})
 	return err
 }
 
@@ -201,7 +202,7 @@ func (q *Queue) settle(ctx context.Context, request *synodpb.SettleRequest, misu
 		return nil, nil
 	}
 	receipts, invalidReceipt := receiptsOf(jobs)
-	request.Name, request.Receipts = q.name, receipts
+	request.Queue, request.Receipts = q.name, receipts
 	response, err := queueRequest(ctx, q, cmp.Or(misuse, invalidReceipt), q.client.queues.Settle, request)
 	return response.GetLost(), err
 }
@@ -218,16 +219,16 @@ func (q *Queue) Ack(ctx context.Context, jobs ...Job) (lost []string, err error)
 	return q.settle(ctx, &synodpb.SettleRequest{Action: action}, nil, jobs)
 }
 
-// Retry makes jobs available again after the queue's backoff. A job that has used its attempts becomes a dead letter, with
-// the first 256 bytes of cause.
-func (q *Queue) Retry(ctx context.Context, cause string, jobs ...Job) (lost []string, err error) {
-	action := &synodpb.SettleRequest_Retry_{Retry: &synodpb.SettleRequest_Retry{Error: errorText(cause)}}
+// Fail fails the attempts. The jobs are available again after the queue's backoff. A job that has used its attempts becomes
+// a dead letter, with the first 256 bytes of cause.
+func (q *Queue) Fail(ctx context.Context, cause string, jobs ...Job) (lost []string, err error) {
+	action := &synodpb.SettleRequest_Fail_{Fail: &synodpb.SettleRequest_Fail{Error: errorText(cause)}}
 	return q.settle(ctx, &synodpb.SettleRequest{Action: action}, nil, jobs)
 }
 
-// RetryAfter is [Queue.Retry] with a delay of up to 24 h in place of the backoff.
-func (q *Queue) RetryAfter(ctx context.Context, delay time.Duration, cause string, jobs ...Job) (lost []string, err error) {
-	action := &synodpb.SettleRequest_Retry_{Retry: &synodpb.SettleRequest_Retry{Delay: durationpb.New(delay), Error: errorText(cause)}}
+// FailAfter is [Queue.Fail] with a delay of up to 24 h in place of the backoff.
+func (q *Queue) FailAfter(ctx context.Context, delay time.Duration, cause string, jobs ...Job) (lost []string, err error) {
+	action := &synodpb.SettleRequest_Fail_{Fail: &synodpb.SettleRequest_Fail{Delay: durationpb.New(delay), Error: errorText(cause)}}
 	return q.settle(ctx, &synodpb.SettleRequest{Action: action}, validDuration("delay", delay), jobs)
 }
 
@@ -249,7 +250,7 @@ func (q *Queue) Snooze(ctx context.Context, delay time.Duration, jobs ...Job) (l
 
 // DeadLetter turns jobs into dead letters, with the first 256 bytes of cause.
 func (q *Queue) DeadLetter(ctx context.Context, cause string, jobs ...Job) (lost []string, err error) {
-	action := &synodpb.SettleRequest_DeadLetter{DeadLetter: &synodpb.SettleRequest_Reject{Error: errorText(cause)}}
+	action := &synodpb.SettleRequest_DeadLetter_{DeadLetter: &synodpb.SettleRequest_DeadLetter{Error: errorText(cause)}}
 	return q.settle(ctx, &synodpb.SettleRequest{Action: action}, nil, jobs)
 }
 
@@ -281,17 +282,16 @@ type QueueInfo struct {
 	Estimated bool
 	// OutcomesFrom is the index before which the outcomes of jobs are unknown.
 	OutcomesFrom uint64
-	// Rows is the number of rows of replicated state that it uses. At RowLimit it takes no new jobs.
-	Rows, RowLimit uint32
+	// Records is the number of records of replicated state that it uses. At RecordLimit it takes no new jobs.
+	Records, RecordLimit uint32
 }
 
 func queueInfoOf(wire *synodpb.Queue) QueueInfo {
 	config := wire.GetConfig()
 	return QueueInfo{
 		Name: wire.GetName(), Backlog: wire.GetBacklog(), Leased: wire.GetLeased(),
-		// Members of every version set the field's former name.
-		Retrying:  wire.GetDelayed(),
-		Estimated: wire.GetEstimated(), OutcomesFrom: wire.GetOutcomesFrom(), Rows: wire.GetRows(), RowLimit: wire.GetRowLimit(),
+		Retrying:  wire.GetRetrying(),
+		Estimated: wire.GetEstimated(), OutcomesFrom: wire.GetOutcomesFrom(), Records: wire.GetRecords(), RecordLimit: wire.GetRecordLimit(),
 		DeadLetters: wire.GetDeadLetters(), Acknowledged: wire.GetAcknowledged(), Scanned: wire.GetScanned(),
 		OldestIndex: wire.GetOldestIndex(), OldestTime: timeOf(wire.GetOldestTime()), Stalled: wire.GetStalled(),
 		Paused: wire.GetPaused(), Scheduled: wire.GetScheduled(), Cancelled: wire.GetCancelled(),
@@ -309,7 +309,7 @@ func queueInfoOf(wire *synodpb.Queue) QueueInfo {
 // Get returns the queue's configuration and state.
 func (q *Queue) Get(ctx context.Context, consistency Consistency) (QueueInfo, error) {
 	request := &synodpb.GetQueueRequest{Name: q.name, Consistency: q.client.wire(consistency)}
-	response, err := queueRequest(ctx, q, consistency.validate(), q.client.queues.Get, request)
+	response, err := queueRequest(ctx, q, consistency.validate(), q.client.queues.GetQueue, request)
 	if err != nil {
 		return QueueInfo{}, err
 	}
@@ -319,7 +319,7 @@ func (q *Queue) Get(ctx context.Context, consistency Consistency) (QueueInfo, er
 // Queues returns all queues and their states, by name.
 func (c *Client) Queues(ctx context.Context, consistency Consistency) ([]QueueInfo, error) {
 	request := &synodpb.ListQueuesRequest{Consistency: c.wire(consistency)}
-	response, err := queueRequest(ctx, c.Queue(""), consistency.validate(), c.queues.List, request)
+	response, err := queueRequest(ctx, c.Queue(""), consistency.validate(), c.queues.ListQueues, request)
 	var list []QueueInfo
 	for _, wire := range response.GetQueues() {
 		list = append(list, queueInfoOf(wire))
@@ -329,65 +329,6 @@ func (c *Client) Queues(ctx context.Context, consistency Consistency) ([]QueueIn
 
 // Delete deletes the queue with its dead letters, if it exists. The entries stay in the log.
 func (q *Queue) Delete(ctx context.Context) error {
-	_, err := queueRequest(ctx, q, nil, q.client.queues.Delete, &synodpb.DeleteQueueRequest{Name: q.name})
+	_, err := queueRequest(ctx, q, nil, q.client.queues.DeleteQueue, &synodpb.DeleteQueueRequest{Name: q.name})
 	return err
-}
-
-// DeadLetter is a job that failed permanently.
-type DeadLetter struct {
-	Entry Entry
-	// Attempts is the number of times it was delivered.
-	Attempts uint32
-	// Error is the last error.
-	Error string
-}
-
-// DeadLetters returns all dead letters, oldest first.
-func (q *Queue) DeadLetters(ctx context.Context, consistency Consistency) ([]DeadLetter, error) {
-	request := &synodpb.ListDeadLettersRequest{Name: q.name, Limit: requestJobs, Consistency: q.client.wire(consistency)}
-	var letters []DeadLetter
-	for {
-		page, err := queueRequest(ctx, q, consistency.validate(), q.client.queues.ListDeadLetters, request)
-		if err != nil {
-			return nil, err
-		}
-		if len(page.GetDeadLetters()) == 0 {
-			return letters, nil
-		}
-		for _, wire := range page.GetDeadLetters() {
-			letters = append(letters, DeadLetter{Entry: entryOf(wire.GetEntry()), Attempts: wire.GetAttempts(), Error: wire.GetError()})
-			request.After = wire.GetEntry().GetIndex()
-		}
-	}
-}
-
-type deadLettersRPC = func(context.Context, *synodpb.DeadLettersRequest, ...grpc.CallOption) (*synodpb.DeadLettersResponse, error)
-
-func (q *Queue) selectDeadLetters(ctx context.Context, rpc deadLettersRPC, all bool, indexes []uint64) (int, error) {
-	if !all && len(indexes) == 0 {
-		return 0, nil
-	}
-	response, err := queueRequest(ctx, q, nil, rpc, &synodpb.DeadLettersRequest{Name: q.name, Indexes: indexes, All: all})
-	return int(response.GetCount()), err
-}
-
-// Requeue turns the dead letters at up to 1,000 indexes back into jobs, with no attempts counted. It returns their number;
-// after a retry, that of the last attempt.
-func (q *Queue) Requeue(ctx context.Context, indexes ...uint64) (int, error) {
-	return q.selectDeadLetters(ctx, q.client.queues.Requeue, false, indexes)
-}
-
-// RequeueAll is [Queue.Requeue] for all dead letters.
-func (q *Queue) RequeueAll(ctx context.Context) (int, error) {
-	return q.selectDeadLetters(ctx, q.client.queues.Requeue, true, nil)
-}
-
-// Discard removes the dead letters at up to 1,000 indexes. It returns their number, as [Queue.Requeue] does.
-func (q *Queue) Discard(ctx context.Context, indexes ...uint64) (int, error) {
-	return q.selectDeadLetters(ctx, q.client.queues.Discard, false, indexes)
-}
-
-// DiscardAll is [Queue.Discard] for all dead letters.
-func (q *Queue) DiscardAll(ctx context.Context) (int, error) {
-	return q.selectDeadLetters(ctx, q.client.queues.Discard, true, nil)
 }

@@ -50,13 +50,12 @@ func (s *QueueSet) validate() *Error {
 }
 
 func (s *QueueSet) claimRequest(limit int, wait time.Duration) *synodpb.ClaimRequest {
-	request := &synodpb.ClaimRequest{Max: uint32(limit), Wait: durationpb.New(wait), Worker: workerName()}
-	if len(s.names) == 1 {
-		request.Name = s.names[0]
+	request := &synodpb.ClaimRequest{Queues: s.names, Max: uint32(limit), Wait: durationpb.New(wait), Worker: workerName()}
+	if s.weights == nil {
 		return request
 	}
 	for _, name := range s.names {
-		request.Queues = append(request.Queues, &synodpb.ClaimSource{Name: name, Weight: s.weights[name]})
+		request.Weights = append(request.Weights, s.weights[name])
 	}
 	return request
 }

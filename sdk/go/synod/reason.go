@@ -14,62 +14,23 @@ func (r Reason) Error() string { return string(r) }
 const (
 	ErrNoLeader Reason = "NO_LEADER"
 	// ErrUndecided is one of the reasons for the outcome [ErrOutcomeUnknown]: test for that one.
-	ErrUndecided          Reason = "OUTCOME_UNKNOWN"
-	ErrDeadline           Reason = "DEADLINE"
-	ErrStopping           Reason = "STOPPING"
-	ErrBehind             Reason = "BEHIND"
-	ErrSessionExpired     Reason = "SESSION_EXPIRED"
-	ErrSequenceGap        Reason = "SEQUENCE_GAP"
-	ErrSequenceForgotten  Reason = "SEQUENCE_FORGOTTEN"
-	ErrKeyExpired         Reason = "KEY_EXPIRED"
-	ErrKeyReused          Reason = "KEY_REUSED"
-	ErrTooManySessions    Reason = "TOO_MANY_SESSIONS"
-	ErrNotActive          Reason = "NOT_ACTIVE"
-	ErrCompacted          Reason = "COMPACTED"
-	ErrBeyondTail         Reason = "BEYOND_TAIL"
-	ErrUnknownConsumer    Reason = "UNKNOWN_CONSUMER"
-	ErrTooManyConsumers   Reason = "TOO_MANY_CONSUMERS"
-	ErrSuperseded         Reason = "SUPERSEDED"
-	ErrNoCheckpoint       Reason = "NO_CHECKPOINT"
-	ErrNoSource           Reason = "NO_SOURCE"
-	ErrMismatch           Reason = "MISMATCH"
-	ErrOffset             Reason = "OFFSET"
-	ErrStalled            Reason = "STALLED"
-	ErrChunkTooLarge      Reason = "CHUNK_TOO_LARGE"
-	ErrDisk               Reason = "DISK"
-	ErrBackpressure       Reason = "BACKPRESSURE"
-	ErrDiskFull           Reason = "DISK_FULL"
-	ErrEntryTooLarge      Reason = "ENTRY_TOO_LARGE"
-	ErrRequestTooLarge    Reason = "REQUEST_TOO_LARGE"
-	ErrSubscribers        Reason = "SUBSCRIBERS"
-	ErrConnections        Reason = "CONNECTIONS"
-	ErrEmptyRequest       Reason = "EMPTY_REQUEST"
-	ErrInvalid            Reason = "INVALID"
-	ErrMalformed          Reason = "MALFORMED"
-	ErrIndex              Reason = "INDEX"
-	ErrConsistency        Reason = "CONSISTENCY"
-	ErrRequestID          Reason = "REQUEST_ID"
-	ErrUID                Reason = "UID"
-	ErrDamaged            Reason = "DAMAGED"
-	ErrDiskUnavailable    Reason = "DISK_UNAVAILABLE"
-	ErrUnreadable         Reason = "UNREADABLE"
-	ErrInternal           Reason = "INTERNAL"
-	ErrFormatLevel        Reason = "FORMAT_LEVEL"
-	ErrInvalidName        Reason = "INVALID_NAME"
-	ErrSlowReader         Reason = "SLOW_READER"
-	ErrOtherLog           Reason = "OTHER_LOG"
-	ErrFenced             Reason = "FENCED"
-	ErrConditionFailed    Reason = "CONDITION_FAILED"
-	ErrLeaseLost          Reason = "LEASE_LOST"
-	ErrUnknownQueue       Reason = "UNKNOWN_QUEUE"
-	ErrQueueExists        Reason = "QUEUE_EXISTS"
-	ErrTooManyQueues      Reason = "TOO_MANY_QUEUES"
-	ErrTooManyCheckpoints Reason = "TOO_MANY_CHECKPOINTS"
-	ErrQuotaExceeded      Reason = "QUOTA_EXCEEDED"
-	ErrLockLost           Reason = "LOCK_LOST"
-	ErrTooManyLocks       Reason = "TOO_MANY_LOCKS"
-	ErrUnknownSchedule    Reason = "UNKNOWN_SCHEDULE"
-	ErrTooManySchedules   Reason = "TOO_MANY_SCHEDULES"
+	ErrUndecided       Reason = "OUTCOME_UNKNOWN"
+	ErrDeadline        Reason = "DEADLINE"
+	ErrBehind          Reason = "BEHIND"
+	ErrSequenceGap     Reason = "SEQUENCE_GAP"
+	ErrNotActive       Reason = "NOT_ACTIVE"
+	ErrCompacted       Reason = "COMPACTED"
+	ErrBeyondTail      Reason = "BEYOND_TAIL"
+	ErrBackpressure    Reason = "BACKPRESSURE"
+	ErrDiskFull        Reason = "DISK_FULL"
+	ErrInvalid         Reason = "INVALID"
+	ErrDamaged         Reason = "DAMAGED"
+	ErrInternal        Reason = "INTERNAL"
+	ErrOtherLog        Reason = "OTHER_LOG"
+	ErrFenced          Reason = "FENCED"
+	ErrConditionFailed Reason = "CONDITION_FAILED"
+	ErrLeaseLost       Reason = "LEASE_LOST"
+	ErrQuotaExceeded   Reason = "QUOTA_EXCEEDED"
 	// ErrDemoted: another log takes over from this one. Writes are retried until their deadline.
 	ErrDemoted Reason = "DEMOTED"
 	// ErrLogMoved: another log has taken over. It ends subscriptions and workers.
@@ -77,16 +38,57 @@ const (
 	// ErrUnauthenticated and ErrPermissionDenied are not retried; a later request may succeed.
 	ErrUnauthenticated  Reason = "UNAUTHENTICATED"
 	ErrPermissionDenied Reason = "PERMISSION_DENIED"
-	ErrTokenExpired     Reason = "TOKEN_EXPIRED"
-	ErrKeysUnavailable  Reason = "KEYS_UNAVAILABLE"
-	// ErrUnreachable: the proxy cannot connect to any member; the message says why.
-	ErrUnreachable Reason = "UNREACHABLE"
 	// ErrClosed: the client or the replica is closed.
 	ErrClosed Reason = "CLOSED"
 	// ErrTransport: the request or its response was lost.
 	ErrTransport Reason = "TRANSPORT"
-	// ErrOutOfOrder: the member sent an entry other than the next one.
-	ErrOutOfOrder Reason = "OUT_OF_ORDER"
+
+	// These come with a [Resource].
+	ErrUnavailable Reason = "UNAVAILABLE"
+	ErrInterrupted Reason = "INTERRUPTED"
+	ErrNoCapacity  Reason = "NO_CAPACITY"
+	ErrForgotten   Reason = "FORGOTTEN"
+	ErrNotFound    Reason = "NOT_FOUND"
+	ErrConflict    Reason = "CONFLICT"
+	ErrTooMany     Reason = "TOO_MANY"
+	ErrTooLarge    Reason = "TOO_LARGE"
+)
+
+// Resource says what a failure is about, where its reason can apply to several things. A program can test for it too:
+//
+//	if errors.Is(err, synod.ErrLeaseLost) && errors.Is(err, synod.ResourceLock) { ... }
+type Resource string
+
+// Error returns the resource's word.
+func (r Resource) Error() string { return string(r) }
+
+// The resources. A later version may add others.
+const (
+	ResourceRequest       Resource = "REQUEST"
+	ResourceEntry         Resource = "ENTRY"
+	ResourceIndex         Resource = "INDEX"
+	ResourceKey           Resource = "KEY"
+	ResourceSession       Resource = "SESSION"
+	ResourceSequence      Resource = "SEQUENCE"
+	ResourceSubscription  Resource = "SUBSCRIPTION"
+	ResourceConsumer      Resource = "CONSUMER"
+	ResourceQueue         Resource = "QUEUE"
+	ResourceJob           Resource = "JOB"
+	ResourceLock          Resource = "LOCK"
+	ResourceSchedule      Resource = "SCHEDULE"
+	ResourceCheckpoint    Resource = "CHECKPOINT"
+	ResourceTransfer      Resource = "TRANSFER"
+	ResourceConnection    Resource = "CONNECTION"
+	ResourceToken         Resource = "TOKEN"
+	ResourceDisk          Resource = "DISK"
+	ResourceMember        Resource = "MEMBER"
+	ResourceLearner       Resource = "LEARNER"
+	ResourceLeadership    Resource = "LEADERSHIP"
+	ResourceConfiguration Resource = "CONFIGURATION"
+	ResourcePendingChange Resource = "PENDING_CHANGE"
+	ResourceSettings      Resource = "SETTINGS"
+	ResourceFormatLevel   Resource = "FORMAT_LEVEL"
+	ResourceDemotion      Resource = "DEMOTION"
 )
 
 // Outcome says what is known of an append that failed. It is an error itself, so that a program can test for it:

@@ -75,27 +75,27 @@ func (s *Schedule) Put(ctx context.Context, config ScheduleConfig) (created bool
 	}
 	misuse := cmp.Or(s.validate(), validText("Cron", config.Cron), validText("TimeZone", config.TimeZone),
 		new(appendOptions).copyEntry(wire.Entry, config.Entry), validText("SkipIfUnfinishedIn", config.SkipIfUnfinishedIn))
-	response, err := retryIfValid(ctx, s.client, misuse, s.client.schedules.Put, &synodpb.PutScheduleRequest{Name: s.name, Config: wire})
+	response, err := retryIfValid(ctx, s.client, misuse, s.client.schedules.PutSchedule, &synodpb.PutScheduleRequest{Name: s.name, Config: wire})
 	return response.GetCreated(), err
 }
 
-// Get returns the schedule's configuration and state, or fails with [ErrUnknownSchedule].
+// Get returns the schedule's configuration and state, or fails with [ErrNotFound].
 func (s *Schedule) Get(ctx context.Context, consistency Consistency) (ScheduleInfo, error) {
 	request := &synodpb.GetScheduleRequest{Name: s.name, Consistency: s.client.wire(consistency)}
-	response, err := retryIfValid(ctx, s.client, cmp.Or(s.validate(), consistency.validate()), s.client.schedules.Get, request)
+	response, err := retryIfValid(ctx, s.client, cmp.Or(s.validate(), consistency.validate()), s.client.schedules.GetSchedule, request)
 	return scheduleInfoOf(response.GetSchedule()), err
 }
 
 // Delete deletes the schedule, if it exists. Its entries stay in the log.
 func (s *Schedule) Delete(ctx context.Context) error {
-	_, err := retryIfValid(ctx, s.client, s.validate(), s.client.schedules.Delete, &synodpb.DeleteScheduleRequest{Name: s.name})
+	_, err := retryIfValid(ctx, s.client, s.validate(), s.client.schedules.DeleteSchedule, &synodpb.DeleteScheduleRequest{Name: s.name})
 	return err
 }
 
 // Schedules returns all schedules, by name.
 func (c *Client) Schedules(ctx context.Context, consistency Consistency) ([]ScheduleInfo, error) {
 	request := &synodpb.ListSchedulesRequest{Consistency: c.wire(consistency)}
-	response, err := retryIfValid(ctx, c, consistency.validate(), c.schedules.List, request)
+	response, err := retryIfValid(ctx, c, consistency.validate(), c.schedules.ListSchedules, request)
 	var list []ScheduleInfo
 	for _, wire := range response.GetSchedules() {
 		list = append(list, scheduleInfoOf(wire))

@@ -81,7 +81,7 @@ type worker struct {
 // of an append which the log could not take, as on a full disk, the job has not used an attempt.
 //
 // When ctx ends, Work starts no more jobs, waits for the running handlers without cancelling them, and returns nil. It
-// waits for a cluster that is unavailable, and returns other errors, such as [ErrUnknownQueue]. Failed attempts are
+// waits for a cluster that is unavailable, and returns other errors, such as [ErrNotFound]. Failed attempts are
 // logged with log/slog.
 func (q *Queue) Work(ctx context.Context, handler Handler, options ...WorkOption) error {
 	return q.client.QueueSet(q.name).Work(ctx, handler, options...)
@@ -223,13 +223,13 @@ func (w *worker) run(ctx context.Context, job Job, log *slog.Logger) *synodpb.Se
 	log.Warn("synod: the job failed", "error", failure)
 	text := errorText(failure.Error())
 	if _, ok := errors.AsType[permanentError](failure); ok {
-		return &synodpb.SettleRequest{Action: &synodpb.SettleRequest_DeadLetter{DeadLetter: &synodpb.SettleRequest_Reject{Error: text}}}
+		return &synodpb.SettleRequest{Action: &synodpb.SettleRequest_DeadLetter_{DeadLetter: &synodpb.SettleRequest_DeadLetter{Error: text}}}
 	}
 	if isOutage(failure) {
 		time.Sleep(outagePause)
 		return release()
 	}
-	return &synodpb.SettleRequest{Action: &synodpb.SettleRequest_Retry_{Retry: &synodpb.SettleRequest_Retry{Error: text}}}
+	return &synodpb.SettleRequest{Action: &synodpb.SettleRequest_Fail_{Fail: &synodpb.SettleRequest_Fail{Error: text}}}
 }
 
 // isOutage reports whether an append failed because the log could not take it, and not because the handler had cancelled it
@@ -270,7 +270,7 @@ func (w *worker) keepLease(ctx context.Context, job Job) *synodpb.SettleRequest 
 		}
 	}
 	<-ctx.Done()
-	return &synodpb.SettleRequest{Action: &synodpb.SettleRequest_Retry_{Retry: &synodpb.SettleRequest_Retry{Error: "the attempt timed out"}}}
+	return &synodpb.SettleRequest{Action: &synodpb.SettleRequest_Fail_{Fail: &synodpb.SettleRequest_Fail{Error: "the attempt timed out"}}}
 }
 
 // extend returns the earliest start of the new lease, or ErrLeaseLost if the receipt can no longer be used.

@@ -731,7 +731,7 @@ type StatusResponse struct {
 	AccessVersion string `protobuf:"bytes,28,opt,name=access_version,json=accessVersion,proto3" json:"access_version,omitempty"`
 	// Whether the log rejects writes with DEMOTED, as far as this member has applied it. It is ready all the same.
 	Demoted bool `protobuf:"varint,29,opt,name=demoted,proto3" json:"demoted,omitempty"`
-	// Which rows of its log are damaged and not repaired yet, and what fails until then; empty if none is known.
+	// Which slots of its log are damaged and not repaired yet, and what fails until then; empty if none is known.
 	Damage string `protobuf:"bytes,30,opt,name=damage,proto3" json:"damage,omitempty"`
 	// History files, retention rules and the purge. Unset without a log, and for a grant without `allConsumers`.
 	History *HistoryStatus `protobuf:"bytes,31,opt,name=history,proto3" json:"history,omitempty"`
@@ -2385,180 +2385,6 @@ func (x *WatchRoleResponse) GetRemote() bool {
 	return false
 }
 
-// A request for the members.
-type MembersRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *MembersRequest) Reset() {
-	*x = MembersRequest{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[25]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *MembersRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*MembersRequest) ProtoMessage() {}
-
-func (x *MembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[25]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use MembersRequest.ProtoReflect.Descriptor instead.
-func (*MembersRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{25}
-}
-
-// A member of the newest known configuration.
-type Member struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its id.
-	Member uint64 `protobuf:"fixed64,1,opt,name=member,proto3" json:"member,omitempty"`
-	// The name of its pod.
-	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// Whether it votes; otherwise it is a learner.
-	Voter bool `protobuf:"varint,3,opt,name=voter,proto3" json:"voter,omitempty"`
-	// Whether it leads, as far as the responding member knows.
-	Leads bool `protobuf:"varint,4,opt,name=leads,proto3" json:"leads,omitempty"`
-	// Whether it is the responding member.
-	IsSelf bool `protobuf:"varint,5,opt,name=is_self,json=isSelf,proto3" json:"is_self,omitempty"`
-	// Whether the responding member is connected to it, or is it.
-	Connected     bool `protobuf:"varint,6,opt,name=connected,proto3" json:"connected,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Member) Reset() {
-	*x = Member{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[26]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Member) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Member) ProtoMessage() {}
-
-func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[26]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Member.ProtoReflect.Descriptor instead.
-func (*Member) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{26}
-}
-
-func (x *Member) GetMember() uint64 {
-	if x != nil {
-		return x.Member
-	}
-	return 0
-}
-
-func (x *Member) GetName() string {
-	if x != nil {
-		return x.Name
-	}
-	return ""
-}
-
-func (x *Member) GetVoter() bool {
-	if x != nil {
-		return x.Voter
-	}
-	return false
-}
-
-func (x *Member) GetLeads() bool {
-	if x != nil {
-		return x.Leads
-	}
-	return false
-}
-
-func (x *Member) GetIsSelf() bool {
-	if x != nil {
-		return x.IsSelf
-	}
-	return false
-}
-
-func (x *Member) GetConnected() bool {
-	if x != nil {
-		return x.Connected
-	}
-	return false
-}
-
-// The members.
-type MembersResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The members, ordered by id.
-	Members       []*Member `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *MembersResponse) Reset() {
-	*x = MembersResponse{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[27]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *MembersResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*MembersResponse) ProtoMessage() {}
-
-func (x *MembersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[27]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use MembersResponse.ProtoReflect.Descriptor instead.
-func (*MembersResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{27}
-}
-
-func (x *MembersResponse) GetMembers() []*Member {
-	if x != nil {
-		return x.Members
-	}
-	return nil
-}
-
 // A request for the member's versions, features and limits.
 type ServerInfoRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2568,7 +2394,7 @@ type ServerInfoRequest struct {
 
 func (x *ServerInfoRequest) Reset() {
 	*x = ServerInfoRequest{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[28]
+	mi := &file_synod_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2580,7 +2406,7 @@ func (x *ServerInfoRequest) String() string {
 func (*ServerInfoRequest) ProtoMessage() {}
 
 func (x *ServerInfoRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[28]
+	mi := &file_synod_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2593,7 +2419,7 @@ func (x *ServerInfoRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerInfoRequest.ProtoReflect.Descriptor instead.
 func (*ServerInfoRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 // The member's versions, features and limits.
@@ -2620,7 +2446,7 @@ type ServerInfoResponse struct {
 
 func (x *ServerInfoResponse) Reset() {
 	*x = ServerInfoResponse{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[29]
+	mi := &file_synod_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2632,7 +2458,7 @@ func (x *ServerInfoResponse) String() string {
 func (*ServerInfoResponse) ProtoMessage() {}
 
 func (x *ServerInfoResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[29]
+	mi := &file_synod_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2645,7 +2471,7 @@ func (x *ServerInfoResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerInfoResponse.ProtoReflect.Descriptor instead.
 func (*ServerInfoResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ServerInfoResponse) GetVersion() string {
@@ -2728,7 +2554,7 @@ type ServerLimits struct {
 
 func (x *ServerLimits) Reset() {
 	*x = ServerLimits{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[30]
+	mi := &file_synod_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2740,7 +2566,7 @@ func (x *ServerLimits) String() string {
 func (*ServerLimits) ProtoMessage() {}
 
 func (x *ServerLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[30]
+	mi := &file_synod_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2753,7 +2579,7 @@ func (x *ServerLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerLimits.ProtoReflect.Descriptor instead.
 func (*ServerLimits) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{30}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ServerLimits) GetEntryBytes() uint64 {
@@ -3046,17 +2872,7 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\rfencing_epoch\x18\x03 \x01(\x04R\ffencingEpoch\x12\x1b\n" +
 	"\x06leader\x18\x04 \x01(\x06H\x00R\x06leader\x88\x01\x01\x12\x16\n" +
 	"\x06remote\x18\x05 \x01(\bR\x06remoteB\t\n" +
-	"\a_leader\"\x10\n" +
-	"\x0eMembersRequest\"\x97\x01\n" +
-	"\x06Member\x12\x16\n" +
-	"\x06member\x18\x01 \x01(\x06R\x06member\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
-	"\x05voter\x18\x03 \x01(\bR\x05voter\x12\x14\n" +
-	"\x05leads\x18\x04 \x01(\bR\x05leads\x12\x17\n" +
-	"\ais_self\x18\x05 \x01(\bR\x06isSelf\x12\x1c\n" +
-	"\tconnected\x18\x06 \x01(\bR\tconnected\"=\n" +
-	"\x0fMembersResponse\x12*\n" +
-	"\amembers\x18\x01 \x03(\v2\x10.synod.v1.MemberR\amembers\"\x13\n" +
+	"\a_leader\"\x13\n" +
 	"\x11ServerInfoRequest\"\x87\x02\n" +
 	"\x12ServerInfoResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1a\n" +
@@ -3105,14 +2921,14 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x12SPACE_LEVEL_PLENTY\x10\x01\x12\x13\n" +
 	"\x0fSPACE_LEVEL_LOW\x10\x02\x12\x14\n" +
 	"\x10SPACE_LEVEL_FULL\x10\x03\x12\x15\n" +
-	"\x11SPACE_LEVEL_SPENT\x10\x042\xd7\x02\n" +
+	"\x11SPACE_LEVEL_SPENT\x10\x042\x97\x02\n" +
 	"\aCluster\x12;\n" +
 	"\x06Status\x12\x17.synod.v1.StatusRequest\x1a\x18.synod.v1.StatusResponse\x12>\n" +
-	"\aHistory\x12\x18.synod.v1.HistoryRequest\x1a\x19.synod.v1.HistoryResponse\x12>\n" +
-	"\aMembers\x12\x18.synod.v1.MembersRequest\x1a\x19.synod.v1.MembersResponse\x12F\n" +
+	"\aHistory\x12\x18.synod.v1.HistoryRequest\x1a\x19.synod.v1.HistoryResponse\x12F\n" +
 	"\tWatchRole\x12\x1a.synod.v1.WatchRoleRequest\x1a\x1b.synod.v1.WatchRoleResponse0\x01\x12G\n" +
 	"\n" +
-	"ServerInfo\x12\x1b.synod.v1.ServerInfoRequest\x1a\x1c.synod.v1.ServerInfoResponseb\x06proto3"
+	"ServerInfo\x12\x1b.synod.v1.ServerInfoRequest\x1a\x1c.synod.v1.ServerInfoResponseB)\n" +
+	"\fdev.synod.v1B\fClusterProtoP\x01\xaa\x02\bSynod.V1b\x06proto3"
 
 var (
 	file_synod_v1_cluster_proto_rawDescOnce sync.Once
@@ -3127,7 +2943,7 @@ func file_synod_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_synod_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_synod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_synod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_synod_v1_cluster_proto_goTypes = []any{
 	(MemberState)(0),            // 0: synod.v1.MemberState
 	(Role)(0),                   // 1: synod.v1.Role
@@ -3157,18 +2973,15 @@ var file_synod_v1_cluster_proto_goTypes = []any{
 	(*Retention)(nil),           // 25: synod.v1.Retention
 	(*WatchRoleRequest)(nil),    // 26: synod.v1.WatchRoleRequest
 	(*WatchRoleResponse)(nil),   // 27: synod.v1.WatchRoleResponse
-	(*MembersRequest)(nil),      // 28: synod.v1.MembersRequest
-	(*Member)(nil),              // 29: synod.v1.Member
-	(*MembersResponse)(nil),     // 30: synod.v1.MembersResponse
-	(*ServerInfoRequest)(nil),   // 31: synod.v1.ServerInfoRequest
-	(*ServerInfoResponse)(nil),  // 32: synod.v1.ServerInfoResponse
-	(*ServerLimits)(nil),        // 33: synod.v1.ServerLimits
-	(*durationpb.Duration)(nil), // 34: google.protobuf.Duration
+	(*ServerInfoRequest)(nil),   // 28: synod.v1.ServerInfoRequest
+	(*ServerInfoResponse)(nil),  // 29: synod.v1.ServerInfoResponse
+	(*ServerLimits)(nil),        // 30: synod.v1.ServerLimits
+	(*durationpb.Duration)(nil), // 31: google.protobuf.Duration
 }
 var file_synod_v1_cluster_proto_depIdxs = []int32{
 	4,  // 0: synod.v1.Configuration.members:type_name -> synod.v1.ConfiguredMember
-	34, // 1: synod.v1.PeerStatus.round_trip:type_name -> google.protobuf.Duration
-	34, // 2: synod.v1.PeerStatus.lag:type_name -> google.protobuf.Duration
+	31, // 1: synod.v1.PeerStatus.round_trip:type_name -> google.protobuf.Duration
+	31, // 2: synod.v1.PeerStatus.lag:type_name -> google.protobuf.Duration
 	0,  // 3: synod.v1.StatusResponse.state:type_name -> synod.v1.MemberState
 	1,  // 4: synod.v1.StatusResponse.role:type_name -> synod.v1.Role
 	3,  // 5: synod.v1.StatusResponse.promised:type_name -> synod.v1.Ballot
@@ -3195,24 +3008,21 @@ var file_synod_v1_cluster_proto_depIdxs = []int32{
 	24, // 26: synod.v1.Settings.limits:type_name -> synod.v1.Limits
 	25, // 27: synod.v1.Settings.retention:type_name -> synod.v1.Retention
 	1,  // 28: synod.v1.WatchRoleResponse.role:type_name -> synod.v1.Role
-	29, // 29: synod.v1.MembersResponse.members:type_name -> synod.v1.Member
-	33, // 30: synod.v1.ServerInfoResponse.limits:type_name -> synod.v1.ServerLimits
-	0,  // 31: synod.v1.ServerInfoResponse.state:type_name -> synod.v1.MemberState
-	8,  // 32: synod.v1.Cluster.Status:input_type -> synod.v1.StatusRequest
-	18, // 33: synod.v1.Cluster.History:input_type -> synod.v1.HistoryRequest
-	28, // 34: synod.v1.Cluster.Members:input_type -> synod.v1.MembersRequest
-	26, // 35: synod.v1.Cluster.WatchRole:input_type -> synod.v1.WatchRoleRequest
-	31, // 36: synod.v1.Cluster.ServerInfo:input_type -> synod.v1.ServerInfoRequest
-	9,  // 37: synod.v1.Cluster.Status:output_type -> synod.v1.StatusResponse
-	20, // 38: synod.v1.Cluster.History:output_type -> synod.v1.HistoryResponse
-	30, // 39: synod.v1.Cluster.Members:output_type -> synod.v1.MembersResponse
-	27, // 40: synod.v1.Cluster.WatchRole:output_type -> synod.v1.WatchRoleResponse
-	32, // 41: synod.v1.Cluster.ServerInfo:output_type -> synod.v1.ServerInfoResponse
-	37, // [37:42] is the sub-list for method output_type
-	32, // [32:37] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	30, // 29: synod.v1.ServerInfoResponse.limits:type_name -> synod.v1.ServerLimits
+	0,  // 30: synod.v1.ServerInfoResponse.state:type_name -> synod.v1.MemberState
+	8,  // 31: synod.v1.Cluster.Status:input_type -> synod.v1.StatusRequest
+	18, // 32: synod.v1.Cluster.History:input_type -> synod.v1.HistoryRequest
+	26, // 33: synod.v1.Cluster.WatchRole:input_type -> synod.v1.WatchRoleRequest
+	28, // 34: synod.v1.Cluster.ServerInfo:input_type -> synod.v1.ServerInfoRequest
+	9,  // 35: synod.v1.Cluster.Status:output_type -> synod.v1.StatusResponse
+	20, // 36: synod.v1.Cluster.History:output_type -> synod.v1.HistoryResponse
+	27, // 37: synod.v1.Cluster.WatchRole:output_type -> synod.v1.WatchRoleResponse
+	29, // 38: synod.v1.Cluster.ServerInfo:output_type -> synod.v1.ServerInfoResponse
+	35, // [35:39] is the sub-list for method output_type
+	31, // [31:35] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_cluster_proto_init() }
@@ -3238,7 +3048,7 @@ func file_synod_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_synod_v1_cluster_proto_rawDesc), len(file_synod_v1_cluster_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   31,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

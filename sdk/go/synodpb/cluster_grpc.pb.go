@@ -23,7 +23,6 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	Cluster_Status_FullMethodName     = "/synod.v1.Cluster/Status"
 	Cluster_History_FullMethodName    = "/synod.v1.Cluster/History"
-	Cluster_Members_FullMethodName    = "/synod.v1.Cluster/Members"
 	Cluster_WatchRole_FullMethodName  = "/synod.v1.Cluster/WatchRole"
 	Cluster_ServerInfo_FullMethodName = "/synod.v1.Cluster/ServerInfo"
 )
@@ -34,13 +33,13 @@ const (
 //
 // The state of a member and its cluster.
 type ClusterClient interface {
-	// Returns what this member knows about itself and its cluster. Works in every state.
+	// Returns what this member knows about itself and its cluster, such as the members and the leader. Works in
+	// every state, and asks no other member, so it may be out of date.
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
 	// Returns the newest configurations and leaderships.
 	History(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (*HistoryResponse, error)
-	// Returns the members of the cluster.
-	Members(ctx context.Context, in *MembersRequest, opts ...grpc.CallOption) (*MembersResponse, error)
-	// Streams whether this member leads, now and after each change, with an epoch that never decreases.
+	// Streams whether this member leads, now and after each change, with an epoch that never decreases. A deposed leader learns
+	// of it late, so pass the epoch as the `fence` of appends.
 	WatchRole(ctx context.Context, in *WatchRoleRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchRoleResponse], error)
 	// Returns versions, features and limits.
 	ServerInfo(ctx context.Context, in *ServerInfoRequest, opts ...grpc.CallOption) (*ServerInfoResponse, error)
@@ -68,16 +67,6 @@ func (c *clusterClient) History(ctx context.Context, in *HistoryRequest, opts ..
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(HistoryResponse)
 	err := c.cc.Invoke(ctx, Cluster_History_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *clusterClient) Members(ctx context.Context, in *MembersRequest, opts ...grpc.CallOption) (*MembersResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(MembersResponse)
-	err := c.cc.Invoke(ctx, Cluster_Members_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -119,13 +108,13 @@ func (c *clusterClient) ServerInfo(ctx context.Context, in *ServerInfoRequest, o
 //
 // The state of a member and its cluster.
 type ClusterServer interface {
-	// Returns what this member knows about itself and its cluster. Works in every state.
+	// Returns what this member knows about itself and its cluster, such as the members and the leader. Works in
+	// every state, and asks no other member, so it may be out of date.
 	Status(context.Context, *StatusRequest) (*StatusResponse, error)
 	// Returns the newest configurations and leaderships.
 	History(context.Context, *HistoryRequest) (*HistoryResponse, error)
-	// Returns the members of the cluster.
-	Members(context.Context, *MembersRequest) (*MembersResponse, error)
-	// Streams whether this member leads, now and after each change, with an epoch that never decreases.
+	// Streams whether this member leads, now and after each change, with an epoch that never decreases. A deposed leader learns
+	// of it late, so pass the epoch as the `fence` of appends.
 	WatchRole(*WatchRoleRequest, grpc.ServerStreamingServer[WatchRoleResponse]) error
 	// Returns versions, features and limits.
 	ServerInfo(context.Context, *ServerInfoRequest) (*ServerInfoResponse, error)
@@ -144,9 +133,6 @@ func (UnimplementedClusterServer) Status(context.Context, *StatusRequest) (*Stat
 }
 func (UnimplementedClusterServer) History(context.Context, *HistoryRequest) (*HistoryResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method History not implemented")
-}
-func (UnimplementedClusterServer) Members(context.Context, *MembersRequest) (*MembersResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Members not implemented")
 }
 func (UnimplementedClusterServer) WatchRole(*WatchRoleRequest, grpc.ServerStreamingServer[WatchRoleResponse]) error {
 	return status.Error(codes.Unimplemented, "method WatchRole not implemented")
@@ -211,24 +197,6 @@ func _Cluster_History_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Cluster_Members_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(MembersRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(ClusterServer).Members(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Cluster_Members_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ClusterServer).Members(ctx, req.(*MembersRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 func _Cluster_WatchRole_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(WatchRoleRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -272,10 +240,6 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "History",
 			Handler:    _Cluster_History_Handler,
-		},
-		{
-			MethodName: "Members",
-			Handler:    _Cluster_Members_Handler,
 		},
 		{
 			MethodName: "ServerInfo",

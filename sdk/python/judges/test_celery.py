@@ -136,7 +136,7 @@ def test_a_queue_with_a_delayed_task_is_not_empty(broker, synod_log):
 def test_a_deleted_queue_is_freed_and_can_be_declared_again(broker, synod_log):
     note.apply_async(["old"], connection=broker)
     broker.default_channel.queue_delete("celery")
-    with pytest.raises(synod.SynodError, match="UNKNOWN_QUEUE"):
+    with pytest.raises(synod.SynodError, match="NOT_FOUND/QUEUE"):
         synod_log.queue("celery/celery/9").get()
     note.apply_async(["new"], connection=broker, retry=False)
     assert broker.default_channel.basic_get("celery").payload[0] == ["new"]

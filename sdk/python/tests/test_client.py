@@ -134,13 +134,13 @@ def test_asyncio(synod_cluster: Cluster) -> None:
             assert [entry.payload async for entry in log.read(first, limit=500)] == texts
             assert await log.tail(consistency=synod.StaleBounded(0)) == first + 499
             assert (await log.consumers.register("aio")).created
-            await log.consumers.remove("aio")
+            await log.consumers.delete("aio")
             async for role in await log.watch_role():
                 assert role.fencing_epoch > 0
                 break
             with pytest.raises(synod.ConditionFailedError):
                 await log.append("never", condition=synod.Condition.last_index_is(first))
-            with pytest.raises(synod.SynodError, match="UNKNOWN_CONSUMER"):
+            with pytest.raises(synod.SynodError, match="NOT_FOUND/CONSUMER"):
                 await log.subscribe(consumer="nobody")
 
     asyncio.run(work())

@@ -229,11 +229,11 @@ def test_waiting_for_the_own_replica_is_an_error(cluster: Cluster) -> None:
 
 def test_a_failed_start_leaves_nothing_running(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     def reject(**_: Any) -> None:
-        raise synod.SynodError(synod.Reason.SUBSCRIBERS, "too many subscribers")
+        raise synod.SynodError(synod.Reason.NO_CAPACITY, "too many subscribers")
 
     with cluster.client() as log:
         machine = Counter()
-        with monkeypatch.context() as patch, pytest.raises(synod.SynodError, match="SUBSCRIBERS"):
+        with monkeypatch.context() as patch, pytest.raises(synod.SynodError, match="NO_CAPACITY"):
             patch.setattr(log, "watch_role", reject)
             Replica(log, machine)
         with Replica(log, Counter()) as other:

@@ -22,7 +22,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule, run_state_machine_as_test
 
 import synod
-from synod import NewEntry, Reason
+from synod import NewEntry, Reason, Resource
 from synod.aio import AsyncClient, AsyncSubscription
 from synod.machine import InvalidEntryError, Machine, Replica
 from synod.testing import Cluster
@@ -42,13 +42,13 @@ BAD_OPTIONS = {
     "mintedAt": [1],
 }
 REJECTED = [
-    ([], {}, Reason.EMPTY_REQUEST),
-    ([NewEntry("x", {"no name": ""})], {}, Reason.INVALID),
-    (["x"], {"key": ""}, Reason.INVALID),
-    (["x"], {"key": bytes(9 << 20)}, Reason.REQUEST_TOO_LARGE),
-    (["x"], {"condition": synod.Condition.last_index_is(1 << 60)}, Reason.BEYOND_TAIL),
-    ([bytes((1 << 20) + 1)], {}, Reason.ENTRY_TOO_LARGE),
-    ([""] * 20_000, {}, Reason.REQUEST_TOO_LARGE),
+    ([], {}, (Reason.INVALID, Resource.ENTRY)),
+    ([NewEntry("x", {"no name": ""})], {}, (Reason.INVALID, Resource.UNSPECIFIED)),
+    (["x"], {"key": ""}, (Reason.INVALID, Resource.UNSPECIFIED)),
+    (["x"], {"key": bytes(9 << 20)}, (Reason.TOO_LARGE, Resource.REQUEST)),
+    (["x"], {"condition": synod.Condition.last_index_is(1 << 60)}, (Reason.BEYOND_TAIL, Resource.UNSPECIFIED)),
+    ([bytes((1 << 20) + 1)], {}, (Reason.TOO_LARGE, Resource.ENTRY)),
+    ([""] * 20_000, {}, (Reason.TOO_LARGE, Resource.REQUEST)),
 ]
 
 
@@ -151,8 +151,8 @@ class Misuse(RuleBasedStateMachine):
 
     @rule(case=st.sampled_from(range(len(REJECTED))))
     def rejected_append(self, case: int) -> None:
-        entries, options, reason = REJECTED[case]
-        self.rejected.append((self.log.submit(entries, **options), reason))
+        entries, options, kind = REJECTED[case]
+        self.rejected.append((self.log.submit(entries, **options), kind))
 
     @rule(pick=st.integers(0, 6), entry=st.sampled_from(BAD_ENTRIES), api=st.integers(0, 2))
     def invalid_appends(self, pick: int, entry: object, api: int) -> None:
@@ -280,9 +280,10 @@ class Misuse(RuleBasedStateMachine):
     @rule()
     def settle(self) -> None:
         """Waits for all appends, checks the new entries, and adds them to the model."""
-        for future, reason in self.rejected:
+        for future, (reason, resource) in self.rejected:
             # An attempt that a fault interrupted leaves the outcome unknown, but the reason is the same.
             fails_with(reason, future.result)
+            assert future.exception().resource is resource
         for pending in self.pending:
             if not pending.is_optional:
                 pending.future.result()

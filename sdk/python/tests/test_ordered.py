@@ -9,14 +9,14 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from synod import NotAppendedError, OutcomeUnknownError, Reason, _group
+from synod import NotAppendedError, OutcomeUnknownError, Reason, Resource, _group
 from synod._errors import UNAVAILABLE, AttemptError, SynodError, transport
 from synod._keyed import Keyed, KeyedAppend
 from synod._ordered import Append, Appended, Ordered
 from synod.v1 import log_pb2
 
 SEEDS = 600
-GONE = AttemptError(Reason.SESSION_EXPIRED, "the session expired", 9)
+GONE = AttemptError(Reason.FORGOTTEN, "the session expired", 9, resource=Resource.SESSION)
 #: An entry above the model's size limit.
 OVERSIZED = b"oversized"
 
@@ -52,15 +52,15 @@ class Log:
             return rejection(Reason.SEQUENCE_GAP, expected_sequence=self.next)
         if call.sequence < self.next:
             if call.sequence not in self.outcomes:
-                return AttemptError(Reason.SEQUENCE_FORGOTTEN, "forgotten", 9)
+                return AttemptError(Reason.FORGOTTEN, "forgotten", 9, resource=Resource.SEQUENCE)
             known, outcome = self.outcomes[call.sequence]
             if known != content:
-                return rejection(Reason.KEY_REUSED, 6)
+                return AttemptError(Reason.CONFLICT, "reused", 9, resource=Resource.KEY, not_appended=True)
             return Appended(outcome.first_index, outcome.last_index, True) if isinstance(outcome, Appended) else outcome
         if OVERSIZED in payloads:
-            return rejection(Reason.ENTRY_TOO_LARGE, 8)
+            return rejection(Reason.TOO_LARGE, 8)
         if len(request.entries) > self.request_entries:
-            return rejection(Reason.REQUEST_TOO_LARGE, 3)
+            return rejection(Reason.TOO_LARGE, 3)
         outcome: Appended | AttemptError
         if request.HasField("condition") and request.condition.after != len(self.entries):
             outcome = rejection(
@@ -172,7 +172,7 @@ class World:
                 counts["cancelled"] += 1
             except NotAppendedError as error:
                 assert times == {0}, f"{payloads} was rejected and is in the log"
-                assert error.reason is not Reason.KEY_REUSED, "a number was given to two calls"
+                assert error.reason is not Reason.CONFLICT, "a number was given to two calls"
                 counts["rejected"] += 1
             except OutcomeUnknownError:
                 counts["unknown"] += 1
@@ -286,7 +286,7 @@ def test_a_rejected_append_fails_alone() -> None:
         world.ordered.push(Append([payload], {}, 65, deadline, future))
     world.finish()
     assert world.log.entries == [b"a", b"b", b"c", b"d"]
-    assert futures.pop(1).exception(0).reason is Reason.ENTRY_TOO_LARGE
+    assert futures.pop(1).exception(0).reason is Reason.TOO_LARGE
     assert [future.result(0).first_index for future in futures] == [1, 2, 3, 4]
     assert world.ordered.held == 0
 

@@ -5,7 +5,7 @@ use crate::retry::{Backoff, deadline_after, with_retries};
 use crate::stream_cache::StreamCopy;
 use crate::{
     AppendError, AppendOptions, Appended, Change, Deduplication, Entry, EventStream, LoadOptions, NewEntry,
-    Reason, RequestError, read,
+    Reason, RequestError, Resource, read,
 };
 use std::hash::{BuildHasher, RandomState};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -313,7 +313,7 @@ impl<'a> Command<'a> {
             return matches!(error, AppendError::ConditionFailed { .. });
         };
         // With `KeyReused`, a concurrent attempt of this command came first. The next lookup finds it.
-        matches!(error.reason, Reason::Compacted | Reason::KeyReused)
+        error.reason == Reason::Compacted || error.kind() == Reason::Conflict.of(Resource::Key)
     }
 }
 

@@ -6,8 +6,8 @@ use crate::{Client, Consistency, retry};
 use std::time::Duration;
 use synod_proto::v1::consumers_client::ConsumersClient;
 use synod_proto::v1::{
-    self, AdvanceConsumerRequest, GetConsumerRequest, ListConsumersRequest, Reason, RegisterConsumerRequest,
-    RemoveConsumerRequest, SeekConsumerRequest,
+    self, AdvanceConsumerRequest, DeleteConsumerRequest, GetConsumerRequest, ListConsumersRequest, Reason,
+    RegisterConsumerRequest, SeekConsumerRequest,
 };
 
 /// A registered consumer.
@@ -114,7 +114,7 @@ impl Consumers {
     /// bytes.
     ///
     /// # Errors
-    /// See [`RequestError`]; `Reason::TooManyConsumers` if the cluster already has 1,024.
+    /// See [`RequestError`]; `Reason::TooMany` if the cluster already has 1,024.
     pub async fn register(&self, name: impl Into<String>) -> Result<u64, RequestError> {
         Ok(self.register_with(name, RegisterOptions::default()).await?.index)
     }
@@ -134,7 +134,7 @@ impl Consumers {
     /// Registers a consumer with options, or changes the expiry of a registered one.
     ///
     /// # Errors
-    /// As [`Consumers::register_at`]; `Reason::FormatLevel` if the log's level does not support an expiry.
+    /// As [`Consumers::register_at`]; `Reason::Conflict` if the log's level does not support an expiry.
     pub async fn register_with(
         &self,
         name: impl Into<String>,
@@ -146,7 +146,7 @@ impl Consumers {
         let service = self.service();
         let send = |request| {
             let mut service = service.clone();
-            async move { service.register(request).await }
+            async move { service.register_consumer(request).await }
         };
         let response = retry::with_retries(self.timeout, request, send).await?;
         Ok(Registered { index: response.index, created: response.created })
@@ -156,15 +156,15 @@ impl Consumers {
     /// Returns the index.
     ///
     /// # Errors
-    /// See [`RequestError`]; `Reason::UnknownConsumer` if it is not registered, `Reason::Compacted` or
+    /// See [`RequestError`]; `Reason::NotFound` if it is not registered, `Reason::Compacted` or
     /// `Reason::BeyondTail` if the log does not have the index.
     pub async fn seek(&self, name: impl Into<String>, index: u64) -> Result<u64, RequestError> {
         let service = self.service();
         let send = |request| {
             let mut service = service.clone();
-            async move { service.seek(request).await }
+            async move { service.seek_consumer(request).await }
         };
-        let request = SeekConsumerRequest { name: name.into(), index };
+        let request = SeekConsumerRequest { name: name.into(), index: Some(index) };
         Ok(retry::with_retries(self.timeout, request, send).await?.index)
     }
 
@@ -172,37 +172,37 @@ impl Consumers {
     /// higher if another request has moved it further.
     ///
     /// # Errors
-    /// See [`RequestError`]; `Reason::UnknownConsumer` if it is not registered, `Reason::BeyondTail` if `index`
+    /// See [`RequestError`]; `Reason::NotFound` if it is not registered, `Reason::BeyondTail` if `index`
     /// is after the end of the log.
     pub async fn advance(&self, name: impl Into<String>, index: u64) -> Result<u64, RequestError> {
         let service = self.service();
         let send = |request| {
             let mut service = service.clone();
-            async move { service.advance(request).await }
+            async move { service.advance_consumer(request).await }
         };
         let request = AdvanceConsumerRequest { name: name.into(), index };
         Ok(retry::with_retries(self.timeout, request, send).await?.index)
     }
 
-    /// Removes a consumer, so that the log may be trimmed past its position. Removing one that is not
+    /// Deletes a consumer, so that the log may be trimmed past its position. Removing one that is not
     /// registered succeeds.
     ///
     /// # Errors
     /// See [`RequestError`].
-    pub async fn remove(&self, name: impl Into<String>) -> Result<(), RequestError> {
+    pub async fn delete(&self, name: impl Into<String>) -> Result<(), RequestError> {
         let service = self.service();
         let send = |request| {
             let mut service = service.clone();
-            async move { service.remove(request).await }
+            async move { service.delete_consumer(request).await }
         };
-        retry::with_retries(self.timeout, RemoveConsumerRequest { name: name.into() }, send).await?;
+        retry::with_retries(self.timeout, DeleteConsumerRequest { name: name.into() }, send).await?;
         Ok(())
     }
 
     /// Returns a consumer.
     ///
     /// # Errors
-    /// See [`RequestError`]; `Reason::UnknownConsumer` if none has this name.
+    /// See [`RequestError`]; `Reason::NotFound` if none has this name.
     pub async fn get(
         &self,
         name: impl Into<String>,
@@ -211,7 +211,7 @@ impl Consumers {
         let service = self.service();
         let send = |request| {
             let mut service = service.clone();
-            async move { service.get(request).await }
+            async move { service.get_consumer(request).await }
         };
         let consistency = consistency.to_wire(&self.client.seen);
         let request = GetConsumerRequest { name: name.into(), consistency };
@@ -228,7 +228,7 @@ impl Consumers {
         let service = self.service();
         let send = |request| {
             let mut service = service.clone();
-            async move { service.list(request).await }
+            async move { service.list_consumers(request).await }
         };
         let request = ListConsumersRequest { consistency: consistency.to_wire(&self.client.seen) };
         let list = retry::with_retries(self.timeout, request, send).await?;

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 use std::time::Duration;
-use synod_proto::RetryClass;
-use synod_proto::v1::{Failure, MemberState, Outcome, Reason};
+use synod_proto::v1::{Failure, MemberState, Outcome, Reason, Resource};
+use synod_proto::{ErrorKind, RetryClass};
 use tonic::{Code, Status};
 
 /// Why a client cannot be created.
@@ -34,11 +34,13 @@ pub enum ConnectError {
 
 /// The error of a failed request.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{message} ({})", reason.word())]
+#[error("{message} ({})", self.kind().word())]
 #[non_exhaustive]
 pub struct RequestError {
     /// The reason, for programs; [`Reason::Transport`] if the connection failed.
     pub reason: Reason,
+    /// What the failure is about, such as the queue that was not found.
+    pub resource: Resource,
     /// The reason as a sentence, for people.
     pub message: String,
     /// Whether an append took effect; [`Outcome::Unspecified`] for other requests.
@@ -50,7 +52,7 @@ pub struct RequestError {
     pub tail: Option<u64>,
     /// With [`Reason::Compacted`], the first index that can still be read; `None` if skipping ahead is no remedy.
     pub first_index: Option<u64>,
-    /// With [`Reason::Superseded`], and with [`Reason::Compacted`] if there is one, the index of the newest
+    /// With [`Reason::Conflict`], and with [`Reason::Compacted`] if there is one, the index of the newest
     /// checkpoint.
     pub checkpoint: Option<u64>,
     /// With [`Reason::Fenced`], the newest leadership.
@@ -70,6 +72,7 @@ impl RequestError {
         let code = Code::from_i32(i32::try_from(failure.code).unwrap_or(0));
         RequestError {
             reason: failure.reason(),
+            resource: failure.resource(),
             outcome: failure.outcome(),
             retry_after: failure.retry_hint(),
             code,
@@ -84,10 +87,20 @@ impl RequestError {
         }
     }
 
+    /// Returns the reason and the resource, for a comparison with a value such as `Reason::NotFound.of(Resource::Queue)`.
+    pub fn kind(&self) -> ErrorKind {
+        self.reason.of(self.resource)
+    }
+
+    /// Whether the proxy cannot connect to any member.
+    pub(crate) fn is_unreachable(&self) -> bool {
+        self.kind() == Reason::Unavailable.of(Resource::Connection)
+    }
+
     /// Returns whether no member answered: the connection failed, or nothing came before the deadline. A
     /// member that responds says what it waits for, also at the deadline.
     pub fn is_no_response(&self) -> bool {
-        matches!(self.reason, Reason::Transport | Reason::Unreachable) || self.is_late
+        self.reason == Reason::Transport || self.is_unreachable() || self.is_late
     }
 
     /// Returns whether the SDK rejected an argument, and sent nothing.
@@ -115,8 +128,8 @@ impl RequestError {
     }
 
     /// Returns an error that this client detected.
-    pub(crate) fn local(reason: Reason, message: impl Into<String>) -> RequestError {
-        RequestError::from_failure(Failure::new(reason, message))
+    pub(crate) fn local(kind: impl Into<ErrorKind>, message: impl Into<String>) -> RequestError {
+        RequestError::from_failure(Failure::new(kind, message))
     }
 
     /// Returns the same error for an append, with its outcome.

@@ -133,8 +133,8 @@ pub use locks::{Lock, LockGuard, LockHolder, LockOptions};
 pub use projection::{Position, ProjectOptions};
 pub use query::{Condition, Query, QueryItem};
 pub use queues::{
-    Cancellation, DeadLetter, Job, JobError, JobInfo, JobOutcome, JobState, OnDeadLetter, Queue,
-    QueueOptions, QueueSet, QueueStatus, Selection, WorkOptions,
+    Cancellation, Job, JobError, JobInfo, JobOutcome, JobState, OnDeadLetter, Queue, QueueOptions, QueueSet,
+    QueueStatus, WorkOptions,
 };
 pub use read::{
     Consistency, Entries, Entry, LoadOptions, ReadOptions, Start, SubscribeOptions, Subscription, Until,
@@ -143,7 +143,8 @@ pub use role::{Leadership, Leaderships};
 pub use schedules::{MissedTicks, Schedule, ScheduleConfig};
 pub use status::{MemberState, Role, Status, Tail};
 pub use streams::EventStream;
-pub use synod_proto::v1::{Outcome, Reason};
+pub use synod_proto::ErrorKind;
+pub use synod_proto::v1::{Outcome, Reason, Resource};
 pub use tables::{Row, Table, TableEvent};
 pub use tombstone::Tombstone;
 
@@ -382,8 +383,8 @@ impl Client {
     /// fixed when this returns.
     ///
     /// # Errors
-    /// See [`RequestError`]; `Reason::Compacted` if the start was trimmed, `Reason::UnknownConsumer`, and
-    /// `Reason::Subscribers` if the member or the grant has reached its limit of subscriptions.
+    /// See [`RequestError`]; `Reason::Compacted` if the start was trimmed, `Reason::NotFound`, and
+    /// `Reason::NoCapacity` if the member or the grant has reached its limit of subscriptions.
     pub async fn subscribe(&self, start: impl Into<Start>) -> Result<Subscription, RequestError> {
         self.subscribe_with(start, SubscribeOptions::default()).await
     }

@@ -5,7 +5,7 @@ use crate::watch::Reconnecting;
 use crate::{Client, RequestError};
 use futures::stream::BoxStream;
 use std::collections::{BTreeMap, VecDeque};
-use synod_proto::v1::{WatchLockPrefixRequest, WatchLockPrefixResponse, WatchLockRequest, WatchLockResponse};
+use synod_proto::v1::{WatchLockRequest, WatchLockResponse, WatchLocksRequest, WatchLocksResponse};
 
 /// What a watch knows of one lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl Lock {
         Box::pin(futures::stream::try_unfold(state, |(lock, mut messages, reported)| async move {
             lock.check_name()?;
             loop {
-                let open = |request| async { service(&lock.client).watch(request).await };
+                let open = |request| async { service(&lock.client).watch_lock(request).await };
                 let message = messages.message(WatchLockRequest { name: lock.name.clone() }, open).await?;
                 let holder = match (message, &reported) {
                     (Some(message), _) => message.lock.and_then(LockHolder::from_wire),
@@ -67,7 +67,7 @@ impl Client {
     pub fn watch_locks(&self, prefix: &str) -> BoxStream<'static, Result<LockEvent, RequestError>> {
         let watcher = PrefixWatcher {
             client: self.clone(),
-            request: WatchLockPrefixRequest { prefix: prefix.to_owned() },
+            request: WatchLocksRequest { prefix: prefix.to_owned() },
             messages: Reconnecting::new(),
             snapshot: None,
             events: VecDeque::new(),
@@ -81,8 +81,8 @@ impl Client {
 
 struct PrefixWatcher {
     client: Client,
-    request: WatchLockPrefixRequest,
-    messages: Reconnecting<WatchLockPrefixResponse>,
+    request: WatchLocksRequest,
+    messages: Reconnecting<WatchLocksResponse>,
     /// The holders so far, while a snapshot is incomplete.
     snapshot: Option<BTreeMap<String, LockHolder>>,
     events: VecDeque<LockEvent>,
@@ -97,7 +97,7 @@ impl PrefixWatcher {
                 return Ok(event);
             }
             let client = &self.client;
-            let open = |request| async { service(client).watch_prefix(request).await };
+            let open = |request| async { service(client).watch_locks(request).await };
             match self.messages.message(self.request.clone(), open).await {
                 Ok(Some(message)) => self.accept(message),
                 Ok(None) if self.is_current && self.messages.is_stale() => {
@@ -110,7 +110,7 @@ impl PrefixWatcher {
         }
     }
 
-    fn accept(&mut self, message: WatchLockPrefixResponse) {
+    fn accept(&mut self, message: WatchLocksResponse) {
         if message.restart {
             self.snapshot = Some(BTreeMap::new());
         }

@@ -95,9 +95,10 @@ impl Client {
                 prefix: prefix.to_owned(),
                 consistency: consistency.to_wire(&self.seen),
             };
-            let page =
-                with_retries(self.timeout, request, |request| async { service(self).list(request).await })
-                    .await?;
+            let page = with_retries(self.timeout, request, |request| async {
+                service(self).list_locks(request).await
+            })
+            .await?;
             locks.extend(page.locks.into_iter().filter_map(LockHolder::from_wire));
             if page.next.is_empty() {
                 return Ok(locks);
@@ -111,7 +112,7 @@ impl Lock {
     /// Waits for the lock, first come first served and through any outage. Dropping the future gives up.
     ///
     /// # Errors
-    /// Only final ones, such as `Reason::Invalid` for the options, or `Reason::TooManyLocks`.
+    /// Only final ones, such as `Reason::Invalid` for the options, or `Reason::TooMany`.
     pub async fn acquire(&self, options: LockOptions) -> Result<LockGuard, RequestError> {
         loop {
             if let Some(guard) = self.try_acquire(options.clone(), Duration::MAX).await? {
@@ -147,7 +148,7 @@ impl Lock {
                 keep_waiting: left > WAIT_ROUND,
             });
             request.set_timeout(attempt_timeout.min(deadline.saturating_duration_since(sent)));
-            let response = match service(&self.client).acquire(request).await.map_err(status_to_error) {
+            let response = match service(&self.client).acquire_lock(request).await.map_err(status_to_error) {
                 Ok(response) => response.into_inner(),
                 Err(error) => {
                     let retry_at = Instant::now() + error.retry_after.unwrap_or(backoff.next_delay());
@@ -184,7 +185,7 @@ impl Lock {
         self.check_name()?;
         let request =
             GetLockRequest { name: self.name.clone(), consistency: consistency.to_wire(&self.client.seen) };
-        let send = |request| async { service(&self.client).get(request).await };
+        let send = |request| async { service(&self.client).get_lock(request).await };
         Ok(with_retries(self.client.timeout, request, send).await?.lock.and_then(LockHolder::from_wire))
     }
 
@@ -197,7 +198,7 @@ impl Lock {
 
     async fn release(self, holder: String) -> Result<bool, RequestError> {
         let request = ReleaseLockRequest { name: self.name.clone(), token: 0, holder };
-        let send = |request| async { service(&self.client).release(request).await };
+        let send = |request| async { service(&self.client).release_lock(request).await };
         Ok(with_retries(self.client.timeout, request, send).await?.released)
     }
 
@@ -209,7 +210,7 @@ impl Lock {
             let (sent, mut request) =
                 (Instant::now(), Request::new(RenewLockRequest { name: self.name.clone(), token }));
             request.set_timeout(ATTEMPT_TIMEOUT.min(ttl / 3));
-            match service(&self.client).renew(request).await.map_err(status_to_error) {
+            match service(&self.client).renew_lock(request).await.map_err(status_to_error) {
                 Ok(_) => return Some(sent),
                 Err(error) if error.is_final() => return None,
                 Err(_) => sleep(backoff.next_delay().min(ttl / 10)).await,

@@ -93,7 +93,7 @@ impl Client {
     /// zone it keeps its next tick, so every instance of an application may call this at its start.
     ///
     /// # Errors
-    /// `Reason::Invalid`, which names the field, or `Reason::TooManySchedules`.
+    /// `Reason::Invalid`, which names the field, or `Reason::TooMany`.
     pub async fn put_schedule(
         &self,
         name: impl Into<String>,
@@ -113,21 +113,21 @@ impl Client {
             missed,
             skip_if_unfinished_in,
         });
-        let send = |request| async { service(self).put(request).await };
+        let send = |request| async { service(self).put_schedule(request).await };
         Ok(with_retries(self.timeout, PutScheduleRequest { name: name.into(), config }, send).await?.created)
     }
 
     /// Returns a schedule.
     ///
     /// # Errors
-    /// `Reason::UnknownSchedule` if there is none with this name.
+    /// `Reason::NotFound` if there is none with this name.
     pub async fn schedule(
         &self,
         name: impl Into<String>,
         consistency: Consistency,
     ) -> Result<Schedule, RequestError> {
         let request = GetScheduleRequest { name: name.into(), consistency: consistency.to_wire(&self.seen) };
-        let send = |request| async { service(self).get(request).await };
+        let send = |request| async { service(self).get_schedule(request).await };
         Ok(Schedule::from_wire(with_retries(self.timeout, request, send).await?.schedule.unwrap_or_default()))
     }
 
@@ -137,7 +137,7 @@ impl Client {
     /// If no member responds within the timeout.
     pub async fn schedules(&self, consistency: Consistency) -> Result<Vec<Schedule>, RequestError> {
         let request = ListSchedulesRequest { consistency: consistency.to_wire(&self.seen) };
-        let send = |request| async { service(self).list(request).await };
+        let send = |request| async { service(self).list_schedules(request).await };
         Ok(with_retries(self.timeout, request, send)
             .await?
             .schedules
@@ -151,7 +151,7 @@ impl Client {
     /// # Errors
     /// If no member responds within the timeout.
     pub async fn delete_schedule(&self, name: impl Into<String>) -> Result<(), RequestError> {
-        let send = |request| async { service(self).delete(request).await };
+        let send = |request| async { service(self).delete_schedule(request).await };
         with_retries(self.timeout, DeleteScheduleRequest { name: name.into() }, send).await.map(drop)
     }
 }

@@ -6,7 +6,7 @@ use crate::error::{RequestError, closed};
 use futures::future::BoxFuture;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
-use synod_proto::v1::{Failure, Reason};
+use synod_proto::v1::{Failure, Reason, Resource};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::codegen::StdError;
@@ -76,7 +76,9 @@ impl Service<Request<Body>> for Transport {
                 && Some(file.reload()) != token
             {
                 let message = "the token was replaced during the request: retry";
-                return Err(Failure::new(Reason::TokenExpired, message).to_status().into());
+                return Err(Failure::new(Reason::Interrupted.of(Resource::Token), message)
+                    .to_status()
+                    .into());
             }
             // The member has checked an id that was sent. Otherwise another response may have bound the client meanwhile.
             if let Some(id) = response.headers().get(LOG_HEADER).filter(|_| sent.is_none())

@@ -49,7 +49,10 @@ const interfaces = messages.map(({ name, fieldsArray }) =>
     ? `export type ${name} = Record<string, never>;`
     : [`export interface ${name} {`, ...fieldsArray.map(line), "}"].join("\n"),
 );
-const reasons = Object.keys(root.lookupEnum("synod.v1.Reason").values).map((name) => name.replace(/^REASON_/, ""));
+const unionOf = (name) =>
+  Object.keys(root.lookupEnum(`synod.v1.${name}`).values)
+    .map((value) => `\n  | "${value.slice(name.length + 1)}"`)
+    .join("");
 
 const services = serviceNames.flatMap((name) =>
   root
@@ -65,7 +68,10 @@ const text = `// Made by scripts/wire.js from proto/proto/synod/v1: do not edit.
 export type Uint64 = number | { low: number; high: number; unsigned: boolean };
 
 /** Why a request failed: the values of \`synod.v1.Reason\`. */
-export type Reason =\n${reasons.map((reason) => `  | "${reason}"`).join("\n")};
+export type Reason =${unionOf("Reason")};
+
+/** What a failure is about: the values of \`synod.v1.Resource\`. */
+export type Resource =${unionOf("Resource")};
 
 ${interfaces.join("\n\n")}
 

@@ -35,7 +35,7 @@ export async function ensureCheckpoint(
   try {
     await checkpoints.save(index, snapshot(), options);
   } catch (error) {
-    if (hasReason(error, "SUPERSEDED")) return true;
+    if (hasReason(error, "CONFLICT", "CHECKPOINT")) return true;
     if (!hasReason(error, "COMPACTED") && !hasReason(error, "PERMISSION_DENIED")) throw error;
     warn(`the log has no checkpoint, so retention may trim entries that replicas need: ${messageOf(error)}`);
     // Another replica may have saved one in the meantime. If not, the subscription shows whether a command is missing.
@@ -145,7 +145,7 @@ export class Checkpointer {
         this.#isDenied = true;
         return warn(`this replica saves no checkpoints: ${messageOf(error)}`);
       }
-      if (!hasReason(error, "SUPERSEDED")) {
+      if (!hasReason(error, "CONFLICT", "CHECKPOINT")) {
         warn(`the checkpoint at index ${index} was not saved, retrying in ${this.#backoff} ms: ${messageOf(error)}`);
         await sleep(this.#backoff, [signal]);
         this.#backoff = Math.min(this.#backoff * 2, MAX_SAVE_BACKOFF);

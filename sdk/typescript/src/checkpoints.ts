@@ -8,7 +8,7 @@ import {
   REQUEST_OPTIONS,
   type RequestOptions,
 } from "./context.js";
-import { isRetryable, localError, type SynodError, transportError } from "./errors.js";
+import { isRetryable, localError, resourceError, type SynodError, transportError } from "./errors.js";
 import { retry } from "./retry.js";
 import * as validate from "./validate.js";
 import { Notifier, now, onAbort, type Signals, timer } from "./wait.js";
@@ -23,7 +23,7 @@ const CHUNK_BYTES = 512 << 10;
 const MIN_RATE = (8 << 20) / 1_000;
 /** Milliseconds for which the stream of a fetch stays open without a reader. */
 const UNREAD_TIMEOUT = 1_000;
-/** Retries after MISMATCH: a crash of the member may have damaged the part that it had received. */
+/** Retries after a wrong digest: a crash of the member may have damaged the part that it had received. */
 const MISMATCH_RETRIES = 2;
 
 /** A saved state. */
@@ -68,7 +68,7 @@ class Transfer {
   }
 
   readonly shouldRetry = (error: SynodError): boolean => {
-    if (error.reason === "MISMATCH") this.#mismatches += 1;
+    if (error.reason === "INTERRUPTED" && error.resource === "CHECKPOINT") this.#mismatches += 1;
     return isRetryable(error) && this.#mismatches <= MISMATCH_RETRIES;
   };
 }
@@ -97,12 +97,16 @@ export class Checkpoints {
 
   /** Deletes all checkpoints of this name, if there are any. They no longer hold back retention. */
   async delete(options?: RequestOptions): Promise<void> {
-    await this.#channel.request("Checkpoints/Delete", { name: this.#name }, validate.options(options, REQUEST_OPTIONS));
+    await this.#channel.request(
+      "Checkpoints/DeleteCheckpoints",
+      { name: this.#name },
+      validate.options(options, REQUEST_OPTIONS),
+    );
   }
 
   /**
    * Saves a copy of a state that includes every entry up to `index`. Resolves when a quorum has it on disk and the log lists it.
-   * It is idempotent. Fails with `SUPERSEDED` if there is a newer checkpoint.
+   * It is idempotent. Fails with `CONFLICT/CHECKPOINT` if there is a newer checkpoint.
    */
   async save(index: number, state: string | Uint8Array, options?: RequestOptions): Promise<Checkpoint> {
     validate.integer(index, "index");
@@ -112,7 +116,7 @@ export class Checkpoints {
     const checkpoint = { index, length: bytes.length, digest: createHash("sha256").update(bytes).digest() };
     const transfer = new Transfer(this.#channel, checked, bytes.length);
     return retry(transfer, async (timeout) => {
-      const { response } = await this.#channel.unary("Checkpoints/Resume", { checkpoint }, timeout, checked.signal);
+      const { response } = await this.#channel.unary("Checkpoints/GetUpload", { checkpoint }, timeout, checked.signal);
       return this.#upload(checkpoint, bytes, toNumber(response.bytes), transfer);
     });
   }
@@ -121,7 +125,7 @@ export class Checkpoints {
   async #upload(checkpoint: Required<wire.Checkpoint>, bytes: Buffer, offset: number, transfer: Transfer): Promise<Checkpoint> {
     const finished = new Notifier();
     let outcome: { error: SynodError | undefined; response: wire.SaveCheckpointResponse | undefined } | undefined;
-    const call = this.#channel.clientStream("Checkpoints/Save", (error, response) => {
+    const call = this.#channel.clientStream("Checkpoints/SaveCheckpoint", (error, response) => {
       outcome = { error, response };
       finished.notify();
     });
@@ -143,7 +147,8 @@ export class Checkpoints {
     } finally {
       call.off("drain", write).cancel();
     }
-    if (!outcome) throw localError("STALLED", "the transfer made no progress: is a quorum running, with free disk space?");
+    if (!outcome)
+      throw resourceError("DEADLINE", "TRANSFER", "the transfer made no progress: is a quorum running, with free disk space?");
     if (outcome.error) throw outcome.error;
     return decodeCheckpoint(outcome.response?.checkpoint);
   }
@@ -152,11 +157,11 @@ export class Checkpoints {
   async list(options?: ConsistencyOptions): Promise<Checkpoint[]> {
     const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
     const request = { name: this.#name, consistency: this.#channel.context.encodeConsistency(consistency) };
-    const { checkpoints } = await this.#channel.request("Checkpoints/List", request, rest);
+    const { checkpoints } = await this.#channel.request("Checkpoints/ListCheckpoints", request, rest);
     return (checkpoints ?? []).map(({ checkpoint }) => decodeCheckpoint(checkpoint));
   }
 
-  /** Returns the checkpoint at `index`, by default the newest. Fails with `NO_CHECKPOINT` if there is none. */
+  /** Returns the checkpoint at `index`, by default the newest. Fails with `NOT_FOUND/CHECKPOINT` if there is none. */
   async fetch(index?: number, options?: ConsistencyOptions): Promise<CheckpointDownload> {
     const request = { index: index === undefined ? null : validate.integer(index, "index") };
     const checked = validate.options(options, CONSISTENCY_OPTIONS);
@@ -192,7 +197,11 @@ export class Checkpoints {
     transfer: Transfer,
   ): Promise<[Checkpoint, ChunkStream]> {
     const encoded = this.#channel.context.encodeConsistency(consistency);
-    const stream = this.#channel.serverStream("Checkpoints/Fetch", { ...request, name: this.#name, consistency: encoded });
+    const stream = this.#channel.serverStream("Checkpoints/FetchCheckpoint", {
+      ...request,
+      name: this.#name,
+      consistency: encoded,
+    });
     try {
       return [decodeCheckpoint((await stream.next(transfer.signals, transfer.deadline - now()))?.checkpoint), stream];
     } catch (error) {

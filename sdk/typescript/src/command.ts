@@ -11,8 +11,10 @@ import type { Uint64 } from "./wire/messages.js";
 
 /** The backoff after the second conflict and later ones, in milliseconds. */
 const [MIN_CONFLICT_DELAY, MAX_CONFLICT_DELAY] = [2, 200];
-/** With `KEY_REUSED`, a concurrent attempt of the command came first. The next lookup finds it. */
-const CONFLICTS = ["CONDITION_FAILED", "COMPACTED", "KEY_REUSED"];
+/** With `CONFLICT/KEY`, a concurrent attempt of the command came first. The next lookup finds it. */
+function isConflict(error: NotAppendedError): boolean {
+  return ["CONDITION_FAILED", "COMPACTED"].includes(error.reason) || (error.reason === "CONFLICT" && error.resource === "KEY");
+}
 /** A stream of up to so many entries is loaded again as a whole, because such loads are batched. */
 const SHORT_STREAM = 64;
 
@@ -72,7 +74,7 @@ export class Command<S> {
         return await this.#append(snapshot, change);
       } catch (error) {
         if (!(error instanceof NotAppendedError) || now() >= call.deadline) throw error;
-        if (!CONFLICTS.includes(error.reason)) throw error;
+        if (!isConflict(error)) throw error;
       }
       // The token may have been the cause, and a state that was just read needs none.
       this.#shouldKeep = false;
@@ -101,7 +103,7 @@ export class Command<S> {
     } catch (error) {
       this.#call.signal?.throwIfAborted();
       const isInvalid = error instanceof TypeError || error instanceof RangeError;
-      const isRejected = error instanceof NotAppendedError && (CONFLICTS.includes(error.reason) || !isRetryable(error));
+      const isRejected = error instanceof NotAppendedError && (isConflict(error) || !isRetryable(error));
       if (isInvalid || isRejected) return undefined;
       throw error;
     }

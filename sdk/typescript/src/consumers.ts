@@ -46,43 +46,48 @@ export class Consumers {
       index,
       expiry: expiry === undefined ? null : fromMilliseconds(expiry),
     };
-    const response = await this.#channel.request("Consumers/Register", request, rest);
+    const response = await this.#channel.request("Consumers/RegisterConsumer", request, rest);
     return { index: toNumber(response.index), created: response.created ?? false };
   }
 
   /** Records that the consumer has processed every entry up to `index`. Returns its position, which may be higher. */
   advance(name: string, index: number, options?: RequestOptions): Promise<number> {
-    return this.#move("Consumers/Advance", name, index, options);
+    return this.#move("Consumers/AdvanceConsumer", name, index, options);
   }
 
   /** Moves the consumer to any position, also back: it continues after `index`. */
   seek(name: string, index: number, options?: RequestOptions): Promise<number> {
-    return this.#move("Consumers/Seek", name, index, options);
+    return this.#move("Consumers/SeekConsumer", name, index, options);
   }
 
-  async #move(method: "Consumers/Advance" | "Consumers/Seek", name: string, index: number, options: unknown): Promise<number> {
+  async #move(
+    method: "Consumers/AdvanceConsumer" | "Consumers/SeekConsumer",
+    name: string,
+    index: number,
+    options: unknown,
+  ): Promise<number> {
     const request = { name: validate.string(name, "name"), index: validate.integer(index, "index") };
     return toNumber((await this.#channel.request(method, request, validate.options(options, REQUEST_OPTIONS))).index);
   }
 
-  /** Removes the consumer, if it exists. The log may then be trimmed past it. */
-  async remove(name: string, options?: RequestOptions): Promise<void> {
+  /** Deletes the consumer, if it exists. The log may then be trimmed past it. */
+  async delete(name: string, options?: RequestOptions): Promise<void> {
     const request = { name: validate.string(name, "name") };
-    await this.#channel.request("Consumers/Remove", request, validate.options(options, REQUEST_OPTIONS));
+    await this.#channel.request("Consumers/DeleteConsumer", request, validate.options(options, REQUEST_OPTIONS));
   }
 
-  /** Returns one consumer. Fails with `UNKNOWN_CONSUMER` if it is not registered. */
+  /** Returns one consumer. Fails with `NOT_FOUND/CONSUMER` if it is not registered. */
   async get(name: string, options?: ConsistencyOptions): Promise<Consumer> {
     const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
     const request = { name: validate.string(name, "name"), consistency: this.#channel.context.encodeConsistency(consistency) };
-    return decodeConsumer((await this.#channel.request("Consumers/Get", request, rest)).consumer ?? {});
+    return decodeConsumer((await this.#channel.request("Consumers/GetConsumer", request, rest)).consumer ?? {});
   }
 
   /** Returns all consumers, ordered by name. */
   async list(options?: ConsistencyOptions): Promise<Consumer[]> {
     const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
     const request = { consistency: this.#channel.context.encodeConsistency(consistency) };
-    return ((await this.#channel.request("Consumers/List", request, rest)).consumers ?? []).map(decodeConsumer);
+    return ((await this.#channel.request("Consumers/ListConsumers", request, rest)).consumers ?? []).map(decodeConsumer);
   }
 }
 

@@ -3,9 +3,9 @@ import { inspect } from "node:util";
 import { status as Code, type ServiceError } from "@grpc/grpc-js";
 import { RETRY_REASONS, WAIT_REASONS } from "./retry-classes.js";
 import { enumName, failureOf, field, toMilliseconds, toNumber } from "./wire/codec.js";
-import type { Failure, Reason } from "./wire/messages.js";
+import type { Failure, Reason, Resource } from "./wire/messages.js";
 
-export type { Reason };
+export type { Reason, Resource };
 
 /** What is known about one failed attempt of an append. */
 export type Outcome = "NOT_APPENDED" | "UNKNOWN" | "UNSPECIFIED";
@@ -13,6 +13,7 @@ export type Outcome = "NOT_APPENDED" | "UNKNOWN" | "UNSPECIFIED";
 /** The content of a SynodError. */
 export interface ErrorFields {
   reason: Reason;
+  resource?: Resource | undefined;
   message: string;
   metadata?: Readonly<Record<string, string>> | undefined;
   retryAfter?: number | undefined;
@@ -24,6 +25,8 @@ export interface ErrorFields {
 export class SynodError extends Error {
   /** Why it failed; `TRANSPORT` if the request or its response did not get through. */
   readonly reason: Reason;
+  /** What the failure is about, such as the `QUEUE` that was not found; `UNSPECIFIED` if the reason says enough. */
+  readonly resource: Resource;
   /** Details of the reason: `tail`, `first_index`, `checkpoint`, `fencing_epoch`, `conflict`, `next`, `state`. */
   readonly metadata: Readonly<Record<string, string>>;
   /** The minimum delay before a retry, in milliseconds, if the member gave one. */
@@ -33,10 +36,19 @@ export class SynodError extends Error {
   /** @internal */
   readonly code: number;
 
-  constructor({ reason, message, metadata = {}, retryAfter, outcome = "UNSPECIFIED", code = Code.UNKNOWN }: ErrorFields) {
+  constructor({
+    reason,
+    resource = "UNSPECIFIED",
+    message,
+    metadata = {},
+    retryAfter,
+    outcome = "UNSPECIFIED",
+    code = Code.UNKNOWN,
+  }: ErrorFields) {
     if (typeof reason !== "string") throw new TypeError("a SynodError is created from { reason, message }");
     super(message);
     this.reason = reason;
+    this.resource = resource;
     this.metadata = metadata;
     this.retryAfter = retryAfter;
     this.outcome = outcome;
@@ -116,6 +128,7 @@ function metadataOf(failure: Failure): Record<string, string> {
 export function fromFailure(failure: Failure): SynodError {
   return build({
     reason: enumName("Reason", "REASON_", failure.reason) as Reason,
+    resource: enumName("Resource", "RESOURCE_", failure.resource) as Resource,
     message: failure.message ?? "",
     metadata: metadataOf(failure),
     retryAfter: failure.retryAfter ? toMilliseconds(failure.retryAfter) : undefined,
@@ -140,6 +153,11 @@ export function localError(reason: Reason, message: string, code?: number): Syno
   return build({ reason, message, code });
 }
 
+/** An error about a resource that the client detected. */
+export function resourceError(reason: Reason, resource: Resource, message: string): SynodError {
+  return build({ reason, resource, message });
+}
+
 /** The error of a reader whose copy is out of date. Its `firstIndex` is 0, because skipping ahead is no remedy. */
 export function outOfDateError(message: string): CompactedError {
   return new CompactedError({ reason: "COMPACTED", message });
@@ -162,7 +180,7 @@ export function noClusterError(): SynodError {
 }
 
 export function outOfOrderError(index: number, expected: number): SynodError {
-  return localError("OUT_OF_ORDER", `the member sent entry ${index} instead of ${expected}`);
+  return resourceError("INTERNAL", "INDEX", `the member sent entry ${index} instead of ${expected}`);
 }
 
 const TRANSIENT_TRANSPORT_CODES = [Code.UNAVAILABLE, Code.UNKNOWN, Code.CANCELLED, Code.INTERNAL, Code.DEADLINE_EXCEEDED];
@@ -179,8 +197,8 @@ export function isReconnectable(error: unknown): boolean {
   return error instanceof SynodError && (isRetryable(error) || WAIT_REASONS.includes(error.reason));
 }
 
-export function hasReason(error: unknown, reason: Reason): error is SynodError {
-  return error instanceof SynodError && error.reason === reason;
+export function hasReason(error: unknown, reason: Reason, resource?: Resource): error is SynodError {
+  return error instanceof SynodError && error.reason === reason && (resource === undefined || error.resource === resource);
 }
 
 /** The message of anything that application code can throw. */

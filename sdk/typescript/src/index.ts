@@ -25,6 +25,7 @@ export {
   OutcomeUnknownError,
   PermanentError,
   type Reason,
+  type Resource,
   SynodError,
 } from "./errors.js";
 export type { DeleteOptions, EventStream, History, StreamAppendOptions } from "./event-stream.js";
@@ -38,7 +39,6 @@ export { type Condition, lastIndexIs, type Query, type QueryItem, versionIs } fr
 export { type Cancellation, type Job, type JobInfo, type JobOutcome, type JobState, Snooze } from "./queues/job.js";
 export type {
   CreateQueueOptions,
-  DeadLetter,
   ListJobsOptions,
   Queue,
   QueueConfig,

@@ -40,7 +40,7 @@ export function watchLocks(channel: Channel, options: unknown): LocksWatch {
     // The holders so far, while a list is incomplete.
     let snapshot: Map<string, LockInfo> | undefined;
     let isCurrent = false;
-    for await (const message of follow(channel, "Locks/WatchPrefix", () => ({ prefix }), buffer.signal)) {
+    for await (const message of follow(channel, "Locks/WatchLocks", () => ({ prefix }), buffer.signal)) {
       if (message === "stale") {
         if (isCurrent) buffer.push([new LockUpdate(false, [], true)]);
         isCurrent = false;

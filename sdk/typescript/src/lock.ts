@@ -2,7 +2,7 @@
 import { randomUUID } from "node:crypto";
 import type { Channel } from "./connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions, REQUEST_OPTIONS, type RequestOptions } from "./context.js";
-import { deadlineError, isReconnectable, isRetryable, localError, messageOf, warn } from "./errors.js";
+import { deadlineError, isReconnectable, isRetryable, messageOf, resourceError, warn } from "./errors.js";
 import type { Feed } from "./feed.js";
 import { retry } from "./retry.js";
 import * as validate from "./validate.js";
@@ -64,7 +64,7 @@ export class HeldLock implements AsyncDisposable {
   }
 
   /**
-   * Aborts with `LOCK_LOST` before the lock can pass to another client: when it could not be renewed, was released, or the client
+   * Aborts with `LEASE_LOST/LOCK` before the lock can pass to another client: when it could not be renewed, was released, or the client
    * was closed. The work must then stop.
    */
   get signal(): AbortSignal {
@@ -72,7 +72,7 @@ export class HeldLock implements AsyncDisposable {
   }
 
   #lose(why: string): void {
-    this.#lost.abort(localError("LOCK_LOST", `the lock ${this.name} ${why}`));
+    this.#lost.abort(resourceError("LEASE_LOST", "LOCK", `the lock ${this.name} ${why}`));
   }
 
   /** Rejects when the lock is released, lost or about to expire. The TTL began no earlier than `first`. */
@@ -85,7 +85,7 @@ export class HeldLock implements AsyncDisposable {
         await sleep(start + ttl / 3 - now(), signals);
         start = await retry({ deadline: Infinity, signals, shouldRetry: isReconnectable }, async (timeout) => {
           const sentAt = now();
-          await this.#channel.unary("Locks/Renew", { name: this.name, token: this.token }, timeout, this.signal);
+          await this.#channel.unary("Locks/RenewLock", { name: this.name, token: this.token }, timeout, this.signal);
           return sentAt;
         });
       } finally {
@@ -101,7 +101,7 @@ export class HeldLock implements AsyncDisposable {
   async release(options?: RequestOptions): Promise<void> {
     const checked = validate.options(options, REQUEST_OPTIONS);
     this.#lose("was released");
-    await this.#channel.request("Locks/Release", { name: this.name, token: this.token }, checked);
+    await this.#channel.request("Locks/ReleaseLock", { name: this.name, token: this.token }, checked);
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -165,7 +165,7 @@ export class Lock {
         wait: round,
         keepWaiting: end - sentAt > WAIT_ROUND,
       };
-      const { acquired, lock, waited } = (await this.#channel.unary("Locks/Acquire", request, left, signal)).response;
+      const { acquired, lock, waited } = (await this.#channel.unary("Locks/AcquireLock", request, left, signal)).response;
       return {
         acquired,
         lock: decodeLock(lock ?? {}),
@@ -184,7 +184,7 @@ export class Lock {
       throw deadlineError(`the lock ${this.name} was not acquired before the timeout`);
     } catch (error) {
       // The request may have taken effect. If this fails too, the TTL undoes it.
-      this.#channel.request("Locks/Release", id, {}).catch(() => undefined);
+      this.#channel.request("Locks/ReleaseLock", id, {}).catch(() => undefined);
       throw error;
     }
   }
@@ -193,7 +193,7 @@ export class Lock {
   async get(options?: ConsistencyOptions): Promise<LockInfo> {
     const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
     const request = { name: this.name, consistency: this.#channel.context.encodeConsistency(consistency) };
-    return decodeLock((await this.#channel.request("Locks/Get", request, rest)).lock ?? {});
+    return decodeLock((await this.#channel.request("Locks/GetLock", request, rest)).lock ?? {});
   }
 
   /** Watches who holds the lock. It reconnects by itself. The signal ends the watch with its reason. */
@@ -201,7 +201,7 @@ export class Lock {
     const { signal } = validate.options(options, { signal: validate.abortSignal });
     return startFeed(this.#channel, signal, async (buffer) => {
       let last: LockInfo | undefined;
-      for await (const message of follow(this.#channel, "Locks/Watch", () => ({ name: this.name }), buffer.signal)) {
+      for await (const message of follow(this.#channel, "Locks/WatchLock", () => ({ name: this.name }), buffer.signal)) {
         const lock = message === "stale" ? last && { ...last, stale: true } : decodeLock(message.lock ?? {});
         if (!lock || (lock.token === last?.token && lock.stale === last.stale)) continue;
         last = lock;
@@ -223,7 +223,7 @@ export async function listLocks(channel: Channel, options: unknown): Promise<Loc
   const request = { prefix, after: "", consistency: channel.context.encodeConsistency(consistency) };
   const locks: LockInfo[] = [];
   do {
-    const page = await channel.request("Locks/List", request, rest);
+    const page = await channel.request("Locks/ListLocks", request, rest);
     locks.push(...(page.locks ?? []).map(decodeLock));
     request.after = page.next ?? "";
   } while (request.after);

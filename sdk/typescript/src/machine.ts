@@ -108,7 +108,7 @@ export class ResultUnknownError extends SynodError {
 export class AlreadyAppliedError extends ResultUnknownError {
   /** @internal */
   constructor(index: number) {
-    super(index, "SUPERSEDED", "it was already applied, so do not retry");
+    super(index, "CONFLICT", "it was already applied, so do not retry");
   }
 }
 
@@ -416,7 +416,7 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
         return await this.#subscribe(options);
       } catch (error) {
         // Newer checkpoints may have replaced this one during its transfer, or allowed a trim past it.
-        if (hasReason(error, "NO_CHECKPOINT")) continue;
+        if (hasReason(error, "NOT_FOUND", "CHECKPOINT")) continue;
         if (!(error instanceof CompactedError)) throw error;
         if (this.#applied <= trimmedAfter) throw unrecoverableError(error);
         trimmedAfter = this.#applied;

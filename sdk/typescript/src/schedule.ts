@@ -68,26 +68,28 @@ export class Schedule {
   async put(cron: string, entry: NewEntry, options?: ScheduleOptions): Promise<boolean> {
     const { timeout, signal, ...rest } = validate.options(options, PUT_OPTIONS);
     const config = { cron: validate.string(cron, "cron"), entry: encodeEntry(validateEntry(entry, "entry")), ...rest };
-    return (await this.#channel.request("Schedules/Put", { name: this.name, config }, { timeout, signal })).created ?? false;
+    return (
+      (await this.#channel.request("Schedules/PutSchedule", { name: this.name, config }, { timeout, signal })).created ?? false
+    );
   }
 
-  /** The schedule's configuration and state. Fails with `UNKNOWN_SCHEDULE` if there is none. */
+  /** The schedule's configuration and state. Fails with `NOT_FOUND/SCHEDULE` if there is none. */
   async get(options?: ConsistencyOptions): Promise<ScheduleInfo> {
     const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
     const request = { name: this.name, consistency: this.#channel.context.encodeConsistency(consistency) };
-    return decodeSchedule((await this.#channel.request("Schedules/Get", request, rest)).schedule ?? {});
+    return decodeSchedule((await this.#channel.request("Schedules/GetSchedule", request, rest)).schedule ?? {});
   }
 
   /** Deletes the schedule, if it exists. Its entries stay in the log. */
   async delete(options?: RequestOptions): Promise<void> {
-    await this.#channel.request("Schedules/Delete", { name: this.name }, validate.options(options, REQUEST_OPTIONS));
+    await this.#channel.request("Schedules/DeleteSchedule", { name: this.name }, validate.options(options, REQUEST_OPTIONS));
   }
 }
 
 export async function listSchedules(channel: Channel, options: unknown): Promise<ScheduleInfo[]> {
   const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
   const request = { consistency: channel.context.encodeConsistency(consistency) };
-  return ((await channel.request("Schedules/List", request, rest)).schedules ?? []).map(decodeSchedule);
+  return ((await channel.request("Schedules/ListSchedules", request, rest)).schedules ?? []).map(decodeSchedule);
 }
 
 function decodeSchedule({ name, config, nextTime, lastTime, lastIndex }: wire.Schedule): ScheduleInfo {

@@ -182,7 +182,7 @@ const formatQueue = ({ config, deadLetters, oldestIndex, ...state }: QueueInfo):
   max_per_group: config.maxPerGroup,
   dead_letter_type: config.deadLetterType,
   outcomes_from: state.outcomesFrom,
-  row_limit: state.rowLimit,
+  record_limit: state.recordLimit,
   on_dead_letter: config.onDeadLetter,
   run_redacted: config.runRedacted,
 });
@@ -375,7 +375,7 @@ const handlers: Record<string, Handler> = {
     log.consumers.register(name, { ...options, index, expiry: expiry_ms }),
   consumer_advance: async ({ name, index }, log, options) => ({ index: await log.consumers.advance(name, index, options) }),
   consumer_seek: async ({ name, index }, log, options) => ({ index: await log.consumers.seek(name, index, options) }),
-  consumer_remove: ({ name }, log, options) => log.consumers.remove(name, options),
+  consumer_delete: ({ name }, log, options) => log.consumers.delete(name, options),
   consumer_get: async ({ name }, log, options) => formatConsumer(await log.consumers.get(name, options)),
   consumers: async (_, log, options) => ({ consumers: (await log.consumers.list(options)).map(formatConsumer) }),
   async queue_create({ name, query, after, ...args }, log, options) {
@@ -394,7 +394,7 @@ const handlers: Record<string, Handler> = {
   queue_outcome: async ({ name, index }, log, options) => ({ outcome: await log.queue(name).outcome(index, options) }),
   queue_skip_expired: ({ name }, log, options) => log.queue(name).skipExpired(options),
   queue_cancel: async ({ name, indexes }, log, options) => ({ count: await log.queue(name).cancel(indexes, options) }),
-  queue_retry_now: async ({ name, indexes }, log, options) => ({ count: await log.queue(name).retryNow(indexes, options) }),
+  queue_retry: async ({ name, indexes }, log, options) => ({ count: await log.queue(name).retry(indexes, options) }),
   async queue_claim({ max, wait_ms, ...args }, log, options) {
     const claimed = await claimSource(log, args).claim({ ...options, max, wait: wait_ms });
     for (const job of claimed) jobs.set(job.receipt, job);
@@ -414,19 +414,15 @@ const handlers: Record<string, Handler> = {
     if (action === "ack") return { lost: await queue.ack(receipts, options) };
     if (action === "release") return { lost: await queue.release(receipts, options) };
     if (action === "snooze") return { lost: await queue.snooze(receipts, delay_ms, options) };
-    if (action === "retry") return { lost: await queue.retry(receipts, { ...options, delay: delay_ms, error }) };
+    if (action === "fail") return { lost: await queue.fail(receipts, { ...options, delay: delay_ms, error }) };
     if (action === "extend") return { lost: await queue.extend(receipts, { ...options, lease: lease_ms }) };
     return { lost: await queue.deadLetter(receipts, { ...options, error }) };
   },
   queue_get: async ({ name }, log, options) => formatQueue(await log.queue(name).get(options)),
   queues: async (_, log, options) => ({ queues: (await log.queues(options)).map(formatQueue) }),
   queue_delete: ({ name }, log, options) => log.queue(name).delete(options),
-  async queue_dead_letters({ name }, log, options) {
-    const letters = await log.queue(name).deadLetters(options);
-    return { dead_letters: letters.map((letter) => ({ ...letter, entry: formatEntry(letter.entry) })) };
-  },
-  queue_requeue: async ({ name, indexes }, log, options) => ({ count: await log.queue(name).requeue(indexes, options) }),
-  queue_discard: async ({ name, indexes }, log, options) => ({ count: await log.queue(name).discard(indexes, options) }),
+  queue_retry_all_dead: async ({ name }, log, options) => ({ count: await log.queue(name).retryAllDead(options) }),
+  queue_cancel_all_dead: async ({ name }, log, options) => ({ count: await log.queue(name).cancelAllDead(options) }),
   async worker_start(args, log) {
     worker = new TestWorker(log, args);
   },
@@ -512,7 +508,8 @@ const handlers: Record<string, Handler> = {
       const formatted = state.length <= 1_024 ? formatBytes(state) : undefined;
       return { ...formatCheckpoint(checkpoint), state: formatted?.text ?? formatted };
     } catch (error) {
-      if (index === undefined && error instanceof SynodError && error.reason === "NO_CHECKPOINT") return {};
+      if (index === undefined && error instanceof SynodError && error.reason === "NOT_FOUND" && error.resource === "CHECKPOINT")
+        return {};
       throw error;
     }
   },
@@ -562,7 +559,13 @@ const KINDS = [
 
 function formatError(error: Unchecked): object {
   const kind = error === CANCELLED ? "cancelled" : (KINDS.find(([type]) => error instanceof type)?.[1] ?? "adapter");
-  return { kind, reason: error.reason, message: error.message, metadata: { ...error.metadata, index: error.index } };
+  return {
+    kind,
+    reason: error.reason,
+    resource: error.resource,
+    message: error.message,
+    metadata: { ...error.metadata, index: error.index },
+  };
 }
 
 async function handle(call: string, args: Record<string, Unchecked>): Promise<object> {

@@ -66,7 +66,7 @@ test("a buffer that is reused between appends does not change them", async () =>
 
 test("a huge key or huge multi-byte headers are rejected locally, between other appends", async () => {
   const first = log.append("before");
-  const tooLarge = { name: "NotAppendedError", reason: "REQUEST_TOO_LARGE" };
+  const tooLarge = { name: "NotAppendedError", reason: "TOO_LARGE", resource: "REQUEST" };
   await assert.rejects(log.append("x", { key: Buffer.alloc(5 << 20) }), tooLarge);
   await assert.rejects(log.append({ payload: "x", headers: { a: "€".repeat(2 << 20) } }), tooLarge);
   assert.equal((await log.append("after")).firstIndex, (await first).firstIndex + 1);

@@ -171,9 +171,9 @@ const INVALID_CALLS: ((app: Application, junk: never) => Promise<unknown>)[] = [
 
 const REJECTED_APPENDS: Record<string, (log: Client) => Promise<unknown>> = {
   BEYOND_TAIL: (log) => log.append("x", { condition: { failIf: "all", after: 2 ** 50 } }),
-  ENTRY_TOO_LARGE: (log) => log.append(Buffer.alloc((1 << 20) + 1)),
-  REQUEST_TOO_LARGE: (log) => log.appendMany(Array(5_000).fill("")),
-  EMPTY_REQUEST: (log) => log.appendMany([]),
+  "TOO_LARGE/ENTRY": (log) => log.append(Buffer.alloc((1 << 20) + 1)),
+  "TOO_LARGE/REQUEST": (log) => log.appendMany(Array(5_000).fill("")),
+  "INVALID/ENTRY": (log) => log.appendMany([]),
   INVALID: (log) => log.append({ payload: "x", headers: { "no name": "x" } }),
 };
 
@@ -240,11 +240,12 @@ const appendCommands = [
       outcome.then(() => "unknown"),
     );
   }),
-  command("rejectedAppend", 8, fc.constantFrom(...Object.entries(REJECTED_APPENDS)), (model, { log }, [reason, append]) => {
+  command("rejectedAppend", 8, fc.constantFrom(...Object.entries(REJECTED_APPENDS)), (model, { log }, [kind, append]) => {
+    const [reason, resource = "UNSPECIFIED"] = kind.split("/");
     track(
       model,
       [],
-      assert.rejects(append(log), { reason }).then(() => "absent"),
+      assert.rejects(append(log), { reason, resource }).then(() => "absent"),
     );
   }),
   command("invalidCall", 20, fc.tuple(fc.constantFrom(...INVALID_CALLS), junk), async (_, app, [call, junk]) => {

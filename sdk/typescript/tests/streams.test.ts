@@ -99,7 +99,7 @@ test("a worker records whatever its handler throws", async () => {
     throw { code: 7 };
   };
   await queue.work(handler, { signal: stop.signal });
-  assert.deepEqual((await queue.deadLetters())[0]?.error, "{ code: 7 }");
+  assert.deepEqual((await queue.jobs({ state: "dead" }))[0]?.error, "{ code: 7 }");
   await eventually(() => warnings.some((text) => text.includes("code: 7")));
 });
 

@@ -20,7 +20,7 @@ use synod_member::transport::wire::ballot_to_wire;
 use synod_net::runtime::space::{Space, SpaceLevel};
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::{ClusterId, Index, MemberId, SessionId, Slot, Status};
-use synod_proto::v1::{self, Reason, append_request};
+use synod_proto::v1::{self, Reason, Resource, append_request};
 
 /// This program's version.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -293,7 +293,7 @@ fn check_header_count(headers: usize) -> Result<()> {
     }
     let message =
         format!("an append has at most {max} headers, not {headers}: split it into several requests");
-    Err(Box::new(failure::rejected(Reason::RequestTooLarge, message)))
+    Err(Box::new(failure::rejected(Reason::TooLarge.of(Resource::Request), message)))
 }
 
 pub(crate) fn new_entries(entries: Vec<v1::NewEntry>) -> Result<Vec<Entry>> {

@@ -63,7 +63,7 @@ fn reason_label(headers: &HeaderMap, extensions: &Extensions) -> Option<&'static
     if status.code() == Code::Ok {
         return Some(REASON_OK);
     }
-    Some(Failure::from_status(&status).map_or(OTHER_METHOD, |failure| failure.reason().word()))
+    Some(Failure::from_status(&status).map_or(OTHER_METHOD, |failure| failure.kind().word()))
 }
 
 #[cfg(test)]
@@ -91,7 +91,7 @@ mod tests {
         failure.to_status().add_header(&mut headers).unwrap();
         assert_eq!(reason_label(&headers, &none), Some("BEYOND_TAIL"));
         let mut plain = Extensions::new();
-        plain.insert(FailureReason(Reason::Invalid));
+        plain.insert(FailureReason(Reason::Invalid.into()));
         assert_eq!(reason_label(&HeaderMap::new(), &plain), Some("INVALID"));
     }
 }

@@ -26,7 +26,7 @@ pub(crate) fn check_request(bytes: &[u8]) {
     if let Ok(v1::AdvanceConsumerRequest { name, index }) = v1::AdvanceConsumerRequest::decode(bytes) {
         check_call(Operation::Consumer(ConsumerOperation::Set { name, index: Index(index) }));
     }
-    if let Ok(request) = v1::ResumeRequest::decode(bytes)
+    if let Ok(request) = v1::GetUploadRequest::decode(bytes)
         && let Some(checkpoint) = synod_member::maintenance::checkpoints::from_proto(request.checkpoint)
     {
         check_call(Operation::Checkpoint(CheckpointOperation::Save { name: "app".into(), checkpoint }));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use std::time::Duration;
 use synod_api::views;
-use synod_client::{MemberState, Reason};
+use synod_client::{MemberState, Reason, Resource};
 use synod_paxos::ClusterId;
 use synod_proto::admin::v1::{
     AbandonFileRequest, AcceptLossRequest, ChangeRequest, ChangeResponse, ChangeSettingsRequest,
@@ -333,15 +333,11 @@ async fn change_members(options: Change, kind: Kind) -> anyhow::Result<()> {
             }
             Err(rejected) => {
                 let error = synod_client::wire::error(&rejected);
+                let must_wait = error.reason == Reason::Conflict
+                    && matches!(error.resource, Resource::Learner | Resource::PendingChange);
                 // A retry of the same operation returns the first outcome.
-                let is_transient = matches!(
-                    error.reason,
-                    Reason::NotCaughtUp
-                        | Reason::ChangePending
-                        | Reason::NoLeader
-                        | Reason::OutcomeUnknown
-                        | Reason::Deadline
-                );
+                let is_transient = must_wait
+                    || matches!(error.reason, Reason::NoLeader | Reason::OutcomeUnknown | Reason::Deadline);
                 // A leader that removes itself responds as long as it leads, and is inactive after that.
                 let is_self = current.member == options.member;
                 if matches!(kind, Kind::Remove) && is_self && error.state == Some(MemberState::Removed) {
@@ -350,7 +346,7 @@ async fn change_members(options: Change, kind: Kind) -> anyhow::Result<()> {
                 if !is_transient {
                     return Err(options.data_dir.explain(rejected));
                 }
-                (error.message, matches!(error.reason, Reason::NotCaughtUp | Reason::ChangePending))
+                (error.message, must_wait)
             }
         };
         // An earlier attempt may be in flight, and be the change that this one waits for.

@@ -145,7 +145,7 @@ impl Member {
 pub(super) async fn wait_until_active(client: &Client, socket: &Socket) -> anyhow::Result<()> {
     match client.tail(Consistency::Sequential).await {
         // A grant without `read` may still allow the command.
-        Err(error) if error.reason != Reason::PermissionDenied => Err(socket.explain(error)),
+        Err(error) if error.kind() != Reason::PermissionDenied.into() => Err(socket.explain(error)),
         _ => Ok(()),
     }
 }

@@ -148,7 +148,7 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
             common.print_result(&name, position.map_err(|error| common.member.explain(error))?)
         }
         Command::Remove(Remove { common, name }) => {
-            common.consumers()?.remove(&name).await.map_err(|error| common.member.explain(error))
+            common.consumers()?.delete(&name).await.map_err(|error| common.member.explain(error))
         }
     }
 }

@@ -53,6 +53,9 @@ pub(super) struct ErrorJson {
     /// The reason of a failed request.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
+    /// What the failure is about, such as `QUEUE`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resource: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     tail: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -124,7 +127,17 @@ impl ErrorJson {
         if let Some(failure) = find_request_error(error) {
             let RequestError { tail, first_index, checkpoint, fencing_epoch, state, .. } = *failure;
             let (reason, state) = (Some(failure.reason.word()), state.map(MemberState::word));
-            return ErrorJson { reason, state, tail, first_index, checkpoint, fencing_epoch, ..json };
+            let resource = failure.resource.word();
+            return ErrorJson {
+                reason,
+                resource,
+                state,
+                tail,
+                first_index,
+                checkpoint,
+                fencing_epoch,
+                ..json
+            };
         }
         let because = |reason: Reason| Some(reason.word());
         match (error.chain().find_map(|cause| cause.downcast_ref()), error.downcast_ref()) {

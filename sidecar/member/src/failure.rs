@@ -17,7 +17,8 @@ use synod_net::connections::SocketRejection;
 use synod_net::runtime::space::DiskFull;
 use synod_paxos::status::MemberState;
 use synod_paxos::{Index, Rejection};
-use synod_proto::v1::{self, Failure, Outcome, Reason};
+use synod_proto::ErrorKind;
+use synod_proto::v1::{self, Failure, Outcome, Reason, Resource};
 use tonic::Status;
 
 /// The result of a request. The failure is boxed because it is much larger than most responses.
@@ -40,9 +41,9 @@ const RULE_ADVICE: &str = "To exempt streams such as `order:17` from the default
                            {category: order, keep: forever}. What was removed before the rule, or lost, needs \
                            `synod admin accept-loss`";
 
-/// A failure with the given reason.
-pub fn rejected(reason: Reason, message: impl ToString) -> Failure {
-    Failure::new(reason, message.to_string())
+/// A failure with the given reason, and perhaps a resource.
+pub fn rejected(kind: impl Into<ErrorKind>, message: impl ToString) -> Failure {
+    Failure::new(kind, message.to_string())
 }
 
 /// An `INVALID` failure.
@@ -52,7 +53,10 @@ pub fn invalid(message: impl ToString) -> Box<Failure> {
 
 /// No consumer has this name.
 pub fn unknown_consumer(name: &str) -> Failure {
-    rejected(Reason::UnknownConsumer, format!("no consumer {name:?} is registered: register it first"))
+    rejected(
+        Reason::NotFound.of(Resource::Consumer),
+        format!("no consumer {name:?} is registered: register it first"),
+    )
 }
 
 /// Fails if this member is not active in its cluster: its data may no longer be the log's, however fresh the response
@@ -85,19 +89,23 @@ pub fn ensure_not_moved(shared: &Shared) -> Result<()> {
 pub fn rejection_status(why: SocketRejection) -> Status {
     let busy = rejected(Reason::Backpressure, why).retry_after(BACKPRESSURE_RETRY_HINT);
     Status::from(match why {
-        SocketRejection::Connection(_) => rejected(Reason::Connections, why),
-        SocketRejection::User(_) | SocketRejection::UnknownUser => rejected(Reason::Uid, why),
+        SocketRejection::Connection(_) => rejected(Reason::NoCapacity.of(Resource::Connection), why),
+        SocketRejection::User(_) | SocketRejection::UnknownUser => {
+            rejected(Reason::PermissionDenied.of(Resource::Connection), why)
+        }
         SocketRejection::Requests | SocketRejection::Incoming => busy,
         // This ends a response that has begun, so the operation may have been executed.
         SocketRejection::Outgoing => Failure { outcome: Outcome::Unknown.into(), ..busy },
-        SocketRejection::Late => rejected(Reason::Stalled, why),
-        SocketRejection::Entries | SocketRejection::Body => rejected(Reason::RequestTooLarge, why),
+        SocketRejection::Late => rejected(Reason::Deadline.of(Resource::Transfer), why),
+        SocketRejection::Entries | SocketRejection::Body => {
+            rejected(Reason::TooLarge.of(Resource::Request), why)
+        }
     })
 }
 
 /// The member is stopping.
 pub fn stopping() -> Failure {
-    rejected(Reason::Stopping, "this member is stopping: try again in a moment")
+    rejected(Reason::Interrupted.of(Resource::Member), "this member is stopping: try again in a moment")
         .retry_after(NO_LEADER_RETRY_HINT)
 }
 
@@ -152,7 +160,7 @@ pub fn disk_full(why: DiskFull) -> Failure {
 /// A request that exceeds its bounds.
 fn invalid_command(error: &CommandError) -> Failure {
     match error {
-        CommandError::Empty => rejected(Reason::EmptyRequest, error),
+        CommandError::Empty => rejected(Reason::Invalid.of(Resource::Entry), error),
         CommandError::Key { .. }
         | CommandError::Sequence
         | CommandError::Name(_)
@@ -165,24 +173,26 @@ fn invalid_command(error: &CommandError) -> Failure {
         | CommandError::TooManyDeletions
         | CommandError::DeletionShareUsed
         | CommandError::Expiry => rejected(Reason::Invalid, error),
-        CommandError::Settings(_) | CommandError::Policy(_) => rejected(Reason::InvalidSettings, error),
-        CommandError::EntryTooLarge { .. } => rejected(Reason::EntryTooLarge, error),
+        CommandError::Settings(_) | CommandError::Policy(_) => {
+            rejected(Reason::Invalid.of(Resource::Settings), error)
+        }
+        CommandError::EntryTooLarge { .. } => rejected(Reason::TooLarge.of(Resource::Entry), error),
         CommandError::TooLarge { .. } | CommandError::TooManyTags { .. } => {
-            rejected(Reason::RequestTooLarge, error)
+            rejected(Reason::TooLarge.of(Resource::Request), error)
         }
     }
 }
 
 fn change_error(error: &ChangeRejected) -> Failure {
     let reason = match error {
-        ChangeRejected::VersionConflict { .. } => Reason::VersionConflict,
-        ChangeRejected::Pending { .. } => Reason::ChangePending,
-        ChangeRejected::UnknownMember(_) => Reason::UnknownMember,
-        ChangeRejected::UsedMember(_) => Reason::UsedMember,
-        ChangeRejected::AlreadyVoter(_) => Reason::AlreadyVoter,
-        ChangeRejected::LastVoter(_) => Reason::LastVoter,
-        ChangeRejected::Name(_) => Reason::InvalidName,
-        ChangeRejected::TooMany => Reason::TooManyMembers,
+        ChangeRejected::VersionConflict { .. } => Reason::Conflict.of(Resource::Configuration),
+        ChangeRejected::Pending { .. } => Reason::Conflict.of(Resource::PendingChange),
+        ChangeRejected::UnknownMember(_) => Reason::NotFound.of(Resource::Member),
+        ChangeRejected::UsedMember(_) | ChangeRejected::AlreadyVoter(_) | ChangeRejected::LastVoter(_) => {
+            Reason::Conflict.of(Resource::Member)
+        }
+        ChangeRejected::Name(_) => Reason::Invalid.of(Resource::Member),
+        ChangeRejected::TooMany => Reason::TooMany.of(Resource::Member),
     };
     rejected(reason, error)
 }
@@ -190,12 +200,12 @@ fn change_error(error: &ChangeRejected) -> Failure {
 /// A request whose session or idempotency key was rejected.
 pub fn identity_error(error: &IdentityRejected) -> Failure {
     let reason = match error {
-        IdentityRejected::SessionExpired => Reason::SessionExpired,
-        IdentityRejected::SequenceGap { .. } => Reason::SequenceGap,
-        IdentityRejected::SequenceForgotten => Reason::SequenceForgotten,
-        IdentityRejected::Reused => Reason::KeyReused,
-        IdentityRejected::KeyExpired => Reason::KeyExpired,
-        IdentityRejected::TooManySessions => Reason::TooManySessions,
+        IdentityRejected::SessionExpired => Reason::Forgotten.of(Resource::Session),
+        IdentityRejected::SequenceGap { .. } => Reason::SequenceGap.into(),
+        IdentityRejected::SequenceForgotten => Reason::Forgotten.of(Resource::Sequence),
+        IdentityRejected::Reused => Reason::Conflict.of(Resource::Key),
+        IdentityRejected::KeyExpired => Reason::Forgotten.of(Resource::Key),
+        IdentityRejected::TooManySessions => Reason::QuotaExceeded.of(Resource::Session),
     };
     let expected_sequence = match error {
         IdentityRejected::SequenceGap { expected } => Some(*expected),
@@ -205,31 +215,32 @@ pub fn identity_error(error: &IdentityRejected) -> Failure {
 }
 
 fn state_error(error: &ApplyError) -> Failure {
-    let with_reason = |reason| rejected(reason, error);
     match error {
         ApplyError::Compacted { first } => compacted(*first, None),
-        ApplyError::BeyondTail { tail } => Failure { tail: Some(tail.0), ..with_reason(Reason::BeyondTail) },
-        ApplyError::NoSuchConsumer { .. } => with_reason(Reason::UnknownConsumer),
-        ApplyError::TooManyConsumers => with_reason(Reason::TooManyConsumers),
+        ApplyError::BeyondTail { tail } => {
+            Failure { tail: Some(tail.0), ..rejected(Reason::BeyondTail, error) }
+        }
+        ApplyError::NoSuchConsumer { .. } => rejected(Reason::NotFound.of(Resource::Consumer), error),
+        ApplyError::TooManyConsumers => rejected(Reason::TooMany.of(Resource::Consumer), error),
         ApplyError::ConditionFailed { conflict } => {
             let conflict = Some(conflict.0).filter(|index| *index > 0);
-            Failure { conflict, ..with_reason(Reason::ConditionFailed) }
+            Failure { conflict, ..rejected(Reason::ConditionFailed, error) }
         }
         ApplyError::Recheck => {
             rejected(Reason::Behind, format!("{error}; if this lasts, see `synod status`"))
                 .retry_after(NO_LEADER_RETRY_HINT)
         }
-        ApplyError::TooManyCheckpoints => with_reason(Reason::TooManyCheckpoints),
-        ApplyError::LeaseLost { .. } => with_reason(Reason::LeaseLost),
-        ApplyError::NoSuchQueue { .. } => with_reason(Reason::UnknownQueue),
-        ApplyError::QueueExists { .. } => with_reason(Reason::QueueExists),
-        ApplyError::TooManyQueues => with_reason(Reason::TooManyQueues),
-        ApplyError::LockLost => with_reason(Reason::LockLost),
-        ApplyError::TooManyLocks => with_reason(Reason::TooManyLocks),
-        ApplyError::TooManySchedules => with_reason(Reason::TooManySchedules),
-        ApplyError::StaleTick => with_reason(Reason::VersionConflict),
-        ApplyError::Demoted(_) => with_reason(Reason::Demoted).retry_after(DEMOTED_RETRY_HINT),
-        ApplyError::DemotionChange(_) => with_reason(Reason::DemotionConflict),
+        ApplyError::TooManyCheckpoints => rejected(Reason::TooMany.of(Resource::Checkpoint), error),
+        ApplyError::LeaseLost { .. } => rejected(Reason::LeaseLost.of(Resource::Job), error),
+        ApplyError::NoSuchQueue { .. } => rejected(Reason::NotFound.of(Resource::Queue), error),
+        ApplyError::QueueExists { .. } => rejected(Reason::Conflict.of(Resource::Queue), error),
+        ApplyError::TooManyQueues => rejected(Reason::TooMany.of(Resource::Queue), error),
+        ApplyError::LockLost => rejected(Reason::LeaseLost.of(Resource::Lock), error),
+        ApplyError::TooManyLocks => rejected(Reason::TooMany.of(Resource::Lock), error),
+        ApplyError::TooManySchedules => rejected(Reason::TooMany.of(Resource::Schedule), error),
+        ApplyError::StaleTick => rejected(Reason::Conflict.of(Resource::Schedule), error),
+        ApplyError::Demoted(_) => rejected(Reason::Demoted, error).retry_after(DEMOTED_RETRY_HINT),
+        ApplyError::DemotionChange(_) => rejected(Reason::Conflict.of(Resource::Demotion), error),
         // These have rejections of their own.
         ApplyError::Fenced { .. }
         | ApplyError::Identity(_)
@@ -240,33 +251,37 @@ fn state_error(error: &ApplyError) -> Failure {
 
 /// A request that the core rejected.
 pub fn rejection(rejection: &Rejection) -> Failure {
-    let with_reason = |reason| rejected(reason, rejection);
     match rejection {
-        Rejection::NoLeader => with_reason(Reason::NoLeader).retry_after(NO_LEADER_RETRY_HINT),
-        Rejection::NotConfirmed => with_reason(Reason::Deadline).retry_after(NO_LEADER_RETRY_HINT),
-        Rejection::OutcomeUnknown => with_reason(Reason::OutcomeUnknown),
+        Rejection::NoLeader => rejected(Reason::NoLeader, rejection).retry_after(NO_LEADER_RETRY_HINT),
+        Rejection::NotConfirmed => rejected(Reason::Deadline, rejection).retry_after(NO_LEADER_RETRY_HINT),
+        Rejection::OutcomeUnknown => rejected(Reason::OutcomeUnknown, rejection),
         Rejection::Fenced { epoch } => {
-            Failure { fencing_epoch: Some(epoch.0), ..with_reason(Reason::Fenced) }
+            Failure { fencing_epoch: Some(epoch.0), ..rejected(Reason::Fenced, rejection) }
         }
-        Rejection::Backpressure => with_reason(Reason::Backpressure).retry_after(BACKPRESSURE_RETRY_HINT),
-        Rejection::QuorumFull => with_reason(Reason::DiskFull),
+        Rejection::Backpressure => {
+            rejected(Reason::Backpressure, rejection).retry_after(BACKPRESSURE_RETRY_HINT)
+        }
+        Rejection::QuorumFull => rejected(Reason::DiskFull, rejection),
         Rejection::Invalid(error) => invalid_command(error),
         Rejection::Identity(error) => identity_error(error),
-        Rejection::Settings(SettingsError::VersionConflict { .. }) => with_reason(Reason::VersionConflict),
-        Rejection::Settings(_) => with_reason(Reason::InvalidSettings),
+        Rejection::Settings(SettingsError::VersionConflict { .. }) => {
+            rejected(Reason::Conflict.of(Resource::Settings), rejection)
+        }
+        Rejection::Settings(_) => rejected(Reason::Invalid.of(Resource::Settings), rejection),
         Rejection::State(error) => state_error(error),
         Rejection::NotActive(state) => not_active(state, state.explanation()),
         Rejection::Change(error) => change_error(error),
-        Rejection::NotCaughtUp { .. } => with_reason(Reason::NotCaughtUp),
-        Rejection::NotLeader { .. } => with_reason(Reason::NotLeader),
-        Rejection::OtherCluster { .. } => with_reason(Reason::OtherCluster),
-        Rejection::OtherGenesis => with_reason(Reason::OtherGenesis),
-        Rejection::NotListed(_) => with_reason(Reason::NotListed),
-        Rejection::Genesis(_) => with_reason(Reason::InvalidGenesis),
-        Rejection::FormatLevel { .. } => with_reason(Reason::FormatLevel),
-        Rejection::NotEveryMember { .. } => with_reason(Reason::NotEveryMember),
-        Rejection::Unreadable => with_reason(Reason::Unreadable),
-        Rejection::NotTransferred => with_reason(Reason::NotTransferred),
+        Rejection::NotCaughtUp { .. } => rejected(Reason::Conflict.of(Resource::Learner), rejection),
+        Rejection::NotLeader { .. } => rejected(Reason::Conflict.of(Resource::Leadership), rejection),
+        Rejection::OtherCluster { .. } => rejected(Reason::OtherLog.of(Resource::Member), rejection),
+        Rejection::OtherGenesis => rejected(Reason::Conflict.of(Resource::Configuration), rejection),
+        Rejection::NotListed(_) => rejected(Reason::Invalid.of(Resource::Member), rejection),
+        Rejection::Genesis(_) => rejected(Reason::Invalid.of(Resource::Configuration), rejection),
+        Rejection::FormatLevel { .. } | Rejection::NotEveryMember { .. } => {
+            rejected(Reason::Conflict.of(Resource::FormatLevel), rejection)
+        }
+        Rejection::Unreadable => rejected(Reason::Damaged.of(Resource::Request), rejection),
+        Rejection::NotTransferred => rejected(Reason::Unavailable.of(Resource::Leadership), rejection),
     }
 }
 
@@ -391,7 +406,7 @@ pub fn storage_error(error: &StorageError) -> Failure {
     match error {
         error if error.is_damage() => rejected(Reason::Damaged, error),
         // The error says nothing about the data on disk: a retry may succeed, here or at another member.
-        error => rejected(Reason::DiskUnavailable, error).retry_after(NO_LEADER_RETRY_HINT),
+        error => rejected(Reason::Unavailable.of(Resource::Disk), error).retry_after(NO_LEADER_RETRY_HINT),
     }
 }
 
@@ -405,26 +420,26 @@ impl From<CheckpointError> for Box<Failure> {
 }
 
 fn checkpoint_error(error: &CheckpointError) -> Failure {
-    let with_reason = |reason| rejected(reason, error);
     match error {
-        CheckpointError::Full { .. } | CheckpointError::ShareFull { .. } => with_reason(Reason::DiskFull),
-        CheckpointError::Disk { .. } => with_reason(Reason::Disk),
-        CheckpointError::Mismatch => with_reason(Reason::Mismatch),
-        CheckpointError::Offset { .. } => with_reason(Reason::Offset),
+        CheckpointError::Full { .. } | CheckpointError::ShareFull { .. } => rejected(Reason::DiskFull, error),
+        CheckpointError::Disk { .. } => rejected(Reason::NoCapacity.of(Resource::Disk), error),
+        CheckpointError::Mismatch => rejected(Reason::Interrupted.of(Resource::Checkpoint), error),
+        CheckpointError::Offset { .. } => rejected(Reason::Interrupted.of(Resource::Transfer), error),
         CheckpointError::BeyondTail { tail } => {
-            Failure { tail: Some(tail.0), ..with_reason(Reason::BeyondTail) }
+            Failure { tail: Some(tail.0), ..rejected(Reason::BeyondTail, error) }
         }
         CheckpointError::Compacted { first } => compacted(*first, None),
-        CheckpointError::Superseded { newest } => {
-            Failure { checkpoint: Some(newest.0), ..with_reason(Reason::Superseded) }
-        }
-        CheckpointError::Busy => with_reason(Reason::Backpressure).retry_after(BUSY_RETRY_HINT),
-        CheckpointError::TooSlow => with_reason(Reason::Stalled),
-        CheckpointError::Unknown => with_reason(Reason::NoCheckpoint),
-        CheckpointError::Behind => with_reason(Reason::Behind).retry_after(BUSY_RETRY_HINT),
-        CheckpointError::NoSource(_) => with_reason(Reason::NoSource),
+        CheckpointError::Superseded { newest } => Failure {
+            checkpoint: Some(newest.0),
+            ..rejected(Reason::Conflict.of(Resource::Checkpoint), error)
+        },
+        CheckpointError::Busy => rejected(Reason::Backpressure, error).retry_after(BUSY_RETRY_HINT),
+        CheckpointError::TooSlow => rejected(Reason::Deadline.of(Resource::Transfer), error),
+        CheckpointError::Unknown => rejected(Reason::NotFound.of(Resource::Checkpoint), error),
+        CheckpointError::Behind => rejected(Reason::Behind, error).retry_after(BUSY_RETRY_HINT),
+        CheckpointError::NoSource(_) => rejected(Reason::Unavailable.of(Resource::Checkpoint), error),
         CheckpointError::Request(error) => request_error(error),
-        CheckpointError::NotActive => with_reason(Reason::NotActive),
+        CheckpointError::NotActive => rejected(Reason::NotActive, error),
         CheckpointError::Stopping => stopping(),
     }
 }

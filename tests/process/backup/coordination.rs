@@ -4,7 +4,7 @@ use super::*;
 use crate::coordination::{append_under, await_tick, lasting};
 use crate::streams::{connect, rejection};
 use std::time::Duration;
-use synod_client::{Reason, ScheduleConfig};
+use synod_client::{Reason, Resource, ScheduleConfig};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: streams"]
@@ -22,7 +22,10 @@ async fn tokens_grow_and_rows_and_schedules_survive_a_restore() {
 
     let restored = restore(url, &["--until-index", &version.to_string()]).await;
     let client = connect(&restored.members[0]);
-    assert_eq!(rejection(append_under(&client, "held", held.token()).await), Reason::LockLost);
+    assert_eq!(
+        rejection(append_under(&client, "held", held.token()).await),
+        Reason::LeaseLost.of(Resource::Lock)
+    );
     let acquire = async |name| client.lock(name).try_acquire(lasting(""), Duration::ZERO).await.unwrap();
     assert!(held.is_held() && acquire("held").await.is_none());
     assert!(acquire("later").await.unwrap().token() > lost.token() + 1);

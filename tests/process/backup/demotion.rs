@@ -7,7 +7,7 @@ use crate::streams::{add_jobs, claim_one, complete, connect, create_queue, rejec
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 use std::time::Duration;
-use synod_client::{Consistency, QueueOptions, Reason};
+use synod_client::{Consistency, QueueOptions, Reason, Resource};
 use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::queues_client::QueuesClient;
 use synod_proto::v1::{AppendRequest, ClaimRequest, Failure, NewEntry, Outcome};
@@ -62,7 +62,7 @@ async fn a_demotion_survives_restarts_and_allows_reads_duplicates_and_new_member
 
     let member = &cluster.members[0];
     assert_eq!(demotion(member, &["commit", SUCCESSOR])["phase"], "committed");
-    assert!(failing(member, &["abort", SUCCESSOR]).contains("DEMOTION_CONFLICT"));
+    assert!(failing(member, &["abort", SUCCESSOR]).contains("CONFLICT/DEMOTION"));
     assert_eq!(demotion(member, &["resume"])["only_here"], Value::Null);
     assert_eq!(append_numbers(&client, 1).await, 2);
 }
@@ -94,8 +94,8 @@ async fn a_waiting_claim_ends_and_a_subscriber_waits_for_the_abort() {
     create_queue(&client, QueueOptions::default()).await;
     let mut queues = QueuesClient::new(channel(&member.socket).unwrap());
     let request = ClaimRequest {
-        queues: Vec::new(),
-        name: "jobs".into(),
+        queues: vec!["jobs".into()],
+        weights: Vec::new(),
         max: 1,
         wait: Some(synod_proto::duration(TIMEOUT)),
         worker: String::new(),
@@ -164,7 +164,7 @@ async fn a_recovery_keeps_the_demotion_and_releases_a_job_on_its_last_attempt() 
     member.ready().await;
     assert_rejects_appends(member).await;
     demotion(member, &["abort", SUCCESSOR]);
-    assert_eq!(rejection(complete(&client, &job).await), Reason::LeaseLost);
+    assert_eq!(rejection(complete(&client, &job).await), Reason::LeaseLost.of(Resource::Job));
     let again = client.queue("jobs").claim(1, Duration::ZERO).await.unwrap();
     assert_eq!((&again[0].entry, again[0].attempt), (&job.entry, 1));
 }

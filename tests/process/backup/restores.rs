@@ -57,7 +57,7 @@ async fn a_restored_log_has_the_state_of_its_source_and_a_new_id() {
     assert!(output.status.success(), "{}", stderr(&output));
     restored.members[new].ready().await;
     assert_eq!(entries(&restored.members[new].client(), keyed).await, expected);
-    client.consumers().remove("billing").await.unwrap();
+    client.consumers().delete("billing").await.unwrap();
     change_settings(&restored.members[0], "--deduplication-window=0s");
     until("the log is trimmed", || async {
         let last = append_numbers(&client, 1).await;

@@ -8,7 +8,7 @@ use crate::streams::{
 };
 use futures::TryStreamExt;
 use std::time::Duration;
-use synod_client::{DeadLetter, LoadOptions, NewEntry, QueueOptions, Reason};
+use synod_client::{JobInfo, LoadOptions, NewEntry, QueueOptions, Reason, Resource};
 use synod_proto::admin::v1::{RestoreMode, RestorePhase, RestoreRequest};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -55,9 +55,12 @@ async fn streams_keys_and_queues_survive_a_restore_and_a_switchover() {
         let retried = client.append_entries(opened(), with_key("open")).await.unwrap();
         assert_eq!((retried.first_index, retried.duplicate), (start, true));
 
-        let dead: Vec<DeadLetter> = queue.dead_letters().try_collect().await.unwrap();
-        assert_eq!((dead.len(), &dead[0].entry, &*dead[0].error), (1, &jobs[1].entry, "poison"));
-        assert_eq!(rejection(complete(&client, &jobs[2]).await), Reason::LeaseLost);
+        let dead: Vec<JobInfo> = queue.jobs(Some(synod_client::JobState::Dead)).try_collect().await.unwrap();
+        assert_eq!(
+            (dead.len(), &dead[0].entry, dead[0].error.as_deref().unwrap()),
+            (1, &jobs[1].entry, "poison")
+        );
+        assert_eq!(rejection(complete(&client, &jobs[2]).await), Reason::LeaseLost.of(Resource::Job));
         assert_eq!(queue.ack(&jobs[2..]).await.unwrap().len(), 1);
         let mut redelivered =
             [claim_one(&queue).await, claim_one(&queue).await].map(|job| (job.entry.index, job.attempt));

@@ -11,10 +11,10 @@ use sha2::{Digest, Sha256};
 use std::fs;
 use std::path::{Path, PathBuf};
 use synod_client::wire::channel;
-use synod_client::{Checkpoint, CheckpointError, ListedCheckpoint, Reason, RequestError};
+use synod_client::{Checkpoint, CheckpointError, ErrorKind, ListedCheckpoint, RequestError};
 use synod_proto::v1::checkpoints_client::CheckpointsClient;
 use synod_proto::v1::save_checkpoint_request::Part;
-use synod_proto::v1::{self, ResumeRequest, SaveBegin, SaveCheckpointRequest, SaveFinish};
+use synod_proto::v1::{self, GetUploadRequest, SaveBegin, SaveCheckpointRequest, SaveFinish};
 use tonic::transport::Channel;
 
 const MIB: usize = 1 << 20;
@@ -74,8 +74,8 @@ fn service(member: &Member) -> CheckpointsClient<Channel> {
 
 async fn received_bytes(member: &Member, index: u64, state: &[u8]) -> u64 {
     let checkpoint = v1::Checkpoint { index, length: state.len() as u64, digest: digest(state) };
-    let request = ResumeRequest { checkpoint: Some(checkpoint) };
-    until("the member answers", || async { service(member).resume(request.clone()).await })
+    let request = GetUploadRequest { checkpoint: Some(checkpoint) };
+    until("the member answers", || async { service(member).get_upload(request.clone()).await })
         .await
         .into_inner()
         .bytes
@@ -97,13 +97,13 @@ fn finish(state: &[u8]) -> Part {
 /// Sends exactly these parts in a Save call, and waits for its end.
 async fn save_parts(member: &Member, parts: Vec<Part>) -> Result<v1::Checkpoint, RequestError> {
     let parts = parts.into_iter().map(|part| SaveCheckpointRequest { part: Some(part) });
-    let saved = service(member).save(futures::stream::iter(parts.collect::<Vec<_>>())).await;
+    let saved = service(member).save_checkpoint(futures::stream::iter(parts.collect::<Vec<_>>())).await;
     let saved = saved.map_err(|status| synod_client::wire::error(&status))?;
     Ok(saved.into_inner().checkpoint.unwrap())
 }
 
-fn reason<T: std::fmt::Debug>(outcome: Result<T, RequestError>) -> Reason {
-    outcome.unwrap_err().reason
+fn reason<T: std::fmt::Debug>(outcome: Result<T, RequestError>) -> ErrorKind {
+    outcome.unwrap_err().kind()
 }
 
 fn call(outcome: Result<Checkpoint, CheckpointError>) -> RequestError {

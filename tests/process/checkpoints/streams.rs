@@ -12,7 +12,7 @@ use std::io::{Cursor, Write};
 use std::os::unix::fs::FileExt;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
-use synod_client::{Progress, Reason};
+use synod_client::{Progress, Reason, Resource};
 use synod_proto::v1::save_checkpoint_request::Part;
 use synod_proto::v1::{SaveBegin, SaveCheckpointRequest};
 use tokio::sync::mpsc;
@@ -52,7 +52,7 @@ async fn saved_checkpoint_is_fetched_from_every_member() {
         at.copy_to(&mut old).await.unwrap();
         assert!(old == other);
         let none = member.client().checkpoints().fetch(Some(41)).await;
-        assert_eq!(reason(none), Reason::NoCheckpoint);
+        assert_eq!(reason(none), Reason::NotFound.of(Resource::Checkpoint));
     }
 }
 
@@ -65,7 +65,7 @@ async fn interrupted_save_resumes() {
     let state = state(3, 8 * MIB + 5);
     let (parts, queue) = mpsc::channel(1);
     let mut client = service(&cluster.members[0]);
-    let cut = tokio::spawn(async move { client.save(ReceiverStream::new(queue)).await });
+    let cut = tokio::spawn(async move { client.save_checkpoint(ReceiverStream::new(queue)).await });
     let say = |part| parts.send(SaveCheckpointRequest { part: Some(part) });
     say(begin(10, &state)).await.unwrap();
     for part in state.chunks(MIB).take(5) {
@@ -110,20 +110,20 @@ async fn incomplete_checkpoint_is_not_saved() {
     // Without a known digest, no later request can resume the part.
     let begins = || Part::Begin(SaveBegin { index: 9, ..SaveBegin::default() });
     let ended = save_parts(member, vec![begins(), chunk(one)]).await;
-    assert_eq!(reason(ended), Reason::Invalid);
+    assert_eq!(reason(ended), Reason::Invalid.into());
     let wrong = save_parts(member, vec![begins(), chunk(one), chunk(two), finish(one)]).await;
-    assert_eq!(reason(wrong), Reason::Mismatch);
+    assert_eq!(reason(wrong), Reason::Interrupted.of(Resource::Checkpoint));
     until("nothing stays", || async { if files(member).is_empty() { Ok(()) } else { Err(files(member)) } })
         .await;
     // The bytes differ from the announced ones.
     let wrong = save_parts(member, vec![begin(9, &state), chunk(two), chunk(one), finish(&state)]).await;
-    assert_eq!(reason(wrong), Reason::Mismatch);
+    assert_eq!(reason(wrong), Reason::Interrupted.of(Resource::Checkpoint));
     let long = save_parts(member, vec![begin(9, one), chunk(one), chunk(b"x"), finish(one)]).await;
-    assert_eq!(reason(long), Reason::Mismatch);
+    assert_eq!(reason(long), Reason::Interrupted.of(Resource::Checkpoint));
     assert!(files(member).is_empty() && list_checkpoints(member).await.is_empty());
     // A part that a crash has damaged: the SDK starts again by itself.
     let cut = save_parts(member, vec![begin(9, &state), chunk(one)]).await;
-    assert_eq!(reason(cut), Reason::Invalid);
+    assert_eq!(reason(cut), Reason::Invalid.into());
     cluster.members[0].kill();
     let member = &mut cluster.members[0];
     let part = fs::OpenOptions::new().write(true).open(&files(member)[0]).unwrap();
@@ -179,16 +179,16 @@ async fn rejections_have_reasons() {
     let member = &cluster.members[0];
     let small = state(11, 1_000);
     let large = save_parts(member, vec![begin(5, &small), chunk(&vec![0; MIB + 1])]).await;
-    assert_eq!(reason(large), Reason::ChunkTooLarge);
+    assert_eq!(reason(large), Reason::TooLarge.of(Resource::Transfer));
     let larger = save_parts(member, vec![begin(5, &small), chunk(&vec![0; 3 * MIB])]).await;
-    assert_eq!(reason(larger), Reason::RequestTooLarge);
+    assert_eq!(reason(larger), Reason::TooLarge.of(Resource::Request));
     for wrong in [
         vec![chunk(&small)],
         vec![begin(5, &small), begin(5, &small)],
         vec![Part::Begin(SaveBegin { index: 5, length: Some(3), ..SaveBegin::default() })],
         vec![Part::Begin(SaveBegin { digest: Bytes::from_static(b"short"), ..SaveBegin::default() })],
     ] {
-        assert_eq!(reason(save_parts(member, wrong).await), Reason::Invalid);
+        assert_eq!(reason(save_parts(member, wrong).await), Reason::Invalid.into());
     }
     let skipping = Part::Begin(SaveBegin {
         index: 5,
@@ -197,12 +197,12 @@ async fn rejections_have_reasons() {
         offset: 10,
         name: String::new(),
     });
-    assert_eq!(reason(save_parts(member, vec![skipping]).await), Reason::Offset);
+    assert_eq!(reason(save_parts(member, vec![skipping]).await), Reason::Interrupted.of(Resource::Transfer));
     let beyond = call(client.checkpoints().save(21, Cursor::new(small.clone())).await);
-    assert_eq!((beyond.reason, beyond.tail), (Reason::BeyondTail, Some(20)));
+    assert_eq!((beyond.kind(), beyond.tail), (Reason::BeyondTail.into(), Some(20)));
     client.checkpoints().save(15, Cursor::new(small.clone())).await.unwrap();
     let older = call(client.checkpoints().save(14, Cursor::new(small.clone())).await);
-    assert_eq!(older.reason, Reason::Superseded);
+    assert_eq!(older.kind(), Reason::Conflict.of(Resource::Checkpoint));
     assert_eq!(older.checkpoint, Some(15));
     // Another state at the same index replaces it.
     let other = state(12, 2_000);
@@ -221,7 +221,7 @@ async fn rejections_have_reasons() {
         member.client().checkpoints().save_stream(16, state(13, 2 * MIB).as_slice()).await,
     ] {
         let full = call(outcome);
-        assert_eq!(full.reason, Reason::DiskFull);
+        assert_eq!(full.kind(), Reason::DiskFull.into());
     }
     until("nothing half stays", || async {
         if files(member) == before { Ok(()) } else { Err(files(member)) }
@@ -252,7 +252,7 @@ async fn cli_matches_the_api() {
     let text = |arguments: &[&str]| String::from_utf8(output(arguments)).unwrap();
     assert!(text(&["list"]).contains("No checkpoint"));
     let none = run(&["fetch", "-"]);
-    assert!(!none.status.success() && stderr(&none).contains("NO_CHECKPOINT"), "{}", stderr(&none));
+    assert!(!none.status.success() && stderr(&none).contains("NOT_FOUND/CHECKPOINT"), "{}", stderr(&none));
     let bytes = state(14, 300_000);
     let (file, copy) = (cluster.dir.path().join("state"), cluster.dir.path().join("copy"));
     fs::write(&file, &bytes).unwrap();
@@ -301,7 +301,7 @@ async fn trickling_upload_gives_way_to_another_save() {
     let whole_state = state(1, MIB);
     let (parts, stream) = mpsc::channel(1);
     let mut slow = service(member);
-    let slow = tokio::spawn(async move { slow.save(ReceiverStream::new(stream)).await });
+    let slow = tokio::spawn(async move { slow.save_checkpoint(ReceiverStream::new(stream)).await });
     let trickled = whole_state.clone();
     tokio::spawn(async move {
         for part in [begin(1, &trickled)].into_iter().chain(trickled.chunks(1).map(chunk)) {

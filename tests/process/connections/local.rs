@@ -215,7 +215,7 @@ async fn empty_entries_are_counted_before_they_are_decoded() {
         outcomes
     };
     for (code, output) in well_behaved_client(member, inject).await {
-        assert_eq!((code, output.contains("REQUEST_TOO_LARGE")), (Code::ResourceExhausted, true), "{output}");
+        assert_eq!((code, output.contains("TOO_LARGE/REQUEST")), (Code::ResourceExhausted, true), "{output}");
     }
     let (client, connection) = (member.client(), tonic_channel(&member.socket).await);
     let mut log = LogClient::new(connection);

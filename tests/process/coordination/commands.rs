@@ -52,7 +52,7 @@ async fn command_runs_only_while_it_has_the_lock() {
         } else {
             let mut locks = LocksClient::new(synod_client::wire::channel(&member.socket).unwrap());
             locks
-                .release(ReleaseLockRequest { name: "l".into(), token, holder: String::new() })
+                .release_lock(ReleaseLockRequest { name: "l".into(), token, holder: String::new() })
                 .await
                 .unwrap();
         }

@@ -65,7 +65,8 @@ impl Recorder {
                 wait,
                 ..Default::default()
             };
-            let Ok(response) = locks.acquire(once(request)).await.map(tonic::Response::into_inner) else {
+            let Ok(response) = locks.acquire_lock(once(request)).await.map(tonic::Response::into_inner)
+            else {
                 self.record(&lock, "acquire", call, json!({"unknown": true, "value": holder}));
                 continue;
             };
@@ -80,17 +81,18 @@ impl Recorder {
             }
             let outcome = |ok: bool| json!({"ok": ok, "version": token});
             let call = self.begin().await;
-            match locks.renew(once(RenewLockRequest { name: lock.clone(), token })).await {
+            match locks.renew_lock(once(RenewLockRequest { name: lock.clone(), token })).await {
                 Err(status)
-                    if Failure::from_status(&status).is_none_or(|why| why.reason() != Reason::LockLost) => {}
+                    if Failure::from_status(&status)
+                        .is_none_or(|why| why.kind() != Reason::LeaseLost.of(Resource::Lock)) => {}
                 result => self.record(&lock, "renew", call, outcome(result.is_ok())),
             }
             let (call, result) = (self.begin().await, append_under(&client, &lock, token).await);
             self.record(&lock, "append", call, outcome(result.is_ok()));
-            assert!(result.is_ok() || rejection(result) == Reason::LockLost);
+            assert!(result.is_ok() || rejection(result) == Reason::LeaseLost.of(Resource::Lock));
             let call = self.begin().await;
             match locks
-                .release(once(ReleaseLockRequest { name: lock.clone(), token, holder: String::new() }))
+                .release_lock(once(ReleaseLockRequest { name: lock.clone(), token, holder: String::new() }))
                 .await
             {
                 Ok(response) => self.record(&lock, "release", call, outcome(response.get_ref().released)),

@@ -33,7 +33,10 @@ async fn waiters_at_any_member_are_served_in_order() {
         assert!(guard.release().await.unwrap());
         assert_eq!(next(&mut holders).await.unwrap().value, value);
         guard = waiter.await.unwrap();
-        assert_eq!(rejection(append_under(&client, "leader", former).await), Reason::LockLost);
+        assert_eq!(
+            rejection(append_under(&client, "leader", former).await),
+            Reason::LeaseLost.of(Resource::Lock)
+        );
         append_under(&client, "leader", guard.token()).await.unwrap();
     }
     assert_eq!(client.locks(Linearizable).await.unwrap().len(), 1);

@@ -12,7 +12,9 @@ use crate::streams::{connect, rejection};
 use futures::{Stream, StreamExt};
 use std::time::Duration;
 use synod_client::Consistency::Linearizable;
-use synod_client::{AppendError, AppendOptions, Appended, Client, Lock, LockOptions, Reason, RequestError};
+use synod_client::{
+    AppendError, AppendOptions, Appended, Client, Lock, LockOptions, Reason, RequestError, Resource,
+};
 
 /// Options with which no lock expires during a test.
 pub(crate) fn lasting(value: &'static str) -> LockOptions {

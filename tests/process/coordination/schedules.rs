@@ -37,7 +37,10 @@ async fn invalid_schedule_is_rejected_by_name_and_changes_nothing() {
     assert_eq!(client.schedule("s", Linearizable).await.unwrap().config, valid);
     await_tick(&client, "s").await;
     client.delete_schedule("s").await.unwrap();
-    assert_eq!(client.schedule("s", Linearizable).await.unwrap_err().reason, Reason::UnknownSchedule);
+    assert_eq!(
+        client.schedule("s", Linearizable).await.unwrap_err().kind(),
+        Reason::NotFound.of(Resource::Schedule)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

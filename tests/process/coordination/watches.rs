@@ -5,7 +5,7 @@ use futures::TryStreamExt;
 use rustix::process::Signal;
 use std::collections::BTreeMap;
 use synod_client::{LockEvent, LockGuard, Start, SubscribeOptions, TableEvent};
-use synod_proto::v1::WatchLockPrefixRequest;
+use synod_proto::v1::WatchLocksRequest;
 use synod_proto::v1::locks_client::LocksClient;
 
 async fn acquire_all(client: &Client, names: impl Iterator<Item = String>) -> Vec<LockGuard> {
@@ -74,8 +74,7 @@ async fn prefix_watch_is_exact_while_its_pages_change_and_after_it_fell_behind()
 
     // The SDK may also get its snapshot by reconnecting, so a bare stream shows that the member restarts a watch by itself.
     let mut locks = LocksClient::new(synod_client::wire::channel(&member.socket).unwrap());
-    let mut bare =
-        locks.watch_prefix(WatchLockPrefixRequest { prefix: "s/".into() }).await.unwrap().into_inner();
+    let mut bare = locks.watch_locks(WatchLocksRequest { prefix: "s/".into() }).await.unwrap().into_inner();
     assert!(bare.message().await.unwrap().unwrap().restart);
 
     // More changes than the connection's buffers and the member's ring hold together.

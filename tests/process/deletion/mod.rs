@@ -9,7 +9,7 @@ use crate::streams::connect;
 use futures::TryStreamExt;
 use synod_client::{
     AppendOptions, Client, Consistency, Entry, ListOptions, NewEntry, Query, ReadOptions, Reason,
-    RequestError, SubscribeOptions, Tombstone, Until,
+    RequestError, Resource, SubscribeOptions, Tombstone, Until,
 };
 
 /// The distance of seals, in bytes.

@@ -22,8 +22,8 @@ async fn jobs_of_a_deleted_stream_are_cancelled() {
     client.stream("mail:1").delete(None).await.unwrap();
     client.stream("user:7").erase(None).await.unwrap();
 
-    assert_eq!(rejection(complete(&client, &leased).await), Reason::LeaseLost);
-    assert!(queue.dead_letters().try_next().await.unwrap().is_none());
+    assert_eq!(rejection(complete(&client, &leased).await), Reason::LeaseLost.of(Resource::Job));
+    assert!(queue.jobs(Some(synod_client::JobState::Dead)).try_next().await.unwrap().is_none());
     assert_eq!(claim_one(&queue).await.entry.index, 6);
     let new = append(&client, "send", &["mail:1"]).await;
     let jobs = queue.claim(10, TIMEOUT).await.unwrap();

@@ -27,7 +27,7 @@ async fn deletion_is_seen_at_once_except_by_raw_reads() {
         assert_eq!(indexes(replay(&client, raw()).await), [1, 2, 3]);
     }
 
-    client.consumers().remove("hold").await.unwrap();
+    client.consumers().delete("hold").await.unwrap();
     purge(&cluster.members[0]);
     assert_eq!(indexes(replay(&client, SubscribeOptions::default()).await), [2]);
     assert_eq!(replay(&client, raw()).await.unwrap_err().reason, Reason::Compacted);

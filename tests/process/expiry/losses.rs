@@ -77,7 +77,7 @@ async fn every_reader_of_an_abandoned_file_fails_until_the_loss_is_accepted() {
         queue.claim(1, Duration::ZERO).await.unwrap_err(),
     ];
     assert!(errors.iter().all(|error| error.reason == Reason::Compacted), "{errors:?}");
-    assert_eq!(rejection(log.client.stream("account:2").append("again", 0).await), Reason::Compacted);
+    assert_eq!(rejection(log.client.stream("account:2").append("again", 0).await), Reason::Compacted.into());
     assert!(stderr(&log.try_run("export --format parquet --to lake")).contains("COMPACTED"));
     log.run("export --format parquet --to partial --retained-only");
 

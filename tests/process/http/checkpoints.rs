@@ -78,7 +78,7 @@ async fn checkpoint_round_trips() {
     }
     // gRPC returns the same checkpoint.
     let mut grpc = CheckpointsClient::new(synod_client::wire::channel(socket).unwrap());
-    let mut fetched = grpc.fetch(FetchCheckpointRequest::default()).await.unwrap().into_inner();
+    let mut fetched = grpc.fetch_checkpoint(FetchCheckpointRequest::default()).await.unwrap().into_inner();
     let head = fetched.message().await.unwrap().unwrap().checkpoint.unwrap();
     assert_eq!((head.index, head.length), (2, state.len() as u64));
 }
@@ -124,7 +124,11 @@ async fn interrupted_upload_resumes() {
     let begin = Part::Begin(SaveBegin { index: 3, offset: 9, ..SaveBegin::default() });
     let begin = tokio_stream::iter([SaveCheckpointRequest { part: Some(begin) }]);
     assert!(
-        grpc.save(begin).await.unwrap_err().message().contains("bytes of this state were already received")
+        grpc.save_checkpoint(begin)
+            .await
+            .unwrap_err()
+            .message()
+            .contains("bytes of this state were already received")
     );
 }
 

@@ -255,7 +255,7 @@ tests:
           - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop}
             exp_annotations:
               summary: "The session table of ns/shop is 90% full."
-              description: "At 100%, new clients fail with TOO_MANY_SESSIONS."
+              description: "At 100%, new clients fail with QUOTA_EXCEEDED/SESSION."
   - name: "SynodQueueFailing: dead letters, across a change of the leader"
     interval: 1m
     input_series:
@@ -271,7 +271,7 @@ tests:
           - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, queue: mail}
             exp_annotations:
               summary: "The queue mail of ns/shop has dead letters or is stalled."
-              description: "The log is not trimmed past these jobs until they are finished, requeued or discarded."
+              description: "The log is not trimmed past these jobs until they are finished, retried or cancelled."
   - name: "SynodQueueFailing: a group fills the table"
     interval: 1m
     input_series:
@@ -287,7 +287,7 @@ tests:
           - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, queue: mail}
             exp_annotations:
               summary: "The queue mail of ns/shop has dead letters or is stalled."
-              description: "The log is not trimmed past these jobs until they are finished, requeued or discarded."
+              description: "The log is not trimmed past these jobs until they are finished, retried or cancelled."
   - name: "SynodClockWasAhead: a schedule is ahead of every clock"
     interval: 1m
     input_series:
@@ -463,7 +463,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'synod_remote_denials_total{namespace="ns", paxoscluster="shop", grant="web", reason="PERMISSION_DENIED"}', values: '1x5 3x14 100x20'}
-      - {series: 'synod_remote_denials_total{namespace="ns", paxoscluster="shop", grant="web", reason="TOKEN_EXPIRED"}', values: '0+50x40'}
+      - {series: 'synod_remote_denials_total{namespace="ns", paxoscluster="shop", grant="web", reason="INTERRUPTED/TOKEN"}', values: '0+50x40'}
     alert_rule_test:
       - {eval_time: 20m, alertname: SynodAccessFailing, exp_alerts: []}
       - eval_time: 27m

@@ -27,7 +27,7 @@ fn events(secured: &SecuredCluster, pattern: &Value) -> Vec<Value> {
 async fn register(secured: &SecuredCluster) {
     let request = RegisterConsumerRequest { name: "app/mailer".into(), ..Default::default() };
     ConsumersClient::new(secured.channel())
-        .register(with_token(&secured.token("app"), request))
+        .register_consumer(with_token(&secured.token("app"), request))
         .await
         .unwrap();
 }
@@ -57,12 +57,12 @@ async fn events_name_the_client_and_the_result_but_no_payload_or_token() {
         json!({"event": "connection", "grant": "reader", "subject": "test/reader"}),
         json!({"event": "denial", "subject": "test/reader", "result": "PERMISSION_DENIED"}),
         json!({"event": "denial", "subject": null, "result": "UNAUTHENTICATED"}),
-        json!({"event": "change", "action": "Consumers.Register", "subject": "test/app", "detail": "app/mailer"}),
-        json!({"event": "change", "action": "Consumers.Remove", "uid": uid, "result": "OK"}),
-        json!({"event": "change", "action": "Queues.Create", "detail": "q", "result": "OK"}),
-        json!({"event": "change", "action": "Queues.Delete", "detail": "q", "result": "OK"}),
+        json!({"event": "change", "action": "Consumers.RegisterConsumer", "subject": "test/app", "detail": "app/mailer"}),
+        json!({"event": "change", "action": "Consumers.DeleteConsumer", "uid": uid, "result": "OK"}),
+        json!({"event": "change", "action": "Queues.CreateQueue", "detail": "q", "result": "OK"}),
+        json!({"event": "change", "action": "Queues.DeleteQueue", "detail": "q", "result": "OK"}),
         json!({"event": "admin", "action": "Admin.ChangeSettings", "uid": uid, "result": "OK"}),
-        json!({"event": "admin", "action": "Admin.ChangeSettings", "result": "INVALID_SETTINGS"}),
+        json!({"event": "admin", "action": "Admin.ChangeSettings", "result": "INVALID/SETTINGS"}),
     ] {
         let [event] = &events(&secured, &pattern)[..] else { panic!("not one {pattern} in {all}") };
         assert_eq!(event["address"].is_string(), pattern.get("subject").is_some(), "{event}");

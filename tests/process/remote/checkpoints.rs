@@ -16,10 +16,10 @@ pub(super) fn client_of(secured: &SecuredCluster, subject: &str) -> Client {
         .timeout(TIMEOUT)
 }
 
-pub(super) async fn save(checkpoints: &Checkpoints, index: u64, state: &str) -> Result<(), Reason> {
+pub(super) async fn save(checkpoints: &Checkpoints, index: u64, state: &str) -> Result<(), ErrorKind> {
     match checkpoints.save(index, Cursor::new(state)).await {
         Ok(_) => Ok(()),
-        Err(CheckpointError::Request(error)) => Err(error.reason),
+        Err(CheckpointError::Request(error)) => Err(error.kind()),
         Err(error) => panic!("{error}"),
     }
 }
@@ -35,15 +35,18 @@ async fn each_grant_has_its_own_checkpoints() {
     save(&a.checkpoints(), 10, "of a").await.unwrap();
     assert!(b.checkpoints().fetch_newest().await.unwrap().is_none());
     save(&b.checkpoints(), 0, "of b").await.unwrap();
-    assert_eq!(save(&b.checkpoints().named("b/second"), 0, "").await, Err(Reason::TooManyCheckpoints));
+    assert_eq!(
+        save(&b.checkpoints().named("b/second"), 0, "").await,
+        Err(Reason::TooMany.of(Resource::Checkpoint))
+    );
     let foreign = b.checkpoints().named("a/default");
     let denials = [
         save(&foreign, 10, "of b").await.unwrap_err(),
-        foreign.fetch(None).await.unwrap_err().reason,
-        foreign.list().await.unwrap_err().reason,
-        foreign.delete().await.unwrap_err().reason,
+        foreign.fetch(None).await.unwrap_err().kind(),
+        foreign.list().await.unwrap_err().kind(),
+        foreign.delete().await.unwrap_err().kind(),
     ];
-    assert_eq!(denials, [Reason::PermissionDenied; 4]);
+    assert_eq!(denials, [Reason::PermissionDenied.into(); 4]);
     for (client, names) in [(&b, &["b/default"][..]), (&member.client(), &["a/default", "b/default"])] {
         let listed = client.checkpoints().list_all().await.unwrap();
         assert_eq!(listed.iter().map(|listed| &listed.name).collect::<Vec<_>>(), names);
@@ -70,7 +73,7 @@ async fn each_grant_has_its_own_checkpoints() {
     for (client, hint) in [(&a, Some(newest)), (&b, None)] {
         let error =
             until("the trim is visible", || async { client.subscribe(1).await.err().ok_or(()) }).await;
-        assert_eq!((error.reason, error.checkpoint), (Reason::Compacted, hint));
+        assert_eq!((error.kind(), error.checkpoint), (Reason::Compacted.into(), hint));
     }
 }
 
@@ -88,9 +91,11 @@ async fn the_checkpoints_of_a_grant_take_only_its_share_of_the_disk() {
     for n in 0..3 {
         save(&named(n), 0, &state(n)).await.unwrap();
     }
-    assert_eq!(save(&named(3), 0, &state(3)).await, Err(Reason::DiskFull));
+    assert_eq!(save(&named(3), 0, &state(3)).await, Err(Reason::DiskFull.into()));
     let streamed = named(3).save_stream(0, state(3).as_bytes()).await;
-    assert!(matches!(streamed, Err(CheckpointError::Request(error)) if error.reason == Reason::DiskFull));
+    assert!(
+        matches!(streamed, Err(CheckpointError::Request(error)) if error.kind() == Reason::DiskFull.into())
+    );
     save(&b.checkpoints(), 0, &state(4)).await.unwrap();
     for n in 0..3 {
         named(n).delete().await.unwrap();

@@ -101,5 +101,5 @@ async fn full_proxy_responds_with_an_error() {
         idle.push(stream);
     }
     let rejected = LogClient::new(channel(&socket).unwrap()).append(entry("x")).await;
-    assert_eq!(failure(rejected).reason(), Reason::Connections);
+    assert_eq!(failure(rejected).kind(), Reason::NoCapacity.of(Resource::Connection));
 }

@@ -71,7 +71,7 @@ async fn rotated_keys_are_fetched_and_survive_a_restart() {
     until("the new key is fetched", || async {
         let appended = secured.log().append(with_token(&new, entry("new key"))).await;
         appended.inspect_err(|status| {
-            assert_eq!(failure::<()>(Err(status.clone())).reason(), Reason::KeysUnavailable)
+            assert_eq!(failure::<()>(Err(status.clone())).kind(), Reason::Unavailable.of(Resource::Token))
         })
     })
     .await;
@@ -83,7 +83,7 @@ async fn rotated_keys_are_fetched_and_survive_a_restart() {
     secured.cluster.members[0].start();
     secured.cluster.members[0].ready().await;
     secured.log().append(with_token(&new, entry("cached key"))).await.unwrap();
-    assert_eq!(secured.denial_reason(&old).await, Reason::KeysUnavailable);
+    assert_eq!(secured.denial_reason(&old).await, Reason::Unavailable.of(Resource::Token));
 }
 
 /// Most cloud providers use RS256. The key and the token are from OpenSSL.
@@ -98,7 +98,7 @@ async fn rs256_is_accepted() {
     secured.log().append(with_token(token, entry("x"))).await.unwrap();
     assert_eq!(
         secured.denial_reason(&format!("{}AAAA", &token[..token.len() - 4])).await,
-        Reason::Unauthenticated
+        Reason::Unauthenticated.into()
     );
 }
 
@@ -111,7 +111,7 @@ async fn an_issuers_own_audience_replaces_that_of_the_file() {
     (secured.issuer["audience"], own["aud"]) = ("production".into(), "production".into());
     secured.set_grants(&grants).await;
     log.append(with_token(&shared, entry("on the old connection"))).await.unwrap_err();
-    assert_eq!(secured.denial_reason(&shared).await, Reason::Unauthenticated);
+    assert_eq!(secured.denial_reason(&shared).await, Reason::Unauthenticated.into());
     secured.log().append(with_token(&secured.signer.sign(&own).unwrap(), entry("x"))).await.unwrap();
 }
 

@@ -22,8 +22,9 @@ use std::process::Stdio;
 use std::time::UNIX_EPOCH;
 use synod_client::Client;
 use synod_net::access::Signer;
+use synod_proto::ErrorKind;
 use synod_proto::v1::log_client::LogClient;
-use synod_proto::v1::{AppendRequest, Failure, Reason};
+use synod_proto::v1::{AppendRequest, Failure, Reason, Resource};
 use tokio::process::{Child, Command};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 use tonic::{Request, Status};
@@ -175,8 +176,8 @@ impl SecuredCluster {
     }
 
     /// The reason for which an append with this token fails.
-    pub(crate) async fn denial_reason(&self, token: &str) -> Reason {
-        failure(self.log().append(with_token(token, entry("denied"))).await).reason()
+    pub(crate) async fn denial_reason(&self, token: &str) -> ErrorKind {
+        failure(self.log().append(with_token(token, entry("denied"))).await).kind()
     }
 
     /// Points the proxy at these members.

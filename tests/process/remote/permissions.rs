@@ -134,8 +134,8 @@ async fn keys_sessions_and_consumers_belong_to_their_grant() {
     let identity = Some(Identity::Session(SessionCall { session, sequence: 1, acknowledged: 0 }));
     let in_session = AppendRequest { identity, ..entry("x") };
     assert_eq!(
-        failure(log.append(with_token(&billing, in_session.clone())).await).reason(),
-        Reason::SessionExpired
+        failure(log.append(with_token(&billing, in_session.clone())).await).kind(),
+        Reason::Forgotten.of(Resource::Session)
     );
     assert!(log.close_session(with_token(&billing, CloseSessionRequest { session })).await.is_err());
     assert_eq!(log.append(with_token(&bill, in_session)).await.unwrap().get_ref().first_index, 3);
@@ -143,17 +143,25 @@ async fn keys_sessions_and_consumers_belong_to_their_grant() {
     let mut consumers = ConsumersClient::new(secured.channel());
     let name = || "billing/mail".to_owned();
     let register = RegisterConsumerRequest { name: name(), ..Default::default() };
-    consumers.register(with_token(&billing, register.clone())).await.unwrap();
+    consumers.register_consumer(with_token(&billing, register.clone())).await.unwrap();
     for denied in [
-        failure(consumers.register(with_token(&bill, register)).await),
+        failure(consumers.register_consumer(with_token(&bill, register)).await),
         failure(
-            consumers.advance(with_token(&bill, AdvanceConsumerRequest { name: name(), index: 1 })).await,
+            consumers
+                .advance_consumer(with_token(&bill, AdvanceConsumerRequest { name: name(), index: 1 }))
+                .await,
         ),
-        failure(consumers.seek(with_token(&bill, SeekConsumerRequest { name: name(), index: 1 })).await),
         failure(
-            consumers.get(with_token(&bill, GetConsumerRequest { name: name(), consistency: None })).await,
+            consumers
+                .seek_consumer(with_token(&bill, SeekConsumerRequest { name: name(), index: Some(1) }))
+                .await,
         ),
-        failure(consumers.remove(with_token(&bill, RemoveConsumerRequest { name: name() })).await),
+        failure(
+            consumers
+                .get_consumer(with_token(&bill, GetConsumerRequest { name: name(), consistency: None }))
+                .await,
+        ),
+        failure(consumers.delete_consumer(with_token(&bill, DeleteConsumerRequest { name: name() })).await),
         failure(
             log.subscribe(with_token(
                 &bill,
@@ -170,8 +178,11 @@ async fn keys_sessions_and_consumers_belong_to_their_grant() {
         assert_eq!(denied.reason(), Reason::PermissionDenied, "{denied:?}");
     }
     for (token, positions) in [(&bill, vec![]), (&billing, vec![0])] {
-        let listed =
-            consumers.list(with_token(token, ListConsumersRequest::default())).await.unwrap().into_inner();
+        let listed = consumers
+            .list_consumers(with_token(token, ListConsumersRequest::default()))
+            .await
+            .unwrap()
+            .into_inner();
         assert_eq!(listed.consumers.iter().map(|consumer| consumer.index).collect::<Vec<_>>(), positions);
     }
     let member = &secured.cluster.members[0];
@@ -255,5 +266,5 @@ async fn streams_end_with_their_permission() {
     std::fs::remove_file(secured.path("access.json")).unwrap();
     let ended = stream_failure(&mut appends).await;
     assert_eq!((ended.reason(), ended.outcome()), (Reason::PermissionDenied, Outcome::Unknown));
-    assert_eq!(secured.denial_reason(&app).await, Reason::Unauthenticated);
+    assert_eq!(secured.denial_reason(&app).await, Reason::Unauthenticated.into());
 }

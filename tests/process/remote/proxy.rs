@@ -87,20 +87,35 @@ async fn requests_fail_with_the_cause_until_the_proxy_can_connect() {
         async || LogClient::new(channel(&secured.path("proxy.sock")).unwrap()).append(entry("x")).await;
     let endpoint = format!("https://{}", secured.ports[0]);
     for (file, content, reason, expected) in [
-        ("unrelated", String::new(), Reason::Unreachable, "cannot read the log's address"),
-        ("endpoint", "shop".to_owned(), Reason::Unreachable, "not an endpoint"),
-        ("endpoint", format!("https://{}", free_address()), Reason::Unreachable, "cannot read its token"),
-        ("token", String::new(), Reason::Unreachable, "token file is empty"),
-        ("token", "a.b.c".to_owned(), Reason::Unreachable, "cannot read the log's CA"),
-        ("proxy-ca.crt", Ca::new("other").pem, Reason::Unreachable, "refused"),
-        ("endpoint", endpoint, Reason::Unreachable, "invalid peer certificate"),
-        ("proxy-ca.crt", secured.ca.pem.clone(), Reason::Unauthenticated, "not a signed JWT"),
-        ("token", "a\r\nx: y".to_owned(), Reason::Unauthenticated, "one token only"),
-        ("token", secured.token("stranger"), Reason::PermissionDenied, "has no grant"),
+        (
+            "unrelated",
+            String::new(),
+            Reason::Unavailable.of(Resource::Connection),
+            "cannot read the log's address",
+        ),
+        ("endpoint", "shop".to_owned(), Reason::Unavailable.of(Resource::Connection), "not an endpoint"),
+        (
+            "endpoint",
+            format!("https://{}", free_address()),
+            Reason::Unavailable.of(Resource::Connection),
+            "cannot read its token",
+        ),
+        ("token", String::new(), Reason::Unavailable.of(Resource::Connection), "token file is empty"),
+        (
+            "token",
+            "a.b.c".to_owned(),
+            Reason::Unavailable.of(Resource::Connection),
+            "cannot read the log's CA",
+        ),
+        ("proxy-ca.crt", Ca::new("other").pem, Reason::Unavailable.of(Resource::Connection), "refused"),
+        ("endpoint", endpoint, Reason::Unavailable.of(Resource::Connection), "invalid peer certificate"),
+        ("proxy-ca.crt", secured.ca.pem.clone(), Reason::Unauthenticated.into(), "not a signed JWT"),
+        ("token", "a\r\nx: y".to_owned(), Reason::Unauthenticated.into(), "one token only"),
+        ("token", secured.token("stranger"), Reason::PermissionDenied.into(), "has no grant"),
     ] {
         secured.write(file, &content);
         let failure = failure(append().await);
-        assert_eq!((failure.reason(), failure.outcome()), (reason, Outcome::NotAppended), "{failure:?}");
+        assert_eq!((failure.kind(), failure.outcome()), (reason, Outcome::NotAppended), "{failure:?}");
         assert!(failure.message.contains(expected), "{expected}: {failure:?}");
     }
     secured.write("token", &secured.token("app"));
@@ -162,7 +177,7 @@ async fn token_rotation_fails_no_request() {
         () = running => {}
     }
     plain.message().await.unwrap();
-    assert_eq!(stream_failure(&mut plain).await.reason(), Reason::TokenExpired);
+    assert_eq!(stream_failure(&mut plain).await.kind(), Reason::Interrupted.of(Resource::Token));
 }
 
 /// Only the client knows what it may send again, so the proxy must not continue its connection at another member.

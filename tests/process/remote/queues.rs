@@ -8,7 +8,7 @@ use synod_proto::v1::*;
 const QUEUE: &str = "billing/mail";
 
 fn create() -> CreateQueueRequest {
-    let config = Some(QueueConfig { query: Some(Query::default()), ..QueueConfig::default() });
+    let config = Some(QueueConfig { all_entries: true, ..QueueConfig::default() });
     CreateQueueRequest { name: QUEUE.into(), config, after: None }
 }
 
@@ -28,36 +28,39 @@ async fn queues_belong_to_their_grant() {
     let (bill, billing) = (secured.token("bill"), secured.token("billing"));
     let (mut log, mut queues, name) =
         (secured.log(), QueuesClient::new(secured.channel()), || QUEUE.to_owned());
-    queues.create(with_token(&billing, create())).await.unwrap();
+    queues.create_queue(with_token(&billing, create())).await.unwrap();
     log.append(with_token(&bill, entry("job"))).await.unwrap();
-    let claim = || ClaimRequest { name: name(), max: 1, ..Default::default() };
+    let claim = || ClaimRequest { queues: vec![name()], max: 1, ..Default::default() };
     let receipts =
         vec![queues.claim(with_token(&billing, claim())).await.unwrap().get_ref().jobs[0].receipt.clone()];
     let acknowledging =
         append(None, Some(Acknowledgement { queue: name(), receipts: receipts.clone(), keep_leases: false }));
-    let settle = SettleRequest { name: name(), receipts, action: Some(Action::Ack(Ack {})) };
-    let dead = || ListDeadLettersRequest { name: name(), ..Default::default() };
-    let all = || DeadLettersRequest { name: name(), indexes: Vec::new(), all: true };
-    assert_denied(queues.create(with_token(&bill, create())).await);
+    let settle = SettleRequest { queue: name(), receipts, action: Some(Action::Ack(Ack {})) };
+    let dead = || ListJobsRequest { queue: name(), state: JobState::Dead.into(), ..Default::default() };
+    let cancel = CancelJobsRequest { queue: name(), indexes: Vec::new(), all_dead: true };
+    let all = || RetryJobsRequest { queue: name(), indexes: Vec::new(), all_dead: true };
+    assert_denied(queues.create_queue(with_token(&bill, create())).await);
     assert_denied(queues.claim(with_token(&bill, claim())).await);
     assert_denied(queues.settle(with_token(&bill, settle)).await);
-    assert_denied(queues.get(with_token(&bill, GetQueueRequest { name: name(), consistency: None })).await);
-    assert_denied(queues.list_dead_letters(with_token(&bill, dead())).await);
-    assert_denied(queues.requeue(with_token(&bill, all())).await);
-    assert_denied(queues.discard(with_token(&bill, all())).await);
-    assert_denied(queues.delete(with_token(&bill, DeleteQueueRequest { name: name() })).await);
+    assert_denied(
+        queues.get_queue(with_token(&bill, GetQueueRequest { name: name(), consistency: None })).await,
+    );
+    assert_denied(queues.list_jobs(with_token(&bill, dead())).await);
+    assert_denied(queues.retry_jobs(with_token(&bill, all())).await);
+    assert_denied(queues.cancel_jobs(with_token(&bill, cancel)).await);
+    assert_denied(queues.delete_queue(with_token(&bill, DeleteQueueRequest { name: name() })).await);
     assert_denied(log.append(with_token(&bill, acknowledging.clone())).await);
     for (token, count) in [(&bill, 0), (&billing, 1)] {
-        let listed = queues.list(with_token(token, ListQueuesRequest::default())).await.unwrap();
+        let listed = queues.list_queues(with_token(token, ListQueuesRequest::default())).await.unwrap();
         assert_eq!(listed.get_ref().queues.len(), count);
     }
 
     secured.set_grants(&[grant("billing", &["append", "read"])]).await;
     assert_denied(log.append(with_token(&billing, acknowledging.clone())).await);
     secured.set_grants(&[grant("billing", &["append", "consume"])]).await;
-    assert_denied(queues.create(with_token(&billing, create())).await);
+    assert_denied(queues.create_queue(with_token(&billing, create())).await);
     assert_denied(queues.claim(with_token(&billing, claim())).await);
-    assert_denied(queues.list_dead_letters(with_token(&billing, dead())).await);
+    assert_denied(queues.list_jobs(with_token(&billing, dead())).await);
     let condition = Condition::last_index_is(1);
     assert_denied(log.append(with_token(&billing, append(Some(condition), None))).await);
     assert_eq!(log.append(with_token(&billing, acknowledging)).await.unwrap().get_ref().first_index, 2);
@@ -68,9 +71,9 @@ async fn queues_belong_to_their_grant() {
 async fn waiting_claim_gets_no_job_after_its_grant_is_revoked() {
     let secured = SecuredCluster::start(1, &[grant("billing", &ALL)]).await;
     let (billing, mut queues) = (secured.token("billing"), QueuesClient::new(secured.channel()));
-    queues.create(with_token(&billing, create())).await.unwrap();
+    queues.create_queue(with_token(&billing, create())).await.unwrap();
     let claim = ClaimRequest {
-        name: QUEUE.into(),
+        queues: vec![QUEUE.into()],
         max: 1,
         wait: Some(synod_proto::duration(TIMEOUT)),
         ..Default::default()

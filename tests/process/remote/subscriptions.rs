@@ -56,16 +56,22 @@ async fn subscriptions_have_a_quota_that_claims_do_not_use() {
         for user in 0..limit {
             open.push(subscribe(&channel, &token, user).await.unwrap());
         }
-        assert_eq!(failure(subscribe(&channel, &token, limit).await).reason(), Reason::Subscribers);
+        assert_eq!(
+            failure(subscribe(&channel, &token, limit).await).kind(),
+            Reason::NoCapacity.of(Resource::Subscription)
+        );
         let (mut queues, name) = (QueuesClient::new(channel), format!("{name}/jobs"));
-        let config = Some(QueueConfig { query: Some(Query::default()), ..QueueConfig::default() });
+        let config = Some(QueueConfig { all_entries: true, ..QueueConfig::default() });
         queues
-            .create(with_token(&token, CreateQueueRequest { name: name.clone(), config, after: Some(0) }))
+            .create_queue(with_token(
+                &token,
+                CreateQueueRequest { name: name.clone(), config, after: Some(0) },
+            ))
             .await
             .unwrap();
         let claim = ClaimRequest {
-            queues: Vec::new(),
-            name,
+            queues: vec![name],
+            weights: Vec::new(),
             max: 1,
             wait: Some(synod_proto::duration(TIMEOUT)),
             worker: String::new(),

@@ -81,8 +81,8 @@ async fn stream_ends_with_its_token() {
     let mut appends =
         log.append_stream(with_token(&token, futures::stream::pending())).await.unwrap().into_inner();
     entries.message().await.unwrap();
-    assert_eq!(stream_failure(&mut entries).await.reason(), Reason::TokenExpired);
-    assert_eq!(stream_failure(&mut appends).await.reason(), Reason::TokenExpired);
+    assert_eq!(stream_failure(&mut entries).await.kind(), Reason::Interrupted.of(Resource::Token));
+    assert_eq!(stream_failure(&mut appends).await.kind(), Reason::Interrupted.of(Resource::Token));
     until("the token has expired", || async {
         (Some(now()) >= short["exp"].as_u64()).then_some(()).ok_or(())
     })

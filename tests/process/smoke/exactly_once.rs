@@ -11,7 +11,7 @@ use std::time::Duration;
 use synod_client::wire::channel;
 use synod_client::{
     AppendError, AppendOptions, Consistency, Deduplication, IdempotencyKey, Outcome, ReadOptions, Reason,
-    RequestError,
+    RequestError, Resource,
 };
 use synod_proto::v1::append_request::Identity;
 use synod_proto::v1::log_client::LogClient;
@@ -147,7 +147,10 @@ async fn retry_after_expiry_reports_the_expiry() {
     let count = client.tail(Consistency::Linearizable).await.unwrap();
     for (sequence, text) in [(1, "first"), (2, "second")] {
         let error = append(member, call(session, sequence, text)).await.unwrap_err();
-        assert_eq!((error.reason, error.outcome), (Reason::SessionExpired, Outcome::Unknown));
+        assert_eq!(
+            (error.kind(), error.outcome),
+            (Reason::Forgotten.of(Resource::Session), Outcome::Unknown)
+        );
     }
     // The SDK had nothing in progress, so it opens another session by itself.
     let next = client.append_with(vec!["next".into()], long_timeout()).await.unwrap();
@@ -163,12 +166,12 @@ async fn retry_after_expiry_reports_the_expiry() {
     })
     .await;
     let error = append(member, keyed_request("key 0", Some(new_key), "key 0")).await.unwrap_err();
-    assert_eq!((error.reason, error.outcome), (Reason::KeyExpired, Outcome::Unknown));
+    assert_eq!((error.kind(), error.outcome), (Reason::Forgotten.of(Resource::Key), Outcome::Unknown));
     let key = IdempotencyKey::new("key 0").minted_at(new_key);
     let options = AppendOptions { deduplication: Deduplication::Key(key), ..long_timeout() };
     let outcome = client.append_with(vec!["key 0".into()], options).await;
     assert!(
-        matches!(outcome, Err(AppendError::OutcomeUnknown(ref e)) if e.reason == Reason::KeyExpired),
+        matches!(outcome, Err(AppendError::OutcomeUnknown(ref e)) if e.kind() == Reason::Forgotten.of(Resource::Key)),
         "{outcome:?}"
     );
     assert_eq!(client.tail(Consistency::Linearizable).await.unwrap(), seen, "nothing was appended");
@@ -228,7 +231,7 @@ async fn other_content_and_gaps_are_rejected() {
     append(member, keyed_request("k", None, "content")).await.unwrap();
     for request in [call(session, 1, "other"), keyed_request("k", None, "other")] {
         let error = append(member, request).await.unwrap_err();
-        assert_eq!(error.reason, Reason::KeyReused);
+        assert_eq!(error.kind(), Reason::Conflict.of(Resource::Key));
         assert_eq!(error.outcome, Outcome::NotAppended);
     }
     let error = append(member, call(session, 3, "gap")).await.unwrap_err();

@@ -34,10 +34,14 @@ fn invalid_queries() -> [(&'static str, Option<v1::Query>); 10] {
 }
 
 #[track_caller]
-fn assert_rejected<T: std::fmt::Debug>(what: &str, result: Result<T, Status>, reason: Reason) -> Failure {
+fn assert_rejected<T: std::fmt::Debug>(
+    what: &str,
+    result: Result<T, Status>,
+    kind: impl Into<ErrorKind>,
+) -> Failure {
     let status = result.expect_err(what);
     let failure = Failure::from_status(&status).unwrap_or_else(|| panic!("{what}: {status:?}"));
-    assert_eq!(failure.reason(), reason, "{what}: {}", failure.message);
+    assert_eq!(failure.kind(), kind.into(), "{what}: {}", failure.message);
     assert!((10..500).contains(&failure.message.len()), "{what}: {:.600}", failure.message);
     failure
 }
@@ -94,7 +98,7 @@ async fn invalid_queries_and_entries_are_rejected() {
         let config = Some(QueueConfig { query, ..Default::default() });
         assert_rejected(
             what,
-            queues.create(v1::CreateQueueRequest { name: "q".into(), config, after: None }).await,
+            queues.create_queue(v1::CreateQueueRequest { name: "q".into(), config, after: None }).await,
             Reason::Invalid,
         );
     }
@@ -109,24 +113,24 @@ async fn invalid_queries_and_entries_are_rejected() {
     let far = v1::Condition { fail_if: query(1, names(1), vec![]), after: u64::MAX, ..Default::default() };
     let full = v1::NewEntry { payload: vec![0; 1 << 20].into(), tags: names(1), ..v1::NewEntry::default() };
     for (what, request, reason) in [
-        ("no entries", tagged(0, vec![]), Reason::EmptyRequest),
-        ("an empty tag", tagged(1, vec![String::new()]), Reason::Invalid),
-        ("a long tag", tagged(1, vec!["t".repeat(256)]), Reason::Invalid),
-        ("too many tags", tagged(1, names(65)), Reason::Invalid),
-        ("too many tags together", tagged(129, names(64)), Reason::RequestTooLarge),
-        ("too many entries", tagged(4_097, names(1)), Reason::RequestTooLarge),
+        ("no entries", tagged(0, vec![]), Reason::Invalid.of(Resource::Entry)),
+        ("an empty tag", tagged(1, vec![String::new()]), Reason::Invalid.into()),
+        ("a long tag", tagged(1, vec!["t".repeat(256)]), Reason::Invalid.into()),
+        ("too many tags", tagged(1, names(65)), Reason::Invalid.into()),
+        ("too many tags together", tagged(129, names(64)), Reason::TooLarge.of(Resource::Request)),
+        ("too many entries", tagged(4_097, names(1)), Reason::TooLarge.of(Resource::Request)),
         (
             "a tag on top of the largest payload",
             append_request(vec![full], None, None),
-            Reason::EntryTooLarge,
+            Reason::TooLarge.of(Resource::Entry),
         ),
-        ("a long type", typed("t".repeat(256)), Reason::Invalid),
-        ("a line break in a type", typed("a\nb".into()), Reason::Invalid),
-        ("the highest index", append_request(one(), Some(far), None), Reason::BeyondTail),
-        ("no receipts", acked(vec![]), Reason::Invalid),
-        ("a huge receipt", acked(vec!["r".repeat(100_000)]), Reason::Invalid),
-        ("too many receipts", acked(vec!["1-1-1".into(); 1_001]), Reason::Invalid),
-        ("a forged receipt", acked(vec!["1-1-1".into()]), Reason::LeaseLost),
+        ("a long type", typed("t".repeat(256)), Reason::Invalid.into()),
+        ("a line break in a type", typed("a\nb".into()), Reason::Invalid.into()),
+        ("the highest index", append_request(one(), Some(far), None), Reason::BeyondTail.into()),
+        ("no receipts", acked(vec![]), Reason::Invalid.into()),
+        ("a huge receipt", acked(vec!["r".repeat(100_000)]), Reason::Invalid.into()),
+        ("too many receipts", acked(vec!["1-1-1".into(); 1_001]), Reason::Invalid.into()),
+        ("a forged receipt", acked(vec!["1-1-1".into()]), Reason::LeaseLost.of(Resource::Job)),
     ] {
         assert_eq!(
             assert_rejected(what, log.append(request).await, reason).outcome(),
@@ -149,50 +153,73 @@ async fn invalid_queue_requests_are_rejected() {
     let base = || QueueConfig { query: query(1, names(1), vec![]), ..QueueConfig::default() };
     let create =
         |name: &str, config| v1::CreateQueueRequest { name: name.into(), config: Some(config), after: None };
-    queues.create(create("q", base())).await.unwrap();
+    queues.create_queue(create("q", base())).await.unwrap();
     let large = query(128, vec![], vec!["t".repeat(255)]);
     for (what, request, reason) in [
-        ("no name", create("", base()), Reason::Invalid),
-        ("a long name", create(&"n".repeat(50_000), base()), Reason::Invalid),
-        ("no configuration", v1::CreateQueueRequest { config: None, ..create("r", base()) }, Reason::Invalid),
+        ("no name", create("", base()), Reason::Invalid.into()),
+        ("a long name", create(&"n".repeat(50_000), base()), Reason::Invalid.into()),
+        (
+            "no configuration",
+            v1::CreateQueueRequest { config: None, ..create("r", base()) },
+            Reason::Invalid.into(),
+        ),
         (
             "a start beyond the end",
             v1::CreateQueueRequest { after: Some(u64::MAX), ..create("r", base()) },
-            Reason::BeyondTail,
+            Reason::BeyondTail.into(),
         ),
-        ("a large query", create("r", QueueConfig { query: large, ..base() }), Reason::Invalid),
-        ("a negative lease", create("r", QueueConfig { lease: span(-1), ..base() }), Reason::Invalid),
-        ("an endless lease", create("r", QueueConfig { lease: span(i64::MAX), ..base() }), Reason::Invalid),
+        ("a large query", create("r", QueueConfig { query: large, ..base() }), Reason::Invalid.into()),
+        ("a negative lease", create("r", QueueConfig { lease: span(-1), ..base() }), Reason::Invalid.into()),
+        (
+            "an endless lease",
+            create("r", QueueConfig { lease: span(i64::MAX), ..base() }),
+            Reason::Invalid.into(),
+        ),
         (
             "contradictory delays",
             create("r", QueueConfig { backoff: span(9), max_backoff: span(1), ..base() }),
-            Reason::Invalid,
+            Reason::Invalid.into(),
         ),
-        ("endless attempts", create("r", QueueConfig { max_attempts: u32::MAX, ..base() }), Reason::Invalid),
-        ("a long prefix", create("r", QueueConfig { order_by: "p".repeat(256), ..base() }), Reason::Invalid),
-        ("no groups", create("r", QueueConfig { max_per_group: 2, ..base() }), Reason::Invalid),
+        (
+            "endless attempts",
+            create("r", QueueConfig { max_attempts: u32::MAX, ..base() }),
+            Reason::Invalid.into(),
+        ),
+        (
+            "a long prefix",
+            create("r", QueueConfig { order_by: "p".repeat(256), ..base() }),
+            Reason::Invalid.into(),
+        ),
+        ("no groups", create("r", QueueConfig { max_per_group: 2, ..base() }), Reason::Invalid.into()),
         (
             "another query",
             create("q", QueueConfig { query: query(1, names(2), vec![]), ..base() }),
-            Reason::QueueExists,
+            Reason::Conflict.of(Resource::Queue),
         ),
     ] {
-        assert_rejected(what, queues.create(request).await, reason);
+        assert_rejected(what, queues.create_queue(request).await, reason);
     }
-    let claim =
-        |name: &str, max, wait| v1::ClaimRequest { name: name.into(), max, wait, ..Default::default() };
+    let claim = |name: &str, max, wait| v1::ClaimRequest {
+        queues: vec![name.into()],
+        max,
+        wait,
+        ..Default::default()
+    };
     for (what, request, reason) in [
-        ("an unknown queue", claim("r", 1, span(60)), Reason::UnknownQueue),
-        ("too many jobs", claim("q", 1_001, None), Reason::Invalid),
-        ("a negative wait", claim("q", 1, span(-1)), Reason::Invalid),
-        ("an endless wait", claim("q", 1, span(i64::MAX)), Reason::Invalid),
+        ("an unknown queue", claim("r", 1, span(60)), Reason::NotFound.of(Resource::Queue)),
+        ("too many jobs", claim("q", 1_001, None), Reason::Invalid.into()),
+        ("a negative wait", claim("q", 1, span(-1)), Reason::Invalid.into()),
+        ("an endless wait", claim("q", 1, span(i64::MAX)), Reason::Invalid.into()),
     ] {
         assert_rejected(what, queues.claim(request).await, reason);
     }
-    let settle =
-        |count, action| v1::SettleRequest { name: "q".into(), receipts: vec!["1-1-1".into(); count], action };
+    let settle = |count, action| v1::SettleRequest {
+        queue: "q".into(),
+        receipts: vec!["1-1-1".into(); count],
+        action,
+    };
     let ack = Some(Action::Ack(settle_request::Ack {}));
-    let delayed = |delay| Some(Action::Retry(settle_request::Retry { delay, error: String::new() }));
+    let delayed = |delay| Some(Action::Fail(settle_request::Fail { delay, error: String::new() }));
     for (what, request) in [
         ("no action", settle(1, None)),
         ("no receipts", settle(0, ack.clone())),
@@ -203,16 +230,49 @@ async fn invalid_queue_requests_are_rejected() {
         assert_rejected(what, queues.settle(request).await, Reason::Invalid);
     }
     // A long error is cut, also in the middle of a character.
-    let long = Action::DeadLetter(settle_request::Reject { error: "\u{20ac}".repeat(10_000) });
+    let long = Action::DeadLetter(settle_request::DeadLetter { error: "\u{20ac}".repeat(10_000) });
     assert_eq!(queues.settle(settle(1, Some(long))).await.unwrap().get_ref().lost, ["1-1-1"]);
-    for (what, indexes, all) in
+    for (what, indexes, all_dead) in
         [("nothing", vec![], false), ("both", vec![1], true), ("too many", vec![1; 1_001], false)]
     {
-        let request = v1::DeadLettersRequest { name: "q".into(), indexes, all };
-        assert_rejected(what, queues.requeue(request.clone()).await, Reason::Invalid);
-        assert_rejected(what, queues.discard(request).await, Reason::Invalid);
+        let request = v1::RetryJobsRequest { queue: "q".into(), indexes: indexes.clone(), all_dead };
+        assert_rejected(what, queues.retry_jobs(request).await, Reason::Invalid);
+        let request = v1::CancelJobsRequest { queue: "q".into(), indexes, all_dead };
+        assert_rejected(what, queues.cancel_jobs(request).await, Reason::Invalid);
     }
-    assert_eq!(queues.list(v1::ListQueuesRequest::default()).await.unwrap().get_ref().queues.len(), 1);
+    assert_eq!(queues.list_queues(v1::ListQueuesRequest::default()).await.unwrap().get_ref().queues.len(), 1);
+}
+
+/// A field that a client forgets must not make jobs of the whole log, or move a consumer back to its start.
+#[tokio::test]
+async fn omitted_fields_do_not_select_the_whole_log() {
+    let cluster = Cluster::start_formed(1).await;
+    let channel = channel(&cluster.members[0].socket).unwrap();
+    let mut queues = QueuesClient::new(channel.clone());
+    let config = |query, all_entries| Some(QueueConfig { query, all_entries, ..Default::default() });
+    let create = |config| v1::CreateQueueRequest { name: "q".into(), config, after: None };
+    let empty = || config(Some(v1::Query::default()), false);
+    for (what, config) in [
+        ("no query", config(None, false)),
+        ("no items", empty()),
+        ("both", config(query(1, names(1), vec![]), true)),
+    ] {
+        let failure = assert_rejected(what, queues.create_queue(create(config)).await, Reason::Invalid);
+        assert!(failure.message.contains("`all_entries`"), "{what}: {failure:?}");
+    }
+    assert!(queues.create_queue(create(config(None, true))).await.unwrap().get_ref().created);
+    let update = |config| v1::UpdateQueueRequest { name: "q".into(), config, ..Default::default() };
+    assert_rejected("an update without items", queues.update_queue(update(empty())).await, Reason::Invalid);
+
+    // The configuration in a response is a valid request.
+    let listed =
+        queues.list_queues(v1::ListQueuesRequest::default()).await.unwrap().into_inner().queues.remove(0);
+    assert!(listed.config.as_ref().unwrap().all_entries);
+    queues.update_queue(update(listed.config)).await.unwrap();
+
+    let mut consumers = v1::consumers_client::ConsumersClient::new(channel);
+    let seek = v1::SeekConsumerRequest { name: "c".into(), index: None };
+    assert_rejected("a seek without an index", consumers.seek_consumer(seek).await, Reason::Invalid);
 }
 
 /// Two common tags that no entry has together make the index skip back and forth between them.
@@ -233,7 +293,7 @@ async fn costly_condition_is_rejected_until_it_follows_a_read() {
     let stream = client.stream("new");
     let (costly, cheap) = tokio::join!(append(0), stream.append("opened", 0));
     let is_explained = |error: &synod_client::RequestError| {
-        error.reason == Reason::Invalid && error.message.contains("too expensive")
+        error.kind() == Reason::Invalid.into() && error.message.contains("too expensive")
     };
     assert!(matches!(&costly, Err(AppendError::NotAppended(error)) if is_explained(error)), "{costly:?}");
     let last = cheap.unwrap().last_index;

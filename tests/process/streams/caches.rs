@@ -33,7 +33,7 @@ async fn stream_is_read_from_the_log_once() {
     }
     assert_eq!(cluster.members[0].metric("synod_stream_cache_misses_total"), 1);
     let stale = append_group(&mut log, [0, 19].map(|version| at_version("a:1", version)).into()).await;
-    assert_eq!(Vec::from_iter(stale.iter().map(summary)), [Err(Reason::ConditionFailed); 2]);
+    assert_eq!(Vec::from_iter(stale.iter().map(summary)), [Err(Reason::ConditionFailed.into()); 2]);
     log.append(tombstone("a:1", Tombstone::Delete)).await.unwrap();
     assert_eq!(load(&mut log, "a:1").await.entries, []);
 }
@@ -49,7 +49,7 @@ async fn redaction_reaches_cached_and_remembered_states() {
     assert_eq!(stored, load(&mut log, "order:1").await.entries[1..]);
 
     log.append(tombstone("user:1", Tombstone::Erase)).await.unwrap();
-    assert_eq!(summary(&append_group(&mut log, decide(2)).await[0]), Err(Reason::ConditionFailed));
+    assert_eq!(summary(&append_group(&mut log, decide(2)).await[0]), Err(Reason::ConditionFailed.into()));
     let first = load(&mut log, "order:1").await.entries.remove(0);
     assert!(first.redacted && first.payload.is_empty() && first.tags == ["order:1"], "{first:?}");
 }

@@ -127,7 +127,7 @@ async fn consumer_with_a_filter_passes_other_entries() {
 async fn exit_code_of_a_command_settles_its_job() {
     let cluster = Cluster::start_formed(1).await;
     let (member, queue) = (&cluster.members[0], connect(&cluster.members[0]).queue("jobs"));
-    assert!(stderr(&synod(member, "queue work jobs -- true").output().unwrap()).contains("UNKNOWN_QUEUE"));
+    assert!(stderr(&synod(member, "queue work jobs -- true").output().unwrap()).contains("NOT_FOUND/QUEUE"));
     assert_eq!(run(member, "queue create jobs --type job"), "queue jobs is created\n");
     assert_eq!(
         run_json(member, "queue create jobs --type job --max-attempts 2 --backoff 1ms"),

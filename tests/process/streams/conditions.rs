@@ -43,12 +43,12 @@ async fn condition_on_trimmed_entries_never_passes() {
     let client = connect(&cluster.members[0]);
     let (account, other) = (client.stream("account"), client.stream("other"));
     account.append("opened", 0).await.unwrap();
-    assert_eq!(rejection(account.append("early", 2).await), Reason::BeyondTail);
+    assert_eq!(rejection(account.append("early", 2).await), Reason::BeyondTail.into());
     change_settings(&cluster, &["--retain-entries=4"]).await;
     trim_past(&client, 1).await;
     change_settings(&cluster, &["--retain-entries=0"]).await;
     for stream in [&account, &other] {
-        assert_eq!(rejection(stream.append("opened again", 0).await), Reason::Compacted);
+        assert_eq!(rejection(stream.append("opened again", 0).await), Reason::Compacted.into());
         assert_eq!(stream.load().await.unwrap_err().reason, Reason::Compacted);
     }
     let condition = Some(Condition { retained_only: true, ..Condition::new(account.query(), 0) });

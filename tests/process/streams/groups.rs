@@ -1,6 +1,7 @@
 //! Groups of appends, as they are on the wire.
 
 use crate::common::{Cluster, Member};
+use synod_proto::ErrorKind;
 use synod_proto::v1::append_request::Identity;
 use synod_proto::v1::append_stream_response::Outcome as Response;
 use synod_proto::v1::log_client::LogClient;
@@ -45,9 +46,9 @@ pub(super) async fn append_group(
 }
 
 /// The index and whether it is a duplicate, or the reason of the failure.
-pub(super) fn summary(outcome: &AppendOutcome) -> Result<(u64, bool), Reason> {
+pub(super) fn summary(outcome: &AppendOutcome) -> Result<(u64, bool), ErrorKind> {
     match &outcome.failure {
-        Some(failure) => Err(failure.reason()),
+        Some(failure) => Err(failure.kind()),
         None => Ok(outcome.appended.map(|appended| (appended.last_index, appended.duplicate)).unwrap()),
     }
 }
@@ -63,8 +64,8 @@ async fn each_append_of_a_group_has_its_own_outcome() {
     let outcomes = Vec::from_iter(append_group(&mut log, group).await.iter().map(summary));
     let expected = [
         Ok((1, false)),
-        Err(Reason::Invalid),
-        Err(Reason::ConditionFailed),
+        Err(Reason::Invalid.into()),
+        Err(Reason::ConditionFailed.into()),
         Ok((2, false)),
         Ok((2, true)),
         Ok((3, false)),
@@ -73,7 +74,7 @@ async fn each_append_of_a_group_has_its_own_outcome() {
 
     let too_large = send(&mut log, vec![event(&[]); 257], 0).await;
     assert!(
-        matches!(&too_large, Response::Failure(failure) if failure.reason() == Reason::RequestTooLarge),
+        matches!(&too_large, Response::Failure(failure) if failure.kind() == Reason::TooLarge.of(Resource::Request)),
         "{too_large:?}"
     );
     assert_eq!(log.tail(TailRequest::default()).await.unwrap().get_ref().last_index, 3);
@@ -87,6 +88,6 @@ async fn timeout_ends_every_append_of_a_group() {
     cluster.members[1..].iter_mut().for_each(Member::kill);
     let response = send(&mut log, vec![event(&["a:*"]), event(&[]), at_version("a:1", 1)], 200).await;
     let Response::Group(GroupOutcomes { outcomes }) = response else { panic!("{response:?}") };
-    assert_eq!(summary(&outcomes[0]), Err(Reason::Invalid));
+    assert_eq!(summary(&outcomes[0]), Err(Reason::Invalid.into()));
     assert_eq!(outcomes.iter().filter(|outcome| outcome.failure.is_some()).count(), 3, "{outcomes:?}");
 }

@@ -39,8 +39,8 @@ async fn timers_block_nothing_and_are_never_early() {
     assert_eq!(queue.job(1).await.unwrap().unwrap().state, JobState::Scheduled);
     client.append_with(vec!["paid".into()], paid).await.unwrap();
     assert_eq!(queue.cancel(&[1, 2, soon]).await.unwrap(), 2);
-    assert_eq!(rejection(complete(&client, &due).await), Reason::LeaseLost);
-    assert_eq!(queue.retry_now(&[1, 2, 3]).await.unwrap(), 1);
+    assert_eq!(rejection(complete(&client, &due).await), Reason::LeaseLost.of(Resource::Job));
+    assert_eq!(queue.retry(&[1, 2, 3]).await.unwrap(), 1);
     assert_eq!(claim_one(&queue).await.entry.index, 3);
     let status = queue.get(Consistency::Linearizable).await.unwrap();
     assert_eq!((status.scheduled, status.cancelled, states(&queue).await.len()), (1_497, 3, 1_498));
@@ -68,7 +68,7 @@ async fn group_waits_behind_its_dead_letter_and_delays_no_other() {
     let other = add(&client, [job().tag("customer:b")]).await;
     assert_eq!(claim_one(&queue).await.entry.index, other);
     assert_eq!(states(&queue).await[..2], [(1, JobState::Dead), (2, JobState::Blocked)]);
-    assert_eq!((queue.cancel(&[3]).await.unwrap(), queue.retry_now(&[1]).await.unwrap()), (1, 1));
+    assert_eq!((queue.cancel(&[3]).await.unwrap(), queue.retry(&[1]).await.unwrap()), (1, 1));
     for index in [1, 2, 4, 5, 6, 7] {
         let jobs = queue.claim(10, TIMEOUT).await.unwrap();
         assert_eq!(indexes(&jobs), [index]);

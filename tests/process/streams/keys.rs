@@ -40,7 +40,7 @@ async fn keys_outnumber_the_session_table_and_survive_restarts() {
     for client in &clients {
         assert_eq!(
             rejection(client.append_with(vec!["other".into()], with_key("key-0")).await),
-            Reason::KeyReused
+            Reason::Conflict.of(Resource::Key)
         );
     }
 }
@@ -60,7 +60,7 @@ async fn retry_with_a_key_does_not_conflict_with_itself() {
     assert_eq!(account.append_with(vec!["opened".into()], 2, with_key("first")).await.unwrap(), retried);
     assert_eq!(
         rejection(account.append_with(vec!["closed".into()], 2, with_key("first")).await),
-        Reason::KeyReused
+        Reason::Conflict.of(Resource::Key)
     );
 }
 
@@ -91,7 +91,7 @@ async fn keys_hold_back_trimming_for_the_deduplication_window() {
     .await;
     let expired = order().await;
     assert!(
-        matches!(&expired, Err(AppendError::OutcomeUnknown(error)) if error.reason == Reason::KeyExpired),
+        matches!(&expired, Err(AppendError::OutcomeUnknown(error)) if error.kind() == Reason::Forgotten.of(Resource::Key)),
         "{expired:?}"
     );
 }

@@ -16,8 +16,8 @@ use crate::common::{Cluster, Member, TIMEOUT, stderr, until};
 use futures::TryStreamExt;
 use std::time::Duration;
 use synod_client::{
-    AppendError, AppendOptions, Appended, Client, Consistency, Deduplication, Entry, IdempotencyKey, Job,
-    NewEntry, Query, Queue, QueueOptions, QueueStatus, ReadOptions, Reason,
+    AppendError, AppendOptions, Appended, Client, Consistency, Deduplication, Entry, ErrorKind,
+    IdempotencyKey, Job, NewEntry, Query, Queue, QueueOptions, QueueStatus, ReadOptions, Reason, Resource,
 };
 
 /// A client that outlasts any fault of a test.
@@ -34,9 +34,9 @@ pub(crate) fn with_key(key: &str) -> AppendOptions {
 
 /// The reason for which an append was certainly not appended.
 #[track_caller]
-pub(crate) fn rejection(result: Result<Appended, AppendError>) -> Reason {
+pub(crate) fn rejection(result: Result<Appended, AppendError>) -> ErrorKind {
     match result {
-        Err(AppendError::NotAppended(error)) => error.reason,
+        Err(AppendError::NotAppended(error)) => error.kind(),
         other => panic!("{other:?}"),
     }
 }

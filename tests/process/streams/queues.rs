@@ -3,7 +3,7 @@
 use super::*;
 use crate::common::mounts::{Filler, Mounts};
 use crate::history::await_metric;
-use synod_client::{DeadLetter, Selection};
+use synod_client::JobInfo;
 
 /// Claims what is available now.
 pub(super) async fn claim_all(queue: &Queue) -> Vec<Job> {
@@ -15,12 +15,12 @@ pub(super) fn indexes(jobs: &[Job]) -> Vec<u64> {
 }
 
 async fn dead_letters(queue: &Queue) -> Vec<(u64, u32, String)> {
-    let summary = |letter: DeadLetter| (letter.entry.index, letter.attempts, letter.error);
-    queue.dead_letters().map_ok(summary).try_collect().await.unwrap()
+    let summary = |letter: JobInfo| (letter.entry.index, letter.attempts, letter.error.unwrap());
+    queue.jobs(Some(synod_client::JobState::Dead)).map_ok(summary).try_collect().await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn job_is_retried_dead_lettered_requeued_and_completed() {
+async fn job_is_failed_dead_lettered_retried_and_completed() {
     let cluster = Cluster::start_formed(1).await;
     let client = connect(&cluster.members[0]);
     let backoff = Some(Duration::from_millis(1));
@@ -31,23 +31,23 @@ async fn job_is_retried_dead_lettered_requeued_and_completed() {
     let (first, ()) = tokio::join!(claim_one(&queue), add_jobs(&client, &["resize"]));
     assert_eq!((first.entry.index, first.entry.text().unwrap(), first.attempt), (2, "resize", 1));
     assert!(claim_all(&queue).await.is_empty());
-    assert!(queue.retry(&[&first], None, "first error").await.unwrap().is_empty());
+    assert!(queue.fail(&[&first], None, "first error").await.unwrap().is_empty());
 
     let second = claim_one(&queue).await;
     assert_eq!(second.attempt, 2);
     assert_eq!(queue.ack(&[&first]).await.unwrap(), [first.receipt.as_str()]);
-    assert_eq!(rejection(complete(&client, &first).await), Reason::LeaseLost);
-    queue.retry(&[&second], None, "last error").await.unwrap();
+    assert_eq!(rejection(complete(&client, &first).await), Reason::LeaseLost.of(Resource::Job));
+    queue.fail(&[&second], None, "last error").await.unwrap();
     assert_eq!(dead_letters(&queue).await, [(2, 2, "last error".to_owned())]);
 
-    assert_eq!(queue.requeue(Selection::Indexes(vec![1, 2])).await.unwrap(), 1);
+    assert_eq!(queue.retry(&[1, 2]).await.unwrap(), 1);
     let third = claim_one(&queue).await;
     assert_eq!(third.attempt, 1);
     // If the condition fails, the job is not acknowledged either.
     let options = AppendOptions::default().with_ack(&third).with_condition(Query::types(["job"]), 0);
     assert_eq!(conflict(client.append_with(vec!["result".into()], options).await), 2);
     assert_eq!(complete(&client, &third).await.unwrap().first_index, 3);
-    assert_eq!(rejection(complete(&client, &third).await), Reason::LeaseLost);
+    assert_eq!(rejection(complete(&client, &third).await), Reason::LeaseLost.of(Resource::Job));
     let status = queue.get(Consistency::Linearizable).await.unwrap();
     assert_eq!(
         (status.backlog, status.acknowledged, status.dead_letters, scan(&client).await.len()),
@@ -76,7 +76,7 @@ async fn group_is_leased_one_job_at_a_time() {
     assert_eq!(second.entry.index, 2);
 
     // A delayed job blocks its group, which has more jobs than the queue has rows.
-    queue.retry(&[second], Some(Duration::from_hours(1)), "").await.unwrap();
+    queue.fail(&[second], Some(Duration::from_hours(1)), "").await.unwrap();
     add(&["order:a", "order:a", "order:a", "order:a", "order:b"]).await;
     assert_eq!(indexes(&claim_all(&queue).await), [10]);
     let status = queue.get(Consistency::Linearizable).await.unwrap();
@@ -85,7 +85,7 @@ async fn group_is_leased_one_job_at_a_time() {
     let retries = client.queue("retries");
     let options = QueueOptions { max_in_flight: Some(2), ..QueueOptions::default() };
     retries.create_with(Query::tags(["order:a"]), options).await.unwrap();
-    retries.retry(&claim_all(&retries).await, Some(Duration::from_hours(1)), "").await.unwrap();
+    retries.fail(&claim_all(&retries).await, Some(Duration::from_hours(1)), "").await.unwrap();
     let status = retries.get(Consistency::Linearizable).await.unwrap();
     assert_eq!((status.retrying, status.stalled), (2, None));
     assert_eq!(indexes(&claim_all(&retries).await), [6, 7], "retrying jobs are not in flight");
@@ -113,19 +113,22 @@ async fn leases_expire_in_an_idle_log_and_survive_restarts() {
     assert!(elsewhere.ack(&jobs[1..]).await.unwrap().is_empty(), "a late acknowledgement counts");
     let second = claim_one(&elsewhere).await;
     assert_eq!((second.entry.index, second.attempt), (1, 2));
-    assert_eq!(rejection(complete(&client, &jobs[0]).await), Reason::LeaseLost);
+    assert_eq!(rejection(complete(&client, &jobs[0]).await), Reason::LeaseLost.of(Resource::Job));
 
     assert!(queue.extend(&[&second], Some(Duration::from_hours(1))).await.unwrap().is_empty());
     restart_all(&mut cluster).await;
     assert!(queue.claim(1, Duration::from_secs(3)).await.unwrap().is_empty());
-    assert!(queue.retry(&[&second], Some(Duration::ZERO), "").await.unwrap().is_empty());
+    assert!(queue.fail(&[&second], Some(Duration::ZERO), "").await.unwrap().is_empty());
     assert_eq!(claim_one(&queue).await.attempt, 3);
     kill_leader(&mut cluster).await;
     queue_until(&queue, "the last lease expires", |status| status.dead_letters == 1).await;
 
     // A new queue of the same name does not honour the receipts of the old one.
     queue.delete().await.unwrap();
-    assert_eq!(queue.claim(1, Duration::ZERO).await.unwrap_err().reason, Reason::UnknownQueue);
+    assert_eq!(
+        queue.claim(1, Duration::ZERO).await.unwrap_err().kind(),
+        Reason::NotFound.of(Resource::Queue)
+    );
     create_queue(&client, QueueOptions::default()).await;
     assert_eq!(indexes(&claim_all(&queue).await), [1, 2]);
     assert_eq!(queue.ack(&jobs).await.unwrap().len(), 2);
@@ -152,7 +155,7 @@ async fn only_jobs_and_dead_letters_hold_back_trimming() {
 
     assert!(claim_all(&queue).await.is_empty(), "the quota of dead letters is used up");
     queue_until(&queue, "the status says so", |status| status.stalled.is_some()).await;
-    assert_eq!(queue.discard(Selection::All).await.unwrap(), 1);
+    assert_eq!(queue.cancel_all_dead().await.unwrap(), 1);
     let next = claim_one(&queue).await;
     assert_eq!(next.entry.text().unwrap(), "next");
     queue.ack(&[&next]).await.unwrap();
@@ -185,16 +188,16 @@ async fn jobs_are_claimed_and_settled_on_a_full_disk() {
     let jobs = claim_all(&queue).await;
     assert_eq!(
         rejection(client.append_with(vec!["more".into()], Default::default()).await),
-        Reason::DiskFull
+        Reason::DiskFull.into()
     );
     assert!(queue.extend(&jobs, None).await.unwrap().is_empty());
     complete(&client, &jobs[0]).await.unwrap();
-    queue.retry(&jobs[1..2], Some(Duration::from_millis(200)), "").await.unwrap();
+    queue.fail(&jobs[1..2], Some(Duration::from_millis(200)), "").await.unwrap();
     queue.dead_letter(&jobs[2..], "").await.unwrap();
     queue.ack(&[claim_one(&queue).await]).await.unwrap();
-    assert_eq!(queue.discard(Selection::All).await.unwrap(), 1);
+    assert_eq!(queue.cancel_all_dead().await.unwrap(), 1);
     // Timers hold back retention too.
-    assert_eq!((queue.cancel(&[4]).await.unwrap(), queue.retry_now(&[5]).await.unwrap()), (1, 1));
+    assert_eq!((queue.cancel(&[4]).await.unwrap(), queue.retry(&[5]).await.unwrap()), (1, 1));
     queue.ack(&[claim_one(&queue).await]).await.unwrap();
     let status = queue.get(Consistency::Linearizable).await.unwrap();
     assert_eq!((status.backlog, status.scheduled, status.acknowledged, status.dead_letters), (0, 0, 3, 0));

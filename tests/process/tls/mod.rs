@@ -37,7 +37,7 @@ async fn admin_status(ca: &Ca, address: std::net::SocketAddr, role: &str) -> Res
     response.map(drop).map_err(|status| status.to_string())?;
     // Every request passes the same check; this one passes it and is rejected for another reason.
     let rejected = admin.renew(RenewRequest { member: 1, ..RenewRequest::default() }).await.unwrap_err();
-    assert!(rejected.message().contains("NOT_RENEWABLE"), "{rejected}");
+    assert!(rejected.message().contains("CONFLICT/DISK"), "{rejected}");
     Ok(())
 }
 

@@ -158,7 +158,9 @@ async fn dev_injects_faults_and_a_paused_member_does_not_block_the_report() {
     for path in ["entries", "queues/q/cancel", "queues/q/retry-now", "queues/q/update"] {
         assert_eq!(ui.send(&format!("POST /api/members/dev-0/v1/{path}"), &ui.address, None).status, 401);
     }
-    assert!(ui.request("POST /api/members/dev-0/v1/queues/q/cancel?index=1").body.contains("UNKNOWN_QUEUE"));
+    assert!(
+        ui.request("POST /api/members/dev-0/v1/queues/q/cancel?index=1").body.contains("NOT_FOUND/QUEUE")
+    );
     assert!(ui.request("POST /api/members/dev-0/v1/queues/q/claim").body.contains("no such path"));
     assert_eq!((inject("restore"), inject("start")), (404, 409));
     ui.until_member("it has metrics", |member| member["metrics"]["synod_first_index"] == 1.0).await;

@@ -69,7 +69,7 @@ async fn continues_a_stopped_log_with_every_feature() {
     let receipts = vec![std::fs::read_to_string(dir.join("receipt")).unwrap().trim().to_owned()];
     let ack = Some(Acknowledgement { queue: "leased".into(), receipts, keep_leases: false });
     log.append(AppendRequest { entries: vec!["result".into()], ack, ..Default::default() }).await.unwrap();
-    let claim = ClaimRequest { name: "leased".into(), ..Default::default() };
+    let claim = ClaimRequest { queues: vec!["leased".into()], ..Default::default() };
     let mut jobs = QueuesClient::new(channel).claim(claim).await.unwrap().into_inner().jobs;
     assert_eq!(jobs.remove(0).entry.unwrap().payload, "blocked");
 

@@ -80,7 +80,7 @@ impl World {
     fn full_quota(&mut self) -> anyhow::Result<()> {
         for (quota, command, reason) in [
             (json!({"requestsPerSecond": 1}), "status", "QUOTA_EXCEEDED"),
-            (json!({"subscriptions": 1}), "role", "SUBSCRIBERS"),
+            (json!({"subscriptions": 1}), "role", "NO_CAPACITY/SUBSCRIPTION"),
         ] {
             self.cluster.change_access(&AccessChange::Quota(quota))?;
             self.balancer.reconnect(Route { member: Some(0), ..Route::default() });

@@ -175,7 +175,7 @@ func errorJSON(err error) object {
 	if at, ok := errors.AsType[*machine.EntryError](err); ok {
 		fields["metadata"] = object{"index": at.Index}
 	} else if failure, ok := errors.AsType[*synod.Error](err); ok && fields["kind"] != "usage" && fields["kind"] != "cancelled" {
-		fields["reason"], fields["metadata"] = failure.Reason, failure.Metadata
+		fields["reason"], fields["resource"], fields["metadata"] = failure.Reason, failure.Resource, failure.Metadata
 	}
 	return fields
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
@@ -14,30 +13,30 @@ import (
 
 // queueArguments are those that only the calls of queues have.
 type queueArguments struct {
-	LeaseMs        int64           `json:"lease_ms"`
-	MaxAttempts    uint32          `json:"max_attempts"`
-	BackoffMs      int64           `json:"backoff_ms"`
-	MaxBackoffMs   int64           `json:"max_backoff_ms"`
-	OrderBy        string          `json:"order_by"`
-	MaxInFlight    uint32          `json:"max_in_flight"`
-	MaxDeadLetters uint32          `json:"max_dead_letters"`
-	After          *uint64         `json:"after"`
-	Max            *int            `json:"max"`
-	WaitMs         int64           `json:"wait_ms"`
-	Receipts       []string        `json:"receipts"`
-	Action         string          `json:"action"`
-	DelayMs        *int64          `json:"delay_ms"`
-	Error          string          `json:"error"`
-	Indexes        json.RawMessage `json:"indexes"`
-	Concurrency    *int            `json:"concurrency"`
-	JobTimeoutMs   int64           `json:"job_timeout_ms"`
-	MaxLeased      *uint32         `json:"max_leased"`
-	Rate           *float64        `json:"rate"`
-	OnDeadLetter   string          `json:"on_dead_letter"`
-	RunRedacted    *bool           `json:"run_redacted"`
-	JobState       synod.JobState  `json:"job_state"`
-	DueMs          *int64          `json:"due_ms"`
-	Cancel         *cancellation   `json:"cancel"`
+	LeaseMs        int64          `json:"lease_ms"`
+	MaxAttempts    uint32         `json:"max_attempts"`
+	BackoffMs      int64          `json:"backoff_ms"`
+	MaxBackoffMs   int64          `json:"max_backoff_ms"`
+	OrderBy        string         `json:"order_by"`
+	MaxInFlight    uint32         `json:"max_in_flight"`
+	MaxDeadLetters uint32         `json:"max_dead_letters"`
+	After          *uint64        `json:"after"`
+	Max            *int           `json:"max"`
+	WaitMs         int64          `json:"wait_ms"`
+	Receipts       []string       `json:"receipts"`
+	Action         string         `json:"action"`
+	DelayMs        *int64         `json:"delay_ms"`
+	Error          string         `json:"error"`
+	Indexes        []uint64       `json:"indexes"`
+	Concurrency    *int           `json:"concurrency"`
+	JobTimeoutMs   int64          `json:"job_timeout_ms"`
+	MaxLeased      *uint32        `json:"max_leased"`
+	Rate           *float64       `json:"rate"`
+	OnDeadLetter   string         `json:"on_dead_letter"`
+	RunRedacted    *bool          `json:"run_redacted"`
+	JobState       synod.JobState `json:"job_state"`
+	DueMs          *int64         `json:"due_ms"`
+	Cancel         *cancellation  `json:"cancel"`
 
 	MaxPerGroup        uint32            `json:"max_per_group"`
 	DeadLetterType     *string           `json:"dead_letter_type"`
@@ -156,10 +155,10 @@ func queueSettle(c call) (any, error) {
 	switch {
 	case c.Action == "ack":
 		lost, err = c.queue().Ack(c.ctx, jobs...)
-	case c.Action == "retry" && c.DelayMs != nil:
-		lost, err = c.queue().RetryAfter(c.ctx, milliseconds(*c.DelayMs), c.Error, jobs...)
-	case c.Action == "retry":
-		lost, err = c.queue().Retry(c.ctx, c.Error, jobs...)
+	case c.Action == "fail" && c.DelayMs != nil:
+		lost, err = c.queue().FailAfter(c.ctx, milliseconds(*c.DelayMs), c.Error, jobs...)
+	case c.Action == "fail":
+		lost, err = c.queue().Fail(c.ctx, c.Error, jobs...)
 	case c.Action == "release":
 		lost, err = c.queue().Release(c.ctx, jobs...)
 	case c.Action == "snooze":
@@ -175,7 +174,7 @@ func queueSettle(c call) (any, error) {
 func queueJSON(info synod.QueueInfo) object {
 	return object{
 		"name": info.Name, "backlog": info.Backlog, "leased": info.Leased, "retrying": info.Retrying,
-		"estimated": info.Estimated, "outcomes_from": info.OutcomesFrom, "rows": info.Rows, "row_limit": info.RowLimit,
+		"estimated": info.Estimated, "outcomes_from": info.OutcomesFrom, "records": info.Records, "record_limit": info.RecordLimit,
 		"max_in_flight": info.Config.MaxInFlight, "max_per_group": info.Config.MaxPerGroup, "dead_letter_type": info.Config.DeadLetterType,
 		"dead_letters": info.DeadLetters, "acknowledged": info.Acknowledged, "oldest_index": info.OldestIndex,
 		"stalled": info.Stalled, "lease_ms": info.Config.Lease.Milliseconds(), "max_attempts": info.Config.MaxAttempts,
@@ -195,30 +194,7 @@ func queues(c call) (any, error) {
 	return object{"queues": listJSON(all, queueJSON)}, err
 }
 
-func queueDeadLetters(c call) (any, error) {
-	letters, err := c.queue().DeadLetters(c.ctx, c.Consistency.of())
-	return object{"dead_letters": listJSON(letters, func(letter synod.DeadLetter) object {
-		return object{"entry": entryJSON(letter.Entry), "attempts": letter.Attempts, "error": letter.Error}
-	})}, err
-}
-
-// deadLetters calls the method that the argument indexes selects.
-func (c call) deadLetters(some func(context.Context, ...uint64) (int, error), all func(context.Context) (int, error)) (any, error) {
-	if string(c.Indexes) == `"all"` {
-		count, err := all(c.ctx)
-		return object{"count": count}, err
-	}
-	return c.withIndexes(some)
-}
-
-func (c call) withIndexes(some func(context.Context, ...uint64) (int, error)) (any, error) {
-	var indexes []uint64
-	if err := json.Unmarshal(c.Indexes, &indexes); err != nil {
-		return nil, usage("no indexes: %s", c.Indexes)
-	}
-	count, err := some(c.ctx, indexes...)
-	return object{"count": count}, err
-}
+func countJSON(count int, err error) (any, error) { return object{"count": count}, err }
 
 // testWorker is a worker whose handler does what the headers of its jobs say.
 type testWorker struct {

@@ -69,7 +69,7 @@ func mistakes(client *synod.Client) []mistake {
 		{"options[0]", subscribe(synod.FromNow(), nil)},
 		{"GiveUpAfter", subscribe(synod.FromNow(), synod.GiveUpAfter(0))},
 		{"UntilTail", subscribe(synod.FromNow(), synod.UntilIndex(1), synod.UntilTail())},
-		{"consumer", func() error { return client.Consumer("\xff").Remove(ctx) }},
+		{"consumer", func() error { return client.Consumer("\xff").Delete(ctx) }},
 		{"WithExpiry", func() error { return errOf(client.Consumer("c").Register(ctx, synod.WithExpiry(-1))) }},
 		{"state", func() error { return errOf(client.SaveCheckpoint(ctx, "", 0, nil)) }},
 		{"options[1]", connect(nil)},

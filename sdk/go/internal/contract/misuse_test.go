@@ -77,6 +77,7 @@ type submission struct {
 	optional bool
 	// rejection is the reason that it must fail with.
 	rejection synod.Reason
+	resource  synod.Resource
 }
 
 type reader struct {
@@ -172,20 +173,21 @@ func (m *misuse) AbandonAppend(t *rapid.T) {
 func (m *misuse) RejectedAppend(t *rapid.T) {
 	one, plain := []synod.NewEntry{{}}, synod.WithHeader("h", "v")
 	cases := []struct {
-		entries []synod.NewEntry
-		option  synod.AppendOption
-		reason  synod.Reason
+		entries  []synod.NewEntry
+		option   synod.AppendOption
+		reason   synod.Reason
+		resource synod.Resource
 	}{
-		{nil, plain, synod.ErrEmptyRequest},
-		{one, synod.WithHeader("no name", ""), synod.ErrInvalid},
-		{one, synod.WithKey(""), synod.ErrInvalid},
-		{one, synod.WithKey(strings.Repeat("k", 9<<20)), synod.ErrRequestTooLarge},
-		{one, synod.WithCondition(synod.LastIndexIs(1 << 60)), synod.ErrBeyondTail},
-		{[]synod.NewEntry{{Payload: make([]byte, 1<<20+1)}}, plain, synod.ErrEntryTooLarge},
-		{make([]synod.NewEntry, 20_000), plain, synod.ErrRequestTooLarge},
+		{nil, plain, synod.ErrInvalid, synod.ResourceEntry},
+		{one, synod.WithHeader("no name", ""), synod.ErrInvalid, ""},
+		{one, synod.WithKey(""), synod.ErrInvalid, ""},
+		{one, synod.WithKey(strings.Repeat("k", 9<<20)), synod.ErrTooLarge, synod.ResourceRequest},
+		{one, synod.WithCondition(synod.LastIndexIs(1 << 60)), synod.ErrBeyondTail, ""},
+		{[]synod.NewEntry{{Payload: make([]byte, 1<<20+1)}}, plain, synod.ErrTooLarge, synod.ResourceEntry},
+		{make([]synod.NewEntry, 20_000), plain, synod.ErrTooLarge, synod.ResourceRequest},
 	}
 	c := cases[rapid.IntRange(0, len(cases)-1).Draw(t, "case")]
-	m.pending = append(m.pending, submission{Pending: m.client.Submit(t.Context(), c.entries, c.option), rejection: c.reason})
+	m.pending = append(m.pending, submission{Pending: m.client.Submit(t.Context(), c.entries, c.option), rejection: c.reason, resource: c.resource})
 }
 
 func (m *misuse) InvalidCalls(t *rapid.T) {
@@ -324,6 +326,9 @@ func (m *misuse) Settle(t *rapid.T) {
 		switch {
 		case one.rejection != "":
 			want(t, err, one.rejection)
+			if one.resource != "" {
+				want(t, err, one.resource)
+			}
 		case one.optional && err != nil:
 			if errors.Is(err, synod.ErrOutcomeUnknown) && slices.Contains(actual, one.payloads[0]) {
 				ordered = append(ordered, one.payloads...)

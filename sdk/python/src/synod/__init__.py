@@ -21,6 +21,7 @@ from synod._errors import (
     OutcomeUnknownError,
     PermanentError,
     Reason,
+    Resource,
     Snooze,
     SynodError,
 )
@@ -31,7 +32,7 @@ from synod._ordered import Appended
 from synod._projection import Position
 from synod._query import Condition, Query
 from synod._queue_set import QueueSet
-from synod._queues import DeadLetter, Queue, QueueConfig, QueueInfo, QueueOptions
+from synod._queues import Queue, QueueConfig, QueueInfo, QueueOptions
 from synod._reads import Consistency, Entry, Matches, StaleBounded, Tombstone
 from synod._role import Leadership
 from synod._schedules import MissedTicks, Schedule, ScheduleInfo
@@ -56,7 +57,6 @@ __all__ = [
     "Consistency",
     "Consumer",
     "Consumers",
-    "DeadLetter",
     "Decision",
     "Endpoint",
     "Entry",
@@ -88,6 +88,7 @@ __all__ = [
     "QueueSet",
     "Reason",
     "Registered",
+    "Resource",
     "Row",
     "Schedule",
     "ScheduleInfo",

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from synod import _validate
 from synod._append_request import AppendOptions, AppendRequest, Payload
 from synod._connection import Connection
-from synod._errors import CompactedError, NotAppendedError, Reason
+from synod._errors import CompactedError, NotAppendedError, Reason, Resource
 from synod._ordered import Appended
 from synod._reads import Entry
 from synod._retry import Backoff
@@ -175,8 +175,10 @@ class Attempts(Generic[S]):
 
     def delay(self, error: NotAppendedError) -> float:
         """The seconds until the next attempt. Raises the error if there is to be none."""
-        # With KEY_REUSED, a concurrent attempt of this command came first. The next lookup finds it.
-        is_conflict = error.reason in (Reason.CONDITION_FAILED, Reason.COMPACTED, Reason.KEY_REUSED)
+        # With CONFLICT/KEY, a concurrent attempt of this command came first. The next lookup finds it.
+        is_conflict = error.reason in (Reason.CONDITION_FAILED, Reason.COMPACTED) or (
+            (error.reason, error.resource) == (Reason.CONFLICT, Resource.KEY)
+        )
         if not is_conflict or time.monotonic() >= self.deadline:
             raise error
         delay = self._backoff.next() if self._has_failed else 0.0

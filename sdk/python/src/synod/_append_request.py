@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from typing import Any, Literal, NamedTuple, TypedDict, cast
 
 from synod import _validate
-from synod._errors import NotAppendedError, Reason
+from synod._errors import NotAppendedError, Reason, Resource
 from synod._job import MAX_JOBS, Job
 from synod._locks import LockToken
 from synod._query import Condition, Query, encode_condition
@@ -84,7 +84,7 @@ class AppendOptions(TypedDict, total=False):
     lease: Job | Sequence[Job]
     #: Cancel these jobs together with the append: both happen, or neither.
     cancel: Cancellation
-    #: Append only while this acquisition holds its lock; otherwise fail with LOCK_LOST. None is an error.
+    #: Append only while this acquisition holds its lock; otherwise fail with LEASE_LOST/LOCK. None is an error.
     lock: LockToken
     #: The delay or the due time of every entry that has neither: see `NewEntry`.
     delay: float | timedelta | None
@@ -214,7 +214,7 @@ class AppendRequest:
             f"the append has {self._count} entries, {self._headers} headers, {self._tags} tags and about {self.size} "
             f"bytes; the limits are {_MAX_ENTRIES} entries, {_MAX_HEADERS} headers, {_MAX_TAGS} tags and 1 MiB: split it"
         )
-        return NotAppendedError(Reason.REQUEST_TOO_LARGE, message)
+        return NotAppendedError(Reason.TOO_LARGE, message, resource=Resource.REQUEST)
 
 
 def _key(options: AppendOptions) -> log_pb2.IdempotencyKey | None:

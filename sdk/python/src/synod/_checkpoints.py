@@ -11,7 +11,7 @@ from typing import BinaryIO
 
 from synod import _validate
 from synod._connection import Connection
-from synod._errors import AttemptError, Reason, SynodError, transport
+from synod._errors import AttemptError, Reason, Resource, SynodError, transport
 from synod._reads import Consistency, consistency_of
 from synod._retry import Backoff
 from synod._threads import Scope
@@ -67,7 +67,7 @@ class _Transfer:
 
     def back_off(self, failed: AttemptError) -> None:
         """Waits before the next attempt, or raises the error if there is none."""
-        self._mismatches += failed.reason is Reason.MISMATCH
+        self._mismatches += (failed.reason, failed.resource) == (Reason.INTERRUPTED, Resource.CHECKPOINT)
         delay = self._backoff.next(failed.retry_after)
         if not failed.is_retryable or self._mismatches > _MISMATCHES or delay >= self.left():
             raise failed.error() from None
@@ -103,7 +103,7 @@ class Checkpoints:
     def delete(self, *, timeout: float | None = None) -> None:
         """Deletes all checkpoints of this name, if there are any. They no longer hold back retention."""
         request = checkpoints_pb2.DeleteCheckpointsRequest(name=self._name)
-        self._connection.request(self._service.Delete, request, timeout)
+        self._connection.request(self._service.DeleteCheckpoints, request, timeout)
 
     def save(
         self, index: int, state: bytes | bytearray | memoryview | BinaryIO, *, timeout: float | None = None
@@ -118,12 +118,12 @@ class Checkpoints:
             digest.update(chunk)
             size += len(chunk)
         checkpoint = Checkpoint(index, size, digest.hexdigest())
-        resume = checkpoints_pb2.ResumeRequest(checkpoint=checkpoint._wire())
+        resume = checkpoints_pb2.GetUploadRequest(checkpoint=checkpoint._wire())
         transfer.extend(size)
         received = 0
         while True:
             try:
-                offset = self._connection.attempt(transfer.scope, self._service.Resume, resume, transfer.left())[
+                offset = self._connection.attempt(transfer.scope, self._service.GetUpload, resume, transfer.left())[
                     0
                 ].bytes
                 if offset > received:
@@ -131,7 +131,9 @@ class Checkpoints:
                     transfer.extend(size)
                 file.seek(offset)
                 parts = _parts(self._name, checkpoint, offset, file)
-                response, _ = self._connection.attempt(transfer.scope, self._service.Save, parts, transfer.left())
+                response, _ = self._connection.attempt(
+                    transfer.scope, self._service.SaveCheckpoint, parts, transfer.left()
+                )
                 return _checkpoint(response.checkpoint)
             except AttemptError as failed:
                 transfer.back_off(failed)
@@ -140,7 +142,7 @@ class Checkpoints:
         self, index: int | None = None, *, consistency: Consistency = "linearizable", timeout: float | None = None
     ) -> tuple[Checkpoint, bytes] | None:
         """The state at `index`, or the newest; None if there is none yet. If there is none at that index, the error's
-        reason is NO_CHECKPOINT."""
+        reason is NOT_FOUND/CHECKPOINT."""
         file = io.BytesIO()
         checkpoint = self.fetch_to(file, index, consistency=consistency, timeout=timeout)
         return None if checkpoint is None else (checkpoint, file.getvalue())
@@ -165,7 +167,9 @@ class Checkpoints:
         digest, checkpoint = hashlib.sha256(), None
         while True:
             try:
-                with self._connection.stream(transfer.scope, self._service.Fetch, request, transfer.left()) as messages:
+                with self._connection.stream(
+                    transfer.scope, self._service.FetchCheckpoint, request, transfer.left()
+                ) as messages:
                     for message in messages:
                         if checkpoint is None:
                             checkpoint = _checkpoint(message.checkpoint)
@@ -184,7 +188,7 @@ class Checkpoints:
                 raise SynodError(
                     Reason.DAMAGED, "the state does not have the SHA-256 that the log lists: fetch it again"
                 )
-            if failed.reason is Reason.NO_CHECKPOINT and index is None and checkpoint is None:
+            if failed.reason is Reason.NOT_FOUND and index is None and checkpoint is None:
                 return None
             transfer.back_off(failed)
 
@@ -193,7 +197,7 @@ class Checkpoints:
         request = checkpoints_pb2.ListCheckpointsRequest(
             name=self._name, consistency=consistency_of(consistency, self._connection)
         )
-        response = self._connection.request(self._service.List, request, timeout)
+        response = self._connection.request(self._service.ListCheckpoints, request, timeout)
         return [_checkpoint(listed.checkpoint) for listed in response.checkpoints]
 
 

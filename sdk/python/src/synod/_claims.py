@@ -19,19 +19,15 @@ class ClaimSources:
     def __init__(self, queues: Sequence[str] | Mapping[str, int]) -> None:
         if not isinstance(queues, (Sequence, Mapping)) or isinstance(queues, (str, bytes)):
             raise _validate.wrong_type("queues", "a list of names or a dict of weights", queues)
-        self._sources = [queues_pb2.ClaimSource(name=_validate.text("the name of a queue", name)) for name in queues]
+        self._queues = [_validate.text("the name of a queue", name) for name in queues]
         if len(set(queues)) != len(queues) or not 1 <= len(queues) <= _MAX_QUEUES:
             raise ValueError(f"queues must have 1 to {_MAX_QUEUES} different names")
-        if isinstance(queues, Mapping):
-            for source in self._sources:
-                source.weight = _validate.integer(f"the weight of {source.name}", queues[source.name], 1, _MAX_WEIGHT)
+        weights = queues.items() if isinstance(queues, Mapping) else ()
+        self._weights = [_validate.integer(f"the weight of {name}", weight, 1, _MAX_WEIGHT) for name, weight in weights]
         self.names = ", ".join(queues)
 
     def request(self, count: int, wait: float) -> queues_pb2.ClaimRequest:
         """A claim of up to `count` jobs."""
-        request = queues_pb2.ClaimRequest(max=count, wait=timedelta(seconds=wait), worker=WORKER_NAME)
-        if len(self._sources) == 1:
-            request.name = self._sources[0].name
-        else:
-            request.queues.extend(self._sources)
-        return request
+        return queues_pb2.ClaimRequest(
+            queues=self._queues, weights=self._weights, max=count, wait=timedelta(seconds=wait), worker=WORKER_NAME
+        )

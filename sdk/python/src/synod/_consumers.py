@@ -62,7 +62,7 @@ class Consumers:
             index=_validate.optional_integer("index", index),
             expiry=_validate.duration("expiry", expiry, allow_zero=True),
         )
-        response = self._connection.request(self._service.Register, request, timeout)
+        response = self._connection.request(self._service.RegisterConsumer, request, timeout)
         return Registered(response.index, response.created)
 
     def advance(self, name: str, index: int, *, timeout: float | None = None) -> int:
@@ -70,31 +70,31 @@ class Consumers:
         request = consumers_pb2.AdvanceConsumerRequest(
             name=_validate.text("name", name), index=_validate.integer("index", index)
         )
-        return int(self._connection.request(self._service.Advance, request, timeout).index)
+        return int(self._connection.request(self._service.AdvanceConsumer, request, timeout).index)
 
     def seek(self, name: str, index: int, *, timeout: float | None = None) -> int:
         """Moves a registered consumer to any position, also back. Returns its position."""
         request = consumers_pb2.SeekConsumerRequest(
             name=_validate.text("name", name), index=_validate.integer("index", index)
         )
-        return int(self._connection.request(self._service.Seek, request, timeout).index)
+        return int(self._connection.request(self._service.SeekConsumer, request, timeout).index)
 
-    def remove(self, name: str, *, timeout: float | None = None) -> None:
-        """Removes a consumer, if it exists."""
-        request = consumers_pb2.RemoveConsumerRequest(name=_validate.text("name", name))
-        self._connection.request(self._service.Remove, request, timeout)
+    def delete(self, name: str, *, timeout: float | None = None) -> None:
+        """Deletes a consumer, if it exists."""
+        request = consumers_pb2.DeleteConsumerRequest(name=_validate.text("name", name))
+        self._connection.request(self._service.DeleteConsumer, request, timeout)
 
     def get(self, name: str, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> Consumer:
-        """One consumer. If it does not exist, the error's reason is UNKNOWN_CONSUMER."""
+        """One consumer. If it does not exist, the error's reason is NOT_FOUND/CONSUMER."""
         request = consumers_pb2.GetConsumerRequest(
             name=_validate.text("name", name), consistency=consistency_of(consistency, self._connection)
         )
-        return _consumer(self._connection.request(self._service.Get, request, timeout).consumer)
+        return _consumer(self._connection.request(self._service.GetConsumer, request, timeout).consumer)
 
     def list(self, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> Sequence[Consumer]:
         """All consumers, by name."""
         request = consumers_pb2.ListConsumersRequest(consistency=consistency_of(consistency, self._connection))
-        response = self._connection.request(self._service.List, request, timeout)
+        response = self._connection.request(self._service.ListConsumers, request, timeout)
         return [_consumer(consumer) for consumer in response.consumers]
 
 

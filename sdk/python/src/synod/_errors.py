@@ -22,89 +22,69 @@ class Reason(str, enum.Enum):
     NO_LEADER = "NO_LEADER"
     OUTCOME_UNKNOWN = "OUTCOME_UNKNOWN"
     DEADLINE = "DEADLINE"
-    STOPPING = "STOPPING"
     BEHIND = "BEHIND"
-    SESSION_EXPIRED = "SESSION_EXPIRED"
     SEQUENCE_GAP = "SEQUENCE_GAP"
-    SEQUENCE_FORGOTTEN = "SEQUENCE_FORGOTTEN"
-    KEY_EXPIRED = "KEY_EXPIRED"
-    KEY_REUSED = "KEY_REUSED"
-    TOO_MANY_SESSIONS = "TOO_MANY_SESSIONS"
     NOT_ACTIVE = "NOT_ACTIVE"
     COMPACTED = "COMPACTED"
     BEYOND_TAIL = "BEYOND_TAIL"
-    UNKNOWN_CONSUMER = "UNKNOWN_CONSUMER"
-    TOO_MANY_CONSUMERS = "TOO_MANY_CONSUMERS"
-    SUPERSEDED = "SUPERSEDED"
-    NO_CHECKPOINT = "NO_CHECKPOINT"
-    NO_SOURCE = "NO_SOURCE"
-    MISMATCH = "MISMATCH"
-    OFFSET = "OFFSET"
-    STALLED = "STALLED"
-    CHUNK_TOO_LARGE = "CHUNK_TOO_LARGE"
-    DISK = "DISK"
     BACKPRESSURE = "BACKPRESSURE"
     DISK_FULL = "DISK_FULL"
-    ENTRY_TOO_LARGE = "ENTRY_TOO_LARGE"
-    REQUEST_TOO_LARGE = "REQUEST_TOO_LARGE"
-    SUBSCRIBERS = "SUBSCRIBERS"
-    CONNECTIONS = "CONNECTIONS"
-    EMPTY_REQUEST = "EMPTY_REQUEST"
     INVALID = "INVALID"
-    MALFORMED = "MALFORMED"
-    INDEX = "INDEX"
-    CONSISTENCY = "CONSISTENCY"
-    REQUEST_ID = "REQUEST_ID"
-    UID = "UID"
     DAMAGED = "DAMAGED"
-    DISK_UNAVAILABLE = "DISK_UNAVAILABLE"
-    UNREADABLE = "UNREADABLE"
     INTERNAL = "INTERNAL"
-    FORMAT_LEVEL = "FORMAT_LEVEL"
-    NOT_EVERY_MEMBER = "NOT_EVERY_MEMBER"
-    VERSION_CONFLICT = "VERSION_CONFLICT"
-    CHANGE_PENDING = "CHANGE_PENDING"
-    UNKNOWN_MEMBER = "UNKNOWN_MEMBER"
-    USED_MEMBER = "USED_MEMBER"
-    ALREADY_VOTER = "ALREADY_VOTER"
-    LAST_VOTER = "LAST_VOTER"
-    INVALID_NAME = "INVALID_NAME"
-    TOO_MANY_MEMBERS = "TOO_MANY_MEMBERS"
-    NOT_CAUGHT_UP = "NOT_CAUGHT_UP"
-    NOT_LEADER = "NOT_LEADER"
-    OTHER_CLUSTER = "OTHER_CLUSTER"
-    OTHER_GENESIS = "OTHER_GENESIS"
-    NOT_LISTED = "NOT_LISTED"
-    INVALID_GENESIS = "INVALID_GENESIS"
-    INVALID_SETTINGS = "INVALID_SETTINGS"
-    NOT_TRANSFERRED = "NOT_TRANSFERRED"
-    NOT_RENEWABLE = "NOT_RENEWABLE"
-    NOT_THE_OPERATOR = "NOT_THE_OPERATOR"
-    SLOW_READER = "SLOW_READER"
+    TRANSPORT = "TRANSPORT"
     OTHER_LOG = "OTHER_LOG"
     FENCED = "FENCED"
+    CLOSED = "CLOSED"
     UNAUTHENTICATED = "UNAUTHENTICATED"
     PERMISSION_DENIED = "PERMISSION_DENIED"
-    TOKEN_EXPIRED = "TOKEN_EXPIRED"
-    KEYS_UNAVAILABLE = "KEYS_UNAVAILABLE"
-    UNREACHABLE = "UNREACHABLE"
     CONDITION_FAILED = "CONDITION_FAILED"
     LEASE_LOST = "LEASE_LOST"
-    UNKNOWN_QUEUE = "UNKNOWN_QUEUE"
-    QUEUE_EXISTS = "QUEUE_EXISTS"
-    TOO_MANY_QUEUES = "TOO_MANY_QUEUES"
     DEMOTED = "DEMOTED"
-    DEMOTION_CONFLICT = "DEMOTION_CONFLICT"
     QUOTA_EXCEEDED = "QUOTA_EXCEEDED"
-    TOO_MANY_CHECKPOINTS = "TOO_MANY_CHECKPOINTS"
-    LOCK_LOST = "LOCK_LOST"
-    TOO_MANY_LOCKS = "TOO_MANY_LOCKS"
-    UNKNOWN_SCHEDULE = "UNKNOWN_SCHEDULE"
-    TOO_MANY_SCHEDULES = "TOO_MANY_SCHEDULES"
     LOG_MOVED = "LOG_MOVED"
-    TRANSPORT = "TRANSPORT"
-    OUT_OF_ORDER = "OUT_OF_ORDER"
-    CLOSED = "CLOSED"
+    UNAVAILABLE = "UNAVAILABLE"
+    INTERRUPTED = "INTERRUPTED"
+    NO_CAPACITY = "NO_CAPACITY"
+    FORGOTTEN = "FORGOTTEN"
+    NOT_FOUND = "NOT_FOUND"
+    CONFLICT = "CONFLICT"
+    TOO_MANY = "TOO_MANY"
+    TOO_LARGE = "TOO_LARGE"
+
+    def __str__(self) -> str:
+        return self.value
+
+
+class Resource(str, enum.Enum):
+    """What a failure is about, where its reason can apply to several things."""
+
+    UNSPECIFIED = "UNSPECIFIED"
+    REQUEST = "REQUEST"
+    ENTRY = "ENTRY"
+    INDEX = "INDEX"
+    KEY = "KEY"
+    SESSION = "SESSION"
+    SEQUENCE = "SEQUENCE"
+    SUBSCRIPTION = "SUBSCRIPTION"
+    CONSUMER = "CONSUMER"
+    QUEUE = "QUEUE"
+    JOB = "JOB"
+    LOCK = "LOCK"
+    SCHEDULE = "SCHEDULE"
+    CHECKPOINT = "CHECKPOINT"
+    TRANSFER = "TRANSFER"
+    CONNECTION = "CONNECTION"
+    TOKEN = "TOKEN"
+    DISK = "DISK"
+    MEMBER = "MEMBER"
+    LEARNER = "LEARNER"
+    LEADERSHIP = "LEADERSHIP"
+    CONFIGURATION = "CONFIGURATION"
+    PENDING_CHANGE = "PENDING_CHANGE"
+    SETTINGS = "SETTINGS"
+    FORMAT_LEVEL = "FORMAT_LEVEL"
+    DEMOTION = "DEMOTION"
 
     def __str__(self) -> str:
         return self.value
@@ -118,12 +98,15 @@ class SynodError(Exception):
         reason: Reason,
         message: str,
         *,
+        resource: Resource = Resource.UNSPECIFIED,
         metadata: dict[str, int] | None = None,
         retry_after: float | None = None,
     ) -> None:
         super().__init__(message)
         #: Why, for programs.
         self.reason = reason
+        #: What the failure is about, such as the queue that was not found.
+        self.resource = resource
         #: A sentence that says what to do.
         self.message = message
         #: The details of the reason: tail, first_index, checkpoint, next, fencing_epoch, expected_sequence, conflict.
@@ -132,7 +115,8 @@ class SynodError(Exception):
         self.retry_after = retry_after
 
     def __str__(self) -> str:
-        return f"{self.message} ({self.reason})"
+        about = "" if self.resource is Resource.UNSPECIFIED else f"/{self.resource}"
+        return f"{self.message} ({self.reason}{about})"
 
     def __reduce__(self) -> Any:
         return _restored, (type(self), self.__dict__)
@@ -202,6 +186,7 @@ class AttemptError(Exception):
         message: str,
         code: int = 0,
         *,
+        resource: Resource = Resource.UNSPECIFIED,
         not_appended: bool = False,
         retry_after: float | None = None,
         metadata: dict[str, int] | None = None,
@@ -209,6 +194,7 @@ class AttemptError(Exception):
         super().__init__(message)
         self.reason = reason
         self.message = message
+        self.resource = resource
         self.code = code
         self.not_appended = not_appended
         self.retry_after = retry_after
@@ -221,14 +207,21 @@ class AttemptError(Exception):
         """The error for the caller."""
         if kind is SynodError and self.reason is Reason.COMPACTED:
             kind = CompactedError
-        return kind(self.reason, self.message, metadata=self.metadata, retry_after=self.retry_after)
+        return kind(
+            self.reason, self.message, resource=self.resource, metadata=self.metadata, retry_after=self.retry_after
+        )
 
     def after(self, previous: AttemptError | None) -> AttemptError:
         """The failure to report if this one follows `previous`. A proxy that is still dialing says nothing; the cause
         of its previous failure says more."""
-        if self.reason is Reason.DEADLINE and previous is not None and previous.reason is Reason.UNREACHABLE:
+        if self.reason is Reason.DEADLINE and previous is not None and previous.is_unreachable:
             return previous
         return self
+
+    @property
+    def is_unreachable(self) -> bool:
+        """Whether the proxy cannot connect to any member."""
+        return self.reason is Reason.UNAVAILABLE and self.resource is Resource.CONNECTION
 
     @property
     def is_denial(self) -> bool:
@@ -272,6 +265,12 @@ def _reason(number: int) -> Reason:
         return Reason.UNSPECIFIED
 
 
+def _resource(number: int) -> Resource:
+    """The resource of a number; one that this version does not know is UNSPECIFIED."""
+    value = errors_pb2.Resource.DESCRIPTOR.values_by_number.get(number)
+    return Resource(value.name.removeprefix("RESOURCE_")) if value else Resource.UNSPECIFIED
+
+
 def from_failure(failure: errors_pb2.Failure) -> AttemptError:
     """The failure as a member describes it."""
     hint = failure.retry_after if failure.HasField("retry_after") else None
@@ -279,6 +278,7 @@ def from_failure(failure: errors_pb2.Failure) -> AttemptError:
         _reason(failure.reason),
         failure.message,
         failure.code,
+        resource=_resource(failure.resource),
         not_appended=failure.outcome == errors_pb2.OUTCOME_NOT_APPENDED,
         retry_after=None if hint is None else hint.seconds + hint.nanos / 1e9,
         metadata={name: getattr(failure, name) for name in _DETAILS if failure.HasField(name)},

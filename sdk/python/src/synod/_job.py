@@ -28,7 +28,7 @@ JOB_OUTCOMES: dict[int, JobOutcome | None] = {
     queues_pb2.JOB_OUTCOME_CANCELLED: "cancelled",
 }
 
-#: What a job waits for: a claim, its due time, its worker, the end of its backoff, its group, or a requeue.
+#: What a job waits for: a claim, its due time, its worker, the end of its backoff, its group, or a retry.
 JobState = Literal["available", "scheduled", "leased", "retrying", "blocked", "dead"]
 JOB_STATES: dict[queues_pb2.JobState, JobState] = {
     queues_pb2.JOB_STATE_AVAILABLE: "available",

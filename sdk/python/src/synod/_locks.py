@@ -114,7 +114,7 @@ class HeldLock(LockToken):
         self.lost.set()
         self._scope.cancel(closed("lock").error())
         request = locks_pb2.ReleaseLockRequest(name=self.name, token=self.token)
-        self._connection.request(self._connection.locks.Release, request, timeout)
+        self._connection.request(self._connection.locks.ReleaseLock, request, timeout)
 
     def _release_or_warn(self) -> None:
         try:
@@ -133,7 +133,7 @@ class HeldLock(LockToken):
                 return
             try:
                 connection.attempt(
-                    self._scope, connection.locks.Renew, request, min(deadline - sent_at, ATTEMPT_TIMEOUT)
+                    self._scope, connection.locks.RenewLock, request, min(deadline - sent_at, ATTEMPT_TIMEOUT)
                 )
                 start, backoff, due = sent_at, Backoff(), sent_at + ttl / 3
             except AttemptError as failed:
@@ -189,7 +189,7 @@ class Lock:
             # The request may have taken effect. If this fails too, the TTL undoes it.
             with suppress(SynodError):
                 release = locks_pb2.ReleaseLockRequest(name=self.name, holder=holder)
-                connection.request(connection.locks.Release, release, None)
+                connection.request(connection.locks.ReleaseLock, release, None)
 
         connection.scope().check()
         try:
@@ -205,7 +205,7 @@ class Lock:
             request.keep_waiting = end - sent_at > _WAIT_ROUND
             request.wait.FromTimedelta(timedelta(seconds=max(min(end - sent_at, _WAIT_ROUND), 0)))
             try:
-                response = connection.request(connection.locks.Acquire, request, min(deadline - sent_at, limit))
+                response = connection.request(connection.locks.AcquireLock, request, min(deadline - sent_at, limit))
             except SynodError as error:
                 limit = next_timeout(limit, error.reason)
                 delay, is_over = backoff.next(), is_final(error) if end == math.inf else not is_retryable(error)
@@ -224,7 +224,7 @@ class Lock:
     def get(self, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> LockInfo:
         """The lock's state."""
         request = locks_pb2.GetLockRequest(name=self.name, consistency=consistency_of(consistency, self._connection))
-        return _info(self._connection.request(self._connection.locks.Get, request, timeout).lock)
+        return _info(self._connection.request(self._connection.locks.GetLock, request, timeout).lock)
 
     def watch(self, *, timeout: float | None = None) -> Stream[LockInfo]:
         """The lock's state, now and when its holder changes. Returns when the first has arrived, within `timeout`. It
@@ -234,7 +234,7 @@ class Lock:
 
     def _changes(self, link: Link) -> Source[LockInfo]:
         last: LockInfo | None = None
-        for message in follow(link, link.connection.locks.Watch, locks_pb2.WatchLockRequest(name=self.name)):
+        for message in follow(link, link.connection.locks.WatchLock, locks_pb2.WatchLockRequest(name=self.name)):
             if message is not None and (last is None or last.stale or message.lock.token != last.token):
                 last = _info(message.lock)
                 yield Page([last])
@@ -245,16 +245,16 @@ class Lock:
 
 def watch_locks(connection: Connection, prefix: str, timeout: float | None) -> Stream[LockUpdate]:
     """Returns when the first update has arrived."""
-    request = locks_pb2.WatchLockPrefixRequest(prefix=_validate.text("prefix", prefix))
+    request = locks_pb2.WatchLocksRequest(prefix=_validate.text("prefix", prefix))
     timeout = connection.timeout(timeout)
     return Stream(connection, lambda link: _updates(link, request))._open(timeout)
 
 
-def _updates(link: Link, request: locks_pb2.WatchLockPrefixRequest) -> Source[LockUpdate]:
+def _updates(link: Link, request: locks_pb2.WatchLocksRequest) -> Source[LockUpdate]:
     # The holders so far, while a list is incomplete.
     snapshot: dict[str, LockInfo] | None = None
     is_current = False
-    for message in follow(link, link.connection.locks.WatchPrefix, request):
+    for message in follow(link, link.connection.locks.WatchLocks, request):
         if message is None:
             if is_current and link.is_stale:
                 is_current = False
@@ -278,7 +278,7 @@ def list_locks(connection: Connection, prefix: str, consistency: Consistency, ti
     request, locks = locks_pb2.ListLocksRequest(consistency=consistency_of(consistency, connection)), list[LockInfo]()
     request.prefix = _validate.text("prefix", prefix)
     while True:
-        page = connection.request(connection.locks.List, request, timeout)
+        page = connection.request(connection.locks.ListLocks, request, timeout)
         locks += map(_info, page.locks)
         if not page.next:
             return locks

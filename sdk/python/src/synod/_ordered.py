@@ -35,6 +35,7 @@ from synod._errors import (
     NotAppendedError,
     OutcomeUnknownError,
     Reason,
+    Resource,
     SynodError,
     transport,
 )
@@ -58,7 +59,6 @@ DECISIONS: dict[Reason, type[SynodError]] = {
     Reason.COMPACTED: NotAppendedError,
     Reason.BEYOND_TAIL: NotAppendedError,
     Reason.LEASE_LOST: NotAppendedError,
-    Reason.LOCK_LOST: NotAppendedError,
 }
 
 
@@ -109,9 +109,9 @@ def classify(failed: AttemptError, has_ack: bool = False) -> FailureKind:
     reason = failed.reason
     if reason in DECISIONS and failed.not_appended:
         return FailureKind.DECIDED
-    if reason is Reason.KEY_REUSED:
+    if reason is Reason.CONFLICT and failed.resource is Resource.KEY:
         return FailureKind.REUSED
-    if reason in (Reason.KEY_EXPIRED, Reason.SEQUENCE_FORGOTTEN, Reason.SESSION_EXPIRED):
+    if reason is Reason.FORGOTTEN:
         return FailureKind.FORGOTTEN
     if failed.code == UNIMPLEMENTED:
         return FailureKind.REJECTED
@@ -322,7 +322,7 @@ class Ordered:
         elif kind is FailureKind.REUSED:
             # A filler whose number the append itself has used.
             decided = NotAppendedError
-        elif kind is FailureKind.FORGOTTEN and failed.reason is not Reason.SESSION_EXPIRED:
+        elif kind is FailureKind.FORGOTTEN and failed.resource is not Resource.SESSION:
             decided = OutcomeUnknownError
         if decided is not None:
             self._end(append, failed.error(decided))

@@ -21,7 +21,7 @@ from synod._job import (
 )
 from synod._query import Query, decode_query, encode_query
 from synod._queue_set import QueueSet
-from synod._reads import Consistency, Entry, consistency_of, decode_entry, decode_time
+from synod._reads import Consistency, consistency_of, decode_time
 from synod._worker import ERROR_LENGTH
 from synod.v1 import log_pb2, queues_pb2
 
@@ -126,26 +126,15 @@ class QueueInfo:
     estimated: bool
     #: The outcomes of the jobs before this index are unknown.
     outcomes_from: int
-    #: The rows of replicated state that it uses, and the number at which it takes no new jobs.
-    rows: int
-    row_limit: int
-
-
-@dataclass(frozen=True)
-class DeadLetter:
-    """A job that failed permanently."""
-
-    entry: Entry
-    #: The number of times it was delivered.
-    attempts: int
-    #: The last error.
-    error: str
+    #: The records of replicated state that it uses, and the number at which it takes no new jobs.
+    records: int
+    record_limit: int
 
 
 class Queue(QueueSet):
     """A work queue. Each entry that matches its query is a job, which is delivered at least once. The log is not trimmed
     past an unfinished job or a dead letter. Durations are seconds. If the queue does not exist, requests fail with
-    UNKNOWN_QUEUE."""
+    NOT_FOUND/QUEUE."""
 
     def __init__(self, connection: Connection, name: str) -> None:
         super().__init__(connection, [name])
@@ -159,11 +148,11 @@ class Queue(QueueSet):
         """Creates the queue, or sets the given `QueueOptions`. Returns whether this request created it. In a new queue,
         only entries after the index `after` are jobs; by default all that the log has.
 
-        Fails with QUEUE_EXISTS if the queue has another `order_by`, or if `query` is none of its last eight."""
+        Fails with CONFLICT/QUEUE if the queue has another `order_by`, or if `query` is none of its last eight."""
         config = _config(encode_query("query", query), options)
         after = _validate.optional_integer("after", after)
         request = queues_pb2.CreateQueueRequest(name=self.name, config=config, after=after)
-        return bool(self._connection.request(self._service.Create, request, timeout).created)
+        return bool(self._connection.request(self._service.CreateQueue, request, timeout).created)
 
     def update(
         self,
@@ -194,20 +183,22 @@ class Queue(QueueSet):
         self._update(timeout, paused=False)
 
     def _update(self, timeout: float | None, **change: Any) -> None:
-        self._connection.request(self._service.Update, queues_pb2.UpdateQueueRequest(name=self.name, **change), timeout)
+        self._connection.request(
+            self._service.UpdateQueue, queues_pb2.UpdateQueueRequest(name=self.name, **change), timeout
+        )
 
     def ack(self, jobs: Receipts, *, timeout: float | None = None) -> Sequence[str]:
-        """Finishes jobs. Like `retry`, `extend` and `dead_letter`, it returns the receipts that had no effect: their jobs
+        """Finishes jobs. Like `fail`, `extend` and `dead_letter`, it returns the receipts that had no effect: their jobs
         were claimed again or already settled, perhaps by an earlier attempt of this request."""
         return self._settle(jobs, timeout, ack={})
 
-    def retry(
+    def fail(
         self, jobs: Receipts, *, delay: float | timedelta | None = None, error: str = "", timeout: float | None = None
     ) -> Sequence[str]:
-        """Makes jobs available again after `delay`, by default the queue's backoff. A job that has used its attempts
-        becomes a dead letter, with the first 256 bytes of `error`."""
-        retry = {"delay": _validate.duration("delay", delay, allow_zero=True), "error": _error(error)}
-        return self._settle(jobs, timeout, retry=retry)
+        """Fails the attempts. The jobs are available again after `delay`, by default the queue's backoff. A job that has
+        used its attempts becomes a dead letter, with the first 256 bytes of `error`."""
+        fail = {"delay": _validate.duration("delay", delay, allow_zero=True), "error": _error(error)}
+        return self._settle(jobs, timeout, fail=fail)
 
     def extend(
         self, jobs: Receipts, *, lease: float | timedelta | None = None, timeout: float | None = None
@@ -233,17 +224,17 @@ class Queue(QueueSet):
         receipts = [job.receipt if isinstance(job, Job) else _validate.text("a receipt", job) for job in given]
         if not receipts:
             return []
-        request = queues_pb2.SettleRequest(name=self.name, receipts=receipts, **action)
+        request = queues_pb2.SettleRequest(queue=self.name, receipts=receipts, **action)
         return list(self._connection.request(self._service.Settle, request, timeout).lost)
 
     def get(self, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> QueueInfo:
         """The queue's configuration and state."""
         request = queues_pb2.GetQueueRequest(name=self.name, consistency=consistency_of(consistency, self._connection))
-        return _info(self._connection.request(self._service.Get, request, timeout).queue)
+        return _info(self._connection.request(self._service.GetQueue, request, timeout).queue)
 
     def delete(self, *, timeout: float | None = None) -> None:
         """Deletes the queue with its dead letters, if it exists. The entries stay in the log."""
-        self._connection.request(self._service.Delete, queues_pb2.DeleteQueueRequest(name=self.name), timeout)
+        self._connection.request(self._service.DeleteQueue, queues_pb2.DeleteQueueRequest(name=self.name), timeout)
 
     def jobs(
         self,
@@ -258,7 +249,7 @@ class Queue(QueueSet):
         """The unfinished jobs and dead letters after the index `after`, by index: all, or those in a `state` or a
         `stream`. `timeout` applies to each page, and a long list is not one view of the queue."""
         request = queues_pb2.ListJobsRequest(
-            name=self.name,
+            queue=self.name,
             state=_validate.choice("state", state, JOB_STATES),
             after=_validate.integer("after", after),
             consistency=consistency_of(consistency, self._connection),
@@ -283,7 +274,7 @@ class Queue(QueueSet):
     ) -> JobInfo | None:
         """The job at an index; None if it has finished or was cancelled, or if the entry is no job of this queue."""
         fresh = consistency_of(consistency, self._connection)
-        request = queues_pb2.GetJobRequest(name=self.name, index=_validate.integer("index", index), consistency=fresh)
+        request = queues_pb2.GetJobRequest(queue=self.name, index=_validate.integer("index", index), consistency=fresh)
         response = self._connection.request(self._service.GetJob, request, timeout)
         return decode_job_info(response.job) if response.HasField("job") else None
 
@@ -292,58 +283,43 @@ class Queue(QueueSet):
     ) -> JobOutcome | None:
         """How the job at an index has ended; None if it is unfinished, or if the entry is no job of this queue."""
         fresh = consistency_of(consistency, self._connection)
-        request = queues_pb2.GetJobRequest(name=self.name, index=_validate.integer("index", index), consistency=fresh)
+        request = queues_pb2.GetJobRequest(queue=self.name, index=_validate.integer("index", index), consistency=fresh)
         return JOB_OUTCOMES.get(self._connection.request(self._service.GetJob, request, timeout).outcome, "unknown")
 
     def cancel(self, indexes: Collection[int], *, timeout: float | None = None) -> int:
         """Cancels the unfinished jobs and dead letters at these indexes (at most 1,000). A running job loses its lease,
-        which its handler learns at the next extension. Returns their number, as `requeue` does."""
-        return self._change(self._service.Cancel, indexes, timeout)
+        which its handler learns at the next extension. Returns the number that the last attempt of this request changed."""
+        request = queues_pb2.CancelJobsRequest(queue=self.name, indexes=_validate.indexes("indexes", indexes))
+        return self._change(self._service.CancelJobs, request, timeout)
 
-    def retry_now(self, indexes: Collection[int], *, timeout: float | None = None) -> int:
-        """Ends the wait of the scheduled, retrying and dead jobs at these indexes (at most 1,000). Returns their number,
-        as `requeue` does."""
-        return self._change(self._service.RetryNow, indexes, timeout)
+    def cancel_all_dead(self, *, timeout: float | None = None) -> int:
+        """Removes all dead letters, so that they no longer hold back trimming. Returns their number, as `cancel` does."""
+        request = queues_pb2.CancelJobsRequest(queue=self.name, all_dead=True)
+        return self._change(self._service.CancelJobs, request, timeout)
 
-    def _change(self, method: Any, indexes: Collection[int], timeout: float | None) -> int:
-        request = queues_pb2.JobsRequest(name=self.name, indexes=_validate.indexes("indexes", indexes))
-        return int(self._connection.request(method, request, timeout).count) if request.indexes else 0
+    def retry(self, indexes: Collection[int], *, timeout: float | None = None) -> int:
+        """Makes the scheduled, retrying and dead jobs at these indexes (at most 1,000) available now. A dead one starts
+        again with no attempts counted. Returns their number, as `cancel` does."""
+        request = queues_pb2.RetryJobsRequest(queue=self.name, indexes=_validate.indexes("indexes", indexes))
+        return self._change(self._service.RetryJobs, request, timeout)
 
-    def dead_letters(
-        self, *, consistency: Consistency = "linearizable", timeout: float | None = None
-    ) -> Sequence[DeadLetter]:
-        """All dead letters, oldest first. `timeout` applies to each page."""
-        fresh, letters = consistency_of(consistency, self._connection), list[DeadLetter]()
-        request = queues_pb2.ListDeadLettersRequest(name=self.name, limit=MAX_JOBS, consistency=fresh)
-        while page := self._connection.request(self._service.ListDeadLetters, request, timeout).dead_letters:
-            letters += (DeadLetter(decode_entry(letter.entry), letter.attempts, letter.error) for letter in page)
-            request.after = letters[-1].entry.index
-        return letters
+    def retry_all_dead(self, *, timeout: float | None = None) -> int:
+        """Like `retry`, for all dead letters."""
+        request = queues_pb2.RetryJobsRequest(queue=self.name, all_dead=True)
+        return self._change(self._service.RetryJobs, request, timeout)
 
-    def requeue(self, indexes: Collection[int] | Literal["all"], *, timeout: float | None = None) -> int:
-        """Turns the dead letters at these indexes (at most 1,000) back into jobs, with no attempts counted. Returns their
-        number; after a retry, that of the last attempt."""
-        return self._select(self._service.Requeue, indexes, timeout)
-
-    def discard(self, indexes: Collection[int] | Literal["all"], *, timeout: float | None = None) -> int:
-        """Removes the dead letters at these indexes (at most 1,000). Returns their number, as `requeue` does."""
-        return self._select(self._service.Discard, indexes, timeout)
-
-    def _select(self, method: Any, indexes: Collection[int] | Literal["all"], timeout: float | None) -> int:
-        request = queues_pb2.DeadLettersRequest(name=self.name, all=indexes == "all")
-        if not request.all:
-            if not isinstance(indexes, Collection) or isinstance(indexes, (str, bytes, bytearray)):
-                raise _validate.wrong_type("indexes", 'a list of ints or "all"', indexes)
-            request.indexes.extend([_validate.integer("an index", index) for index in indexes])
-            if not indexes:
-                return 0
+    def _change(
+        self, method: Any, request: queues_pb2.CancelJobsRequest | queues_pb2.RetryJobsRequest, timeout: float | None
+    ) -> int:
+        if not request.indexes and not request.all_dead:
+            return 0
         return int(self._connection.request(method, request, timeout).count)
 
 
 def list_queues(connection: Connection, consistency: Consistency, timeout: float | None) -> list[QueueInfo]:
     """All queues, by name."""
     request = queues_pb2.ListQueuesRequest(consistency=consistency_of(consistency, connection))
-    return [_info(queue) for queue in connection.request(connection.queues.List, request, timeout).queues]
+    return [_info(queue) for queue in connection.request(connection.queues.ListQueues, request, timeout).queues]
 
 
 def _config(query: log_pb2.Query | None, options: QueueOptions) -> queues_pb2.QueueConfig:
@@ -354,6 +330,7 @@ def _config(query: log_pb2.Query | None, options: QueueOptions) -> queues_pb2.Qu
         raise _validate.wrong_type("rate", "a number of jobs per second", rate)
     config = queues_pb2.QueueConfig(
         query=query,
+        all_entries=query is not None and not query.items,
         lease=_validate.duration("lease", options.get("lease")),
         timeout=_validate.duration("job_timeout", options.get("job_timeout")),
         max_attempts=_count("max_attempts", options.get("max_attempts")),
@@ -405,12 +382,11 @@ def _info(wire: queues_pb2.Queue) -> QueueInfo:
         config=config,
         backlog=wire.backlog,
         leased=wire.leased,
-        # Members of every version set the field's former name.
-        retrying=wire.delayed,
+        retrying=wire.retrying,
         estimated=wire.estimated,
         outcomes_from=wire.outcomes_from,
-        rows=wire.rows,
-        row_limit=wire.row_limit,
+        records=wire.records,
+        record_limit=wire.record_limit,
         dead_letters=wire.dead_letters,
         acknowledged=wire.acknowledged,
         scanned=wire.scanned,

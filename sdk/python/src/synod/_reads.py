@@ -11,7 +11,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from synod import _validate
 from synod._connection import Connection
-from synod._errors import CompactedError, Reason, SynodError
+from synod._errors import CompactedError, Reason, Resource, SynodError
 from synod._query import Query, encode_query
 from synod._stream import Page, Source, Stream
 from synod.v1 import log_pb2
@@ -135,7 +135,11 @@ def decode(
     entries = []
     for wire in page:
         if due is not None and wire.index != due and not (allows_gaps and (wire.index - due) * step > 0):
-            raise SynodError(Reason.OUT_OF_ORDER, f"the member sent entry {wire.index} and not the next one, {due}")
+            raise SynodError(
+                Reason.INTERNAL,
+                f"the member sent entry {wire.index} and not the next one, {due}",
+                resource=Resource.INDEX,
+            )
         due = wire.index + step
         entries.append(decode_entry(wire))
     if entries:

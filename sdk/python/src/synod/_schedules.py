@@ -74,23 +74,28 @@ class Schedule:
             skip_if_unfinished_in=_validate.text("skip_if_unfinished_in", skip_if_unfinished_in),
         )
         request = schedules_pb2.PutScheduleRequest(name=self.name, config=config)
-        return bool(self._connection.request(self._service.Put, request, timeout).created)
+        return bool(self._connection.request(self._service.PutSchedule, request, timeout).created)
 
     def get(self, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> ScheduleInfo:
-        """The schedule's configuration and state. Fails with UNKNOWN_SCHEDULE if there is none."""
+        """The schedule's configuration and state. Fails with NOT_FOUND/SCHEDULE if there is none."""
         fresh = consistency_of(consistency, self._connection)
         request = schedules_pb2.GetScheduleRequest(name=self.name, consistency=fresh)
-        return _info(self._connection.request(self._service.Get, request, timeout).schedule)
+        return _info(self._connection.request(self._service.GetSchedule, request, timeout).schedule)
 
     def delete(self, *, timeout: float | None = None) -> None:
         """Deletes the schedule, if it exists. Its entries stay in the log."""
-        self._connection.request(self._service.Delete, schedules_pb2.DeleteScheduleRequest(name=self.name), timeout)
+        self._connection.request(
+            self._service.DeleteSchedule, schedules_pb2.DeleteScheduleRequest(name=self.name), timeout
+        )
 
 
 def list_schedules(connection: Connection, consistency: Consistency, timeout: float | None) -> list[ScheduleInfo]:
     """All schedules, by name."""
     request = schedules_pb2.ListSchedulesRequest(consistency=consistency_of(consistency, connection))
-    return [_info(schedule) for schedule in connection.request(connection.schedules.List, request, timeout).schedules]
+    return [
+        _info(schedule)
+        for schedule in connection.request(connection.schedules.ListSchedules, request, timeout).schedules
+    ]
 
 
 def _info(wire: schedules_pb2.Schedule) -> ScheduleInfo:

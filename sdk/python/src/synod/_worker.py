@@ -153,7 +153,7 @@ class Worker:
                 time.sleep(_OUTAGE_PAUSE)
                 return _RELEASE
             message = (str(error) or type(error).__name__)[:ERROR_LENGTH].encode(errors="replace").decode()
-            return {"dead_letter" if isinstance(error, PermanentError) else "retry": {"error": message}}
+            return {"dead_letter" if isinstance(error, PermanentError) else "fail": {"error": message}}
         return {"ack": {}}
 
     def _keep_lease(self, job: Job, leased_at: float, done: threading.Event) -> _Action:
@@ -164,7 +164,7 @@ class Worker:
         while not done.wait(min(due, leased_at + usable, end) - time.monotonic()) and not job._is_acked():
             sent_at = time.monotonic()
             if sent_at >= end:
-                return {"retry": {"error": "the attempt timed out"}}
+                return {"fail": {"error": "the attempt timed out"}}
             if sent_at >= leased_at + usable:
                 # If this process has stalled, the job may be the cause, so its attempt counts.
                 return _RELEASE if has_tried else {}
@@ -198,7 +198,7 @@ class Worker:
 
     def _send(self, job: Job, action: _Action, timeout: float | None) -> bool:
         """Returns whether the receipt was valid."""
-        request = queues_pb2.SettleRequest(name=job.queue, receipts=[job.receipt], **action)
+        request = queues_pb2.SettleRequest(queue=job.queue, receipts=[job.receipt], **action)
         return not self._connection.request(self._connection.queues.Settle, request, timeout).lost
 
 

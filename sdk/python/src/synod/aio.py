@@ -236,7 +236,7 @@ class AsyncConsumers(_Wrapper[Consumers]):
     register = _awaited(Consumers.register)
     advance = _awaited(Consumers.advance)
     seek = _awaited(Consumers.seek)
-    remove = _awaited(Consumers.remove)
+    delete = _awaited(Consumers.delete)
     get = _awaited(Consumers.get)
     list = _awaited(Consumers.list)
 
@@ -422,14 +422,13 @@ class AsyncQueue(AsyncQueueSet[Queue]):
 
     create = _awaited(Queue.create)
     ack = _awaited(Queue.ack)
-    retry = _awaited(Queue.retry)
+    fail = _awaited(Queue.fail)
     extend = _awaited(Queue.extend)
     dead_letter = _awaited(Queue.dead_letter)
     get = _awaited(Queue.get)
     delete = _awaited(Queue.delete)
-    dead_letters = _awaited(Queue.dead_letters)
-    requeue = _awaited(Queue.requeue)
-    discard = _awaited(Queue.discard)
+    retry_all_dead = _awaited(Queue.retry_all_dead)
+    cancel_all_dead = _awaited(Queue.cancel_all_dead)
     release = _awaited(Queue.release)
     snooze = _awaited(Queue.snooze)
     outcome = _awaited(Queue.outcome)
@@ -440,7 +439,7 @@ class AsyncQueue(AsyncQueueSet[Queue]):
     jobs = _awaited(Queue.jobs)
     job = _awaited(Queue.job)
     cancel = _awaited(Queue.cancel)
-    retry_now = _awaited(Queue.retry_now)
+    retry = _awaited(Queue.retry)
 
 
 class _Handlers:

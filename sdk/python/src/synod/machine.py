@@ -29,7 +29,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from synod import _validate
 from synod._append_request import AppendOptions, Payload, encode_entry
 from synod._client import Client
-from synod._errors import CompactedError, OutcomeUnknownError, Reason, SynodError, closed
+from synod._errors import CompactedError, OutcomeUnknownError, Reason, Resource, SynodError, closed
 from synod._ordered import Appended
 from synod._projection import validate_position
 from synod._query import Query, encode_query, matches
@@ -52,7 +52,7 @@ _IDLE_INTERVAL = 1.0
 #: A stored time may have been rounded by less than this.
 _TIME_PRECISION = timedelta(milliseconds=1)
 #: Errors after which a replica cannot continue.
-_FATAL = (Reason.OTHER_LOG, Reason.CLOSED, Reason.COMPACTED, Reason.OUT_OF_ORDER)
+_FATAL = (Reason.OTHER_LOG, Reason.CLOSED, Reason.COMPACTED)
 
 
 class Machine(ABC):
@@ -475,7 +475,7 @@ class Replica(Generic[M]):
         except SynodError as error:
             if error.reason in (Reason.PERMISSION_DENIED, Reason.COMPACTED):
                 logger.warning("the log has no checkpoint, so retention may trim needed entries: %s", error)
-            elif error.reason is not Reason.SUPERSEDED:
+            elif (error.reason, error.resource) != (Reason.CONFLICT, Resource.CHECKPOINT):
                 raise
 
     def _next_command(self, entries: Subscription) -> Entry | None:
@@ -506,7 +506,7 @@ class Replica(Generic[M]):
                 return attempt()
             except SynodError as error:
                 self._scope.check()
-                if error.reason in _FATAL:
+                if error.reason in _FATAL or ((error.reason, error.resource) == (Reason.INTERNAL, Resource.INDEX)):
                     raise
                 logger.warning("cannot %s, and will retry: %s", what, error)
             self._scope.sleep(backoff.next())
@@ -576,7 +576,10 @@ class Replica(Generic[M]):
                 self._is_denied = True
                 return
             # Another replica has saved a newer one.
-            if error.reason not in (Reason.SUPERSEDED, Reason.COMPACTED):
+            if error.reason is not Reason.COMPACTED and (error.reason, error.resource) != (
+                Reason.CONFLICT,
+                Resource.CHECKPOINT,
+            ):
                 raise
             index = error.metadata.get("checkpoint", index)
         self._checkpoint = max(self._checkpoint, index)

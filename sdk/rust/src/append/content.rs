@@ -6,7 +6,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 use synod_proto::v1::append_request::Identity;
-use synod_proto::v1::{self, AppendRequest, Reason};
+use synod_proto::v1::{self, AppendRequest, Reason, Resource};
 
 /// Maximum size of a request in bytes, its number of entries, of headers and of tags. A member answers a larger one by ending the
 /// stream that all appends of the client share.
@@ -220,7 +220,7 @@ impl Content {
             "an append has at most 1 MiB, {ENTRIES} entries, {HEADERS} headers and {TAGS} tags, but this one has about {bytes} \
              bytes, {entries} entries, {headers} headers and {tags} tags: send several"
         );
-        Err(RequestError::local(Reason::RequestTooLarge, message))
+        Err(RequestError::local(Reason::TooLarge.of(Resource::Request), message))
     }
 
     /// Approximate size while the append is in flight, in bytes.

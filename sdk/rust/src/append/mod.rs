@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use synod_proto::v1::append_request::Identity;
-use synod_proto::v1::{self, Outcome, Reason};
+use synod_proto::v1::{self, Outcome, Reason, Resource};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::Code;
@@ -71,7 +71,7 @@ impl IdempotencyKey {
     /// Adds an index that the log had when the key was made, for instance from [`crate::Client::tail`]; a
     /// `sequential` one is sufficient, and 0 for an empty log. Store it with the key. If a retry comes so
     /// late that the log may have forgotten the key, it then appends nothing and ends as
-    /// [`AppendError::OutcomeUnknown`] with `Reason::KeyExpired`.
+    /// [`AppendError::OutcomeUnknown`] with `Reason::Forgotten`.
     #[must_use]
     pub fn minted_at(mut self, index: u64) -> IdempotencyKey {
         self.minted_at = Some(index);
@@ -109,7 +109,7 @@ pub struct AppendOptions {
     /// Append only if no later leadership than this fencing epoch has started. Use it for appends that the
     /// application makes as the leader, since its pod may have been paused meanwhile.
     pub fence: Option<u64>,
-    /// Append only while this lock is held with this token; otherwise the append fails with `Reason::LockLost`.
+    /// Append only while this lock is held with this token; otherwise the append fails with `Reason::LeaseLost`.
     pub lock: Option<LockToken>,
     /// Total time for all attempts. `None`, the default, is the client's timeout.
     pub timeout: Option<Duration>,
@@ -393,7 +393,7 @@ impl Appender {
             let identity = Some(Identity::Key(key));
             match self.append_without_session(&content, identity, deadline, Dedup::Minted).await {
                 Err(AppendError::NotAppended(error))
-                    if matches!(error.reason, Reason::KeyExpired | Reason::BeyondTail) && !refreshed =>
+                    if matches!(error.reason, Reason::Forgotten | Reason::BeyondTail) && !refreshed =>
                 {
                     refreshed = true
                 }
@@ -478,7 +478,7 @@ impl Appender {
                 let cause = proxy_error.filter(|_| error.reason == Reason::OutcomeUnknown);
                 return Err(final_error(cause.unwrap_or(error), maybe_appended));
             }
-            proxy_error = Some(error).filter(|error| error.reason == Reason::Unreachable);
+            proxy_error = Some(error).filter(RequestError::is_unreachable);
             tokio::time::sleep_until(wake).await;
         }
     }
@@ -546,10 +546,10 @@ enum ErrorClass {
 /// An append that `has_ack` carries a job's result, so it waits for as many causes as a worker does.
 fn classify(error: &RequestError, has_ack: bool) -> ErrorClass {
     match error.reason {
-        Reason::ConditionFailed | Reason::LeaseLost | Reason::LockLost => ErrorClass::Conflict,
+        Reason::ConditionFailed | Reason::LeaseLost => ErrorClass::Conflict,
         Reason::Compacted | Reason::BeyondTail => ErrorClass::OutOfRange,
-        Reason::KeyReused => ErrorClass::Reused,
-        Reason::KeyExpired | Reason::SequenceForgotten | Reason::SessionExpired => ErrorClass::Forgotten,
+        Reason::Conflict if error.resource == Resource::Key => ErrorClass::Reused,
+        Reason::Forgotten => ErrorClass::Forgotten,
         _ if error.ends_client() => ErrorClass::Rejected,
         // The member's version does not know the request.
         _ if error.code == Code::Unimplemented => ErrorClass::Rejected,

@@ -30,7 +30,7 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use synod_proto::v1::append_request::Identity;
-use synod_proto::v1::{Condition, Reason, SessionCall};
+use synod_proto::v1::{Condition, Reason, Resource, SessionCall};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Duration, Instant};
 
@@ -196,7 +196,7 @@ impl Ordered {
             }
         }
         // A proxy that is still dialing says nothing; the cause of its previous failure says more.
-        let cause = self.last_error.take().filter(|last| error.is_late && last.reason == Reason::Unreachable);
+        let cause = self.last_error.take().filter(|last| error.is_late && last.is_unreachable());
         self.last_error = cause.or(Some(error));
         is_transient
     }
@@ -310,7 +310,7 @@ impl Ordered {
                 ErrorClass::Reused => {
                     return self.record_outcome(sequence, Err(AppendError::NotAppended(error)));
                 }
-                ErrorClass::Forgotten if error.reason == Reason::SessionExpired => {
+                ErrorClass::Forgotten if error.kind() == Reason::Forgotten.of(Resource::Session) => {
                     self.expired = true;
                     error
                 }

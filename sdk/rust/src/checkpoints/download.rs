@@ -47,7 +47,7 @@ impl Fetched {
     /// state has the digest in the log. An interrupted transfer resumes where it stopped.
     ///
     /// # Errors
-    /// See [`RequestError`]; `Reason::NoSource` if no reachable member has the state.
+    /// See [`RequestError`]; `Reason::Unavailable` if no reachable member has the state.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, RequestError> {
         while self.offset < self.checkpoint.length {
             let error = match self.advance().await {

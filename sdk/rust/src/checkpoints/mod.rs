@@ -19,8 +19,8 @@ use std::time::Duration;
 use synod_proto::v1::checkpoints_client::CheckpointsClient;
 use synod_proto::v1::save_checkpoint_request::Part;
 use synod_proto::v1::{
-    self, DeleteCheckpointsRequest, FetchCheckpointRequest, FetchCheckpointResponse, ListCheckpointsRequest,
-    Reason, ResumeRequest, SaveBegin, SaveCheckpointRequest, SaveFinish,
+    self, DeleteCheckpointsRequest, FetchCheckpointRequest, FetchCheckpointResponse, GetUploadRequest,
+    ListCheckpointsRequest, Reason, Resource, SaveBegin, SaveCheckpointRequest, SaveFinish,
 };
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeek, AsyncSeekExt};
 use tokio::sync::mpsc;
@@ -194,7 +194,7 @@ impl StallTimer {
             done = work => done,
             () = stuck => {
                 let message = "the transfer stalled: check that a quorum of members is up and has free disk space";
-                Err(RequestError::local(Reason::Stalled, message).into())
+                Err(RequestError::local(Reason::Deadline.of(Resource::Transfer), message).into())
             }
         }
     }
@@ -244,7 +244,7 @@ impl Checkpoints {
     ///
     /// # Errors
     /// See [`CheckpointError`]; `Reason::BeyondTail` if the member has not applied `index`,
-    /// `Reason::Superseded` if there is a newer checkpoint, `Reason::DiskFull`.
+    /// `Reason::Conflict` if there is a newer checkpoint, `Reason::DiskFull`.
     pub async fn save<R>(&self, index: u64, mut state: R) -> Result<Checkpoint, CheckpointError>
     where
         R: AsyncRead + AsyncSeek + Unpin,
@@ -271,7 +271,7 @@ impl Checkpoints {
                 Err(CheckpointError::Request(error)) => error,
                 done => return done,
             };
-            mismatches += u32::from(error.reason == Reason::Mismatch);
+            mismatches += u32::from(error.kind() == Reason::Interrupted.of(Resource::Checkpoint));
             if !self.wait_for_retry(&error, &timeout, &mut backoff, mismatches).await {
                 return Err(error.into());
             }
@@ -325,8 +325,8 @@ impl Checkpoints {
         mismatches: u32,
     ) -> bool {
         let wait = error.retry_after.unwrap_or(backoff.next_delay());
-        let is_final =
-            !error.is_retryable() || error.reason == Reason::Stalled && Instant::now() >= timeout.end();
+        let is_final = !error.is_retryable()
+            || error.kind() == Reason::Deadline.of(Resource::Transfer) && Instant::now() >= timeout.end();
         if is_final || mismatches > MAX_DIGEST_RETRIES || Instant::now() + wait >= timeout.end() {
             return false;
         }
@@ -335,8 +335,8 @@ impl Checkpoints {
     }
 
     async fn resume_offset(&self, wanted: &Checkpoint) -> Result<u64, RequestError> {
-        let request = ResumeRequest { checkpoint: Some(to_wire(wanted)) };
-        Ok(self.service().resume(request).await.map_err(status_to_error)?.into_inner().bytes)
+        let request = GetUploadRequest { checkpoint: Some(to_wire(wanted)) };
+        Ok(self.service().get_upload(request).await.map_err(status_to_error)?.into_inner().bytes)
     }
 
     /// Sends the part of the state that the member does not have.
@@ -376,7 +376,7 @@ impl Checkpoints {
         let (parts, queue) = mpsc::channel(2);
         let feed = self.send_chunks(begin, state, timeout, whole, parts);
         let mut service = self.service();
-        let call = service.save(ReceiverStream::new(queue));
+        let call = service.save_checkpoint(ReceiverStream::new(queue));
         tokio::pin!(feed, call);
         let response = tokio::select! {
             response = &mut call => response,
@@ -452,7 +452,7 @@ impl Checkpoints {
     pub async fn delete(&self) -> Result<(), RequestError> {
         let call = |request| {
             let mut service = self.service();
-            async move { service.delete(request).await }
+            async move { service.delete_checkpoints(request).await }
         };
         let request = DeleteCheckpointsRequest { name: self.name.clone() };
         retry::with_retries(self.client.timeout.min(self.timeout), request, call).await.map(drop)
@@ -462,7 +462,7 @@ impl Checkpoints {
         let service = self.service();
         let call = |request| {
             let mut service = service.clone();
-            async move { service.list(request).await }
+            async move { service.list_checkpoints(request).await }
         };
         let request = ListCheckpointsRequest {
             name: self.name.clone(),
@@ -487,7 +487,7 @@ impl Checkpoints {
     pub async fn fetch_newest(&self) -> Result<Option<Fetched>, RequestError> {
         match self.fetch(None).await {
             Ok(fetched) => Ok(Some(fetched)),
-            Err(error) if error.reason == Reason::NoCheckpoint => Ok(None),
+            Err(error) if error.kind() == Reason::NotFound.of(Resource::Checkpoint) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -495,7 +495,7 @@ impl Checkpoints {
     /// Fetches the state at `index`, or the newest one.
     ///
     /// # Errors
-    /// See [`RequestError`]; `Reason::NoCheckpoint` if there is none.
+    /// See [`RequestError`]; `Reason::NotFound` if there is none.
     pub async fn fetch(&self, index: Option<u64>) -> Result<Fetched, RequestError> {
         let timeout = StallTimer::new(self.timeout);
         let mut backoff = Backoff::default();
@@ -520,7 +520,8 @@ impl Checkpoints {
     ) -> Result<(Checkpoint, Streaming<FetchCheckpointResponse>), RequestError> {
         let consistency = self.consistency.to_wire(&self.client.seen);
         let request = FetchCheckpointRequest { index, digest, offset, consistency, name: self.name.clone() };
-        let mut chunks = self.service().fetch(request).await.map_err(status_to_error)?.into_inner();
+        let mut chunks =
+            self.service().fetch_checkpoint(request).await.map_err(status_to_error)?.into_inner();
         let head = chunks.message().await.map_err(status_to_error)?.and_then(|head| head.checkpoint);
         Ok((checkpoint_from_wire(head)?, chunks))
     }

@@ -3,7 +3,7 @@
 use super::{ApplyError, Machine, ReplicaError, ReplicaOptions, Shared};
 use crate::error::{CheckpointError, RequestError};
 use crate::retry::MAX_TIMEOUT;
-use crate::{Client, Entry, Reason, Subscription};
+use crate::{Client, Entry, Reason, Resource, Subscription};
 use futures::TryStreamExt;
 use std::convert::Infallible;
 use std::hash::{BuildHasher, RandomState};
@@ -299,7 +299,9 @@ async fn save_now<M: Machine>(shared: &Shared<M>) -> Result<u64, ReplicaError> {
     let (index, state) = snapshot(shared)?;
     match shared.checkpoints.save(index, Cursor::new(state)).await.map_err(request_error) {
         Ok(saved) => Ok(saved.index),
-        Err(error) if error.reason == Reason::Superseded => Ok(error.checkpoint.unwrap_or(index)),
+        Err(error) if error.kind() == Reason::Conflict.of(Resource::Checkpoint) => {
+            Ok(error.checkpoint.unwrap_or(index))
+        }
         Err(error) => Err(error.into()),
     }
 }

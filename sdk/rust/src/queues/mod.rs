@@ -10,7 +10,7 @@ pub use job::Job;
 pub(crate) use job::{PendingAck, required_leases};
 pub use operations::{Cancellation, JobInfo, JobOutcome, JobState};
 pub use set::QueueSet;
-pub use status::{DeadLetter, OnDeadLetter, QueueOptions, QueueStatus, Selection};
+pub use status::{OnDeadLetter, QueueOptions, QueueStatus};
 pub use worker::{JobError, WorkOptions};
 
 use crate::error::RequestError;
@@ -18,14 +18,12 @@ use crate::read::MAX_MESSAGE_BYTES;
 use crate::retry::with_retries;
 use crate::transport::Transport;
 use crate::{Client, Consistency, Query};
-use futures::{Stream, TryStreamExt};
 use std::time::Duration;
 use synod_proto::duration;
 use synod_proto::v1::queues_client::QueuesClient;
 use synod_proto::v1::settle_request::{self, Action};
 use synod_proto::v1::{
-    CreateQueueRequest, DeadLettersRequest, DeleteQueueRequest, GetQueueRequest, ListDeadLettersRequest,
-    ListQueuesRequest, SettleRequest,
+    CreateQueueRequest, DeleteQueueRequest, GetQueueRequest, ListQueuesRequest, SettleRequest,
 };
 use tonic::{Request, Response, Status};
 
@@ -54,7 +52,7 @@ const WORKER_BYTES: usize = 64;
 /// # }
 /// ```
 ///
-/// Requests are retried until the client's timeout, and fail with `Reason::UnknownQueue` if the queue does not exist.
+/// Requests are retried until the client's timeout, and fail with `Reason::NotFound` if the queue does not exist.
 #[derive(Clone, Debug)]
 pub struct Queue {
     client: Client,
@@ -75,7 +73,8 @@ impl Client {
     pub async fn queues(&self, consistency: Consistency) -> Result<Vec<QueueStatus>, RequestError> {
         let request = ListQueuesRequest { consistency: consistency.to_wire(&self.seen) };
         let list =
-            call(self, request, |mut service, request| async move { service.list(request).await }).await?;
+            call(self, request, |mut service, request| async move { service.list_queues(request).await })
+                .await?;
         Ok(list.queues.into_iter().map(QueueStatus::from).collect())
     }
 }
@@ -121,13 +120,17 @@ impl Queue {
     /// Creates the queue, or sets the given options. Returns whether it is new; `false` also if an earlier attempt created it.
     ///
     /// # Errors
-    /// See [`RequestError`]; `Reason::QueueExists` if it has another query (see [`Queue::update`]) or order, and
-    /// `Reason::TooManyQueues`.
+    /// See [`RequestError`]; `Reason::Conflict` if it has another query (see [`Queue::update`]) or order, and
+    /// `Reason::TooMany`.
     pub async fn create_with(&self, query: Query, options: QueueOptions) -> Result<bool, RequestError> {
         let (name, after) = (self.name.clone(), options.after);
         let request = CreateQueueRequest { name, config: Some(options.into_wire(Some(query))?), after };
         let response =
-            call(&self.client, request, |mut service, request| async move { service.create(request).await });
+            call(
+                &self.client,
+                request,
+                |mut service, request| async move { service.create_queue(request).await },
+            );
         Ok(response.await?.created)
     }
 
@@ -148,7 +151,7 @@ impl Queue {
         if receipts.is_empty() {
             return Ok(receipts);
         }
-        let request = SettleRequest { name: self.name.clone(), receipts, action: Some(action) };
+        let request = SettleRequest { queue: self.name.clone(), receipts, action: Some(action) };
         let response =
             call(&self.client, request, |mut service, request| async move { service.settle(request).await });
         Ok(response.await?.lost)
@@ -168,14 +171,14 @@ impl Queue {
     ///
     /// # Errors
     /// See [`RequestError`].
-    pub async fn retry(
+    pub async fn fail(
         &self,
         jobs: &[impl AsRef<str>],
         delay: Option<Duration>,
         error: &str,
     ) -> Result<Vec<String>, RequestError> {
-        let retry = settle_request::Retry { delay: delay.map(duration), error: shorten(error) };
-        self.settle(receipts(jobs), Action::Retry(retry)).await
+        let fail = settle_request::Fail { delay: delay.map(duration), error: shorten(error) };
+        self.settle(receipts(jobs), Action::Fail(fail)).await
     }
 
     /// Restarts the leases, for `lease` or else the queue's. Returns the lost receipts, as [`Queue::ack`] does.
@@ -221,7 +224,7 @@ impl Queue {
         jobs: &[impl AsRef<str>],
         error: &str,
     ) -> Result<Vec<String>, RequestError> {
-        self.settle(receipts(jobs), Action::DeadLetter(settle_request::Reject { error: shorten(error) }))
+        self.settle(receipts(jobs), Action::DeadLetter(settle_request::DeadLetter { error: shorten(error) }))
             .await
     }
 
@@ -233,7 +236,11 @@ impl Queue {
         let consistency = consistency.to_wire(&self.client.seen);
         let request = GetQueueRequest { name: self.name.clone(), consistency };
         let response =
-            call(&self.client, request, |mut service, request| async move { service.get(request).await });
+            call(
+                &self.client,
+                request,
+                |mut service, request| async move { service.get_queue(request).await },
+            );
         Ok(response.await?.queue.unwrap_or_default().into())
     }
 
@@ -243,62 +250,13 @@ impl Queue {
     /// See [`RequestError`].
     pub async fn delete(&self) -> Result<(), RequestError> {
         let request = DeleteQueueRequest { name: self.name.clone() };
-        call(&self.client, request, |mut service, request| async move { service.delete(request).await })
-            .await?;
+        call(
+            &self.client,
+            request,
+            |mut service, request| async move { service.delete_queue(request).await },
+        )
+        .await?;
         Ok(())
-    }
-
-    /// Returns the dead letters, oldest first. The stream ends with the first error.
-    pub fn dead_letters(
-        &self,
-    ) -> impl Stream<Item = Result<DeadLetter, RequestError>> + Send + Unpin + use<> {
-        let pages = futures::stream::try_unfold((self.clone(), 0), |(queue, after)| async move {
-            let page = queue.dead_letters_after(after).await?;
-            let last = page.last().map(|letter| letter.entry.index);
-            let page = futures::stream::iter(page.into_iter().map(Ok));
-            Ok::<_, RequestError>(last.map(|last| (page, (queue, last))))
-        });
-        Box::pin(pages.try_flatten())
-    }
-
-    async fn dead_letters_after(&self, after: u64) -> Result<Vec<DeadLetter>, RequestError> {
-        let request = ListDeadLettersRequest { name: self.name.clone(), after, limit: 0, consistency: None };
-        let page = call(&self.client, request, |mut service, request| async move {
-            service.list_dead_letters(request).await
-        });
-        Ok(page.await?.dead_letters.into_iter().map(DeadLetter::from).collect())
-    }
-
-    /// Turns dead letters back into jobs, with no attempts counted. Returns their number.
-    ///
-    /// # Errors
-    /// See [`RequestError`].
-    pub async fn requeue(&self, selection: Selection) -> Result<u32, RequestError> {
-        let Some(request) = self.select(selection) else { return Ok(0) };
-        let response =
-            call(&self.client, request, |mut service, request| async move { service.requeue(request).await });
-        Ok(response.await?.count)
-    }
-
-    /// Removes dead letters, so that they no longer hold back trimming. Returns their number.
-    ///
-    /// # Errors
-    /// See [`RequestError`].
-    pub async fn discard(&self, selection: Selection) -> Result<u32, RequestError> {
-        let Some(request) = self.select(selection) else { return Ok(0) };
-        let response =
-            call(&self.client, request, |mut service, request| async move { service.discard(request).await });
-        Ok(response.await?.count)
-    }
-
-    /// Returns `None` if nothing is selected.
-    fn select(&self, selection: Selection) -> Option<DeadLettersRequest> {
-        let name = self.name.clone();
-        match selection {
-            Selection::All => Some(DeadLettersRequest { name, indexes: Vec::new(), all: true }),
-            Selection::Indexes(indexes) if indexes.is_empty() => None,
-            Selection::Indexes(indexes) => Some(DeadLettersRequest { name, indexes, all: false }),
-        }
     }
 }
 

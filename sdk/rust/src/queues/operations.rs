@@ -7,7 +7,9 @@ use crate::{Entry, Query, RequestError};
 use futures::TryStreamExt;
 use futures::stream::BoxStream;
 use std::time::SystemTime;
-use synod_proto::v1::{self, GetJobRequest, JobsRequest, ListJobsRequest, UpdateQueueRequest};
+use synod_proto::v1::{
+    self, CancelJobsRequest, GetJobRequest, ListJobsRequest, RetryJobsRequest, UpdateQueueRequest,
+};
 
 /// What an unfinished job waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +62,7 @@ impl JobState {
 pub enum JobOutcome {
     /// A worker has acknowledged it.
     Done,
-    /// It is a dead letter, or was discarded as one.
+    /// It is a dead letter, or was removed together with all dead letters.
     Dead,
     /// It was cancelled, by a request or by the deletion of its stream.
     Cancelled,
@@ -171,8 +173,12 @@ impl Queue {
 
     async fn send_update(&self, change: UpdateQueueRequest) -> Result<(), RequestError> {
         let request = UpdateQueueRequest { name: self.name.clone(), ..change };
-        call(&self.client, request, |mut service, request| async move { service.update(request).await })
-            .await?;
+        call(
+            &self.client,
+            request,
+            |mut service, request| async move { service.update_queue(request).await },
+        )
+        .await?;
         Ok(())
     }
 
@@ -201,7 +207,7 @@ impl Queue {
         state: Option<JobState>,
     ) -> BoxStream<'static, Result<JobInfo, RequestError>> {
         let state = state.map(JobState::to_wire).unwrap_or_default().into();
-        let first = ListJobsRequest { name: self.name.clone(), state, stream, ..Default::default() };
+        let first = ListJobsRequest { queue: self.name.clone(), state, stream, ..Default::default() };
         let pages =
             futures::stream::try_unfold((self.client.clone(), Some(first)), |(client, request)| async move {
                 let Some(request) = request else { return Ok(None) };
@@ -221,7 +227,7 @@ impl Queue {
     /// # Errors
     /// See [`RequestError`].
     pub async fn job(&self, index: u64) -> Result<Option<JobInfo>, RequestError> {
-        let request = GetJobRequest { name: self.name.clone(), index, consistency: None };
+        let request = GetJobRequest { queue: self.name.clone(), index, consistency: None };
         let response =
             call(&self.client, request, |mut service, request| async move { service.get_job(request).await });
         Ok(response.await?.job.map(JobInfo::from))
@@ -232,7 +238,7 @@ impl Queue {
     /// # Errors
     /// See [`RequestError`].
     pub async fn outcome(&self, index: u64) -> Result<Option<JobOutcome>, RequestError> {
-        let request = GetJobRequest { name: self.name.clone(), index, consistency: None };
+        let request = GetJobRequest { queue: self.name.clone(), index, consistency: None };
         let response =
             call(&self.client, request, |mut service, request| async move { service.get_job(request).await });
         Ok(match v1::JobOutcome::try_from(response.await?.outcome) {
@@ -250,28 +256,59 @@ impl Queue {
     /// # Errors
     /// See [`RequestError`].
     pub async fn cancel(&self, indexes: &[u64]) -> Result<u32, RequestError> {
-        let Some(request) = self.select_jobs(indexes) else { return Ok(0) };
-        let response =
-            call(&self.client, request, |mut service, request| async move { service.cancel(request).await });
-        Ok(response.await?.count)
+        if indexes.is_empty() {
+            return Ok(0);
+        }
+        self.send_cancel(indexes.to_vec(), false).await
     }
 
-    /// Ends the wait of up to 1,000 scheduled, retrying or dead jobs, and returns their number. No job overtakes its group.
+    /// Removes all dead letters, so that they no longer hold back trimming. Returns their number.
     ///
     /// # Errors
     /// See [`RequestError`].
-    pub async fn retry_now(&self, indexes: &[u64]) -> Result<u32, RequestError> {
-        let Some(request) = self.select_jobs(indexes) else { return Ok(0) };
+    pub async fn cancel_all_dead(&self) -> Result<u32, RequestError> {
+        self.send_cancel(Vec::new(), true).await
+    }
+
+    async fn send_cancel(&self, indexes: Vec<u64>, all_dead: bool) -> Result<u32, RequestError> {
+        let request = CancelJobsRequest { queue: self.name.clone(), indexes, all_dead };
         let response =
             call(
                 &self.client,
                 request,
-                |mut service, request| async move { service.retry_now(request).await },
+                |mut service, request| async move { service.cancel_jobs(request).await },
             );
         Ok(response.await?.count)
     }
 
-    fn select_jobs(&self, indexes: &[u64]) -> Option<JobsRequest> {
-        (!indexes.is_empty()).then(|| JobsRequest { name: self.name.clone(), indexes: indexes.to_vec() })
+    /// Makes up to 1,000 scheduled, retrying or dead jobs available now, and returns their number. A dead one starts again
+    /// with no attempts counted. No job overtakes its group.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn retry(&self, indexes: &[u64]) -> Result<u32, RequestError> {
+        if indexes.is_empty() {
+            return Ok(0);
+        }
+        self.send_retry(indexes.to_vec(), false).await
+    }
+
+    /// Turns all dead letters back into jobs, with no attempts counted. Returns their number.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn retry_all_dead(&self) -> Result<u32, RequestError> {
+        self.send_retry(Vec::new(), true).await
+    }
+
+    async fn send_retry(&self, indexes: Vec<u64>, all_dead: bool) -> Result<u32, RequestError> {
+        let request = RetryJobsRequest { queue: self.name.clone(), indexes, all_dead };
+        let response =
+            call(
+                &self.client,
+                request,
+                |mut service, request| async move { service.retry_jobs(request).await },
+            );
+        Ok(response.await?.count)
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_proto::duration;
-use synod_proto::v1::{ClaimRequest, ClaimResponse, ClaimSource};
+use synod_proto::v1::{ClaimRequest, ClaimResponse};
 use tokio::time::Instant;
 
 /// The longest wait of one claim, which must end well within the timeout of an attempt.
@@ -92,15 +92,9 @@ impl QueueSet {
     }
 
     pub(super) fn claim_request(&self, max: u32, wait: Duration) -> ClaimRequest {
-        let source = |(name, weight): &(String, Option<u32>)| ClaimSource {
-            name: name.clone(),
-            weight: weight.unwrap_or(0),
-        };
-        let (name, queues) = match self.queues.as_slice() {
-            [(name, _)] => (name.clone(), Vec::new()),
-            several => (String::new(), several.iter().map(source).collect()),
-        };
-        ClaimRequest { name, queues, max, wait: Some(duration(wait)), worker: self.worker.clone() }
+        let queues = self.queues.iter().map(|(name, _)| name.clone()).collect();
+        let weights = self.queues.iter().filter_map(|(_, weight)| *weight).collect();
+        ClaimRequest { queues, weights, max, wait: Some(duration(wait)), worker: self.worker.clone() }
     }
 
     pub(super) fn leased_jobs(ClaimResponse { jobs, lease, timeout, queue, .. }: ClaimResponse) -> Vec<Job> {

@@ -1,7 +1,7 @@
 //! The configuration and the state of a queue.
 
 use crate::read::system_time;
-use crate::{Entry, Query, RequestError};
+use crate::{Query, RequestError};
 use std::time::{Duration, SystemTime};
 use synod_proto::{duration, v1};
 
@@ -47,7 +47,7 @@ pub struct QueueOptions {
 pub enum OnDeadLetter {
     /// Its next job runs.
     Continue,
-    /// It waits until the dead letter is requeued, discarded or cancelled.
+    /// It waits until the dead letter is retried or cancelled.
     Block,
 }
 
@@ -68,8 +68,10 @@ impl QueueOptions {
             Some(OnDeadLetter::Continue) => v1::OnDeadLetter::Continue,
             Some(OnDeadLetter::Block) => v1::OnDeadLetter::Block,
         };
+        let query = query.map(Query::into_wire).transpose()?;
         Ok(v1::QueueConfig {
-            query: query.map(Query::into_wire).transpose()?,
+            all_entries: query.as_ref().is_some_and(|query| query.items.is_empty()),
+            query,
             lease: self.lease.map(duration),
             max_attempts: positive("max_attempts", self.max_attempts)?,
             backoff: self.backoff.map(duration),
@@ -148,10 +150,10 @@ pub struct QueueStatus {
     pub estimated: bool,
     /// The outcomes of the jobs before this index are unknown.
     pub outcomes_from: u64,
-    /// Number of rows of replicated state that it uses.
-    pub rows: u32,
-    /// At this number of rows it takes no new jobs. It depends on what other queues use.
-    pub row_limit: u32,
+    /// Number of records of replicated state that it uses.
+    pub records: u32,
+    /// At this number of records it takes no new jobs. It depends on what other queues use.
+    pub record_limit: u32,
     /// Number of dead letters.
     pub dead_letters: u32,
     /// Number of jobs that were acknowledged since it was created.
@@ -193,12 +195,11 @@ impl From<v1::Queue> for QueueStatus {
             cancelled: queue.cancelled,
             backlog: queue.backlog,
             leased: queue.leased,
-            // Members of every version set the field's former name.
-            retrying: queue.delayed,
+            retrying: queue.retrying,
             estimated: queue.estimated,
             outcomes_from: queue.outcomes_from,
-            rows: queue.rows,
-            row_limit: queue.row_limit,
+            records: queue.records,
+            record_limit: queue.record_limit,
             max_per_group: config.max_per_group.max(1),
             dead_letter_type: config.dead_letter_type.filter(|name| !name.is_empty()),
             dead_letters: queue.dead_letters,
@@ -209,32 +210,4 @@ impl From<v1::Queue> for QueueStatus {
             stalled: Some(queue.stalled).filter(|why| !why.is_empty()),
         }
     }
-}
-
-/// A job that failed permanently. It holds back trimming until it is requeued or discarded.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct DeadLetter {
-    /// The entry.
-    pub entry: Entry,
-    /// Number of times it was delivered.
-    pub attempts: u32,
-    /// The first 256 bytes of the last error.
-    pub error: String,
-}
-
-impl From<v1::DeadLetter> for DeadLetter {
-    fn from(letter: v1::DeadLetter) -> DeadLetter {
-        let v1::DeadLetter { entry, attempts, error } = letter;
-        DeadLetter { entry: entry.unwrap_or_default().into(), attempts, error }
-    }
-}
-
-/// Selects dead letters of a queue.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Selection {
-    /// All of them.
-    All,
-    /// Those at these indexes: at most 1,000. Indexes that are no dead letters are ignored.
-    Indexes(Vec<u64>),
 }

@@ -10,7 +10,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use synod_proto::v1::settle_request::{Ack, Action, Reject, Release, Retry};
+use synod_proto::v1::settle_request::{Ack, Action, DeadLetter, Fail, Release};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -119,7 +119,7 @@ impl Queue {
     /// and logged with `tracing`.
     ///
     /// # Errors
-    /// Returns an error that a retry cannot resolve, such as `Reason::UnknownQueue`, after the running handlers have finished.
+    /// Returns an error that a retry cannot resolve, such as `Reason::NotFound`, after the running handlers have finished.
     pub async fn work_with<H, F>(
         &self,
         options: WorkOptions,
@@ -277,7 +277,7 @@ impl Worker {
         let margin = job.lease.min(job.timeout).mul_f64(1.0 - USABLE_LEASE);
         let extensions = timeout_at(leased_at + job.timeout - margin, self.extend_until_lost(job, leased_at));
         extensions.await.unwrap_or_else(|_| {
-            Some(Action::Retry(Retry { delay: None, error: "the attempt timed out".to_owned() }))
+            Some(Action::Fail(Fail { delay: None, error: "the attempt timed out".to_owned() }))
         })
     }
 
@@ -351,13 +351,13 @@ async fn handle(job: &Job, handler: impl Future<Output = Result<(), JobError>> +
     } else if let ErrorKind::Snooze(delay) = failure.kind {
         snooze(delay)
     } else if failure.kind == ErrorKind::Permanent {
-        Action::DeadLetter(Reject { error })
+        Action::DeadLetter(DeadLetter { error })
     } else if failure.kind == ErrorKind::Outage || job.state.had_outage.load(Ordering::SeqCst) {
         tracing::warn!(queue = job.queue, index = job.entry.index, error, "a job waits for the log");
         sleep(OUTAGE_PAUSE).await;
         RELEASE
     } else {
-        Action::Retry(Retry { delay: None, error })
+        Action::Fail(Fail { delay: None, error })
     }
 }
 

@@ -26,7 +26,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use synod_proto::v1::consistency::Kind;
 use synod_proto::v1::log_client::LogClient;
-use synod_proto::v1::{self, ReadRequest, ReadResponse, Reason, Reset, TailRequest, TailResponse};
+use synod_proto::v1::{self, ReadRequest, ReadResponse, Reason, Reset, Resource, TailRequest, TailResponse};
 use tokio::time::Instant;
 
 /// Maximum size of a message, which must fit a page of entries.
@@ -299,7 +299,10 @@ impl Page {
 }
 
 fn out_of_order(index: u64, due: u64) -> RequestError {
-    RequestError::local(Reason::OutOfOrder, format!("the member sent entry {index}, but {due} was expected"))
+    RequestError::local(
+        Reason::Internal.of(Resource::Index),
+        format!("the member sent entry {index}, but {due} was expected"),
+    )
 }
 
 /// Requests the pages of one read.
@@ -428,7 +431,7 @@ impl Source for ForwardReader {
             // Ending here would pass off part of the entries as all of them.
             if read.entries.is_empty() && (read.next <= from || !self.page.allows_gaps) {
                 return Err(RequestError::local(
-                    Reason::OutOfOrder,
+                    Reason::Internal.of(Resource::Index),
                     format!("the member sent nothing from {from} on"),
                 ));
             }

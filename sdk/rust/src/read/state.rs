@@ -3,7 +3,7 @@
 use super::{Consistency, Entry, LoadOptions, Page, Pager, ReadOptions, sequential};
 use crate::error::RequestError;
 use crate::{Client, Query};
-use synod_proto::v1::{ReadRequest, Reason, Reset};
+use synod_proto::v1::{ReadRequest, Reason, Reset, Resource};
 
 /// How often a read begins before it gives up on streams that keep changing.
 const MAX_ATTEMPTS: usize = 8;
@@ -71,7 +71,7 @@ pub(crate) async fn read_pages(
         }
         if page.next <= from {
             return Err(RequestError::local(
-                Reason::OutOfOrder,
+                Reason::Internal.of(Resource::Index),
                 format!("the member sent nothing from {from} on"),
             ));
         }

@@ -2,7 +2,7 @@
 import type { Channel } from "../connect.js";
 import type { Context } from "../context.js";
 import type { OwnedEntry } from "../entry.js";
-import { closedError, localError, type SynodError } from "../errors.js";
+import { closedError, resourceError, type SynodError } from "../errors.js";
 import { Notifier, now, onAbort, sleep, timer } from "../wait.js";
 import type { AppendRequest, Uint64 } from "../wire/messages.js";
 import {
@@ -49,7 +49,8 @@ export class Appender {
     signal?.throwIfAborted();
     if (this.#context.isClosing) throw toAppendError({ kind: "notAppended", error: closedError("client") });
     const { request, size, excess } = encodeAppend(entries, checked);
-    if (excess) throw toAppendError({ kind: "notAppended", error: localError("REQUEST_TOO_LARGE", `the append has ${excess}`) });
+    if (excess)
+      throw toAppendError({ kind: "notAppended", error: resourceError("TOO_LARGE", "REQUEST", `the append has ${excess}`) });
     if (stateToken) request.stateToken = stateToken;
 
     const result = this.#send({ request, size, deadline: now() + timeout, signal });

@@ -66,18 +66,12 @@ export type FailureClass =
 
 /** An append with `ack` carries a job's result, so it waits for as many causes as a worker does. */
 export function classify(error: SynodError, request: AppendRequest | undefined): FailureClass {
-  switch (error.reason) {
-    case "KEY_REUSED":
-      return "reused";
-    case "KEY_EXPIRED":
-    case "SEQUENCE_FORGOTTEN":
-    case "SESSION_EXPIRED":
-      return "forgotten";
-  }
+  if (error.reason === "CONFLICT" && error.resource === "KEY") return "reused";
+  if (error.reason === "FORGOTTEN") return "forgotten";
   // The member's version does not know the request.
   if (error.code === Code.UNIMPLEMENTED) return "permanent";
   if (error.outcome !== "NOT_APPENDED") return "ambiguous";
-  if (["CONDITION_FAILED", "COMPACTED", "BEYOND_TAIL", "LEASE_LOST", "LOCK_LOST"].includes(error.reason)) return "decided";
+  if (["CONDITION_FAILED", "COMPACTED", "BEYOND_TAIL", "LEASE_LOST"].includes(error.reason)) return "decided";
   return (request?.ack ? isReconnectable(error) : isRetryable(error)) ? "transient" : "permanent";
 }
 
@@ -88,7 +82,9 @@ export function isFatal(error: SynodError): boolean {
 
 /** The error to report if `error` follows `previous`. A proxy that is still dialing says nothing; its last cause says more. */
 export function lastCause(error: SynodError, previous: SynodError | undefined): SynodError {
-  return error.reason === "DEADLINE" && previous?.reason === "UNREACHABLE" ? previous : error;
+  return error.reason === "DEADLINE" && previous?.reason === "UNAVAILABLE" && previous.resource === "CONNECTION"
+    ? previous
+    : error;
 }
 
 /** The outcome of an append that is not retried any more. */
@@ -114,8 +110,8 @@ export function retryDelay(hint: number | undefined, backoff: number): number {
 
 /** The error that the caller gets. */
 export function toAppendError({ kind, error }: Exclude<Completion, { appended: AppendResult }>): AppendError {
-  const { reason, metadata, retryAfter, outcome, code } = error;
-  const fields = { reason, metadata, retryAfter, outcome, code };
+  const { reason, resource, metadata, retryAfter, outcome, code } = error;
+  const fields = { reason, resource, metadata, retryAfter, outcome, code };
   if (kind === "notAppended") {
     const type = reason === "CONDITION_FAILED" ? ConditionFailedError : NotAppendedError;
     return new type({ ...fields, message: `not appended: ${error.message}` });

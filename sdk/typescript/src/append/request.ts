@@ -35,7 +35,7 @@ export interface AppendOptions extends RequestOptions, Due {
   lease?: Job | readonly Job[];
   /** Cancel these jobs together with the append: both happen, or neither. `undefined` is an error. */
   cancel?: Cancellation;
-  /** Append only while this acquisition holds its lock; otherwise fail with `LOCK_LOST`. `undefined` is an error. */
+  /** Append only while this acquisition holds its lock; otherwise fail with `LEASE_LOST/LOCK`. `undefined` is an error. */
   lock?: HeldLock;
   /** Append only if no leadership later than this fencing epoch, from `watchRole`, has started. */
   fence?: number | undefined;
@@ -46,7 +46,7 @@ export interface AppendOptions extends RequestOptions, Due {
   key?: string | Uint8Array | undefined;
   /**
    * An index that the log had when the key was created; store it with the key. With it, a retry that is so late that the log may
-   * have forgotten the key fails with `KEY_EXPIRED`. Without it, such a retry is appended again.
+   * have forgotten the key fails with `FORGOTTEN/KEY`. Without it, such a retry is appended again.
    */
   mintedAt?: number | undefined;
 }

@@ -42,18 +42,18 @@ class Log {
 
   take({ request }: Outgoing): Attempt {
     const { session, sequence } = request.session as { session: number; sequence: number };
-    if (session !== this.#session) return { failed: failure("SESSION_EXPIRED", "UNKNOWN") };
+    if (session !== this.#session) return { failed: failure("FORGOTTEN", "UNKNOWN", "SESSION") };
     const isFiller = request.condition !== undefined;
     const content = isFiller ? "filler" : String(request.entries?.map(({ payload }) => payload));
     const before = this.#responses.get(sequence);
-    if (before) return before.content === content ? before.attempt : { failed: failure("KEY_REUSED", "NOT_APPENDED") };
+    if (before) return before.content === content ? before.attempt : { failed: failure("CONFLICT", "NOT_APPENDED", "KEY") };
     const next = this.#responses.size + 1;
     if (sequence !== next) {
       const { reason, message, outcome, code } = failure("SEQUENCE_GAP", "NOT_APPENDED");
       const metadata = { expected_sequence: String(next) };
       return { failed: new SynodError({ reason, message, outcome, code, metadata }) };
     }
-    if (content.includes(OVERSIZED)) return { failed: failure("ENTRY_TOO_LARGE", "NOT_APPENDED") };
+    if (content.includes(OVERSIZED)) return { failed: failure("TOO_LARGE", "NOT_APPENDED", "ENTRY") };
     const firstIndex = this.entries.length + 1;
     if (!isFiller) this.entries.push(...content.split(","));
     const lastIndex = this.entries.length;
@@ -65,8 +65,12 @@ class Log {
   }
 }
 
-function failure(reason: SynodError["reason"], outcome: "UNKNOWN" | "NOT_APPENDED"): SynodError {
-  return new SynodError({ reason, message: reason, outcome, code: reason.endsWith("TOO_LARGE") ? 8 : 14 });
+function failure(
+  reason: SynodError["reason"],
+  outcome: "UNKNOWN" | "NOT_APPENDED",
+  resource?: SynodError["resource"],
+): SynodError {
+  return new SynodError({ reason, resource, message: reason, outcome, code: reason.endsWith("TOO_LARGE") ? 8 : 14 });
 }
 
 /** One run; returns the outcomes, and the log. */
@@ -120,7 +124,7 @@ function run(seed: number): { completions: Map<string, Completion>; log: Log; ca
       const kind = isHealthy() ? 99 : below(20);
       let attempt: Attempt;
       if (kind === 0) attempt = { failed: failure("NO_LEADER", "NOT_APPENDED") };
-      else if (kind === 1) attempt = { failed: failure("ENTRY_TOO_LARGE", "NOT_APPENDED") };
+      else if (kind === 1) attempt = { failed: failure("TOO_LARGE", "NOT_APPENDED", "ENTRY") };
       else attempt = log.take(next);
       if (kind === 2) attempt = { failed: failure("OUTCOME_UNKNOWN", "UNKNOWN") };
       client.onResponse(next.sequence, attempt, now);
@@ -164,7 +168,7 @@ test(`${SEEDS} random runs of the session's appends`, () => {
         last = completion.appended.firstIndex;
       } else if (completion && completion.kind !== "unknown") {
         assert.ok(!at.has(name), `seed ${seed}: ${name} was rejected, and is in the log`);
-        assert.notEqual(completion.error.reason, "KEY_REUSED", `seed ${seed}: ${name} got the number of another call`);
+        assert.notEqual(completion.error.reason, "CONFLICT", `seed ${seed}: ${name} got the number of another call`);
       }
       if (completion) seen["appended" in completion ? "appended" : completion.kind] += 1;
     }
@@ -242,7 +246,7 @@ test("a rejected append fails alone", () => {
   client.onOpen(log.open());
   const outcomes = pushAll(client, { a: 100, [OVERSIZED]: 100, b: 100, c: 900, d: 900 });
   finish(client, log);
-  assert.deepEqual(outcomes, { a: 1, [OVERSIZED]: "ENTRY_TOO_LARGE", b: 2, c: 3, d: 4 });
+  assert.deepEqual(outcomes, { a: 1, [OVERSIZED]: "TOO_LARGE", b: 2, c: 3, d: 4 });
 });
 
 test("a timeout does not report the rejection of another append", () => {
@@ -251,7 +255,7 @@ test("a timeout does not report the rejection of another append", () => {
   const outcomes = pushAll(client, { a: 100, b: 900 });
   assert.deepEqual([client.take(0)?.sequence, client.take(0)?.sequence], [1, 2]);
   client.onResponse(1, { failed: failure("NO_LEADER", "NOT_APPENDED") }, 0);
-  client.onResponse(2, { failed: failure("ENTRY_TOO_LARGE", "NOT_APPENDED") }, 0);
+  client.onResponse(2, { failed: failure("TOO_LARGE", "NOT_APPENDED", "ENTRY") }, 0);
   client.expire(200);
-  assert.deepEqual(outcomes, { a: "NO_LEADER", b: "ENTRY_TOO_LARGE" });
+  assert.deepEqual(outcomes, { a: "NO_LEADER", b: "TOO_LARGE" });
 });

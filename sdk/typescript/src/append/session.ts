@@ -183,7 +183,7 @@ export class Session {
       if (kind === "decided") return this.#settle(slot, failure(error, false));
       // A filler whose number the original has used; or another client uses the session, too.
       if (kind === "reused") return this.#settle(slot, failure(error, false));
-      if (kind === "forgotten" && error.reason !== "SESSION_EXPIRED") return this.#settle(slot, failure(error, true));
+      if (kind === "forgotten" && error.resource !== "SESSION") return this.#settle(slot, failure(error, true));
       if (kind === "forgotten") this.#isExpired = true;
       if (kind === "ambiguous") slot.mayBeAppended = true;
       // A log that was recovered without its last entries expects a number that was acknowledged, and will never be sent again.

@@ -123,7 +123,7 @@ export function validateCancellation(value: unknown, name: string): { queue: str
   return { queue: validate.string(queue, `${name}.queue`), indexes };
 }
 
-/** What a job waits for: a claim, its due time, its worker, the end of its backoff, its group, or a requeue. */
+/** What a job waits for: a claim, its due time, its worker, the end of its backoff, its group, or a retry. */
 export type JobState = "available" | "scheduled" | "leased" | "retrying" | "blocked" | "dead";
 
 /** By their numbers in `synod.v1.JobState`. */

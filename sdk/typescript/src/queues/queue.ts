@@ -1,8 +1,7 @@
 /** Work queues: the entries that match a query, leased to competing workers. Durations are milliseconds. */
 import type { Channel } from "../connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions, REQUEST_OPTIONS, type RequestOptions } from "../context.js";
-import { decodeEntry, type Entry } from "../entry.js";
-import { decodeQuery, encodeQuery, type Query, validateQuery } from "../query.js";
+import { decodeQuery, encodeQuery, type OwnedQuery, type Query, validateQuery } from "../query.js";
 import * as validate from "../validate.js";
 import { fromMilliseconds, toDate, toMilliseconds, toNumber } from "../wire/codec.js";
 import type * as wire from "../wire/messages.js";
@@ -99,10 +98,10 @@ export interface QueueInfo {
   estimated: boolean;
   /** The outcomes of the jobs before this index are unknown. */
   outcomesFrom: number;
-  /** The number of rows of replicated state that it uses. */
-  rows: number;
-  /** At this number of rows it takes no new jobs. It depends on what other queues use. */
-  rowLimit: number;
+  /** The number of records of replicated state that it uses. */
+  records: number;
+  /** At this number of records it takes no new jobs. It depends on what other queues use. */
+  recordLimit: number;
 }
 
 /** The options of `Queue.jobs`. The timeout applies to each page. */
@@ -115,15 +114,6 @@ export interface ListJobsOptions extends ConsistencyOptions {
   after?: number | undefined;
   /** The maximum number of jobs; by default all. A shorter list is complete. */
   limit?: number | undefined;
-}
-
-/** A job that failed permanently. */
-export interface DeadLetter {
-  entry: Entry;
-  /** The number of times it was delivered. */
-  attempts: number;
-  /** The last error. */
-  error: string;
 }
 
 /** Jobs to settle, or their receipts: one, or up to 1,000. */
@@ -168,7 +158,7 @@ const LIST_OPTIONS = {
 
 /**
  * A work queue. Each entry that matches its query is a job, which is delivered at least once. The log is not trimmed past an
- * unfinished job or a dead letter. If the queue does not exist, requests fail with `UNKNOWN_QUEUE`.
+ * unfinished job or a dead letter. If the queue does not exist, requests fail with `NOT_FOUND/QUEUE`.
  */
 export class Queue extends QueueSet {
   /** 1 to 253 bytes. */
@@ -183,41 +173,49 @@ export class Queue extends QueueSet {
   }
 
   /**
-   * Creates the queue, or sets the given options, and resolves to whether this request created it. Fails with `QUEUE_EXISTS` if
+   * Creates the queue, or sets the given options, and resolves to whether this request created it. Fails with `CONFLICT/QUEUE` if
    * the queue has another `orderBy`, or if `query` is none of its last eight.
    */
   async create(query: Query, options?: CreateQueueOptions): Promise<boolean> {
     const { timeout, signal, after = null, jobTimeout = null, ...rest } = validate.options(options, CREATE_OPTIONS);
-    const config = { query: encodeQuery(validateQuery(query, "query")), timeout: jobTimeout, ...rest };
+    const config = { ...encodeFilter(validateQuery(query, "query")), timeout: jobTimeout, ...rest };
     const request = { name: this.name, config, after };
-    return (await this.#channel.request("Queues/Create", request, { timeout, signal })).created ?? false;
+    return (await this.#channel.request("Queues/CreateQueue", request, { timeout, signal })).created ?? false;
   }
 
   /** Changes the given options. A new `query` applies to the entries that are appended later. */
   async update(options: UpdateQueueOptions): Promise<void> {
     const { timeout, signal, after = null, query, jobTimeout = null, ...rest } = validate.options(options, UPDATE_OPTIONS);
-    const config = { query: query ? encodeQuery(query) : null, timeout: jobTimeout, ...rest };
-    await this.#channel.request("Queues/Update", { name: this.name, config, after }, { timeout, signal });
+    const config = { ...(query ? encodeFilter(query) : {}), timeout: jobTimeout, ...rest };
+    await this.#channel.request("Queues/UpdateQueue", { name: this.name, config, after }, { timeout, signal });
   }
 
   /** Lets a queue that has exceeded its grant's retention hold continue with the jobs that are left. */
   async skipExpired(options?: RequestOptions): Promise<void> {
     const checked = validate.options(options, REQUEST_OPTIONS);
-    await this.#channel.request("Queues/Update", { name: this.name, skipExpired: true }, checked);
+    await this.#channel.request("Queues/UpdateQueue", { name: this.name, skipExpired: true }, checked);
   }
 
   /** Stops the delivery of jobs to all workers. Running jobs can finish. */
   async pause(options?: RequestOptions): Promise<void> {
-    await this.#channel.request("Queues/Update", { name: this.name, paused: true }, validate.options(options, REQUEST_OPTIONS));
+    await this.#channel.request(
+      "Queues/UpdateQueue",
+      { name: this.name, paused: true },
+      validate.options(options, REQUEST_OPTIONS),
+    );
   }
 
   /** Undoes `pause`. */
   async resume(options?: RequestOptions): Promise<void> {
-    await this.#channel.request("Queues/Update", { name: this.name, paused: false }, validate.options(options, REQUEST_OPTIONS));
+    await this.#channel.request(
+      "Queues/UpdateQueue",
+      { name: this.name, paused: false },
+      validate.options(options, REQUEST_OPTIONS),
+    );
   }
 
   /**
-   * Finishes jobs. Like `retry`, `extend` and `deadLetter`, it resolves to the receipts that had no effect: their jobs were claimed
+   * Finishes jobs. Like `fail`, `extend` and `deadLetter`, it resolves to the receipts that had no effect: their jobs were claimed
    * again or already settled, perhaps by an earlier attempt of this request.
    */
   async ack(jobs: Receipts, options?: RequestOptions): Promise<string[]> {
@@ -225,15 +223,15 @@ export class Queue extends QueueSet {
   }
 
   /**
-   * Makes jobs available again after `delay`, by default the queue's backoff. A job that has used its attempts becomes a dead
-   * letter, with the first 256 bytes of `error`.
+   * Fails the attempts. The jobs are available again after `delay`, by default the queue's backoff. A job that has used its
+   * attempts becomes a dead letter, with the first 256 bytes of `error`.
    */
-  async retry(
+  async fail(
     jobs: Receipts,
     options?: RequestOptions & { delay?: number | undefined; error?: string | undefined },
   ): Promise<string[]> {
-    const { timeout, signal, ...retry } = validate.options(options, { ...REQUEST_OPTIONS, delay, error });
-    return this.#settle(jobs, { retry }, { timeout, signal });
+    const { timeout, signal, ...fail } = validate.options(options, { ...REQUEST_OPTIONS, delay, error });
+    return this.#settle(jobs, { fail }, { timeout, signal });
   }
 
   /** Restarts the leases of jobs, for `lease` or the queue's. */
@@ -265,19 +263,19 @@ export class Queue extends QueueSet {
   async #settle(jobs: Receipts, action: wire.SettleRequest, options: RequestOptions): Promise<string[]> {
     const receipts = validate.array(Array.isArray(jobs) ? jobs : [jobs], "jobs", receipt);
     if (receipts.length === 0) return [];
-    return (await this.#channel.request("Queues/Settle", { name: this.name, receipts, ...action }, options)).lost ?? [];
+    return (await this.#channel.request("Queues/Settle", { queue: this.name, receipts, ...action }, options)).lost ?? [];
   }
 
   /** The queue's configuration and state. */
   async get(options?: ConsistencyOptions): Promise<QueueInfo> {
     const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
     const request = { name: this.name, consistency: this.#channel.context.encodeConsistency(consistency) };
-    return decodeQueue((await this.#channel.request("Queues/Get", request, rest)).queue ?? {});
+    return decodeQueue((await this.#channel.request("Queues/GetQueue", request, rest)).queue ?? {});
   }
 
   /** Deletes the queue with its dead letters, if it exists. The entries stay in the log. */
   async delete(options?: RequestOptions): Promise<void> {
-    await this.#channel.request("Queues/Delete", { name: this.name }, validate.options(options, REQUEST_OPTIONS));
+    await this.#channel.request("Queues/DeleteQueue", { name: this.name }, validate.options(options, REQUEST_OPTIONS));
   }
 
   /** Unfinished jobs and dead letters, by index. A long list is not one view of the queue. */
@@ -292,7 +290,7 @@ export class Queue extends QueueSet {
     } = validate.options(options, LIST_OPTIONS);
     if (stream === "") throw new RangeError("stream must not be empty");
     const request = {
-      name: this.name,
+      queue: this.name,
       state,
       stream,
       after,
@@ -314,7 +312,7 @@ export class Queue extends QueueSet {
   async job(index: number, options?: ConsistencyOptions): Promise<JobInfo | undefined> {
     const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
     const request = {
-      name: this.name,
+      queue: this.name,
       index: validate.integer(index, "index"),
       consistency: this.#channel.context.encodeConsistency(consistency),
     };
@@ -326,7 +324,7 @@ export class Queue extends QueueSet {
   async outcome(index: number, options?: ConsistencyOptions): Promise<JobOutcome | undefined> {
     const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
     const request = {
-      name: this.name,
+      queue: this.name,
       index: validate.integer(index, "index"),
       consistency: this.#channel.context.encodeConsistency(consistency),
     };
@@ -336,65 +334,49 @@ export class Queue extends QueueSet {
 
   /**
    * Cancels the unfinished jobs and dead letters at these indexes (at most 1,000). A running job loses its lease, which its handler
-   * learns at the next extension. Resolves to their number, as `requeue` does.
+   * learns at the next extension. Resolves to the number that the last attempt of this request changed.
    */
   cancel(indexes: readonly number[], options?: RequestOptions): Promise<number> {
-    return this.#change("Queues/Cancel", indexes, options);
+    return this.#change("Queues/CancelJobs", indexes, options);
   }
 
-  /** Ends the wait of the scheduled, retrying and dead jobs at these indexes (at most 1,000). Resolves to their number. */
-  retryNow(indexes: readonly number[], options?: RequestOptions): Promise<number> {
-    return this.#change("Queues/RetryNow", indexes, options);
-  }
-
-  async #change(method: "Queues/Cancel" | "Queues/RetryNow", given: unknown, options: unknown): Promise<number> {
-    const indexes = validateIndexes(given, "indexes");
+  /** Removes all dead letters, so that they no longer hold back trimming. Resolves to their number. */
+  async cancelAllDead(options?: RequestOptions): Promise<number> {
     const checked = validate.options(options, REQUEST_OPTIONS);
-    if (indexes.length === 0) return 0;
-    return (await this.#channel.request(method, { name: this.name, indexes }, checked)).count ?? 0;
-  }
-
-  /** All dead letters, oldest first. The timeout applies to each page. */
-  async deadLetters(options?: ConsistencyOptions): Promise<DeadLetter[]> {
-    const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
-    const request = { name: this.name, limit: MAX_JOBS, consistency: this.#channel.context.encodeConsistency(consistency) };
-    const letters: DeadLetter[] = [];
-    for (;;) {
-      const after = letters.at(-1)?.entry.index ?? 0;
-      const page = (await this.#channel.request("Queues/ListDeadLetters", { ...request, after }, rest)).deadLetters;
-      if (!page?.length) return letters;
-      for (const { entry, attempts, error } of page) {
-        letters.push({ entry: decodeEntry(entry ?? {}), attempts: attempts ?? 0, error: error ?? "" });
-      }
-    }
+    return (await this.#channel.request("Queues/CancelJobs", { queue: this.name, allDead: true }, checked)).count ?? 0;
   }
 
   /**
-   * Turns the dead letters at these indexes (at most 1,000) back into jobs, with no attempts counted. Resolves to their number;
-   * after a retry, to that of the last attempt.
+   * Makes the scheduled, retrying and dead jobs at these indexes (at most 1,000) available now. A dead one starts again with no
+   * attempts counted. Resolves to their number, as `cancel` does.
    */
-  requeue(indexes: readonly number[] | "all", options?: RequestOptions): Promise<number> {
-    return this.#select("Queues/Requeue", indexes, options);
+  retry(indexes: readonly number[], options?: RequestOptions): Promise<number> {
+    return this.#change("Queues/RetryJobs", indexes, options);
   }
 
-  /** Removes the dead letters at these indexes (at most 1,000). Resolves to their number, as `requeue` does. */
-  discard(indexes: readonly number[] | "all", options?: RequestOptions): Promise<number> {
-    return this.#select("Queues/Discard", indexes, options);
-  }
-
-  async #select(method: "Queues/Requeue" | "Queues/Discard", given: unknown, options: unknown): Promise<number> {
-    const all = given === "all";
-    const indexes = all ? [] : validate.array(given, "indexes", validate.integer);
+  /** Like `retry`, for all dead letters. */
+  async retryAllDead(options?: RequestOptions): Promise<number> {
     const checked = validate.options(options, REQUEST_OPTIONS);
-    if (!all && indexes.length === 0) return 0;
-    return (await this.#channel.request(method, { name: this.name, indexes, all }, checked)).count ?? 0;
+    return (await this.#channel.request("Queues/RetryJobs", { queue: this.name, allDead: true }, checked)).count ?? 0;
+  }
+
+  async #change(method: "Queues/CancelJobs" | "Queues/RetryJobs", given: unknown, options: unknown): Promise<number> {
+    const indexes = validateIndexes(given, "indexes");
+    const checked = validate.options(options, REQUEST_OPTIONS);
+    if (indexes.length === 0) return 0;
+    return (await this.#channel.request(method, { queue: this.name, indexes }, checked)).count ?? 0;
   }
 }
 
 export async function listQueues(channel: Channel, options: unknown): Promise<QueueInfo[]> {
   const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
   const request = { consistency: channel.context.encodeConsistency(consistency) };
-  return ((await channel.request("Queues/List", request, rest)).queues ?? []).map(decodeQueue);
+  return ((await channel.request("Queues/ListQueues", request, rest)).queues ?? []).map(decodeQueue);
+}
+
+function encodeFilter(given: OwnedQuery): wire.QueueConfig {
+  const query = encodeQuery(given);
+  return { query, allEntries: !query.items?.length };
 }
 
 function decodeQueue(queue: wire.Queue): QueueInfo {
@@ -420,12 +402,11 @@ function decodeQueue(queue: wire.Queue): QueueInfo {
     },
     backlog: toNumber(queue.backlog),
     leased: queue.leased ?? 0,
-    // Members of every version set the field's former name.
-    retrying: queue.delayed ?? 0,
+    retrying: queue.retrying ?? 0,
     estimated: queue.estimated ?? false,
     outcomesFrom: toNumber(queue.outcomesFrom),
-    rows: queue.rows ?? 0,
-    rowLimit: queue.rowLimit ?? 0,
+    records: queue.records ?? 0,
+    recordLimit: queue.recordLimit ?? 0,
     deadLetters: queue.deadLetters ?? 0,
     acknowledged: toNumber(queue.acknowledged),
     scanned: toNumber(queue.scanned),

@@ -48,7 +48,7 @@ export class QueueSet {
    * If the error is that of an append which the log could not take, as on a full disk, the job has not used an attempt.
    * Nor has it after a Snooze.
    *
-   * It waits for a cluster that is unavailable, and rejects with other errors, such as `UNKNOWN_QUEUE`.
+   * It waits for a cluster that is unavailable, and rejects with other errors, such as `NOT_FOUND/QUEUE`.
    */
   async work(handler: Handler, options?: WorkOptions): Promise<void> {
     if (typeof handler !== "function") throw validate.wrongType("handler", "a function", handler);

@@ -9,7 +9,8 @@ const validateWeight = validate.countUpTo(2 ** 32 - 1);
 /** A validated copy of names in the order of their priority, or of weights by name. */
 export class ClaimSources {
   readonly names: string;
-  readonly #queues: wire.ClaimSource[];
+  readonly #queues: string[];
+  readonly #weights: number[];
 
   constructor(given: unknown) {
     const weights = validate.isRecord(given) ? given : undefined;
@@ -17,12 +18,12 @@ export class ClaimSources {
     if (new Set(names).size !== names.length || names.length === 0 || names.length > MAX_QUEUES) {
       throw new RangeError(`queues must have 1 to ${MAX_QUEUES} different names`);
     }
-    this.#queues = names.map((name) => ({ name, weight: weights ? validateWeight(weights[name], `the weight of ${name}`) : 0 }));
+    this.#queues = names;
+    this.#weights = weights ? names.map((name) => validateWeight(weights[name], `the weight of ${name}`)) : [];
     this.names = names.join(", ");
   }
 
   request(max: number, wait: number): wire.ClaimRequest {
-    const source = this.#queues.length === 1 ? { name: this.names } : { queues: this.#queues };
-    return { ...source, max, wait: fromMilliseconds(wait), worker: WORKER_NAME };
+    return { queues: this.#queues, weights: this.#weights, max, wait: fromMilliseconds(wait), worker: WORKER_NAME };
   }
 }

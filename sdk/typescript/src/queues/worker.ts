@@ -3,9 +3,9 @@ import type { Channel } from "../connect.js";
 import {
   AppendError,
   isReconnectable,
-  localError,
   messageOf,
   PermanentError,
+  resourceError,
   type SynodError,
   transportError,
   warn,
@@ -26,7 +26,7 @@ const USABLE_LEASE = 0.9;
 const OUTAGE_PAUSE = 1_000;
 /** Gives a job back without using an attempt. */
 const RELEASE: SettleRequest = { release: {} };
-const TIMED_OUT: SettleRequest = { retry: { error: "the attempt timed out" } };
+const TIMED_OUT: SettleRequest = { fail: { error: "the attempt timed out" } };
 
 /** Does a job. It should stop when `job.signal` aborts. */
 export type Handler = (job: Job) => unknown;
@@ -107,7 +107,7 @@ export class Worker {
       .catch(() => undefined)
       .finally(() => {
         if (done.signal.aborted || job.isAcked) return;
-        const error = localError("LEASE_LOST", `${describe(job)} has lost its lease`);
+        const error = resourceError("LEASE_LOST", "JOB", `${describe(job)} has lost its lease`);
         warn(error.message);
         job.abort(error);
       });
@@ -133,7 +133,7 @@ export class Worker {
       const failure = { error: shortenError(message) };
       if (thrown instanceof PermanentError) return { deadLetter: failure };
       const causes = [thrown, thrown instanceof Error ? thrown.cause : undefined];
-      if (!causes.some((cause) => cause instanceof AppendError && isReconnectable(cause))) return { retry: failure };
+      if (!causes.some((cause) => cause instanceof AppendError && isReconnectable(cause))) return { fail: failure };
       await sleep(OUTAGE_PAUSE);
       return RELEASE;
     }
@@ -165,7 +165,7 @@ export class Worker {
 
   /** Resolves to the earliest start of the new lease; to undefined if the receipt is no longer valid. */
   async #extend(job: Job, timeout: number, done: AbortSignal): Promise<number | undefined> {
-    const request = { name: job.queue, receipts: [job.receipt], extend: { lease: fromMilliseconds(job.lease) } };
+    const request = { queue: job.queue, receipts: [job.receipt], extend: { lease: fromMilliseconds(job.lease) } };
     const sentAt = now();
     if (!(await this.#channel.unary("Queues/Settle", request, timeout, done)).response.lost?.length) return sentAt;
     if (job.mayBeAcked && !job.isAcked) throw transportError("an append that is still in flight may have used the receipt");
@@ -174,7 +174,7 @@ export class Worker {
 
   /** Retries until the worker stops: a receipt outlives its lease. */
   async #settle(job: Job, action: SettleRequest): Promise<void> {
-    const request = { name: job.queue, receipts: [job.receipt], ...action };
+    const request = { queue: job.queue, receipts: [job.receipt], ...action };
     const shouldRetry = (error: SynodError): boolean => isReconnectable(error) && !this.#isStopping;
     try {
       await retry({ deadline: Infinity, signals: [this.#channel.context.closed], shouldRetry }, () =>

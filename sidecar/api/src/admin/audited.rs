@@ -21,7 +21,7 @@ fn actor(extensions: &Extensions) -> Actor {
 }
 
 fn reason(status: &Status) -> &'static str {
-    Failure::from_status(status).map_or(Reason::Internal, |failure| failure.reason()).word()
+    Failure::from_status(status).map_or(Reason::Internal.into(), |failure| failure.kind()).word()
 }
 
 fn log_id(bytes: &[u8]) -> String {

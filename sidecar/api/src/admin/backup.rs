@@ -19,10 +19,11 @@ use synod_member::maintenance::backup::{
 use synod_member::maintenance::checkpoints::{self, CHUNK_BYTES, Checkpoints};
 use synod_net::access::Permission;
 use synod_paxos::{Index, Slot, Time};
+use synod_proto::ErrorKind;
 use synod_proto::admin::v1::backup_server::{self, BackupServer};
 use synod_proto::admin::v1::export_server::{Export, ExportServer};
 use synod_proto::admin::v1::{self as wire, ExportChunk};
-use synod_proto::v1::Reason;
+use synod_proto::v1::{Reason, Resource};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status};
@@ -36,7 +37,7 @@ const MAX_EXPORTS: usize = 2;
 
 type RpcResult<T> = Result<Response<T>, Status>;
 
-fn rejected(reason: Reason, message: impl ToString) -> Status {
+fn rejected(reason: impl Into<ErrorKind>, message: impl ToString) -> Status {
     failure::rejected(reason, message).into()
 }
 
@@ -276,7 +277,10 @@ impl backup_server::Backup for BackupService {
             is_tiered: request.tiered,
             erasures,
         };
-        let status = self.restorer.request(Some(order)).map_err(|why| rejected(Reason::NotRenewable, why))?;
+        let status = self
+            .restorer
+            .request(Some(order))
+            .map_err(|why| rejected(Reason::Conflict.of(Resource::Disk), why))?;
         Ok(Response::new(wire::RestoreResponse { restore: Some(restore_state(status)) }))
     }
 
@@ -284,7 +288,7 @@ impl backup_server::Backup for BackupService {
         &self,
         _: Request<wire::CancelRestoreRequest>,
     ) -> RpcResult<wire::CancelRestoreResponse> {
-        self.restorer.request(None).map_err(|why| rejected(Reason::NotRenewable, why))?;
+        self.restorer.request(None).map_err(|why| rejected(Reason::Conflict.of(Resource::Disk), why))?;
         Ok(Response::new(wire::CancelRestoreResponse {}))
     }
 }

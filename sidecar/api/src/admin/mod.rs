@@ -46,7 +46,7 @@ use synod_proto::admin::v1::{
     ResetClockResponse, SetRetentionRequest, SetRetentionResponse, SetTieringRequest, SetTieringResponse,
     TransferLeaderRequest, TransferLeaderResponse,
 };
-use synod_proto::v1::{HistoryRequest, HistoryResponse, Reason, StatusRequest, StatusResponse};
+use synod_proto::v1::{HistoryRequest, HistoryResponse, Reason, Resource, StatusRequest, StatusResponse};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::service::interceptor::InterceptedService;
@@ -95,8 +95,13 @@ impl Access {
             CertificateRole::Operator => admit(),
             CertificateRole::Member | CertificateRole::Unknown => {
                 let message = "the admin service is for this cluster's operator only";
-                caller.actor().record(Event::Denial, "admin port", Reason::NotTheOperator.word(), message);
-                Err(Status::from(failure::rejected(Reason::NotTheOperator, message)))
+                caller.actor().record(
+                    Event::Denial,
+                    "admin port",
+                    Reason::PermissionDenied.of(Resource::Member).word(),
+                    message,
+                );
+                Err(Status::from(failure::rejected(Reason::PermissionDenied.of(Resource::Member), message)))
             }
         }
     }
@@ -244,7 +249,9 @@ impl Admin for AdminService {
         _: Request<InspectVolumeRequest>,
     ) -> Result<Response<InspectVolumeResponse>, Status> {
         let status = cluster::status(&self.shared).await?;
-        let unmeasured = || failure::rejected(Reason::Disk, "the volume cannot be read now; retry");
+        let unmeasured = || {
+            failure::rejected(Reason::NoCapacity.of(Resource::Disk), "the volume cannot be read now; retry")
+        };
         // Each request would leave a blocked thread behind.
         if status.disk.is_some_and(|disk| disk.stalled) {
             return Err(unmeasured().into());
@@ -472,7 +479,7 @@ impl Admin for AdminService {
         self.renewals.send(Renewal { member, left_cluster, reply }).await.map_err(|_| stopping())?;
         match response.await.map_err(|_| stopping())? {
             Ok(member) => Ok(Response::new(RenewResponse { member: member.0 })),
-            Err(why) => Err(Status::from(failure::rejected(Reason::NotRenewable, why))),
+            Err(why) => Err(Status::from(failure::rejected(Reason::Conflict.of(Resource::Disk), why))),
         }
     }
 
@@ -530,10 +537,10 @@ fn survivor_to_proto(survivor: &Survivor) -> synod_proto::admin::v1::Survivor {
 
 fn recovery_error(rejected: Rejected) -> Status {
     let reason = match &rejected {
-        Rejected::OtherCluster(_) => Reason::OtherCluster,
-        Rejected::Full { .. } => Reason::DiskFull,
-        rejected if rejected.is_transient() => Reason::Stopping,
-        _ => Reason::NotRenewable,
+        Rejected::OtherCluster(_) => Reason::OtherLog.of(Resource::Member),
+        Rejected::Full { .. } => Reason::DiskFull.into(),
+        rejected if rejected.is_transient() => Reason::Interrupted.of(Resource::Member),
+        _ => Reason::Conflict.of(Resource::Disk),
     };
     Status::from(failure::rejected(reason, rejected))
 }

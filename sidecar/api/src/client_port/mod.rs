@@ -19,7 +19,7 @@ use synod_net::audit::{self, Event};
 use synod_net::connections::{Caller, Gate, GateFactory, Source, tunnel};
 use synod_paxos::Rejection;
 use synod_paxos::status::Role;
-use synod_proto::v1::{Failure, Reason};
+use synod_proto::v1::{Failure, Reason, Resource};
 use tokio::sync::watch;
 use tonic::codegen::http::request::Parts;
 use tonic::codegen::http::{HeaderMap, HeaderValue, header};
@@ -100,7 +100,9 @@ impl ClientGate {
             self.access.authenticate(header.and_then(bearer_token), self.caller.remote()).await?,
         ))?;
         let source = grant_source(&principal);
-        self.caller.admit_as(source).map_err(|limit| failure::rejected(Reason::Connections, limit))?;
+        self.caller
+            .admit_as(source)
+            .map_err(|limit| failure::rejected(Reason::NoCapacity.of(Resource::Connection), limit))?;
         principal.actor().record(Event::Connection, "Authenticate", audit::OK, "");
         self.remember(header, &principal);
         Ok(principal)
@@ -137,7 +139,7 @@ impl ClientGate {
             && members.any(|(id, member)| !member.voter && is_connected(*id))
         {
             return Err(failure::rejected(
-                Reason::Unreachable,
+                Reason::Unavailable.of(Resource::Connection),
                 "this voter leaves read-only clients to a learner",
             )
             .into());
@@ -174,7 +176,11 @@ impl Gate for ClientGate {
             .zip(self.zone.as_deref())
             .is_some_and(|(wanted, own)| wanted != own)
         {
-            return Err(failure::rejected(Reason::Unreachable, "this member is in another zone").into());
+            return Err(failure::rejected(
+                Reason::Unavailable.of(Resource::Connection),
+                "this member is in another zone",
+            )
+            .into());
         }
         if headers.contains_key(tunnel::MAY_DECLINE_HEADER) {
             self.ensure_preferred(&principal).await?;

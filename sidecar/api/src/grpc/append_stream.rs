@@ -17,7 +17,7 @@ use synod_member::replica::driver::{CommandOutcome, GroupOutcome, Handle};
 use synod_net::connections::REASON_OK;
 use synod_net::runtime::task::spawn;
 use synod_proto::v1::{
-    self, AppendOutcome, AppendStreamRequest, AppendStreamResponse, Failure, GroupOutcomes, Reason,
+    self, AppendOutcome, AppendStreamRequest, AppendStreamResponse, Failure, GroupOutcomes, Reason, Resource,
     append_stream_response::Outcome,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -176,7 +176,7 @@ impl StreamWorker {
     }
 
     async fn fail(&self, id: u64, failure: Failure) -> bool {
-        self.adapter.metrics.count(STREAMED_APPEND, failure.reason().word(), 1);
+        self.adapter.metrics.count(STREAMED_APPEND, failure.kind().word(), 1);
         self.respond(id, Some(Outcome::Failure(failure.of_append())), 1).await
     }
 
@@ -189,7 +189,7 @@ impl StreamWorker {
         proposed: Vec<CommandOutcome>,
     ) -> bool {
         let mut outcomes = appends.finish(&self.context, &self.handle, proposed);
-        let reason = |outcome: &AppendOutcome| outcome.failure.as_ref().map(Failure::reason);
+        let reason = |outcome: &AppendOutcome| outcome.failure.as_ref().map(Failure::kind);
         for alike in outcomes.chunk_by(|one, next| reason(one) == reason(next)) {
             let word = reason(&alike[0]).map_or(REASON_OK, |reason| reason.word());
             self.adapter.metrics.count(STREAMED_APPEND, word, alike.len() as u64);
@@ -212,7 +212,7 @@ impl StreamWorker {
             let message =
                 format!("request_id {id} belongs to a request that is still in flight: use another");
             // The client could not tell the responses apart, so the stream ends.
-            self.final_status = Some(failure::rejected(Reason::RequestId, message).into());
+            self.final_status = Some(failure::rejected(Reason::Invalid, message).into());
             return false;
         }
         let is_group = !group.is_empty();
@@ -222,7 +222,7 @@ impl StreamWorker {
             } else {
                 "the request contains no valid append"
             };
-            return self.fail(id, failure::rejected(Reason::Malformed, message)).await;
+            return self.fail(id, failure::rejected(Reason::Invalid.of(Resource::Request), message)).await;
         }
         group.extend(append);
         let (appends, operations) =

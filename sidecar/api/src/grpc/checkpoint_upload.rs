@@ -6,7 +6,7 @@ use crate::service::{RequestContext, Service};
 use synod_member::failure::{self, invalid};
 use synod_member::maintenance::checkpoints::{CHUNK_BYTES, to_proto};
 use synod_proto::v1::save_checkpoint_request::Part;
-use synod_proto::v1::{Failure, Reason, SaveCheckpointRequest, SaveCheckpointResponse, SaveFinish};
+use synod_proto::v1::{Failure, Reason, Resource, SaveCheckpointRequest, SaveCheckpointResponse, SaveFinish};
 use tonic::{Status, Streaming};
 
 pub(super) async fn receive(
@@ -24,7 +24,7 @@ pub(super) async fn receive(
                 Part::Begin(_) => return Err(invalid("only the first message may be `begin`").into()),
                 Part::Chunk(chunk) if chunk.len() > CHUNK_BYTES => {
                     let message = format!("a chunk has at most {CHUNK_BYTES} bytes, not {}", chunk.len());
-                    return Err(failure::rejected(Reason::ChunkTooLarge, message).into());
+                    return Err(failure::rejected(Reason::TooLarge.of(Resource::Transfer), message).into());
                 }
                 Part::Chunk(chunk) => {
                     upload.check_rate(chunk.len()).map_err(Box::<Failure>::from)?;

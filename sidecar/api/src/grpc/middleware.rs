@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use synod_member::failure;
 use synod_member::replica::shared::Shared;
-use synod_proto::v1::{Failure, Outcome, Reason};
+use synod_proto::v1::{Failure, Outcome, Reason, Resource};
 use tokio::time::{Instant, Sleep};
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
@@ -29,9 +29,12 @@ pub(super) fn add_details(status: &Status) -> Option<Status> {
         Code::OutOfRange => {
             let message = "the message is larger than any request can be (1 MiB of payload and 4,096 entries): \
                            split it into several requests";
-            (Reason::RequestTooLarge, message.to_owned())
+            (Reason::TooLarge.of(Resource::Request), message.to_owned())
         }
-        Code::Internal => (Reason::Malformed, format!("the request cannot be decoded: {}", status.message())),
+        Code::Internal => (
+            Reason::Invalid.of(Resource::Request),
+            format!("the request cannot be decoded: {}", status.message()),
+        ),
         _ => return None,
     };
     Some(failure::rejected(reason, message).into())

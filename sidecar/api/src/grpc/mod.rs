@@ -134,46 +134,43 @@ adapt! {
 
 adapt! {
     Consumers {
-        register(RegisterConsumerRequest) -> RegisterConsumerResponse = register_consumer;
-        advance(AdvanceConsumerRequest) -> AdvanceConsumerResponse = advance_consumer;
-        seek(SeekConsumerRequest) -> SeekConsumerResponse = seek_consumer;
-        remove(RemoveConsumerRequest) -> RemoveConsumerResponse = remove_consumer;
-        list(ListConsumersRequest) -> ListConsumersResponse = list_consumers;
-        get(GetConsumerRequest) -> GetConsumerResponse = get_consumer;
+        register_consumer(RegisterConsumerRequest) -> RegisterConsumerResponse = register_consumer;
+        advance_consumer(AdvanceConsumerRequest) -> AdvanceConsumerResponse = advance_consumer;
+        seek_consumer(SeekConsumerRequest) -> SeekConsumerResponse = seek_consumer;
+        delete_consumer(DeleteConsumerRequest) -> DeleteConsumerResponse = delete_consumer;
+        list_consumers(ListConsumersRequest) -> ListConsumersResponse = list_consumers;
+        get_consumer(GetConsumerRequest) -> GetConsumerResponse = get_consumer;
     }
 }
 
 adapt! {
     Queues {
-        create(CreateQueueRequest) -> CreateQueueResponse = create_queue;
+        create_queue(CreateQueueRequest) -> CreateQueueResponse = create_queue;
         claim(ClaimRequest) -> ClaimResponse = claim;
         settle(SettleRequest) -> SettleResponse = settle;
-        get(GetQueueRequest) -> GetQueueResponse = get_queue;
-        list(ListQueuesRequest) -> ListQueuesResponse = list_queues;
-        delete(DeleteQueueRequest) -> DeleteQueueResponse = delete_queue;
-        list_dead_letters(ListDeadLettersRequest) -> ListDeadLettersResponse = list_dead_letters;
-        requeue(DeadLettersRequest) -> DeadLettersResponse = requeue;
-        discard(DeadLettersRequest) -> DeadLettersResponse = discard;
-        update(UpdateQueueRequest) -> UpdateQueueResponse = update_queue;
+        get_queue(GetQueueRequest) -> GetQueueResponse = get_queue;
+        list_queues(ListQueuesRequest) -> ListQueuesResponse = list_queues;
+        delete_queue(DeleteQueueRequest) -> DeleteQueueResponse = delete_queue;
+        update_queue(UpdateQueueRequest) -> UpdateQueueResponse = update_queue;
         list_jobs(ListJobsRequest) -> ListJobsResponse = list_jobs;
         get_job(GetJobRequest) -> GetJobResponse = get_job;
-        cancel(JobsRequest) -> JobsResponse = cancel_jobs;
-        retry_now(JobsRequest) -> JobsResponse = retry_jobs;
+        cancel_jobs(CancelJobsRequest) -> CancelJobsResponse = cancel_jobs;
+        retry_jobs(RetryJobsRequest) -> RetryJobsResponse = retry_jobs;
     }
 }
 
 adapt! {
     Locks {
-        acquire(AcquireLockRequest) -> AcquireLockResponse = acquire_lock;
-        renew(RenewLockRequest) -> RenewLockResponse = renew_lock;
-        release(ReleaseLockRequest) -> ReleaseLockResponse = release_lock;
-        get(GetLockRequest) -> GetLockResponse = get_lock;
-        list(ListLocksRequest) -> ListLocksResponse = list_locks;
-        watch(WatchLockRequest) -> RpcStream<WatchLockResponse> = watch_lock, streaming_response;
-        watch_prefix(WatchLockPrefixRequest) -> RpcStream<WatchLockPrefixResponse> = watch_lock_prefix, streaming_response;
+        acquire_lock(AcquireLockRequest) -> AcquireLockResponse = acquire_lock;
+        renew_lock(RenewLockRequest) -> RenewLockResponse = renew_lock;
+        release_lock(ReleaseLockRequest) -> ReleaseLockResponse = release_lock;
+        get_lock(GetLockRequest) -> GetLockResponse = get_lock;
+        list_locks(ListLocksRequest) -> ListLocksResponse = list_locks;
+        watch_lock(WatchLockRequest) -> RpcStream<WatchLockResponse> = watch_lock, streaming_response;
+        watch_locks(WatchLocksRequest) -> RpcStream<WatchLocksResponse> = watch_locks, streaming_response;
     }
-    type WatchStream = RpcStream<WatchLockResponse>;
-    type WatchPrefixStream = RpcStream<WatchLockPrefixResponse>;
+    type WatchLockStream = RpcStream<WatchLockResponse>;
+    type WatchLocksStream = RpcStream<WatchLocksResponse>;
 }
 
 adapt! {
@@ -187,23 +184,23 @@ adapt! {
 
 adapt! {
     Schedules {
-        put(PutScheduleRequest) -> PutScheduleResponse = put_schedule;
-        get(GetScheduleRequest) -> GetScheduleResponse = get_schedule;
-        list(ListSchedulesRequest) -> ListSchedulesResponse = list_schedules;
-        delete(DeleteScheduleRequest) -> DeleteScheduleResponse = delete_schedule;
+        put_schedule(PutScheduleRequest) -> PutScheduleResponse = put_schedule;
+        get_schedule(GetScheduleRequest) -> GetScheduleResponse = get_schedule;
+        list_schedules(ListSchedulesRequest) -> ListSchedulesResponse = list_schedules;
+        delete_schedule(DeleteScheduleRequest) -> DeleteScheduleResponse = delete_schedule;
     }
 }
 
 adapt! {
     Checkpoints {
-        resume(ResumeRequest) -> ResumeResponse = resume_checkpoint;
-        list(ListCheckpointsRequest) -> ListCheckpointsResponse = list_checkpoints;
-        delete(DeleteCheckpointsRequest) -> DeleteCheckpointsResponse = delete_checkpoints;
-        fetch(FetchCheckpointRequest) -> RpcStream<FetchCheckpointResponse> = fetch_checkpoint, streaming_response;
+        get_upload(GetUploadRequest) -> GetUploadResponse = get_upload;
+        list_checkpoints(ListCheckpointsRequest) -> ListCheckpointsResponse = list_checkpoints;
+        delete_checkpoints(DeleteCheckpointsRequest) -> DeleteCheckpointsResponse = delete_checkpoints;
+        fetch_checkpoint(FetchCheckpointRequest) -> RpcStream<FetchCheckpointResponse> = fetch_checkpoint, streaming_response;
     }
-    type FetchStream = RpcStream<FetchCheckpointResponse>;
+    type FetchCheckpointStream = RpcStream<FetchCheckpointResponse>;
 
-    async fn save(&self, request: Request<Streaming<SaveCheckpointRequest>>) -> RpcResult<SaveCheckpointResponse> {
+    async fn save_checkpoint(&self, request: Request<Streaming<SaveCheckpointRequest>>) -> RpcResult<SaveCheckpointResponse> {
         let (context, parts) = split_request(request);
         checkpoint_upload::receive(&self.service, &context, parts).await.map(Response::new)
     }
@@ -213,7 +210,6 @@ adapt! {
     Cluster {
         status(StatusRequest) -> StatusResponse = status;
         history(HistoryRequest) -> HistoryResponse = history;
-        members(MembersRequest) -> MembersResponse = members;
         server_info(ServerInfoRequest) -> ServerInfoResponse = server_info;
         watch_role(WatchRoleRequest) -> RpcStream<WatchRoleResponse> = watch_role, streaming_response;
     }

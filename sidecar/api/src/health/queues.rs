@@ -24,9 +24,8 @@ pub(super) fn register_queues(registry: &mut Registry, queues: &[Queue]) {
     gauge("backlog_jobs", "Unfinished jobs, leased and retrying ones included", |queue| queue.backlog);
     gauge("leased_jobs", "Jobs that workers have", |queue| queue.leased.into());
     gauge("retrying_jobs", "Jobs that wait for a retry, or are snoozed", |queue| queue.retrying.into());
-    gauge("delayed_jobs", "The former name of synod_queue_retrying_jobs", |queue| queue.retrying.into());
-    gauge("rows", "Rows of replicated state in use", |queue| queue.rows.into());
-    gauge("rows_limit", "Rows at which the queue takes no new jobs", |queue| queue.row_limit.into());
+    gauge("records", "Records of replicated state in use", |queue| queue.records.into());
+    gauge("records_limit", "Records at which the queue takes no new jobs", |queue| queue.record_limit.into());
     gauge("scheduled_jobs", "Jobs that are not due yet", |queue| queue.scheduled);
     gauge("paused", "Whether the queue is paused", |queue| queue.paused.into());
     gauge("dead_letters", "Jobs that failed permanently and hold back trimming", |queue| {

@@ -16,7 +16,7 @@ use std::fmt;
 use std::time::Duration;
 use synod_log::limits;
 use synod_proto::v1::new_entry::Due;
-use synod_proto::v1::{self, AppendRequest, NewEntry, Reason};
+use synod_proto::v1::{self, AppendRequest, NewEntry, Reason, Resource};
 
 /// Largest number of entries in one append.
 const MAX_ENTRIES: usize = 4_096;
@@ -229,12 +229,12 @@ pub(super) fn parse(body: &[u8]) -> Result<AppendRequest, Problem> {
             "the body is not {{\"entries\": [{{\"text\": ...}} or {{\"base64\": ...}}, ...]}}: {error}; to append a JSON \
              text as one entry send it as application/octet-stream"
         );
-        Problem::new(Reason::Malformed, message)
+        Problem::new(Reason::Invalid.of(Resource::Request), message)
     })?;
     let Bounded { entries, is_too_long } = many.entries;
     if is_too_long {
         let message = "the request has more than 4,096 entries: split it into several requests";
-        return Err(Problem::new(Reason::RequestTooLarge, message));
+        return Err(Problem::new(Reason::TooLarge.of(Resource::Request), message));
     }
     let entries = (1..).zip(entries).map(|(position, entry)| entry.into_entry(position));
     let ack = many.ack.map(|ack| v1::Acknowledgement {
@@ -259,11 +259,14 @@ impl JsonNewEntry {
             (None, None) if self.tombstone.is_some() => Bytes::new(),
             (Some(text), None) => Bytes::from(text),
             (None, Some(text)) => STANDARD.decode(text).map(Bytes::from).map_err(|error| {
-                Problem::new(Reason::Malformed, format!("entry {position} is not base64: {error}"))
+                Problem::new(
+                    Reason::Invalid.of(Resource::Request),
+                    format!("entry {position} is not base64: {error}"),
+                )
             })?,
             _ => {
                 let message = format!("entry {position} must have exactly one of text and base64");
-                return Err(Problem::new(Reason::Malformed, message));
+                return Err(Problem::new(Reason::Invalid.of(Resource::Request), message));
             }
         };
         let tombstone = i32::from(match self.tombstone {

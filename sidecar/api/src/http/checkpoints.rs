@@ -17,8 +17,8 @@ use synod_log::value::Checkpoint as CheckpointId;
 use synod_member::failure;
 use synod_member::maintenance::checkpoints::CHUNK_BYTES;
 use synod_proto::v1::{
-    self, DeleteCheckpointsRequest, FetchCheckpointRequest, FetchCheckpointResponse, ListCheckpointsRequest,
-    Reason, ResumeRequest, SaveBegin,
+    self, DeleteCheckpointsRequest, FetchCheckpointRequest, FetchCheckpointResponse, GetUploadRequest,
+    ListCheckpointsRequest, Reason, SaveBegin,
 };
 use tonic::Status;
 
@@ -109,7 +109,7 @@ pub(super) async fn upload_progress(service: &Service, incoming: ApiRequest) -> 
     let checkpoint =
         Some(v1::Checkpoint { index: index_from_path(&incoming)?, length, digest: digest.0.to_vec().into() });
     json_response(&UploadProgress {
-        bytes: service.resume_checkpoint(&incoming.context, ResumeRequest { checkpoint }).await?.bytes,
+        bytes: service.get_upload(&incoming.context, GetUploadRequest { checkpoint }).await?.bytes,
     })
 }
 

@@ -5,8 +5,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::time::Duration;
 use synod_proto::v1::{
-    self, AdvanceConsumerRequest, AdvanceConsumerResponse, GetConsumerRequest, ListConsumersRequest,
-    ListConsumersResponse, RegisterConsumerRequest, RegisterConsumerResponse, RemoveConsumerRequest,
+    self, AdvanceConsumerRequest, AdvanceConsumerResponse, DeleteConsumerRequest, GetConsumerRequest,
+    ListConsumersRequest, ListConsumersResponse, RegisterConsumerRequest, RegisterConsumerResponse,
     SeekConsumerRequest, SeekConsumerResponse,
 };
 
@@ -101,13 +101,13 @@ pub(super) async fn advance(service: &Service, incoming: ApiRequest) -> ApiResul
 
 pub(super) async fn seek(service: &Service, incoming: ApiRequest) -> ApiResult {
     let index = incoming.query.number("index")?.unwrap_or_default();
-    let request = SeekConsumerRequest { name: incoming.name, index };
+    let request = SeekConsumerRequest { name: incoming.name, index: Some(index) };
     let SeekConsumerResponse { index, lag } = service.seek_consumer(&incoming.context, request).await?;
     json_response(&Position { index, lag })
 }
 
 pub(super) async fn remove(service: &Service, incoming: ApiRequest) -> ApiResult {
-    let request = RemoveConsumerRequest { name: incoming.name };
-    service.remove_consumer(&incoming.context, request).await?;
+    let request = DeleteConsumerRequest { name: incoming.name };
+    service.delete_consumer(&incoming.context, request).await?;
     json_response(&Removed {})
 }

@@ -11,7 +11,7 @@ use synod_log::limits;
 use synod_proto::v1::append_request::Identity;
 use synod_proto::v1::{
     self, AppendRequest, Condition, IdempotencyKey, NewEntry, ReadRequest, ReadResponse, Reason, Reset,
-    TailRequest,
+    Resource, TailRequest,
 };
 
 /// Entries in one page.
@@ -99,7 +99,7 @@ fn parse_body(body: Bytes, request_headers: &HeaderMap) -> Result<AppendRequest,
         // An empty body is more likely a forgotten one than an entry.
         false if body.is_empty() => {
             let message = "the body is the entry, and it is empty: append an empty entry as JSON";
-            Err(Problem::new(Reason::EmptyRequest, message))
+            Err(Problem::new(Reason::Invalid.of(Resource::Entry), message))
         }
         false => {
             let entry = NewEntry { headers, ..body.into() };
@@ -119,7 +119,7 @@ fn add_parameters(request: &mut AppendRequest, query: &input::Query, stream: Str
         || tags.len() * request.entries.len() > limits::REQUEST_TAGS
     {
         let message = "the entries have too many or too long tags together: split the request";
-        return Err(Problem::new(Reason::RequestTooLarge, message));
+        return Err(Problem::new(Reason::TooLarge.of(Resource::Request), message));
     }
     let due = append_body::due(query.number("delay_ms")?, query.text("due_time"))?;
     for entry in &mut request.entries {
@@ -209,7 +209,10 @@ pub(super) async fn read(service: &Service, incoming: ApiRequest) -> ApiResult {
 /// The index to begin at, if the request gives one.
 pub(super) fn start(from: Option<u64>) -> Result<Option<u64>, Problem> {
     match from {
-        Some(0) => Err(Problem::new(Reason::Index, "indexes begin at 1: read from 1 for the whole log")),
+        Some(0) => Err(Problem::new(
+            Reason::Invalid.of(Resource::Index),
+            "indexes begin at 1: read from 1 for the whole log",
+        )),
         from => Ok(from),
     }
 }

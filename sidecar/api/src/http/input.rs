@@ -169,7 +169,7 @@ impl Query {
             }
             Some(_) => {
                 let message = "unknown consistency: use linearizable, sequential or stale-bounded";
-                return Err(Problem::new(Reason::Consistency, message));
+                return Err(Problem::new(Reason::Invalid, message));
             }
         };
         if at_least.is_some() && !matches!(kind, Kind::Sequential(_)) {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_proto::v1::{
     self, AcquireLockRequest, GetLockRequest, ListLocksRequest, ReleaseLockRequest, RenewLockRequest,
-    WatchLockPrefixRequest, WatchLockRequest,
+    WatchLockRequest, WatchLocksRequest,
 };
 
 /// A lock, with its holder's value.
@@ -148,8 +148,8 @@ pub(super) async fn watch_prefix(
     service: &Arc<Service>,
     ApiRequest { query, context, .. }: ApiRequest,
 ) -> ApiResult {
-    let request = WatchLockPrefixRequest { prefix: query.text("prefix").unwrap_or_default().to_owned() };
-    Ok(events::response(service.watch_lock_prefix(&context, request).await?, |message| {
+    let request = WatchLocksRequest { prefix: query.text("prefix").unwrap_or_default().to_owned() };
+    Ok(events::response(service.watch_locks(&context, request).await?, |message| {
         let mut text = String::from(if message.restart { "event: restart\ndata: {}\n\n" } else { "" });
         for change in message.changes {
             let event = if change.ended { "ended" } else { "acquired" };

@@ -8,12 +8,13 @@ use serde::Serialize;
 use std::error::Error;
 use std::time::Duration;
 use synod_member::failure;
-use synod_proto::v1::{Failure, MemberState, Outcome, Reason};
+use synod_proto::ErrorKind;
+use synod_proto::v1::{Failure, MemberState, Outcome, Reason, Resource};
 use tonic::{Code, Status};
 
 /// The failure reason of an HTTP response, for the metrics.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct FailureReason(pub(crate) Reason);
+pub(crate) struct FailureReason(pub(crate) ErrorKind);
 
 /// The media type of a problem (RFC 9457).
 pub(super) const MEDIA_TYPE: &str = "application/problem+json";
@@ -74,14 +75,12 @@ pub(super) struct ProblemDetails {
 }
 
 /// The HTTP status for a reason.
-fn http_status(reason: Reason) -> StatusCode {
-    match reason {
+fn http_status(kind: ErrorKind) -> StatusCode {
+    match kind.reason {
         Reason::ConditionFailed => StatusCode::PRECONDITION_FAILED,
         Reason::Compacted => StatusCode::GONE,
-        Reason::Stalled => StatusCode::REQUEST_TIMEOUT,
-        Reason::EntryTooLarge | Reason::RequestTooLarge | Reason::ChunkTooLarge => {
-            StatusCode::PAYLOAD_TOO_LARGE
-        }
+        Reason::Deadline if kind.resource == Resource::Transfer => StatusCode::REQUEST_TIMEOUT,
+        Reason::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
         Reason::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
         Reason::NotActive => StatusCode::SERVICE_UNAVAILABLE,
         other => match other.code() {
@@ -101,7 +100,7 @@ fn http_status(reason: Reason) -> StatusCode {
 }
 
 impl Problem {
-    pub(super) fn new(reason: Reason, message: impl ToString) -> Problem {
+    pub(super) fn new(reason: impl Into<ErrorKind>, message: impl ToString) -> Problem {
         failure::rejected(reason, message).into()
     }
 
@@ -142,7 +141,7 @@ impl Problem {
             }
             cause = error.source();
         }
-        Problem::new(Reason::Malformed, format!("the body cannot be read: {error}"))
+        Problem::new(Reason::Invalid.of(Resource::Request), format!("the body cannot be read: {error}"))
     }
 
     /// The same problem for an append, which also reports the append's outcome.
@@ -159,7 +158,7 @@ impl Problem {
     }
 
     fn status(&self) -> StatusCode {
-        self.status.unwrap_or_else(|| http_status(self.failure.reason()))
+        self.status.unwrap_or_else(|| http_status(self.failure.kind()))
     }
 
     fn body(&self, status: StatusCode) -> ProblemDetails {
@@ -203,7 +202,7 @@ impl IntoResponse for Problem {
         let status = self.status();
         let mut response = Response::new(Body::from(self.to_json_line() + "\n"));
         *response.status_mut() = status;
-        response.extensions_mut().insert(FailureReason(self.failure.reason()));
+        response.extensions_mut().insert(FailureReason(self.failure.kind()));
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
         if let Some(hint) = self.failure.retry_hint() {

@@ -12,9 +12,9 @@ use std::time::Duration;
 use synod_paxos::Time;
 use synod_proto::v1::settle_request::{self, Action};
 use synod_proto::v1::{
-    self, ClaimRequest, CreateQueueRequest, DeadLettersRequest, DeleteQueueRequest, GetJobRequest,
-    GetQueueRequest, JobsRequest, ListDeadLettersRequest, ListJobsRequest, ListQueuesRequest, OnDeadLetter,
-    QueueConfig, SettleRequest, UpdateQueueRequest,
+    self, CancelJobsRequest, ClaimRequest, CreateQueueRequest, DeleteQueueRequest, GetJobRequest,
+    GetQueueRequest, ListJobsRequest, ListQueuesRequest, OnDeadLetter, QueueConfig, RetryJobsRequest,
+    SettleRequest, UpdateQueueRequest,
 };
 
 /// Jobs or dead letters in a page, by default.
@@ -266,12 +266,12 @@ impl From<v1::Queue> for Queue {
             max_dead_letters: config.max_dead_letters,
             backlog: wire.backlog,
             leased: wire.leased,
-            delayed: wire.delayed,
+            delayed: wire.retrying,
             retrying: wire.retrying,
             estimated: wire.estimated,
             outcomes_from: wire.outcomes_from,
-            rows: wire.rows,
-            row_limit: wire.row_limit,
+            rows: wire.records,
+            row_limit: wire.record_limit,
             max_per_group: config.max_per_group,
             dead_letter_type: config.dead_letter_type.filter(|name| !name.is_empty()),
             dead_letters: wire.dead_letters,
@@ -318,6 +318,7 @@ fn config(query: &input::Query) -> Result<QueueConfig, Problem> {
         Some(_) => return Err(Problem::invalid("on_dead_letter must be continue or block")),
     };
     Ok(QueueConfig {
+        all_entries: false,
         query: filter::from_parameters(query)?,
         lease: duration(query, "lease_ms")?,
         max_attempts: count(query, "max_attempts")?,
@@ -363,15 +364,15 @@ pub(super) async fn delete(service: &Service, incoming: ApiRequest) -> ApiResult
 }
 
 /// The queue of the path and the further ones, with their weights.
-fn claim_sources(first: String, query: &input::Query) -> Result<Vec<v1::ClaimSource>, Problem> {
+fn claim_sources(first: String, query: &input::Query) -> Result<(Vec<String>, Vec<u32>), Problem> {
     let (further, weights) = (query.texts("queue"), query.numbers("weight")?);
     let is_valid = |weight: &u64| (1..=u64::from(u32::MAX)).contains(weight);
     if !weights.is_empty() && (weights.len() != further.len() + 1 || !weights.iter().all(is_valid)) {
         return Err(Problem::invalid("give one weight from 1 to 4294967295 for each queue, or none"));
     }
-    let mut weights = weights.into_iter().filter_map(|weight| u32::try_from(weight).ok());
+    let weights = weights.into_iter().filter_map(|weight| u32::try_from(weight).ok());
     let names = [first].into_iter().chain(further.iter().cloned());
-    Ok(names.map(|name| v1::ClaimSource { name, weight: weights.next().unwrap_or(0) }).collect())
+    Ok((names.collect(), weights.collect()))
 }
 
 pub(super) async fn claim(service: &Service, incoming: ApiRequest) -> ApiResult {
@@ -383,13 +384,8 @@ pub(super) async fn claim(service: &Service, incoming: ApiRequest) -> ApiResult 
     };
     context.deadline += wait;
     let worker = query.nonempty_text("worker")?.unwrap_or_default().to_owned();
-    let request = ClaimRequest {
-        name: String::new(),
-        queues: claim_sources(name, &query)?,
-        max,
-        worker,
-        wait: Some(synod_proto::duration(wait)),
-    };
+    let (queues, weights) = claim_sources(name, &query)?;
+    let request = ClaimRequest { queues, weights, max, worker, wait: Some(synod_proto::duration(wait)) };
     let claimed = service.claim(&context, request).await?;
     let job = |v1::Job { entry, attempt, receipt, stream_ended }| Job {
         entry: entry.unwrap_or_default().into(),
@@ -407,7 +403,7 @@ pub(super) async fn claim(service: &Service, incoming: ApiRequest) -> ApiResult 
 
 async fn settle(service: &Service, incoming: ApiRequest, action: Action) -> ApiResult {
     let receipts = incoming.query.texts("receipt").to_vec();
-    let request = SettleRequest { name: incoming.name, receipts, action: Some(action) };
+    let request = SettleRequest { queue: incoming.name, receipts, action: Some(action) };
     json_response(&Settled { lost: service.settle(&incoming.context, request).await?.lost })
 }
 
@@ -418,7 +414,7 @@ pub(super) async fn ack(service: &Service, incoming: ApiRequest) -> ApiResult {
 pub(super) async fn retry(service: &Service, incoming: ApiRequest) -> ApiResult {
     let delay = incoming.query.number("delay_ms")?.map(|ms| synod_proto::duration(Duration::from_millis(ms)));
     let error = incoming.query.text("error").unwrap_or_default().to_owned();
-    settle(service, incoming, Action::Retry(settle_request::Retry { delay, error })).await
+    settle(service, incoming, Action::Fail(settle_request::Fail { delay, error })).await
 }
 
 pub(super) async fn extend(service: &Service, incoming: ApiRequest) -> ApiResult {
@@ -428,20 +424,22 @@ pub(super) async fn extend(service: &Service, incoming: ApiRequest) -> ApiResult
 
 pub(super) async fn dead_letter(service: &Service, incoming: ApiRequest) -> ApiResult {
     let error = incoming.query.text("error").unwrap_or_default().to_owned();
-    settle(service, incoming, Action::DeadLetter(settle_request::Reject { error })).await
+    settle(service, incoming, Action::DeadLetter(settle_request::DeadLetter { error })).await
 }
 
 pub(super) async fn list_dead_letters(service: &Service, incoming: ApiRequest) -> ApiResult {
     let ApiRequest { name, query, context, .. } = incoming;
-    let request = ListDeadLettersRequest {
-        name,
+    let request = ListJobsRequest {
+        queue: name,
+        state: v1::JobState::Dead.into(),
+        stream: String::new(),
         after: query.number("after")?.unwrap_or_default(),
         limit: u32::try_from(query.bounded_number("limit", DEFAULT_PAGE, MAX_JOBS as u64)?)
             .unwrap_or(u32::MAX),
         consistency: Some(query.consistency()?),
     };
-    let page = service.list_dead_letters(&context, request).await?.dead_letters;
-    let to_json = |v1::DeadLetter { entry, attempts, error }| DeadLetter {
+    let page = service.list_jobs(&context, request).await?.jobs;
+    let to_json = |v1::JobInfo { entry, attempts, error, .. }| DeadLetter {
         entry: entry.unwrap_or_default().into(),
         attempts,
         error,
@@ -449,22 +447,23 @@ pub(super) async fn list_dead_letters(service: &Service, incoming: ApiRequest) -
     json_response(&DeadLetters { dead_letters: page.into_iter().map(to_json).collect() })
 }
 
-fn selection(incoming: &ApiRequest) -> Result<DeadLettersRequest, Problem> {
+fn selection(incoming: &ApiRequest) -> Result<RetryJobsRequest, Problem> {
     let (indexes, all) = (incoming.query.numbers("index")?, incoming.query.flag("all")?);
     if indexes.is_empty() != all {
         return Err(Problem::invalid("give either index or all=true"));
     }
-    Ok(DeadLettersRequest { name: incoming.name.clone(), indexes, all })
+    Ok(RetryJobsRequest { queue: incoming.name.clone(), indexes, all_dead: all })
 }
 
 pub(super) async fn requeue(service: &Service, incoming: ApiRequest) -> ApiResult {
     let request = selection(&incoming)?;
-    json_response(&Count { count: service.requeue(&incoming.context, request).await?.count })
+    json_response(&Count { count: service.retry_jobs(&incoming.context, request).await?.count })
 }
 
 pub(super) async fn discard(service: &Service, incoming: ApiRequest) -> ApiResult {
-    let request = selection(&incoming)?;
-    json_response(&Count { count: service.discard(&incoming.context, request).await?.count })
+    let RetryJobsRequest { queue, indexes, all_dead } = selection(&incoming)?;
+    let request = CancelJobsRequest { queue, indexes, all_dead };
+    json_response(&Count { count: service.cancel_jobs(&incoming.context, request).await?.count })
 }
 
 pub(super) async fn release(service: &Service, incoming: ApiRequest) -> ApiResult {
@@ -477,7 +476,7 @@ pub(super) async fn list_jobs(service: &Service, incoming: ApiRequest) -> ApiRes
     let number = |word| (1..).zip(JOB_STATES).find(|(_, state)| **state == word).map(|(number, _)| number);
     let state = query.text("state").map_or(Some(0), number);
     let request = ListJobsRequest {
-        name,
+        queue: name,
         stream: query.nonempty_text("stream")?.unwrap_or_default().to_owned(),
         state: state
             .ok_or_else(|| Problem::invalid(format!("state must be one of {}", JOB_STATES.join(", "))))?,
@@ -496,7 +495,7 @@ pub(super) async fn list_jobs(service: &Service, incoming: ApiRequest) -> ApiRes
 pub(super) async fn get_job(service: &Service, incoming: ApiRequest) -> ApiResult {
     let ApiRequest { name, query, context, .. } = incoming;
     let request = GetJobRequest {
-        name,
+        queue: name,
         index: query.number("index")?.unwrap_or_default(),
         consistency: Some(query.consistency()?),
     };
@@ -508,11 +507,16 @@ pub(super) async fn get_job(service: &Service, incoming: ApiRequest) -> ApiResul
 }
 
 pub(super) async fn cancel(service: &Service, incoming: ApiRequest) -> ApiResult {
-    let request = JobsRequest { indexes: incoming.query.numbers("index")?, name: incoming.name };
+    let request = CancelJobsRequest {
+        indexes: incoming.query.numbers("index")?,
+        all_dead: false,
+        queue: incoming.name,
+    };
     json_response(&Count { count: service.cancel_jobs(&incoming.context, request).await?.count })
 }
 
 pub(super) async fn retry_now(service: &Service, incoming: ApiRequest) -> ApiResult {
-    let request = JobsRequest { indexes: incoming.query.numbers("index")?, name: incoming.name };
+    let request =
+        RetryJobsRequest { indexes: incoming.query.numbers("index")?, all_dead: false, queue: incoming.name };
     json_response(&Count { count: service.retry_jobs(&incoming.context, request).await?.count })
 }

@@ -19,7 +19,7 @@ use synod_net::error_chain;
 use synod_net::runtime::clock;
 use synod_net::runtime::task::spawn;
 use synod_net::tls;
-use synod_proto::v1::{Failure, Reason};
+use synod_proto::v1::{Failure, Reason, Resource};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
@@ -175,7 +175,7 @@ struct Dialer {
 }
 
 pub(super) fn unreachable_failure(why: impl Into<String>) -> Box<Failure> {
-    Failure::new(Reason::Unreachable, why).retry_after(RETRY_UNREACHABLE).into()
+    Failure::new(Reason::Unavailable.of(Resource::Connection), why).retry_after(RETRY_UNREACHABLE).into()
 }
 
 fn missing_config_map(cluster: &str) -> Box<Failure> {
@@ -233,7 +233,7 @@ impl Upstream {
         // A member's own reason says more than a failed connection to another one.
         let failure = failures.into_iter().max_by_key(|failure| match failure.reason() {
             Reason::Unauthenticated | Reason::PermissionDenied => 2,
-            Reason::Unreachable => 0,
+            Reason::Unavailable if failure.resource() == Resource::Connection => 0,
             _ => 1,
         });
         Err(match failure {

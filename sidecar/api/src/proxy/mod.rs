@@ -16,7 +16,7 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_proto::v1::{Failure, Reason};
+use synod_proto::v1::{Failure, Reason, Resource};
 use tokio::io::Interest;
 use tokio::net::UnixStream;
 use tokio::sync::Semaphore;
@@ -100,7 +100,7 @@ impl Proxy {
                 tunnel = self.upstream.open_tunnel() => tunnel,
                 Ok(()) = wait_for_hangup(&client) => return,
             },
-            Err(_) => Err(Failure::new(Reason::Connections, full()).into()),
+            Err(_) => Err(Failure::new(Reason::NoCapacity.of(Resource::Connection), full()).into()),
         };
         let error = tunnel.as_ref().err().map(|failure| failure.message.clone()).unwrap_or_default();
         if std::mem::replace(&mut *self.logged_error.lock(), error.clone()) != error {

@@ -8,8 +8,8 @@ use synod_net::audit::{Actor, Event, PendingEvent};
 
 fn job_rpc(action: JobAction) -> &'static str {
     match action {
-        JobAction::Cancel => "Queues.Cancel",
-        JobAction::RetryNow => "Queues.RetryNow",
+        JobAction::Cancel => "Queues.CancelJobs",
+        JobAction::RetryNow => "Queues.RetryJobs",
     }
 }
 
@@ -17,16 +17,18 @@ fn job_rpc(action: JobAction) -> &'static str {
 fn describe(operation: &Operation) -> Option<(&'static str, String)> {
     Some(match operation {
         Operation::Consumer(ConsumerOperation::Set { name, .. } | ConsumerOperation::Lease { name, .. }) => {
-            ("Consumers.Register", name.clone())
+            ("Consumers.RegisterConsumer", name.clone())
         }
         Operation::Consumer(ConsumerOperation::Seek { name, index }) => {
-            ("Consumers.Seek", format!("{name} to {index}"))
+            ("Consumers.SeekConsumer", format!("{name} to {index}"))
         }
-        Operation::Consumer(ConsumerOperation::Remove { name }) => ("Consumers.Remove", name.clone()),
-        Operation::Checkpoint(CheckpointOperation::Delete { name }) => ("Checkpoints.Delete", name.clone()),
+        Operation::Consumer(ConsumerOperation::Remove { name }) => ("Consumers.DeleteConsumer", name.clone()),
+        Operation::Checkpoint(CheckpointOperation::Delete { name }) => {
+            ("Checkpoints.DeleteCheckpoints", name.clone())
+        }
         Operation::Schedule(schedule) => match schedule.action {
-            ScheduleAction::Put { .. } => ("Schedules.Put", schedule.name.clone()),
-            ScheduleAction::Delete => ("Schedules.Delete", schedule.name.clone()),
+            ScheduleAction::Put { .. } => ("Schedules.PutSchedule", schedule.name.clone()),
+            ScheduleAction::Delete => ("Schedules.DeleteSchedule", schedule.name.clone()),
             ScheduleAction::Advance(_) => return None,
         },
         Operation::Append(append) => {
@@ -34,12 +36,12 @@ fn describe(operation: &Operation) -> Option<(&'static str, String)> {
         }
         Operation::Queue(queue) => {
             let action = match queue.action {
-                QueueAction::Create { .. } => "Queues.Create",
-                QueueAction::Delete => "Queues.Delete",
-                QueueAction::Update(_) | QueueAction::Backfill(_) => "Queues.Update",
+                QueueAction::Create { .. } => "Queues.CreateQueue",
+                QueueAction::Delete => "Queues.DeleteQueue",
+                QueueAction::Update(_) | QueueAction::Backfill(_) => "Queues.UpdateQueue",
                 QueueAction::Jobs { action, .. } => job_rpc(action),
-                QueueAction::Requeue(_) => "Queues.Requeue",
-                QueueAction::Discard(_) => "Queues.Discard",
+                QueueAction::Requeue(_) => "Queues.RetryJobs",
+                QueueAction::Discard(_) => "Queues.CancelJobs",
                 QueueAction::Claim { .. } | QueueAction::Settle(..) => return None,
             };
             (action, queue.name.clone())

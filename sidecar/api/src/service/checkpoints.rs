@@ -13,8 +13,8 @@ use synod_member::failure::{self, Result, invalid};
 use synod_member::maintenance::checkpoints::{Error, SaveTarget, Upload, from_proto, to_proto};
 use synod_proto::v1::{
     DeleteCheckpointsRequest, DeleteCheckpointsResponse, Failure, FetchCheckpointRequest,
-    FetchCheckpointResponse, ListCheckpointsRequest, ListCheckpointsResponse, ListedCheckpoint, Reason,
-    ResumeRequest, ResumeResponse, SaveBegin,
+    FetchCheckpointResponse, GetUploadRequest, GetUploadResponse, ListCheckpointsRequest,
+    ListCheckpointsResponse, ListedCheckpoint, Reason, Resource, SaveBegin,
 };
 
 /// Number of fetches that one member serves at a time.
@@ -73,15 +73,15 @@ impl Service {
         Ok((self.checkpoints.begin(target, Index(index), announced, offset).await?, permit))
     }
 
-    pub(crate) async fn resume_checkpoint(
+    pub(crate) async fn get_upload(
         &self,
         _: &RequestContext,
-        request: ResumeRequest,
-    ) -> Result<ResumeResponse> {
+        request: GetUploadRequest,
+    ) -> Result<GetUploadResponse> {
         let checkpoint = from_proto(request.checkpoint);
         let checkpoint =
             checkpoint.ok_or_else(|| invalid("name the state by its index, length and SHA-256"))?;
-        Ok(ResumeResponse { bytes: self.checkpoints.received_bytes(&checkpoint) })
+        Ok(GetUploadResponse { bytes: self.checkpoints.received_bytes(&checkpoint) })
     }
 
     pub(crate) async fn fetch_checkpoint(
@@ -129,7 +129,7 @@ impl Service {
         let slow = |_: &FetchCheckpointResponse| {
             let message =
                 "the client read nothing for a minute: fetch again from the offset that it has reached";
-            failure::rejected(Reason::SlowReader, message)
+            failure::rejected(Reason::Interrupted.of(Resource::Subscription), message)
         };
         Ok(Box::pin(with_flow_control(chunks, SLOW_READER_TIMEOUT, slow)))
     }
@@ -175,5 +175,5 @@ pub(crate) fn parse_digest(bytes: &[u8]) -> Result<Option<Digest>> {
 pub(crate) fn stalled() -> Failure {
     let message =
         format!("no chunk arrived for {} s: resume the upload with a new request", CHUNK_TIMEOUT.as_secs());
-    failure::rejected(Reason::Stalled, message)
+    failure::rejected(Reason::Deadline.of(Resource::Transfer), message)
 }

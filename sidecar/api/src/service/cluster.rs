@@ -10,8 +10,8 @@ use synod_member::replica::driver::StatusSummary;
 use synod_member::replica::shared::Shared;
 use synod_paxos::status::Role;
 use synod_proto::v1::{
-    self, HistoryRequest, HistoryResponse, Member, MembersRequest, MembersResponse, ServerInfoRequest,
-    ServerInfoResponse, StatusRequest, StatusResponse, WatchRoleRequest, WatchRoleResponse,
+    self, HistoryRequest, HistoryResponse, ServerInfoRequest, ServerInfoResponse, StatusRequest,
+    StatusResponse, WatchRoleRequest, WatchRoleResponse,
 };
 use tokio::sync::watch;
 
@@ -114,24 +114,6 @@ impl Service {
 
     pub(crate) async fn history(&self, _: &RequestContext, _: HistoryRequest) -> Result<HistoryResponse> {
         history(&self.shared).await
-    }
-
-    pub(crate) async fn members(&self, _: &RequestContext, _: MembersRequest) -> Result<MembersResponse> {
-        ensure_active(&self.shared)?;
-        let report = self.shared.handle().status().await?;
-        let leader = report.status.leader.map(|ballot| ballot.member);
-        let connected =
-            |member| report.status.peers.iter().any(|peer| peer.member == member && peer.connected);
-        let members = report.configuration.iter().flat_map(|(configuration, _)| &configuration.members);
-        let members = members.map(|(id, configured)| Member {
-            member: id.0,
-            name: configured.name.clone(),
-            voter: configured.voter,
-            leads: Some(*id) == leader,
-            is_self: *id == report.status.member,
-            connected: *id == report.status.member || connected(*id),
-        });
-        Ok(MembersResponse { members: members.collect() })
     }
 
     pub(crate) async fn server_info(

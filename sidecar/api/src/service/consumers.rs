@@ -11,9 +11,9 @@ use synod_member::failure::{self, Result, ensure_active};
 use synod_member::replica::driver::ApplicationState;
 use synod_paxos::Index;
 use synod_proto::v1::{
-    AdvanceConsumerRequest, AdvanceConsumerResponse, Consistency, Consumer, GetConsumerRequest,
-    GetConsumerResponse, ListConsumersRequest, ListConsumersResponse, RegisterConsumerRequest,
-    RegisterConsumerResponse, RemoveConsumerRequest, RemoveConsumerResponse, SeekConsumerRequest,
+    AdvanceConsumerRequest, AdvanceConsumerResponse, Consistency, Consumer, DeleteConsumerRequest,
+    DeleteConsumerResponse, GetConsumerRequest, GetConsumerResponse, ListConsumersRequest,
+    ListConsumersResponse, RegisterConsumerRequest, RegisterConsumerResponse, SeekConsumerRequest,
     SeekConsumerResponse,
 };
 
@@ -110,21 +110,22 @@ impl Service {
         request: SeekConsumerRequest,
     ) -> Result<SeekConsumerResponse> {
         context.check_consumer(&request.name)?;
-        let operation =
-            Operation::Consumer(ConsumerOperation::Seek { name: request.name, index: Index(request.index) });
+        let missing = || failure::invalid("`index` is required: give 0 to start before the first entry");
+        let index = Index(request.index.ok_or_else(missing)?);
+        let operation = Operation::Consumer(ConsumerOperation::Seek { name: request.name, index });
         let position = self.set_position(context, operation).await?;
         Ok(SeekConsumerResponse { index: position.index, lag: position.lag })
     }
 
-    pub(crate) async fn remove_consumer(
+    pub(crate) async fn delete_consumer(
         &self,
         context: &RequestContext,
-        request: RemoveConsumerRequest,
-    ) -> Result<RemoveConsumerResponse> {
+        request: DeleteConsumerRequest,
+    ) -> Result<DeleteConsumerResponse> {
         context.check_consumer(&request.name)?;
         let operation = Operation::Consumer(ConsumerOperation::Remove { name: request.name });
         self.execute(context, operation).await?;
-        Ok(RemoveConsumerResponse {})
+        Ok(DeleteConsumerResponse {})
     }
 
     pub(crate) async fn list_consumers(

@@ -35,7 +35,7 @@ use synod_member::maintenance::checkpoints::Checkpoints;
 use synod_member::replica::shared::Shared;
 use synod_net::connections::Caller;
 use synod_net::spans::Trace;
-use synod_proto::v1::Reason;
+use synod_proto::v1::{Reason, Resource};
 use tokio::time::Instant;
 use tonic::Extensions;
 
@@ -177,7 +177,7 @@ impl Service {
             let message = format!(
                 "{limit} subscriptions and role watches are open already: close some, or raise {setting}"
             );
-            failure::rejected(Reason::Subscribers, message).into()
+            failure::rejected(Reason::NoCapacity.of(Resource::Subscription), message).into()
         })
     }
 }

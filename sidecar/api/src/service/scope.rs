@@ -10,7 +10,7 @@ use synod_net::access::{Categories, Permission, Principal, token_expired};
 use synod_net::runtime::clock;
 use synod_proto::v1::append_request::Identity;
 use synod_proto::v1::new_entry::Due;
-use synod_proto::v1::{AppendRequest, Failure, NewEntry, Query, QueryItem, Reason, Tombstone};
+use synod_proto::v1::{AppendRequest, Failure, NewEntry, Query, QueryItem, Reason, Resource, Tombstone};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -219,8 +219,11 @@ impl Remote {
         if self.session_id(session.0) == session {
             return Ok(());
         }
-        Err(failure::rejected(Reason::SessionExpired, "this grant has no such session: open a new one")
-            .into())
+        Err(failure::rejected(
+            Reason::Forgotten.of(Resource::Session),
+            "this grant has no such session: open a new one",
+        )
+        .into())
     }
 
     /// Fails unless the grant may use the consumer or queue, as `kind` says, with this name.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 use synod_log::{SessionId, Settings};
 use synod_member::failure::{self, Result};
-use synod_proto::v1::Reason;
+use synod_proto::v1::{Reason, Resource};
 use tokio::time::Instant;
 
 /// A user's quota at one member is the size of the session table divided by this.
@@ -38,7 +38,7 @@ impl SessionQuotas {
             "this user has opened {quota} sessions at this member, which is its quota: close some, or wait until they \
              expire"
         );
-        Err(Box::new(failure::rejected(Reason::TooManySessions, message)))
+        Err(Box::new(failure::rejected(Reason::QuotaExceeded.of(Resource::Session), message)))
     }
 
     pub(super) fn record_open(&self, user: User, session: SessionId) {
@@ -72,8 +72,8 @@ mod tests {
             assert!(quotas.check_quota(Some(1_000), &settings).is_ok());
             quotas.record_open(Some(1_000), SessionId(session));
         }
-        let rejected = quotas.check_quota(Some(1_000), &settings).map_err(|failure| failure.reason());
-        assert_eq!(rejected, Err(Reason::TooManySessions));
+        let rejected = quotas.check_quota(Some(1_000), &settings).map_err(|failure| failure.kind());
+        assert_eq!(rejected, Err(Reason::QuotaExceeded.of(Resource::Session)));
         assert!(quotas.check_quota(Some(1_001), &settings).is_ok());
         assert!(quotas.check_quota(None, &settings).is_ok());
         quotas.closed(SessionId(2));

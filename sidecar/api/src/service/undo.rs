@@ -7,7 +7,7 @@ use synod_log::value::Operation;
 use synod_member::failure::Result;
 use synod_member::replica::driver::Handle;
 use synod_proto::RetryClass;
-use synod_proto::v1::Reason;
+use synod_proto::v1::{Reason, Resource};
 use tokio::time::{Instant, sleep};
 
 /// After this time, the leases or the lock are left to expire.
@@ -37,8 +37,8 @@ where
             Ok(reply) => return Ok(reply),
             Err(failure) => failure,
         };
-        let reason = failure.reason();
-        let is_transient = reason.retry_class() == RetryClass::Retry && reason != Reason::Stopping;
+        let is_stopping = failure.kind() == Reason::Interrupted.of(Resource::Member);
+        let is_transient = failure.reason().retry_class() == RetryClass::Retry && !is_stopping;
         if !is_transient || Instant::now() + RETRY_INTERVAL >= deadline {
             return Err(failure);
         }
@@ -50,9 +50,10 @@ where
 mod tests {
     use super::*;
     use synod_member::failure::rejected;
+    use synod_proto::ErrorKind;
 
     /// The outcome of an operation that succeeds after these errors.
-    async fn outcome_after(errors: &[Reason], timeout: Duration) -> Result<(), Reason> {
+    async fn outcome_after(errors: &[ErrorKind], timeout: Duration) -> Result<(), ErrorKind> {
         let mut errors = errors.iter();
         let attempt = || {
             std::future::ready(match errors.next() {
@@ -60,16 +61,16 @@ mod tests {
                 None => Ok(()),
             })
         };
-        retry_until(Instant::now() + timeout, attempt).await.map_err(|failure| failure.reason())
+        retry_until(Instant::now() + timeout, attempt).await.map_err(|failure| failure.kind())
     }
 
     #[tokio::test]
     async fn only_transient_errors_are_retried_and_only_until_the_deadline() {
         let hour = Duration::from_hours(1);
-        let transient = [Reason::NoLeader, Reason::OutcomeUnknown, Reason::Backpressure];
+        let transient = [Reason::NoLeader, Reason::OutcomeUnknown, Reason::Backpressure].map(ErrorKind::from);
         assert_eq!(outcome_after(&transient, hour).await, Ok(()));
-        assert_eq!(outcome_after(&transient, Duration::ZERO).await, Err(Reason::NoLeader));
-        for reason in [Reason::UnknownQueue, Reason::Stopping] {
+        assert_eq!(outcome_after(&transient, Duration::ZERO).await, Err(Reason::NoLeader.into()));
+        for reason in [Reason::NotFound.of(Resource::Queue), Reason::Interrupted.of(Resource::Member)] {
             assert_eq!(outcome_after(&[reason], hour).await, Err(reason));
         }
     }

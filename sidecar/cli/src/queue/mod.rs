@@ -12,7 +12,7 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use std::time::Duration;
-use synod_client::{Consistency, OnDeadLetter, Query, Queue, QueueOptions, RequestError, Selection};
+use synod_client::{Consistency, OnDeadLetter, Query, Queue, QueueOptions, RequestError};
 
 /// Work queues. Each entry that matches a queue's filter is a job, which is delivered at least once to one of its workers. The
 /// log is not trimmed past an unfinished job or a dead letter.
@@ -179,12 +179,6 @@ pub(super) struct DeadLetters {
     all: bool,
 }
 
-impl DeadLetters {
-    fn selection(&self) -> Selection {
-        if self.all { Selection::All } else { Selection::Indexes(self.indexes.clone()) }
-    }
-}
-
 impl Target {
     async fn call<T>(
         &self,
@@ -240,7 +234,7 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
         ),
         Command::Retry(jobs::Indexes { target, indexes }) => target.print_count(
             "retried",
-            target.call(async |queue| queue.retry_now(&indexes).await).await?,
+            target.call(async |queue| queue.retry(&indexes).await).await?,
             "job",
         ),
         Command::Work(options) => work::run(options).await,
@@ -250,11 +244,29 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
                 .map_err(|error| member.explain(error))
         }
         Command::Requeue(letters) => {
-            let count = letters.target.call(async |queue| queue.requeue(letters.selection()).await).await?;
+            let count = letters
+                .target
+                .call(async |queue| {
+                    if letters.all {
+                        queue.retry_all_dead().await
+                    } else {
+                        queue.retry(&letters.indexes).await
+                    }
+                })
+                .await?;
             letters.target.print_count("requeued", count, "dead letter")
         }
         Command::Discard(letters) => {
-            let count = letters.target.call(async |queue| queue.discard(letters.selection()).await).await?;
+            let count = letters
+                .target
+                .call(async |queue| {
+                    if letters.all {
+                        queue.cancel_all_dead().await
+                    } else {
+                        queue.cancel(&letters.indexes).await
+                    }
+                })
+                .await?;
             letters.target.print_count("discarded", count, "dead letter")
         }
     }

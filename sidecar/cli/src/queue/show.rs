@@ -12,7 +12,7 @@ use humantime::format_duration;
 use serde_json::{Value, json};
 use std::time::Duration;
 use synod_api::entry_json::format_time;
-use synod_client::{DeadLetter, Query, QueryItem, Queue, QueueStatus};
+use synod_client::{JobInfo, Query, QueryItem, Queue, QueueStatus};
 
 fn queue_json(queue: &QueueStatus) -> Value {
     let item = |item: &QueryItem| {
@@ -45,8 +45,8 @@ fn queue_json(queue: &QueueStatus) -> Value {
         "retrying": queue.retrying,
         "estimated": queue.estimated,
         "outcomes_from": queue.outcomes_from,
-        "rows": queue.rows,
-        "row_limit": queue.row_limit,
+        "rows": queue.records,
+        "row_limit": queue.record_limit,
         "max_per_group": queue.max_per_group,
         "dead_letter_type": queue.dead_letter_type,
         "delayed": queue.retrying,
@@ -153,7 +153,7 @@ pub(super) fn one(queue: &QueueStatus, output: Format) -> anyhow::Result<()> {
         ("done", Some(queue.acknowledged.to_string())),
         ("cancelled", Some(queue.cancelled.to_string())),
         ("dead letters", Some(format!("{} of at most {}", queue.dead_letters, queue.max_dead_letters))),
-        ("rows", Some(format!("{} of at most {}", queue.rows, queue.row_limit))),
+        ("rows", Some(format!("{} of at most {}", queue.records, queue.record_limit))),
         ("outcomes from", Some(format!("entry {}", queue.outcomes_from))),
         ("stalled", queue.stalled.clone()),
     ];
@@ -171,8 +171,9 @@ pub(super) fn print_fields<'a>(
 
 /// Prints a line for each dead letter: index, attempts, error and payload, or an object.
 pub(super) async fn dead_letters(queue: &Queue, output: Format) -> anyhow::Result<()> {
-    let (mut letters, mut is_empty) = (queue.dead_letters(), true);
-    while let Some(DeadLetter { entry, attempts, error, .. }) = letters.try_next().await? {
+    let (mut letters, mut is_empty) = (queue.jobs(Some(synod_client::JobState::Dead)), true);
+    while let Some(JobInfo { entry, attempts, error, .. }) = letters.try_next().await? {
+        let error = error.unwrap_or_default();
         is_empty = false;
         match output {
             Format::Json => {

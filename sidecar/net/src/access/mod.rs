@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use synod_log::Time;
 use synod_log::grants::Share;
-use synod_proto::v1::{Failure, Reason};
+use synod_proto::v1::{Failure, Reason, Resource};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -138,7 +138,7 @@ impl Access {
     /// Verifies a bearer token.
     ///
     /// # Errors
-    /// `UNAUTHENTICATED`, or `KEYS_UNAVAILABLE` if the token may be signed by a key that this member has not fetched yet.
+    /// `UNAUTHENTICATED`, or `UNAVAILABLE/TOKEN` if the token may be signed by a key that this member has not fetched yet.
     pub async fn authenticate(
         &self,
         token: Option<&[u8]>,
@@ -162,7 +162,7 @@ impl Access {
     /// The client that a credential identifies now.
     ///
     /// # Errors
-    /// `TOKEN_EXPIRED`, or `PERMISSION_DENIED` if it has no grant.
+    /// `INTERRUPTED/TOKEN`, or `PERMISSION_DENIED` if it has no grant.
     pub fn principal(self: &Arc<Self>, credential: Arc<Credential>) -> Result<Principal, Box<Failure>> {
         let grant = self.current_grant(&credential)?;
         let share = Share { grant: Arc::new(grant.name.clone()), percent: grant.quota.rows_percent() };
@@ -187,7 +187,7 @@ impl Access {
 
     /// Counts and logs a denial. Its message names the client, if that is known; it never contains the token.
     pub fn record_denial(&self, actor: &Actor, request: &str, failure: &Failure) {
-        let (grant, reason) = (actor.grant.clone().unwrap_or_default(), failure.reason().word());
+        let (grant, reason) = (actor.grant.clone().unwrap_or_default(), failure.kind().word());
         self.metrics.denials.get_or_create(&[("grant", grant), ("reason", reason.to_owned())]).inc();
         actor.record(Event::Denial, request, reason, &failure.message);
     }
@@ -311,7 +311,7 @@ impl AccessSource {
 /// The retryable error that ends requests when their token expires.
 pub fn token_expired() -> Failure {
     Failure::new(
-        Reason::TokenExpired,
+        Reason::Interrupted.of(Resource::Token),
         "the token of this request or connection expires: retry with a current one",
     )
 }
@@ -345,7 +345,8 @@ impl Principal {
             }
             // What a stream may see was decided at its start. Clients resume it after this error.
             _ if !Arc::ptr_eq(&grant, &self.grant) && !has_same_scope(&grant, &self.grant) => {
-                Err(Failure::new(Reason::TokenExpired, "the grant has changed: retry").into())
+                Err(Failure::new(Reason::Interrupted.of(Resource::Token), "the grant has changed: retry")
+                    .into())
             }
             _ => Ok(()),
         }

@@ -10,7 +10,7 @@ use ring::signature::{self as ring_signature, RsaPublicKeyComponents, UnparsedPu
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use synod_proto::v1::{Failure, Reason};
+use synod_proto::v1::{Failure, Reason, Resource};
 
 /// Largest token, in bytes.
 const MAX_TOKEN_BYTES: usize = 8 << 10;
@@ -57,7 +57,8 @@ pub(super) async fn verify<'a>(
             Err(failure) => failures.push(failure),
         }
     }
-    let failure = failures.into_iter().max_by_key(|failure| failure.reason() == Reason::KeysUnavailable);
+    let failure =
+        failures.into_iter().max_by_key(|failure| failure.kind() == Reason::Unavailable.of(Resource::Token));
     Err(failure.unwrap_or_else(|| {
         let iss: String = iss.chars().take(200).collect();
         unauthenticated(format!(
@@ -73,7 +74,7 @@ async fn find_key(keys: &Arc<KeySet>, id: Option<&str>) -> Result<Jwk, Box<Failu
         false => {
             let message =
                 "the token's signing key is unknown: retry when this member has fetched its issuer's keys again";
-            Failure::new(Reason::KeysUnavailable, message).retry_after(KEYS_RETRY_HINT).into()
+            Failure::new(Reason::Unavailable.of(Resource::Token), message).retry_after(KEYS_RETRY_HINT).into()
         }
     })
 }

@@ -44,8 +44,8 @@ pub(super) fn request_shape(path: &str) -> &'static Shape {
         Some("AppendStream") => &STREAMED_APPEND,
         Some("Append") => &APPEND,
         Some("Read" | "Subscribe") => &READ,
-        Some("Create" | "Update") => &CREATE_QUEUE,
-        Some("Put") => &PUT_SCHEDULE,
+        Some("CreateQueue" | "UpdateQueue") => &CREATE_QUEUE,
+        Some("PutSchedule") => &PUT_SCHEDULE,
         _ => &ANY,
     }
 }

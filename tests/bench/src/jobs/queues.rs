@@ -125,7 +125,7 @@ async fn run_beside(options: &Options, entry: impl Fn(u64) -> NewEntry) -> anyho
         start(options, QueueOptions { order_by: Some("customer:".into()), ..QueueOptions::default() })
             .await?;
     subject.fill(1, |_| job().tag("customer:down")).await?;
-    queue.retry(&queue.claim(1, DAY).await?, Some(DAY), "unreachable").await?;
+    queue.fail(&queue.claim(1, DAY).await?, Some(DAY), "unreachable").await?;
     subject.fill(options.waiting, |number| entry(number).tag("customer:down")).await?;
     subject.fill(1, |_| job()).await?;
     let (began, jobs) = (Instant::now(), queue.claim(100, 120 * SECOND).await?);

@@ -10,7 +10,7 @@ use happenstance_core::{
 use std::io::Error;
 use std::sync::LazyLock;
 use std::time::UNIX_EPOCH;
-use synod_client::{AppendOptions, Client, Condition, Consistency, Entry, NewEntry, Reason};
+use synod_client::{AppendOptions, Client, Condition, Consistency, Entry, NewEntry, Reason, Resource};
 use tokio::runtime::Runtime;
 
 /// Metadata is stored as a header in hexadecimal, and a header has at most 1 KiB.
@@ -157,7 +157,9 @@ impl SendEventStore for Store {
             Err(synod_client::AppendError::ConditionFailed { conflict }) => {
                 Err(ConditionViolated::at(position(conflict).map_err(AppendError::Store)?).into())
             }
-            Err(synod_client::AppendError::NotAppended(error)) if error.reason == Reason::EmptyRequest => {
+            Err(synod_client::AppendError::NotAppended(error))
+                if error.kind() == Reason::Invalid.of(Resource::Entry) =>
+            {
                 Err(AppendError::NoEvents)
             }
             Err(synod_client::AppendError::NotAppended(error)) => {

@@ -40,7 +40,7 @@ func (s *Server) connect(socket string) {
 func (s *Server) retry(ctx context.Context, method string, request func() error) error {
 	for {
 		err := request()
-		if err == nil || isConflict(err) || reason(err) == synodpb.Reason_REASON_UNKNOWN_CONSUMER {
+		if err == nil || isConflict(err) || reason(err) == synodpb.Reason_REASON_NOT_FOUND {
 			return err
 		}
 		if ctx.Err() == nil && !isTransient(err) {
@@ -58,7 +58,7 @@ func (s *Server) retry(ctx context.Context, method string, request func() error)
 func isTransient(err error) bool {
 	switch reason(err) {
 	case synodpb.Reason_REASON_NO_LEADER, synodpb.Reason_REASON_OUTCOME_UNKNOWN, synodpb.Reason_REASON_DEADLINE,
-		synodpb.Reason_REASON_STOPPING, synodpb.Reason_REASON_BEHIND, synodpb.Reason_REASON_NOT_ACTIVE:
+		synodpb.Reason_REASON_INTERRUPTED, synodpb.Reason_REASON_BEHIND, synodpb.Reason_REASON_NOT_ACTIVE:
 		return true
 	case synodpb.Reason_REASON_BACKPRESSURE:
 		// Even without load: a follower reports this for any forwarded append that its leader has declined to propose.
@@ -73,7 +73,7 @@ func isTransient(err error) bool {
 
 // isConflict reports whether an append was rejected because something that it had read has changed.
 func isConflict(err error) bool {
-	return reason(err) == synodpb.Reason_REASON_CONDITION_FAILED || reason(err) == synodpb.Reason_REASON_LOCK_LOST
+	return reason(err) == synodpb.Reason_REASON_CONDITION_FAILED || reason(err) == synodpb.Reason_REASON_LEASE_LOST
 }
 
 func reason(err error) synodpb.Reason {

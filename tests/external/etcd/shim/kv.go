@@ -55,15 +55,15 @@ func (s *Server) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.Comp
 	case r.Revision > current:
 		return nil, rpctypes.ErrGRPCFutureRev
 	case r.Revision > 0:
-		_, err = s.consumers.Register(ctx, &synodpb.RegisterConsumerRequest{Name: compactionConsumer, Index: new(indexOf(r.Revision))})
+		_, err = s.consumers.RegisterConsumer(ctx, &synodpb.RegisterConsumerRequest{Name: compactionConsumer, Index: new(indexOf(r.Revision))})
 	}
 	return &pb.CompactionResponse{Header: header(current)}, err
 }
 
 // compactedRevision is -1 before the first compaction, as in etcd.
 func (s *Server) compactedRevision(ctx context.Context) (int64, error) {
-	response, err := s.consumers.Get(ctx, &synodpb.GetConsumerRequest{Name: compactionConsumer})
-	if reason(err) == synodpb.Reason_REASON_UNKNOWN_CONSUMER {
+	response, err := s.consumers.GetConsumer(ctx, &synodpb.GetConsumerRequest{Name: compactionConsumer})
+	if reason(err) == synodpb.Reason_REASON_NOT_FOUND {
 		return -1, nil
 	}
 	return revisionOf(response.GetConsumer().GetIndex()), err

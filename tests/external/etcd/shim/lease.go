@@ -34,7 +34,7 @@ func (s *Server) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.L
 	}
 	id, seconds := rand.Int64(), max(r.TTL, minLeaseSeconds)
 	request := &synodpb.AcquireLockRequest{Name: leaseName(id), Holder: leaseHolder, Ttl: &durationpb.Duration{Seconds: seconds}}
-	response, err := s.locks.Acquire(ctx, request)
+	response, err := s.locks.AcquireLock(ctx, request)
 	if err != nil {
 		return nil, err
 	}
@@ -48,7 +48,7 @@ func (s *Server) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.L
 // LeaseRevoke releases the lock, so that no more keys can be attached, and then deletes the keys. Unlike etcd it accepts
 // an unknown lease: the previous request may have failed between the two steps.
 func (s *Server) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
-	if _, err := s.locks.Release(ctx, &synodpb.ReleaseLockRequest{Name: leaseName(r.ID), Holder: leaseHolder}); err != nil {
+	if _, err := s.locks.ReleaseLock(ctx, &synodpb.ReleaseLockRequest{Name: leaseName(r.ID), Holder: leaseHolder}); err != nil {
 		return nil, err
 	}
 	return transact(ctx, s, leaseName(r.ID), (*transaction).deleteLeasedKeys)
@@ -56,7 +56,7 @@ func (s *Server) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb
 
 // leaseToken is 0 if the lease has ended.
 func (s *Server) leaseToken(ctx context.Context, name string) (uint64, error) {
-	response, err := s.locks.Get(ctx, &synodpb.GetLockRequest{Name: name})
+	response, err := s.locks.GetLock(ctx, &synodpb.GetLockRequest{Name: name})
 	return response.GetLock().GetToken(), err
 }
 

@@ -100,56 +100,63 @@ const SESSION_ROWS: usize = 400;
 const FAILED_JOBS: u32 = 1_000;
 
 /// Lets the jobs of a new queue fail. A queue without rows does not reject requests, but stalls, which counts as a quota here.
-async fn fail_jobs(tenant: &Tenant, name: String, action: settle_request::Action) -> Result<(), Reason> {
+async fn fail_jobs(tenant: &Tenant, name: String, action: settle_request::Action) -> Result<(), ErrorKind> {
     let config = Some(QueueConfig { query: of_type(&name), ..Default::default() });
     tenant
-        .call::<()>("Queues/Create", CreateQueueRequest { name: name.clone(), config, after: None })
+        .call::<()>("Queues/CreateQueue", CreateQueueRequest { name: name.clone(), config, after: None })
         .await
         .unwrap();
     let entries = vec![NewEntry { r#type: name.clone(), ..Default::default() }; FAILED_JOBS as usize];
     tenant.append(AppendRequest { entries, ..Default::default() }).await.unwrap();
-    let claim = ClaimRequest { name: name.clone(), max: FAILED_JOBS, ..Default::default() };
+    let claim = ClaimRequest { queues: vec![name.clone()], max: FAILED_JOBS, ..Default::default() };
     let jobs = tenant.call::<ClaimResponse>("Queues/Claim", claim).await.unwrap().jobs;
     let receipts = Vec::from_iter(jobs.iter().map(|job| job.receipt.clone()));
     tenant
-        .call::<()>("Queues/Settle", SettleRequest { name: name.clone(), receipts, action: Some(action) })
+        .call::<()>("Queues/Settle", SettleRequest { queue: name.clone(), receipts, action: Some(action) })
         .await
         .unwrap();
     let status = tenant
-        .call::<GetQueueResponse>("Queues/Get", GetQueueRequest { name, consistency: None })
+        .call::<GetQueueResponse>("Queues/GetQueue", GetQueueRequest { name, consistency: None })
         .await
         .unwrap();
     let is_stalled = !status.queue.unwrap().stalled.is_empty();
     assert_eq!(is_stalled, jobs.len() < FAILED_JOBS as usize);
-    if is_stalled { Err(Reason::QuotaExceeded) } else { Ok(()) }
+    if is_stalled { Err(Reason::QuotaExceeded.into()) } else { Ok(()) }
 }
 
 impl Table {
     /// The number of requests that would fill it, and the reason with which it rejects one.
-    fn bound(self) -> (usize, Reason) {
+    fn bound(self) -> (usize, ErrorKind) {
         match self {
-            Table::Sessions => (SESSION_ROWS, Reason::TooManySessions),
-            Table::Consumers => (limits::CONSUMERS, Reason::TooManyConsumers),
-            Table::Queues => (limits::QUEUES, Reason::TooManyQueues),
+            Table::Sessions => (SESSION_ROWS, Reason::QuotaExceeded.of(Resource::Session)),
+            Table::Consumers => (limits::CONSUMERS, Reason::TooMany.of(Resource::Consumer)),
+            Table::Queues => (limits::QUEUES, Reason::TooMany.of(Resource::Queue)),
             Table::RetryingJobs | Table::DeadLetters => {
-                (2 * limits::QUEUE_RECORDS / FAILED_JOBS as usize, Reason::QuotaExceeded)
+                (2 * limits::QUEUE_RECORDS / FAILED_JOBS as usize, Reason::QuotaExceeded.into())
             }
-            Table::Locks => (limits::LOCK_RECORDS, Reason::TooManyLocks),
-            Table::Schedules => (limits::SCHEDULES, Reason::TooManySchedules),
-            Table::Checkpoints => (limits::CHECKPOINT_NAMES, Reason::TooManyCheckpoints),
-            Table::Deletions => (limits::TOMBSTONES as usize / limits::BATCH_ENTRIES, Reason::Invalid),
+            Table::Locks => (limits::LOCK_RECORDS, Reason::TooMany.of(Resource::Lock)),
+            Table::Schedules => (limits::SCHEDULES, Reason::TooMany.of(Resource::Schedule)),
+            Table::Checkpoints => (limits::CHECKPOINT_NAMES, Reason::TooMany.of(Resource::Checkpoint)),
+            Table::Deletions => (limits::TOMBSTONES as usize / limits::BATCH_ENTRIES, Reason::Invalid.into()),
         }
     }
 
     /// Sends a request that takes new rows.
-    async fn take_rows(self, secured: &SecuredCluster, tenant: &Tenant, number: usize) -> Result<(), Reason> {
+    async fn take_rows(
+        self,
+        secured: &SecuredCluster,
+        tenant: &Tenant,
+        number: usize,
+    ) -> Result<(), ErrorKind> {
         let name = tenant.own(&format!("{self:?}-{number}"));
         let outcome = match self {
             Table::Sessions => tenant.open_session().await.map(drop),
             Table::Consumers => tenant.register(&number.to_string()).await,
             Table::Queues => {
                 let config = Some(QueueConfig { query: of_type("job"), ..Default::default() });
-                tenant.call::<()>("Queues/Create", CreateQueueRequest { name, config, after: None }).await
+                tenant
+                    .call::<()>("Queues/CreateQueue", CreateQueueRequest { name, config, after: None })
+                    .await
             }
             Table::RetryingJobs => {
                 let snooze =
@@ -173,7 +180,7 @@ impl Table {
                 tenant.append(AppendRequest { entries, ..Default::default() }).await.map(drop)
             }
         };
-        outcome.map_err(|failure| failure.reason())
+        outcome.map_err(|failure| failure.kind())
     }
 }
 

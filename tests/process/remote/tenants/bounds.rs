@@ -53,7 +53,7 @@ async fn requests_without_entries_are_trimmed() {
         for max_attempts in 1..=20 {
             let config = Some(QueueConfig { query: query.clone(), max_attempts, ..QueueConfig::default() });
             let request = CreateQueueRequest { name: app.own("jobs"), config, after: Some(1) };
-            app.call::<()>("Queues/Create", request).await.unwrap();
+            app.call::<()>("Queues/CreateQueue", request).await.unwrap();
         }
         (lab.members()[0].status().await.trim_through > appended).then_some(()).ok_or(())
     })
@@ -133,12 +133,12 @@ async fn member_that_does_not_apply_takes_no_jobs_and_sends_clients_away() {
         }
     };
     assert_eq!(tokio::time::timeout(TIMEOUT, ended).await, Ok(Reason::Behind));
-    assert_eq!(reason(lab.tenant("app", (leader + 1) % 3).claim(1).await), Reason::Behind);
+    assert_eq!(reason(lab.tenant("app", (leader + 1) % 3).claim(1).await), Reason::Behind.into());
     let local = member.client().timeout(TIMEOUT / 60);
     assert!(local.queue("app/jobs").claim(1, Default::default()).await.is_err());
-    assert!(local.consumers().remove("app/view").await.is_err());
+    assert!(local.consumers().delete("app/view").await.is_err());
     assert_eq!(app.claim(1).await.unwrap()[0].attempt, 1);
-    app.call::<()>("Consumers/Get", GetConsumerRequest { name: app.own("view"), consistency: None })
+    app.call::<()>("Consumers/GetConsumer", GetConsumerRequest { name: app.own("view"), consistency: None })
         .await
         .unwrap();
 }
@@ -184,8 +184,9 @@ async fn consumer_and_queue_beyond_their_hold_are_compacted() {
             .await
             .map_err(to_failure)
     };
-    assert_eq!([reason(first.await), reason(app.claim(1).await)], [Reason::Compacted; 2]);
-    let listed: ListQueuesResponse = app.call("Queues/List", ListQueuesRequest::default()).await.unwrap();
+    assert_eq!([reason(first.await), reason(app.claim(1).await)], [Reason::Compacted.into(); 2]);
+    let listed: ListQueuesResponse =
+        app.call("Queues/ListQueues", ListQueuesRequest::default()).await.unwrap();
     assert!(listed.queues[0].stalled.contains("retention hold"), "{listed:?}");
 }
 
@@ -204,7 +205,7 @@ async fn rates_limit_their_own_grant_only() {
     bytes.append(append_of("", 1_000_000)).await.unwrap();
     let action = Some(settle_request::Action::Extend(Default::default()));
     bytes
-        .call::<()>("Queues/Settle", SettleRequest { name: bytes.own("jobs"), receipts, action })
+        .call::<()>("Queues/Settle", SettleRequest { queue: bytes.own("jobs"), receipts, action })
         .await
         .unwrap();
     let failure = bytes.append(append_of("", 1)).await.unwrap_err();
@@ -242,10 +243,11 @@ async fn duplicate_result_finishes_its_job_and_entries_keep_their_grant() {
         assert!(app.append(request.clone()).await.unwrap().duplicate);
         assert_eq!(
             reason(app.append(AppendRequest { entries: vec!["other".into()], ..request }).await),
-            Reason::KeyReused
+            Reason::Conflict.of(Resource::Key)
         );
     }
-    let listed: ListQueuesResponse = app.call("Queues/List", ListQueuesRequest::default()).await.unwrap();
+    let listed: ListQueuesResponse =
+        app.call("Queues/ListQueues", ListQueuesRequest::default()).await.unwrap();
     assert_eq!((listed.queues[0].acknowledged, listed.queues[0].backlog), (2, 0));
     let member = &mut lab.secured.cluster.members[0];
     member.client().append("local").await.unwrap();
@@ -266,7 +268,7 @@ async fn one_grant_takes_neither_a_table_nor_the_last_space() {
     let (greedy, app, member) = (lab.tenant("greedy", 0), lab.tenant("app", 0), &lab.members()[0]);
     let session = greedy.open_session().await.unwrap();
     while greedy.open_session().await.is_ok() {}
-    assert_eq!(reason(greedy.open_session().await), Reason::TooManySessions);
+    assert_eq!(reason(greedy.open_session().await), Reason::QuotaExceeded.of(Resource::Session));
     app.open_session().await.unwrap();
 
     let tags = (0..60).map(|tag| format!("{tag:-<255}")).collect();
@@ -274,7 +276,10 @@ async fn one_grant_takes_neither_a_table_nor_the_last_space() {
     let update = async |tenant: &Tenant, max_attempts| {
         let config = Some(QueueConfig { query: query.clone(), max_attempts, ..QueueConfig::default() });
         tenant
-            .call::<()>("Queues/Create", CreateQueueRequest { name: tenant.own("jobs"), config, after: None })
+            .call::<()>(
+                "Queues/CreateQueue",
+                CreateQueueRequest { name: tenant.own("jobs"), config, after: None },
+            )
             .await
     };
     update(&greedy, 1).await.unwrap();
@@ -304,7 +309,7 @@ async fn one_grant_takes_neither_a_table_nor_the_last_space() {
         updates += 1;
         assert!(u64::from(updates) * (15 << 10) < RESERVE / 8, "the budget does not end");
     }
-    assert_eq!(reason(update(&greedy, 4).await), Reason::DiskFull);
+    assert_eq!(reason(update(&greedy, 4).await), Reason::DiskFull.into());
     update(&app, 2).await.unwrap();
 }
 
@@ -324,12 +329,15 @@ async fn consumer_that_a_rule_has_passed_is_compacted_until_a_seek() {
             .map_err(to_failure)
     };
     let failure = until("the entry expires", || async { subscribe().await.err().ok_or(()) }).await;
-    let advance =
-        app.call::<()>("Consumers/Advance", AdvanceConsumerRequest { name: app.own("view"), index: 1 }).await;
+    let advance = app
+        .call::<()>("Consumers/AdvanceConsumer", AdvanceConsumerRequest { name: app.own("view"), index: 1 })
+        .await;
     for failure in [failure, advance.unwrap_err()] {
         assert!(failure.reason() == Reason::Compacted && failure.message.contains("rebuild"), "{failure:?}");
     }
-    app.call::<()>("Consumers/Seek", SeekConsumerRequest { name: app.own("view"), index: 1 }).await.unwrap();
+    app.call::<()>("Consumers/SeekConsumer", SeekConsumerRequest { name: app.own("view"), index: Some(1) })
+        .await
+        .unwrap();
     subscribe().await.unwrap();
 }
 

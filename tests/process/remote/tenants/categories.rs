@@ -95,7 +95,7 @@ async fn other_categories_are_neither_shown_nor_changed() {
         shop.call("Log/ListStreams", list("")).await,
         shop.call("Log/ListStreams", list("salary")).await,
         shop.call("Log/ListTypes", ListTypesRequest::default()).await,
-        shop.call("Queues/Create", queue(of_type("job"), "salary:")).await,
+        shop.call("Queues/CreateQueue", queue(of_type("job"), "salary:")).await,
         shop.call("Log/Append", tagged(&[])).await,
         shop.call("Log/Append", tombstone("salary:1")).await,
         other.call("Log/Append", tombstone("order:1")).await,
@@ -107,7 +107,7 @@ async fn other_categories_are_neither_shown_nor_changed() {
         outcomes.push(shop.call("Log/Read", read(of_tags(tags))).await);
         outcomes.push(shop.call("Log/Append", tagged(tags)).await);
         outcomes.push(shop.call("Log/Append", unless(of_tags(tags), 0)).await);
-        outcomes.push(shop.call("Queues/Create", queue(of_tags(tags), "")).await);
+        outcomes.push(shop.call("Queues/CreateQueue", queue(of_tags(tags), "")).await);
     }
     for (number, outcome) in outcomes.into_iter().enumerate() {
         assert_eq!(
@@ -153,8 +153,8 @@ async fn every_grant_can_use_up_a_sequence_number() {
             identity: identity(1),
             ..AppendRequest::default()
         };
-        assert_eq!(reason(shop.append(empty(5)).await), Reason::PermissionDenied);
-        assert_eq!(reason(shop.append(empty(u64::MAX)).await), Reason::BeyondTail);
+        assert_eq!(reason(shop.append(empty(5)).await), Reason::PermissionDenied.into());
+        assert_eq!(reason(shop.append(empty(u64::MAX)).await), Reason::BeyondTail.into());
         let next = AppendRequest { identity: identity(2), ..tagged(&["order:1"]) };
         assert_eq!(shop.append(next).await.unwrap().last_index, 6);
     }
@@ -167,7 +167,7 @@ async fn new_limit_applies_to_subscriptions_and_queues_that_exist() {
     let mut entries = shop.subscribe(Start::Now(Now {})).await.unwrap();
     entries.message().await.unwrap();
     secured.set_grants(&[limited(&["order"])]).await;
-    assert_eq!(stream_failure(&mut entries).await.reason(), Reason::TokenExpired);
+    assert_eq!(stream_failure(&mut entries).await.kind(), Reason::Interrupted.of(Resource::Token));
 
     let (name, shop) = (shop.own("jobs"), Tenant { channel: secured.channel(), ..shop });
     assert_only_orders(shop.claim(9).await.unwrap().into_iter().filter_map(|job| job.entry));
@@ -176,16 +176,23 @@ async fn new_limit_applies_to_subscriptions_and_queues_that_exist() {
     let shop = Tenant { channel: secured.channel(), ..shop };
     for outcome in [
         shop.claim(1).await.map(drop),
-        shop.call("Queues/Get", GetQueueRequest { name: name.clone(), consistency: None }).await,
-        shop.call("Queues/ListDeadLetters", ListDeadLettersRequest { name, ..Default::default() }).await,
+        shop.call("Queues/GetQueue", GetQueueRequest { name: name.clone(), consistency: None }).await,
+        shop.call(
+            "Queues/ListJobs",
+            ListJobsRequest { queue: name, state: JobState::Dead.into(), ..Default::default() },
+        )
+        .await,
     ] {
-        assert_eq!(reason(outcome), Reason::PermissionDenied);
+        assert_eq!(reason(outcome), Reason::PermissionDenied.into());
     }
     assert_eq!(
-        shop.call::<ListQueuesResponse>("Queues/List", ListQueuesRequest::default()).await.unwrap().queues,
+        shop.call::<ListQueuesResponse>("Queues/ListQueues", ListQueuesRequest::default())
+            .await
+            .unwrap()
+            .queues,
         []
     );
-    assert_eq!(reason(shop.subscribe(Start::From(1)).await), Reason::PermissionDenied);
+    assert_eq!(reason(shop.subscribe(Start::From(1)).await), Reason::PermissionDenied.into());
 }
 
 #[tokio::test]
@@ -203,12 +210,12 @@ async fn stream_is_deleted_on_a_full_disk() {
     let mixed = [tombstone("order:1").entries, tagged(&["order:1"]).entries].concat();
     assert_eq!(
         reason(shop.append(AppendRequest { entries: mixed, ..Default::default() }).await),
-        Reason::DiskFull
+        Reason::DiskFull.into()
     );
 }
 
 pub(super) async fn claim_indexes(tenant: &Tenant, max: u32) -> Vec<u64> {
-    let request = ClaimRequest { name: tenant.own("jobs"), max, ..Default::default() };
+    let request = ClaimRequest { queues: vec![tenant.own("jobs")], max, ..Default::default() };
     let jobs = tenant.call::<ClaimResponse>("Queues/Claim", request).await.unwrap().jobs;
     jobs.into_iter().map(|job| job.entry.unwrap().index).collect()
 }
@@ -227,7 +234,7 @@ async fn queue_follows_the_categories_of_its_grant() {
             lease: Some(synod_proto::duration(TIMEOUT * 60)),
             ..Default::default()
         });
-        shop.call::<()>("Queues/Create", CreateQueueRequest { name: name.clone(), config, after: None })
+        shop.call::<()>("Queues/CreateQueue", CreateQueueRequest { name: name.clone(), config, after: None })
             .await
             .unwrap();
         shop
@@ -243,9 +250,9 @@ async fn queue_follows_the_categories_of_its_grant() {
     // The queue has taken job 7, which must be neither shown nor lost.
     let shop = restart_with(&["order"]).await;
     assert_eq!(claim_indexes(&shop, 9).await, [8]);
-    let list = ListDeadLettersRequest { name: name.clone(), ..Default::default() };
-    let listed: ListDeadLettersResponse = shop.call("Queues/ListDeadLetters", list).await.unwrap();
-    assert_eq!(listed.dead_letters, []);
+    let list = ListJobsRequest { queue: name.clone(), state: JobState::Dead.into(), ..Default::default() };
+    let listed: ListJobsResponse = shop.call("Queues/ListJobs", list).await.unwrap();
+    assert_eq!(listed.jobs, []);
 
     // Without the grant, the query would match the entries of every tenant.
     secured.set_grants(&[]).await;
@@ -253,8 +260,8 @@ async fn queue_follows_the_categories_of_its_grant() {
     assert!(error.to_string().contains("restore the grant"), "{error}");
 
     let shop = restart_with(&["order", "refund"]).await;
-    let all = DeadLettersRequest { name: name.clone(), indexes: Vec::new(), all: true };
-    shop.call::<()>("Queues/Requeue", all).await.unwrap();
+    let all = RetryJobsRequest { queue: name.clone(), indexes: Vec::new(), all_dead: true };
+    shop.call::<()>("Queues/RetryJobs", all).await.unwrap();
     assert_eq!(claim_indexes(&shop, 9).await, [7]);
 }
 
@@ -265,7 +272,7 @@ async fn wider_queue_of_another_owner_delivers_nothing() {
     Tenant { channel: socket, ..shop.clone() }.create_queue(None).await.unwrap();
     assert_eq!(
         [reason(shop.create_queue(None).await), reason(shop.claim(1).await)],
-        [Reason::PermissionDenied; 2]
+        [Reason::PermissionDenied.into(); 2]
     );
 }
 

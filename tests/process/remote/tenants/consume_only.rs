@@ -8,8 +8,14 @@ use synod_client::machine::{ApplyError, Machine, Replica};
 async fn cancel_first_entry(tenant: &Tenant) {
     let name = || tenant.own("jobs");
     tenant.create_queue(Some(0)).await.unwrap();
-    tenant.call::<()>("Queues/Cancel", JobsRequest { name: name(), indexes: vec![1] }).await.unwrap();
-    tenant.call::<()>("Queues/Delete", DeleteQueueRequest { name: name() }).await.unwrap();
+    tenant
+        .call::<()>(
+            "Queues/CancelJobs",
+            CancelJobsRequest { queue: name(), indexes: vec![1], all_dead: false },
+        )
+        .await
+        .unwrap();
+    tenant.call::<()>("Queues/DeleteQueue", DeleteQueueRequest { name: name() }).await.unwrap();
 }
 
 fn indexes(entries: &[Entry]) -> Vec<(u64, bool)> {
@@ -54,8 +60,8 @@ async fn system_entries_cannot_be_forged_and_reach_only_readers_that_ask() {
             ..Default::default()
         };
         let schedule = PutScheduleRequest { name: app.own("forged"), config: Some(config) };
-        assert_eq!(reason(app.call::<()>("Schedules/Put", schedule).await), Reason::Invalid);
-        assert_eq!(reason(app.append(forged).await), Reason::Invalid);
+        assert_eq!(reason(app.call::<()>("Schedules/PutSchedule", schedule).await), Reason::Invalid.into());
+        assert_eq!(reason(app.append(forged).await), Reason::Invalid.into());
     }
 }
 

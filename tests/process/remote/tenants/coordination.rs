@@ -25,29 +25,29 @@ async fn grant_reaches_only_its_own_and_ticks_end_with_it() {
     let denied = [
         b.acquire(name()).await.map(drop),
         b.release(name()).await,
-        b.call("Locks/Renew", RenewLockRequest { name: name(), token }).await,
-        b.call("Locks/Get", GetLockRequest { name: name(), consistency: None }).await,
-        b.call("Locks/Watch", WatchLockRequest { name: name() }).await,
+        b.call("Locks/RenewLock", RenewLockRequest { name: name(), token }).await,
+        b.call("Locks/GetLock", GetLockRequest { name: name(), consistency: None }).await,
+        b.call("Locks/WatchLock", WatchLockRequest { name: name() }).await,
         b.call(
             "Log/Append",
             AppendRequest { entries, lock: Some(LockToken { name: name(), token }), ..Default::default() },
         )
         .await,
-        b.call("Locks/WatchPrefix", WatchLockPrefixRequest { prefix: "a/".into() }).await,
-        b.call("Locks/List", ListLocksRequest { prefix: "a/".into(), ..Default::default() }).await,
+        b.call("Locks/WatchLocks", WatchLocksRequest { prefix: "a/".into() }).await,
+        b.call("Locks/ListLocks", ListLocksRequest { prefix: "a/".into(), ..Default::default() }).await,
         b.put_schedule(name(), EACH_SECOND, "b:1").await,
         b.put_schedule(b.own("x"), EACH_SECOND, "a:1").await,
-        b.call("Schedules/Get", GetScheduleRequest { name: name(), consistency: None }).await,
-        b.call("Schedules/Delete", DeleteScheduleRequest { name: name() }).await,
+        b.call("Schedules/GetSchedule", GetScheduleRequest { name: name(), consistency: None }).await,
+        b.call("Schedules/DeleteSchedule", DeleteScheduleRequest { name: name() }).await,
         b.call("Tables/Get", get("a")).await,
         b.call("Tables/List", ListRowsRequest { table: "a".into(), ..Default::default() }).await,
         b.call("Tables/Watch", WatchTableRequest { table: "a".into(), after: Some(0), ..Default::default() })
             .await,
     ];
-    assert_eq!(denied.map(reason), [Reason::PermissionDenied; 15]);
+    assert_eq!(denied.map(reason), [Reason::PermissionDenied.into(); 15]);
     b.call::<()>("Tables/Get", get("b")).await.unwrap();
-    assert_eq!(b.call::<ListLocksResponse>("Locks/List", ()).await.unwrap().locks, []);
-    assert_eq!(b.call::<ListSchedulesResponse>("Schedules/List", ()).await.unwrap().schedules, []);
+    assert_eq!(b.call::<ListLocksResponse>("Locks/ListLocks", ()).await.unwrap().locks, []);
+    assert_eq!(b.call::<ListSchedulesResponse>("Schedules/ListSchedules", ()).await.unwrap().schedules, []);
     await_tick(&local, &name()).await;
     assert_eq!(local.stream("a:1").load().await.unwrap().0[0].grant.as_deref(), Some("a"));
 
@@ -76,8 +76,8 @@ async fn full_disk_keeps_locks_and_rows_and_delays_ticks() {
     let filler = crate::common::mounts::Filler::new(&lab.members()[0].data_dir, RESERVE * 3 / 4);
     await_metric(&lab.members()[0], "synod_schedule_overdue_seconds", |overdue| overdue >= 2).await;
 
-    assert_eq!(reason(a.put_schedule(a.own("y"), EACH_SECOND, "ticks").await), Reason::DiskFull);
-    a.call::<()>("Locks/Renew", RenewLockRequest { name: a.own("x"), token }).await.unwrap();
+    assert_eq!(reason(a.put_schedule(a.own("y"), EACH_SECOND, "ticks").await), Reason::DiskFull.into());
+    a.call::<()>("Locks/RenewLock", RenewLockRequest { name: a.own("x"), token }).await.unwrap();
     a.release(a.own("x")).await.unwrap();
     assert!(a.acquire(a.own("x")).await.unwrap() > token);
     assert!(table.put("k", "w", version).await.unwrap_err().to_string().contains("DISK_FULL"));
@@ -98,7 +98,7 @@ async fn declared_schedule_outlives_the_grant_that_put_it_first() {
     let config =
         ScheduleConfig { cron: EACH_SECOND.into(), entry: Some(NewEntry::default()), ..Default::default() };
     let put = PutScheduleRequest { name: a.own("x"), config: Some(config) };
-    a.call::<()>("Schedules/Put", put.clone()).await.unwrap();
+    a.call::<()>("Schedules/PutSchedule", put.clone()).await.unwrap();
     let cluster_id = lab.secured.cluster.cluster_id.as_bytes().to_vec().into();
     let mut admin =
         AdminClient::new(synod_client::wire::channel(&member.data_dir.join("admin.sock")).unwrap());
@@ -118,10 +118,10 @@ async fn watch_of_all_locks_and_further_conditions_reveal_no_other_grant() {
     let lab = Lab::start(1, &[grant("a", &ALLOW), limited]).await;
     let (a, b) = (lab.tenant("a", 0), lab.tenant("b", 0));
     a.acquire(a.own("before")).await.unwrap();
-    let mut request = tonic::Request::new(WatchLockPrefixRequest::default());
+    let mut request = tonic::Request::new(WatchLocksRequest::default());
     request.metadata_mut().insert("authorization", format!("Bearer {}", b.token).parse().unwrap());
     let mut watch =
-        locks_client::LocksClient::new(b.channel.clone()).watch_prefix(request).await.unwrap().into_inner();
+        locks_client::LocksClient::new(b.channel.clone()).watch_locks(request).await.unwrap().into_inner();
     let mut changes = watch.message().await.unwrap().unwrap().changes;
     a.release(a.own("before")).await.unwrap();
     a.acquire(a.own("after")).await.unwrap();
@@ -138,5 +138,5 @@ async fn watch_of_all_locks_and_further_conditions_reveal_no_other_grant() {
     let entries = vec![NewEntry { tags: vec!["b:1".into()], ..NewEntry::default() }];
     let probe =
         AppendRequest { entries, conditions: vec![absent("b:1"), absent("a:1")], ..Default::default() };
-    assert_eq!(reason(b.call::<()>("Log/Append", probe).await), Reason::PermissionDenied);
+    assert_eq!(reason(b.call::<()>("Log/Append", probe).await), Reason::PermissionDenied.into());
 }

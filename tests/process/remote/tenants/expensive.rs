@@ -20,17 +20,17 @@ async fn start() -> (Lab, Tenant, Tenant) {
 async fn cron_expressions_without_a_tick_stop_no_other_tenant() {
     let (_lab, good, hostile) = start().await;
     // A connection may send only a few requests until it is authenticated.
-    hostile.call::<()>("Schedules/List", ()).await.unwrap();
+    hostile.call::<()>("Schedules/ListSchedules", ()).await.unwrap();
     // Days that never come, and only the hour that spring skips.
     for cron in ["0 0 31 * +1#1", "0 0 LW * +0", "* * 2 * 3 0L"] {
         let (time_zone, entry) = ("Europe/Berlin".to_owned(), Some(NewEntry::default()));
         let config = Some(ScheduleConfig { cron: cron.into(), time_zone, entry, ..Default::default() });
         let put = PutScheduleRequest { name: hostile.own("never"), config };
-        let flood = join_all((0..100).map(|_| hostile.call::<()>("Schedules/Put", put.clone())));
+        let flood = join_all((0..100).map(|_| hostile.call::<()>("Schedules/PutSchedule", put.clone())));
         let (outcomes, round) = tokio::join!(flood, work(&good));
         round.unwrap();
         for outcome in outcomes {
-            assert_eq!(reason(outcome), Reason::Invalid, "{cron}");
+            assert_eq!(reason(outcome), Reason::Invalid.into(), "{cron}");
         }
     }
 }
@@ -113,10 +113,13 @@ async fn costly_query_gets_all_matches_in_short_pages() {
         ..QueueConfig::default()
     });
     hostile
-        .call::<()>("Queues/Create", CreateQueueRequest { name: hostile.own("jobs"), config, after: None })
+        .call::<()>(
+            "Queues/CreateQueue",
+            CreateQueueRequest { name: hostile.own("jobs"), config, after: None },
+        )
         .await
         .unwrap();
-    let list = ListJobsRequest { name: hostile.own("jobs"), ..ListJobsRequest::default() };
+    let list = ListJobsRequest { queue: hostile.own("jobs"), ..ListJobsRequest::default() };
     assert!(hostile.call::<ListJobsResponse>("Queues/ListJobs", list).await.unwrap().jobs.len() <= 20);
     let mut claimed = Vec::new();
     while claimed.len() < ENTRIES as usize {
@@ -135,7 +138,7 @@ async fn rejected_appends_count_against_the_rate() {
     limited["quota"] = serde_json::json!({"requestsPerSecond": 1});
     let lab = Lab::start(1, &[limited]).await;
     let (hostile, invalid) = (lab.tenant("t", 0), append_of("\n", 1));
-    assert_eq!(reason(hostile.append(invalid.clone()).await), Reason::Invalid);
+    assert_eq!(reason(hostile.append(invalid.clone()).await), Reason::Invalid.into());
     let outcomes = join_all((0..100).map(|_| hostile.append(invalid.clone()))).await;
-    assert!(outcomes.into_iter().map(reason).any(|reason| reason == Reason::QuotaExceeded));
+    assert!(outcomes.into_iter().map(reason).any(|reason| reason == Reason::QuotaExceeded.into()));
 }

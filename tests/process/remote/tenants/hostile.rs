@@ -55,8 +55,8 @@ pub(super) async fn work(good: &Tenant) -> Outcome<()> {
     let results = [
         round.await,
         good.release(good.own("lock")).await,
-        good.call("Queues/Delete", DeleteQueueRequest { name: good.own("jobs") }).await,
-        good.call("Consumers/Remove", RemoveConsumerRequest { name: good.own("view") }).await,
+        good.call("Queues/DeleteQueue", DeleteQueueRequest { name: good.own("jobs") }).await,
+        good.call("Consumers/DeleteConsumer", DeleteConsumerRequest { name: good.own("view") }).await,
         good.call("Log/CloseSession", CloseSessionRequest { session }).await,
     ];
     results.into_iter().collect()
@@ -114,13 +114,16 @@ impl Attack {
         has.receipts =
             worker.claim(VARIANTS as u32).await.unwrap().into_iter().map(|job| job.receipt).collect();
         self.good
-            .call::<()>("Queues/Delete", DeleteQueueRequest { name: self.good.own("jobs") })
+            .call::<()>("Queues/DeleteQueue", DeleteQueueRequest { name: self.good.own("jobs") })
             .await
             .unwrap();
         has.session = tenant.open_session().await.unwrap_or(1);
         has.token = tenant.acquire(tenant.own("jobs")).await.unwrap_or(1);
-        for path in ["/synod.v1.Consumers/Register", "/synod.v1.Checkpoints/Save", "/synod.v1.Schedules/Put"]
-        {
+        for path in [
+            "/synod.v1.Consumers/RegisterConsumer",
+            "/synod.v1.Checkpoints/SaveCheckpoint",
+            "/synod.v1.Schedules/PutSchedule",
+        ] {
             drop(self.send(tenant, path, self.api.request(path, Shape::Valid, 0, &has)).await);
         }
         has
@@ -239,7 +242,7 @@ impl Attack {
         let tenants = self.connect("all");
         let mut paths = self.allowed(&tenants[0]).await;
         // What it deletes, it cannot create again.
-        paths.sort_by_key(|path| ["Delete", "Remove", "Close"].iter().any(|verb| path.contains(verb)));
+        paths.sort_by_key(|path| ["Delete", "Close"].iter().any(|verb| path.contains(verb)));
         let has = self.equip(&tenants[0]).await;
         tenants[0].register("hold").await.unwrap();
         let (mut trim_points, mut stored) = (self.fill(&tenants).await, 0);

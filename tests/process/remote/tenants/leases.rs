@@ -22,7 +22,7 @@ async fn exhausted_rates_delay_no_renewal() {
 
     app.append(append_of("", 1_000)).await.unwrap();
     app.acquire(app.own("another")).await.unwrap();
-    let floods = ["Log/Tail", "Locks/Acquire", "Queues/Settle"]
+    let floods = ["Log/Tail", "Locks/AcquireLock", "Queues/Settle"]
         .map(|rpc| join_all((0..100).map(|_| app.call::<()>(rpc, ()))));
     for outcomes in join_all(floods).await {
         assert!(
@@ -36,15 +36,17 @@ async fn exhausted_rates_delay_no_renewal() {
     let before = throttled();
     let renew = RenewLockRequest { name: app.own("lock"), token };
     let action = Some(settle_request::Action::Extend(Default::default()));
-    app.call::<()>("Locks/Renew", renew.clone()).await.unwrap();
-    app.call::<()>("Queues/Settle", SettleRequest { name: app.own("jobs"), receipts, action }).await.unwrap();
-    app.call::<()>("Consumers/Advance", AdvanceConsumerRequest { name: app.own("view"), index })
+    app.call::<()>("Locks/RenewLock", renew.clone()).await.unwrap();
+    app.call::<()>("Queues/Settle", SettleRequest { queue: app.own("jobs"), receipts, action })
+        .await
+        .unwrap();
+    app.call::<()>("Consumers/AdvanceConsumer", AdvanceConsumerRequest { name: app.own("view"), index })
         .await
         .unwrap();
     assert_eq!(throttled(), before);
 
     // Renewals are limited too.
-    let renewals = join_all((0..20).map(|_| app.call::<()>("Locks/Renew", renew.clone()))).await;
+    let renewals = join_all((0..20).map(|_| app.call::<()>("Locks/RenewLock", renew.clone()))).await;
     assert_eq!(renewals.into_iter().find_map(Result::err).unwrap().reason(), Reason::QuotaExceeded);
 }
 
@@ -70,13 +72,13 @@ async fn token_ends_only_its_own_streams_on_a_shared_connection() {
     let mut expiring = claims("stays");
     expiring["exp"] = json!(now() + 5);
     let mut expired = follow(&sharing(lab.secured.signer.sign(&expiring).unwrap())).await;
-    assert_eq!(stream_failure(&mut expired).await.reason(), Reason::TokenExpired);
+    assert_eq!(stream_failure(&mut expired).await.kind(), Reason::Interrupted.of(Resource::Token));
 
     let (narrowed, mut narrow_grant) = (sharing(lab.secured.token("narrowed")), grant("narrowed", &ALL));
     let mut changed = follow(&narrowed).await;
     narrow_grant["categories"] = json!({"read": ["order"]});
     lab.secured.set_grants(&[narrow_grant.clone(), grant("stays", &ALL)]).await;
-    assert_eq!(stream_failure(&mut changed).await.reason(), Reason::TokenExpired);
+    assert_eq!(stream_failure(&mut changed).await.kind(), Reason::Interrupted.of(Resource::Token));
     narrowed.append(append_of("", 1)).await.unwrap();
     while unaffected.message().await.unwrap().unwrap().entries.is_empty() {}
 

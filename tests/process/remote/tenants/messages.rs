@@ -136,9 +136,11 @@ impl Builder<'_> {
             ("conditions", _) => self.variant == 2,
             ("ack", None) => self.variant >= VARIANTS / 2,
             ("table", _) if message.name() == "AppendRequest" => self.variant == 7,
-            ("name" | "queues", _) if message.name() == "ClaimRequest" => {
-                (field.name() == "name") == self.variant.is_multiple_of(2)
+            ("weights", _) => !self.variant.is_multiple_of(2),
+            ("indexes" | "all_dead", _) if message.name().ends_with("JobsRequest") => {
+                (field.name() == "all_dead") == (self.variant == 3)
             }
+            ("index", _) if message.name() == "SeekConsumerRequest" => true,
             ("skip_if_unfinished_in" | "dead_letter_type", _) => self.variant == 5,
             ("append" | "group", _) if message.name() == "AppendStreamRequest" => {
                 (field.name() == "group") == (self.variant == 1)
@@ -182,9 +184,13 @@ impl Builder<'_> {
         }
         let grant = &self.has.grant;
         match (field, self.shape) {
-            ("name" | "queue" | "consumer", Shape::Failing) => format!("{grant}/{:-<200}", "missing"),
+            ("name" | "queue" | "queues" | "consumer", Shape::Failing) => {
+                format!("{grant}/{:-<200}", "missing")
+            }
             ("name", Shape::Valid) if self.number >= VARIANTS => format!("{grant}/{}", self.number),
-            ("name" | "queue" | "consumer" | "skip_if_unfinished_in", _) => format!("{grant}/jobs"),
+            ("name" | "queue" | "queues" | "consumer" | "skip_if_unfinished_in", _) => {
+                format!("{grant}/jobs")
+            }
             ("receipts", _) => {
                 let receipt = &self.has.receipts[self.variant as usize % self.has.receipts.len()];
                 let log = receipt.rsplit('-').next().unwrap();
@@ -231,6 +237,7 @@ impl Builder<'_> {
             ("retained_only", _) => u64::from(self.variant == 6),
             ("session", _) => self.has.session,
             ("token", _) => self.has.token,
+            ("weights" | "all_dead", _) => 1,
             ("keep_waiting", _) => self.variant % 2,
             ("sequence", _) => 1 + self.number / 2,
             ("request_id", _) => 1 + self.variant,

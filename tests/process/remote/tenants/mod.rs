@@ -20,6 +20,7 @@ use crate::common::{Member, TIMEOUT, command, stderr, until};
 use prost::Message;
 use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::Value;
+use synod_proto::ErrorKind;
 use synod_proto::v1::*;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
@@ -172,7 +173,7 @@ impl Tenant {
 
     async fn register(&self, name: &str) -> Outcome<()> {
         self.call(
-            "Consumers/Register",
+            "Consumers/RegisterConsumer",
             RegisterConsumerRequest { name: self.own(name), index: None, expiry: None },
         )
         .await
@@ -181,13 +182,13 @@ impl Tenant {
     /// Creates the queue `jobs` of the entries with the type `job`.
     async fn create_queue(&self, after: Option<u64>) -> Outcome<()> {
         let config = Some(QueueConfig { query: of_type("job"), ..QueueConfig::default() });
-        self.call("Queues/Create", CreateQueueRequest { name: self.own("jobs"), config, after }).await
+        self.call("Queues/CreateQueue", CreateQueueRequest { name: self.own("jobs"), config, after }).await
     }
 
     async fn claim(&self, max: u32) -> Outcome<Vec<Job>> {
         let request = ClaimRequest {
-            queues: Vec::new(),
-            name: self.own("jobs"),
+            queues: vec![self.own("jobs")],
+            weights: Vec::new(),
             max,
             wait: Some(synod_proto::duration(TIMEOUT / 60)),
             worker: String::new(),
@@ -200,17 +201,17 @@ impl Tenant {
         let ttl = Some(synod_proto::duration(TIMEOUT * 60));
         let request =
             AcquireLockRequest { name, holder: "holder".into(), ttl, ..AcquireLockRequest::default() };
-        Ok(self.call::<AcquireLockResponse>("Locks/Acquire", request).await?.lock.unwrap().token)
+        Ok(self.call::<AcquireLockResponse>("Locks/AcquireLock", request).await?.lock.unwrap().token)
     }
 
     async fn release(&self, name: String) -> Outcome<()> {
-        self.call("Locks/Release", ReleaseLockRequest { name, token: 0, holder: "holder".into() }).await
+        self.call("Locks/ReleaseLock", ReleaseLockRequest { name, token: 0, holder: "holder".into() }).await
     }
 
     async fn put_schedule(&self, name: String, cron: &str, tag: &str) -> Outcome<()> {
         let entry = Some(NewEntry { tags: vec![tag.into()], ..NewEntry::default() });
         let config = Some(ScheduleConfig { cron: cron.into(), entry, ..ScheduleConfig::default() });
-        self.call("Schedules/Put", PutScheduleRequest { name, config }).await
+        self.call("Schedules/PutSchedule", PutScheduleRequest { name, config }).await
     }
 
     /// An append that completes these jobs.
@@ -240,6 +241,6 @@ fn is_retryable(failure: &Failure) -> bool {
         || matches!(failure.reason(), Reason::Backpressure | Reason::DiskFull | Reason::Deadline)
 }
 
-fn reason<T: std::fmt::Debug>(outcome: Outcome<T>) -> Reason {
-    outcome.unwrap_err().reason()
+fn reason<T: std::fmt::Debug>(outcome: Outcome<T>) -> ErrorKind {
+    outcome.unwrap_err().kind()
 }

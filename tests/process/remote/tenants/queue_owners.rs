@@ -22,13 +22,16 @@ async fn select_type(tenant: &Tenant, r#type: &str) -> Outcome<()> {
     let lease = Some(synod_proto::duration(TIMEOUT * 60));
     let config = Some(QueueConfig { query: of_type(r#type), max_attempts: 1, lease, ..Default::default() });
     tenant
-        .call("Queues/Update", UpdateQueueRequest { name: tenant.own("jobs"), config, ..Default::default() })
+        .call(
+            "Queues/UpdateQueue",
+            UpdateQueueRequest { name: tenant.own("jobs"), config, ..Default::default() },
+        )
         .await
 }
 
 async fn requeue_and_claim(tenant: &Tenant) -> Vec<u64> {
-    let all = DeadLettersRequest { name: tenant.own("jobs"), indexes: Vec::new(), all: true };
-    tenant.call::<()>("Queues/Requeue", all).await.unwrap();
+    let all = RetryJobsRequest { queue: tenant.own("jobs"), indexes: Vec::new(), all_dead: true };
+    tenant.call::<()>("Queues/RetryJobs", all).await.unwrap();
     let mut indexes = claim_indexes(tenant, 9).await;
     indexes.sort_unstable();
     indexes
@@ -79,12 +82,12 @@ async fn oldest_query_is_kept_for_jobs_that_the_grant_may_not_read() {
     }
 
     secured.set_grants(&[]).await;
-    assert_eq!(reason(select_type(&on_socket(&secured), "last").await), Reason::PermissionDenied);
+    assert_eq!(reason(select_type(&on_socket(&secured), "last").await), Reason::PermissionDenied.into());
 
     let shop = shop_with(&secured, &["order"]).await;
-    assert_eq!(reason(select_type(&shop, "last").await), Reason::Invalid);
+    assert_eq!(reason(select_type(&shop, "last").await), Reason::Invalid.into());
     assert!(claim_indexes(&shop, 9).await.is_empty());
-    assert_eq!(reason(select_type(&shop, "last").await), Reason::Invalid);
+    assert_eq!(reason(select_type(&shop, "last").await), Reason::Invalid.into());
 
     assert_eq!(requeue_and_claim(&shop_with(&secured, &["refund"]).await).await, [1]);
 }
@@ -106,7 +109,7 @@ async fn member_with_an_older_access_file_skips_no_job_of_other_clients() {
     secured.cluster.members[0].ready().await;
     on_socket(&secured).append(tagged(&["refund:1"])).await.unwrap();
     on_socket(&secured).append(tagged(&["order:1"])).await.unwrap();
-    assert_eq!(reason(on_socket(&secured).claim(9).await), Reason::Behind);
+    assert_eq!(reason(on_socket(&secured).claim(9).await), Reason::Behind.into());
 
     let shop = shop_with(&secured, &["order", "refund"]).await;
     assert_eq!(claim_indexes(&shop, 9).await, [2, 3]);
@@ -121,17 +124,20 @@ async fn job_policies_reach_no_further_than_the_grant() {
     let report_deaths = |name| {
         let config = Some(QueueConfig { dead_letter_type: Some("failed".into()), ..Default::default() });
         shop.call::<()>(
-            "Queues/Update",
+            "Queues/UpdateQueue",
             UpdateQueueRequest { name: shop.own(name), config, ..Default::default() },
         )
     };
     let query = Some(Query { items: vec![QueryItem { types: Vec::new(), tags: vec!["audit:*".into()] }] });
     let config = Some(QueueConfig { query, ..Default::default() });
     local
-        .call::<()>("Queues/Create", CreateQueueRequest { name: shop.own("declared"), config, after: None })
+        .call::<()>(
+            "Queues/CreateQueue",
+            CreateQueueRequest { name: shop.own("declared"), config, after: None },
+        )
         .await
         .unwrap();
-    assert_eq!(reason(report_deaths("declared").await), Reason::PermissionDenied);
+    assert_eq!(reason(report_deaths("declared").await), Reason::PermissionDenied.into());
 
     let name = || shop.own("jobs");
     shop.create_queue(None).await.unwrap();
@@ -139,23 +145,25 @@ async fn job_policies_reach_no_further_than_the_grant() {
     local.append(tagged(&["order:1", "audit:1", "salary:1"])).await.unwrap();
     local.append(tagged(&["salary:2"])).await.unwrap();
     let claim_from = |names: Vec<String>| {
-        let queues = names.into_iter().map(|name| ClaimSource { name, weight: 0 }).collect();
-        shop.call::<ClaimResponse>("Queues/Claim", ClaimRequest { queues, ..Default::default() })
+        shop.call::<ClaimResponse>("Queues/Claim", ClaimRequest { queues: names, ..Default::default() })
     };
-    assert_eq!(reason(claim_from(vec![name(), "other/jobs".into()]).await), Reason::PermissionDenied);
-    let list = ListJobsRequest { name: name(), stream: "salary:1".into(), ..Default::default() };
-    assert_eq!(reason(shop.call::<()>("Queues/ListJobs", list).await), Reason::PermissionDenied);
+    assert_eq!(reason(claim_from(vec![name(), "other/jobs".into()]).await), Reason::PermissionDenied.into());
+    let list = ListJobsRequest { queue: name(), stream: "salary:1".into(), ..Default::default() };
+    assert_eq!(reason(shop.call::<()>("Queues/ListJobs", list).await), Reason::PermissionDenied.into());
 
     let receipts = vec![claim_from(vec![name()]).await.unwrap().jobs.remove(0).receipt];
     let action = Some(settle_request::Action::DeadLetter(Default::default()));
-    shop.call::<()>("Queues/Settle", SettleRequest { name: name(), receipts, action }).await.unwrap();
-    shop.call::<()>("Queues/Discard", DeadLettersRequest { name: name(), indexes: vec![1], all: false })
-        .await
-        .unwrap();
+    shop.call::<()>("Queues/Settle", SettleRequest { queue: name(), receipts, action }).await.unwrap();
+    shop.call::<()>(
+        "Queues/CancelJobs",
+        CancelJobsRequest { queue: name(), indexes: Vec::new(), all_dead: true },
+    )
+    .await
+    .unwrap();
     let read = ReadRequest { from: 3, ..Default::default() };
     assert_eq!(local.call::<ReadResponse>("Log/Read", read).await.unwrap().entries[0].tags, ["order:1"]);
     for (index, outcome) in [(1, JobOutcome::Dead), (2, JobOutcome::Unknown)] {
-        let get = GetJobRequest { name: name(), index, consistency: None };
+        let get = GetJobRequest { queue: name(), index, consistency: None };
         assert_eq!(shop.call::<GetJobResponse>("Queues/GetJob", get).await.unwrap().outcome(), outcome);
     }
 }

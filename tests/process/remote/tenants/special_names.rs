@@ -69,9 +69,9 @@ async fn describe_victim(good: &Tenant) -> String {
     let query = Some(Query { items: vec![QueryItem { types: Vec::new(), tags: vec!["good:*".into()] }] });
     let read: ReadResponse =
         good.call("Log/Read", ReadRequest { from: 1, query, ..Default::default() }).await.unwrap();
-    let locks: ListLocksResponse = good.call("Locks/List", ()).await.unwrap();
-    let schedules: ListSchedulesResponse = good.call("Schedules/List", ()).await.unwrap();
-    let consumers: ListConsumersResponse = good.call("Consumers/List", ()).await.unwrap();
+    let locks: ListLocksResponse = good.call("Locks/ListLocks", ()).await.unwrap();
+    let schedules: ListSchedulesResponse = good.call("Schedules/ListSchedules", ()).await.unwrap();
+    let consumers: ListConsumersResponse = good.call("Consumers/ListConsumers", ()).await.unwrap();
     let schedules = Vec::from_iter(schedules.schedules.into_iter().map(|schedule| schedule.config));
     let positions = Vec::from_iter(consumers.consumers.iter().map(|consumer| consumer.index));
     format!("{:?} {locks:?} {schedules:?} {positions:?}", read.entries)

@@ -19,7 +19,7 @@ from uuid import uuid4
 
 from kombu.utils import json
 
-from synod._errors import Reason, SynodError
+from synod._errors import Reason, Resource, SynodError
 from synod.celery._http import HttpClient
 
 #: A message as kombu's virtual transports have it: its body, headers and properties.
@@ -92,7 +92,7 @@ class Broker:
         try:
             self.http.request("POST", "entries", json.dumps(message).encode(), key, **parameters)
         except SynodError as error:
-            if error.reason is Reason.KEY_REUSED:
+            if (error.reason, error.resource) == (Reason.CONFLICT, Resource.KEY):
                 # The earlier publication has succeeded. This one differs from it in its delivery tag.
                 return
             # kombu retries on a new connection, but with the same dictionary of properties.
@@ -113,7 +113,7 @@ class Broker:
         try:
             return dict(self.http.request("GET", queue_path(self.queue_name(queue, step))))
         except SynodError as error:
-            if error.reason is Reason.UNKNOWN_QUEUE:
+            if error.reason is Reason.NOT_FOUND:
                 return None
             raise
 
@@ -161,7 +161,7 @@ class Broker:
             # Unlike a request for the status, one for a job beyond the end of the log reads no entry.
             self.http.request("GET", f"{queue_path(self.queue_name(queue, step))}/job", index=2**53)
         except SynodError as error:
-            if error.reason is not Reason.UNKNOWN_QUEUE:
+            if error.reason is not Reason.NOT_FOUND:
                 raise
             self.create_queue(queue)
 

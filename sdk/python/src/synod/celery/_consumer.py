@@ -116,7 +116,7 @@ class Consumer:
         try:
             self._accept(self.claim(queues, count, _CLAIM_WAIT_MS))
         except SynodError as error:
-            if error.reason is not Reason.UNKNOWN_QUEUE:
+            if error.reason is not Reason.NOT_FOUND:
                 raise
             # After an error Celery would reconnect, which repeats the running tasks of its other queues.
             with self._changed:

@@ -19,7 +19,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 from synod._endpoint import Target
-from synod._errors import Reason, SynodError, is_retryable
+from synod._errors import Reason, Resource, SynodError, is_retryable
 from synod._retry import Backoff
 
 #: Seconds in which the member should respond, and after which a connection counts as broken.
@@ -43,8 +43,9 @@ def decode_problem(body: bytes) -> SynodError:
     """The error in a response. One without a known reason, such as a load balancer's, counts as a broken connection."""
     try:
         problem = json.loads(body)
-        return SynodError(Reason(problem["reason"]), problem["detail"])
-    except (ValueError, KeyError, TypeError):
+        resource = Resource.__members__.get(problem.get("resource"), Resource.UNSPECIFIED)
+        return SynodError(Reason(problem["reason"]), problem["detail"], resource=resource)
+    except (ValueError, KeyError, TypeError, AttributeError):
         return SynodError(Reason.TRANSPORT, f"unexpected response: {body[:200]!r}")
 
 

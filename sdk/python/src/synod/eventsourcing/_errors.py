@@ -16,5 +16,5 @@ def translated_errors() -> Iterator[None]:
     except ConditionFailedError as error:
         raise IntegrityError(str(error)) from error
     except SynodError as error:
-        is_bad_data = error.reason in (Reason.INVALID, Reason.ENTRY_TOO_LARGE, Reason.REQUEST_TOO_LARGE)
+        is_bad_data = error.reason in (Reason.INVALID, Reason.TOO_LARGE)
         raise (DataError if is_bad_data else OperationalError)(str(error)) from error

@@ -25,13 +25,14 @@ _sym_db = _symbol_database.Default()
 from synod.v1 import log_pb2 as synod_dot_v1_dot_log__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1asynod/v1/checkpoints.proto\x12\x08synod.v1\x1a\x12synod/v1/log.proto\";\n\nCheckpoint\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0e\n\x06length\x18\x02 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x03 \x01(\x0c\"~\n\x15SaveCheckpointRequest\x12$\n\x05\x62\x65gin\x18\x01 \x01(\x0b\x32\x13.synod.v1.SaveBeginH\x00\x12\x0f\n\x05\x63hunk\x18\x02 \x01(\x0cH\x00\x12&\n\x06\x66inish\x18\x03 \x01(\x0b\x32\x14.synod.v1.SaveFinishH\x00\x42\x06\n\x04part\"h\n\tSaveBegin\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x13\n\x06length\x18\x02 \x01(\x04H\x00\x88\x01\x01\x12\x0e\n\x06\x64igest\x18\x03 \x01(\x0c\x12\x0e\n\x06offset\x18\x04 \x01(\x04\x12\x0c\n\x04name\x18\x05 \x01(\tB\t\n\x07_length\",\n\nSaveFinish\x12\x0e\n\x06length\x18\x01 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x02 \x01(\x0c\"B\n\x16SaveCheckpointResponse\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\"9\n\rResumeRequest\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\"\x1f\n\x0eResumeResponse\x12\r\n\x05\x62ytes\x18\x01 \x01(\x04\"\x90\x01\n\x16\x46\x65tchCheckpointRequest\x12\x12\n\x05index\x18\x01 \x01(\x04H\x00\x88\x01\x01\x12\x0e\n\x06\x64igest\x18\x02 \x01(\x0c\x12\x0e\n\x06offset\x18\x03 \x01(\x04\x12*\n\x0b\x63onsistency\x18\x04 \x01(\x0b\x32\x15.synod.v1.Consistency\x12\x0c\n\x04name\x18\x05 \x01(\tB\x08\n\x06_index\"R\n\x17\x46\x65tchCheckpointResponse\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\x12\r\n\x05\x63hunk\x18\x02 \x01(\x0c\"_\n\x16ListCheckpointsRequest\x12*\n\x0b\x63onsistency\x18\x01 \x01(\x0b\x32\x15.synod.v1.Consistency\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0b\n\x03\x61ll\x18\x03 \x01(\x08\"X\n\x10ListedCheckpoint\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\x12\x0c\n\x04here\x18\x02 \x01(\x08\x12\x0c\n\x04name\x18\x03 \x01(\t\"J\n\x17ListCheckpointsResponse\x12/\n\x0b\x63heckpoints\x18\x01 \x03(\x0b\x32\x1a.synod.v1.ListedCheckpoint\"(\n\x18\x44\x65leteCheckpointsRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x1b\n\x19\x44\x65leteCheckpointsResponse2\x87\x03\n\x0b\x43heckpoints\x12K\n\x04Save\x12\x1f.synod.v1.SaveCheckpointRequest\x1a .synod.v1.SaveCheckpointResponse(\x01\x12;\n\x06Resume\x12\x17.synod.v1.ResumeRequest\x1a\x18.synod.v1.ResumeResponse\x12N\n\x05\x46\x65tch\x12 .synod.v1.FetchCheckpointRequest\x1a!.synod.v1.FetchCheckpointResponse0\x01\x12K\n\x04List\x12 .synod.v1.ListCheckpointsRequest\x1a!.synod.v1.ListCheckpointsResponse\x12Q\n\x06\x44\x65lete\x12\".synod.v1.DeleteCheckpointsRequest\x1a#.synod.v1.DeleteCheckpointsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1asynod/v1/checkpoints.proto\x12\x08synod.v1\x1a\x12synod/v1/log.proto\";\n\nCheckpoint\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0e\n\x06length\x18\x02 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x03 \x01(\x0c\"~\n\x15SaveCheckpointRequest\x12$\n\x05\x62\x65gin\x18\x01 \x01(\x0b\x32\x13.synod.v1.SaveBeginH\x00\x12\x0f\n\x05\x63hunk\x18\x02 \x01(\x0cH\x00\x12&\n\x06\x66inish\x18\x03 \x01(\x0b\x32\x14.synod.v1.SaveFinishH\x00\x42\x06\n\x04part\"h\n\tSaveBegin\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x13\n\x06length\x18\x02 \x01(\x04H\x00\x88\x01\x01\x12\x0e\n\x06\x64igest\x18\x03 \x01(\x0c\x12\x0e\n\x06offset\x18\x04 \x01(\x04\x12\x0c\n\x04name\x18\x05 \x01(\tB\t\n\x07_length\",\n\nSaveFinish\x12\x0e\n\x06length\x18\x01 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x02 \x01(\x0c\"B\n\x16SaveCheckpointResponse\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\"<\n\x10GetUploadRequest\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\"\"\n\x11GetUploadResponse\x12\r\n\x05\x62ytes\x18\x01 \x01(\x04\"\x90\x01\n\x16\x46\x65tchCheckpointRequest\x12\x12\n\x05index\x18\x01 \x01(\x04H\x00\x88\x01\x01\x12\x0e\n\x06\x64igest\x18\x02 \x01(\x0c\x12\x0e\n\x06offset\x18\x03 \x01(\x04\x12*\n\x0b\x63onsistency\x18\x04 \x01(\x0b\x32\x15.synod.v1.Consistency\x12\x0c\n\x04name\x18\x05 \x01(\tB\x08\n\x06_index\"R\n\x17\x46\x65tchCheckpointResponse\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\x12\r\n\x05\x63hunk\x18\x02 \x01(\x0c\"_\n\x16ListCheckpointsRequest\x12*\n\x0b\x63onsistency\x18\x01 \x01(\x0b\x32\x15.synod.v1.Consistency\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0b\n\x03\x61ll\x18\x03 \x01(\x08\"X\n\x10ListedCheckpoint\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\x12\x0c\n\x04here\x18\x02 \x01(\x08\x12\x0c\n\x04name\x18\x03 \x01(\t\"J\n\x17ListCheckpointsResponse\x12/\n\x0b\x63heckpoints\x18\x01 \x03(\x0b\x32\x1a.synod.v1.ListedCheckpoint\"(\n\x18\x44\x65leteCheckpointsRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x1b\n\x19\x44\x65leteCheckpointsResponse2\xba\x03\n\x0b\x43heckpoints\x12U\n\x0eSaveCheckpoint\x12\x1f.synod.v1.SaveCheckpointRequest\x1a .synod.v1.SaveCheckpointResponse(\x01\x12\x44\n\tGetUpload\x12\x1a.synod.v1.GetUploadRequest\x1a\x1b.synod.v1.GetUploadResponse\x12X\n\x0f\x46\x65tchCheckpoint\x12 .synod.v1.FetchCheckpointRequest\x1a!.synod.v1.FetchCheckpointResponse0\x01\x12V\n\x0fListCheckpoints\x12 .synod.v1.ListCheckpointsRequest\x1a!.synod.v1.ListCheckpointsResponse\x12\\\n\x11\x44\x65leteCheckpoints\x12\".synod.v1.DeleteCheckpointsRequest\x1a#.synod.v1.DeleteCheckpointsResponseB-\n\x0c\x64\x65v.synod.v1B\x10\x43heckpointsProtoP\x01\xaa\x02\x08Synod.V1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'synod.v1.checkpoints_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
-  DESCRIPTOR._loaded_options = None
+  _globals['DESCRIPTOR']._loaded_options = None
+  _globals['DESCRIPTOR']._serialized_options = b'\n\014dev.synod.v1B\020CheckpointsProtoP\001\252\002\010Synod.V1'
   _globals['_CHECKPOINT']._serialized_start=60
   _globals['_CHECKPOINT']._serialized_end=119
   _globals['_SAVECHECKPOINTREQUEST']._serialized_start=121
@@ -42,24 +43,24 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SAVEFINISH']._serialized_end=399
   _globals['_SAVECHECKPOINTRESPONSE']._serialized_start=401
   _globals['_SAVECHECKPOINTRESPONSE']._serialized_end=467
-  _globals['_RESUMEREQUEST']._serialized_start=469
-  _globals['_RESUMEREQUEST']._serialized_end=526
-  _globals['_RESUMERESPONSE']._serialized_start=528
-  _globals['_RESUMERESPONSE']._serialized_end=559
-  _globals['_FETCHCHECKPOINTREQUEST']._serialized_start=562
-  _globals['_FETCHCHECKPOINTREQUEST']._serialized_end=706
-  _globals['_FETCHCHECKPOINTRESPONSE']._serialized_start=708
-  _globals['_FETCHCHECKPOINTRESPONSE']._serialized_end=790
-  _globals['_LISTCHECKPOINTSREQUEST']._serialized_start=792
-  _globals['_LISTCHECKPOINTSREQUEST']._serialized_end=887
-  _globals['_LISTEDCHECKPOINT']._serialized_start=889
-  _globals['_LISTEDCHECKPOINT']._serialized_end=977
-  _globals['_LISTCHECKPOINTSRESPONSE']._serialized_start=979
-  _globals['_LISTCHECKPOINTSRESPONSE']._serialized_end=1053
-  _globals['_DELETECHECKPOINTSREQUEST']._serialized_start=1055
-  _globals['_DELETECHECKPOINTSREQUEST']._serialized_end=1095
-  _globals['_DELETECHECKPOINTSRESPONSE']._serialized_start=1097
-  _globals['_DELETECHECKPOINTSRESPONSE']._serialized_end=1124
-  _globals['_CHECKPOINTS']._serialized_start=1127
-  _globals['_CHECKPOINTS']._serialized_end=1518
+  _globals['_GETUPLOADREQUEST']._serialized_start=469
+  _globals['_GETUPLOADREQUEST']._serialized_end=529
+  _globals['_GETUPLOADRESPONSE']._serialized_start=531
+  _globals['_GETUPLOADRESPONSE']._serialized_end=565
+  _globals['_FETCHCHECKPOINTREQUEST']._serialized_start=568
+  _globals['_FETCHCHECKPOINTREQUEST']._serialized_end=712
+  _globals['_FETCHCHECKPOINTRESPONSE']._serialized_start=714
+  _globals['_FETCHCHECKPOINTRESPONSE']._serialized_end=796
+  _globals['_LISTCHECKPOINTSREQUEST']._serialized_start=798
+  _globals['_LISTCHECKPOINTSREQUEST']._serialized_end=893
+  _globals['_LISTEDCHECKPOINT']._serialized_start=895
+  _globals['_LISTEDCHECKPOINT']._serialized_end=983
+  _globals['_LISTCHECKPOINTSRESPONSE']._serialized_start=985
+  _globals['_LISTCHECKPOINTSRESPONSE']._serialized_end=1059
+  _globals['_DELETECHECKPOINTSREQUEST']._serialized_start=1061
+  _globals['_DELETECHECKPOINTSREQUEST']._serialized_end=1101
+  _globals['_DELETECHECKPOINTSRESPONSE']._serialized_start=1103
+  _globals['_DELETECHECKPOINTSRESPONSE']._serialized_end=1130
+  _globals['_CHECKPOINTS']._serialized_start=1133
+  _globals['_CHECKPOINTS']._serialized_end=1575
 # @@protoc_insertion_point(module_scope)

@@ -431,32 +431,6 @@ class WatchRoleResponse(_message.Message):
     remote: bool
     def __init__(self, role: _Optional[_Union[Role, str]] = ..., leads: bool = ..., fencing_epoch: _Optional[int] = ..., leader: _Optional[int] = ..., remote: bool = ...) -> None: ...
 
-class MembersRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
-
-class Member(_message.Message):
-    __slots__ = ("member", "name", "voter", "leads", "is_self", "connected")
-    MEMBER_FIELD_NUMBER: _ClassVar[int]
-    NAME_FIELD_NUMBER: _ClassVar[int]
-    VOTER_FIELD_NUMBER: _ClassVar[int]
-    LEADS_FIELD_NUMBER: _ClassVar[int]
-    IS_SELF_FIELD_NUMBER: _ClassVar[int]
-    CONNECTED_FIELD_NUMBER: _ClassVar[int]
-    member: int
-    name: str
-    voter: bool
-    leads: bool
-    is_self: bool
-    connected: bool
-    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., voter: bool = ..., leads: bool = ..., is_self: bool = ..., connected: bool = ...) -> None: ...
-
-class MembersResponse(_message.Message):
-    __slots__ = ("members",)
-    MEMBERS_FIELD_NUMBER: _ClassVar[int]
-    members: _containers.RepeatedCompositeFieldContainer[Member]
-    def __init__(self, members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ...) -> None: ...
-
 class ServerInfoRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...

@@ -26,13 +26,14 @@ from google.protobuf import duration_pb2 as google_dot_protobuf_dot_duration__pb
 from synod.v1 import log_pb2 as synod_dot_v1_dot_log__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18synod/v1/consumers.proto\x12\x08synod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x12synod/v1/log.proto\"p\n\x17RegisterConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\x05index\x18\x02 \x01(\x04H\x00\x88\x01\x01\x12)\n\x06\x65xpiry\x18\x03 \x01(\x0b\x32\x19.google.protobuf.DurationB\x08\n\x06_index\"G\n\x18RegisterConsumerResponse\x12\x0f\n\x07\x63reated\x18\x02 \x01(\x08\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0b\n\x03lag\x18\x03 \x01(\x04\"5\n\x16\x41\x64vanceConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05index\x18\x02 \x01(\x04\"5\n\x17\x41\x64vanceConsumerResponse\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0b\n\x03lag\x18\x02 \x01(\x04\"2\n\x13SeekConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05index\x18\x02 \x01(\x04\"2\n\x14SeekConsumerResponse\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0b\n\x03lag\x18\x02 \x01(\x04\"%\n\x15RemoveConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x18\n\x16RemoveConsumerResponse\"B\n\x14ListConsumersRequest\x12*\n\x0b\x63onsistency\x18\x01 \x01(\x0b\x32\x15.synod.v1.Consistency\"N\n\x12GetConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12*\n\x0b\x63onsistency\x18\x02 \x01(\x0b\x32\x15.synod.v1.Consistency\"d\n\x13GetConsumerResponse\x12$\n\x08\x63onsumer\x18\x01 \x01(\x0b\x32\x12.synod.v1.Consumer\x12\x13\n\x0b\x66irst_index\x18\x02 \x01(\x04\x12\x12\n\nlast_index\x18\x03 \x01(\x04\"_\n\x08\x43onsumer\x12\x0b\n\x03lag\x18\x03 \x01(\x04\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05index\x18\x02 \x01(\x04\x12)\n\x06\x65xpiry\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\"g\n\x15ListConsumersResponse\x12%\n\tconsumers\x18\x01 \x03(\x0b\x32\x12.synod.v1.Consumer\x12\x13\n\x0b\x66irst_index\x18\x02 \x01(\x04\x12\x12\n\nlast_index\x18\x03 \x01(\x04\x32\xcf\x03\n\tConsumers\x12Q\n\x08Register\x12!.synod.v1.RegisterConsumerRequest\x1a\".synod.v1.RegisterConsumerResponse\x12N\n\x07\x41\x64vance\x12 .synod.v1.AdvanceConsumerRequest\x1a!.synod.v1.AdvanceConsumerResponse\x12\x45\n\x04Seek\x12\x1d.synod.v1.SeekConsumerRequest\x1a\x1e.synod.v1.SeekConsumerResponse\x12K\n\x06Remove\x12\x1f.synod.v1.RemoveConsumerRequest\x1a .synod.v1.RemoveConsumerResponse\x12\x42\n\x03Get\x12\x1c.synod.v1.GetConsumerRequest\x1a\x1d.synod.v1.GetConsumerResponse\x12G\n\x04List\x12\x1e.synod.v1.ListConsumersRequest\x1a\x1f.synod.v1.ListConsumersResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18synod/v1/consumers.proto\x12\x08synod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x12synod/v1/log.proto\"p\n\x17RegisterConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\x05index\x18\x02 \x01(\x04H\x00\x88\x01\x01\x12)\n\x06\x65xpiry\x18\x03 \x01(\x0b\x32\x19.google.protobuf.DurationB\x08\n\x06_index\"G\n\x18RegisterConsumerResponse\x12\x0f\n\x07\x63reated\x18\x02 \x01(\x08\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0b\n\x03lag\x18\x03 \x01(\x04\"5\n\x16\x41\x64vanceConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05index\x18\x02 \x01(\x04\"5\n\x17\x41\x64vanceConsumerResponse\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0b\n\x03lag\x18\x02 \x01(\x04\"A\n\x13SeekConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\x05index\x18\x02 \x01(\x04H\x00\x88\x01\x01\x42\x08\n\x06_index\"2\n\x14SeekConsumerResponse\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0b\n\x03lag\x18\x02 \x01(\x04\"%\n\x15\x44\x65leteConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x18\n\x16\x44\x65leteConsumerResponse\"B\n\x14ListConsumersRequest\x12*\n\x0b\x63onsistency\x18\x01 \x01(\x0b\x32\x15.synod.v1.Consistency\"N\n\x12GetConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12*\n\x0b\x63onsistency\x18\x02 \x01(\x0b\x32\x15.synod.v1.Consistency\"d\n\x13GetConsumerResponse\x12$\n\x08\x63onsumer\x18\x01 \x01(\x0b\x32\x12.synod.v1.Consumer\x12\x13\n\x0b\x66irst_index\x18\x02 \x01(\x04\x12\x12\n\nlast_index\x18\x03 \x01(\x04\"_\n\x08\x43onsumer\x12\x0b\n\x03lag\x18\x03 \x01(\x04\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05index\x18\x02 \x01(\x04\x12)\n\x06\x65xpiry\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\"g\n\x15ListConsumersResponse\x12%\n\tconsumers\x18\x01 \x03(\x0b\x32\x12.synod.v1.Consumer\x12\x13\n\x0b\x66irst_index\x18\x02 \x01(\x04\x12\x12\n\nlast_index\x18\x03 \x01(\x04\x32\x80\x04\n\tConsumers\x12Y\n\x10RegisterConsumer\x12!.synod.v1.RegisterConsumerRequest\x1a\".synod.v1.RegisterConsumerResponse\x12V\n\x0f\x41\x64vanceConsumer\x12 .synod.v1.AdvanceConsumerRequest\x1a!.synod.v1.AdvanceConsumerResponse\x12M\n\x0cSeekConsumer\x12\x1d.synod.v1.SeekConsumerRequest\x1a\x1e.synod.v1.SeekConsumerResponse\x12S\n\x0e\x44\x65leteConsumer\x12\x1f.synod.v1.DeleteConsumerRequest\x1a .synod.v1.DeleteConsumerResponse\x12J\n\x0bGetConsumer\x12\x1c.synod.v1.GetConsumerRequest\x1a\x1d.synod.v1.GetConsumerResponse\x12P\n\rListConsumers\x12\x1e.synod.v1.ListConsumersRequest\x1a\x1f.synod.v1.ListConsumersResponseB+\n\x0c\x64\x65v.synod.v1B\x0e\x43onsumersProtoP\x01\xaa\x02\x08Synod.V1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'synod.v1.consumers_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
-  DESCRIPTOR._loaded_options = None
+  _globals['DESCRIPTOR']._loaded_options = None
+  _globals['DESCRIPTOR']._serialized_options = b'\n\014dev.synod.v1B\016ConsumersProtoP\001\252\002\010Synod.V1'
   _globals['_REGISTERCONSUMERREQUEST']._serialized_start=90
   _globals['_REGISTERCONSUMERREQUEST']._serialized_end=202
   _globals['_REGISTERCONSUMERRESPONSE']._serialized_start=204
@@ -42,23 +43,23 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_ADVANCECONSUMERRESPONSE']._serialized_start=332
   _globals['_ADVANCECONSUMERRESPONSE']._serialized_end=385
   _globals['_SEEKCONSUMERREQUEST']._serialized_start=387
-  _globals['_SEEKCONSUMERREQUEST']._serialized_end=437
-  _globals['_SEEKCONSUMERRESPONSE']._serialized_start=439
-  _globals['_SEEKCONSUMERRESPONSE']._serialized_end=489
-  _globals['_REMOVECONSUMERREQUEST']._serialized_start=491
-  _globals['_REMOVECONSUMERREQUEST']._serialized_end=528
-  _globals['_REMOVECONSUMERRESPONSE']._serialized_start=530
-  _globals['_REMOVECONSUMERRESPONSE']._serialized_end=554
-  _globals['_LISTCONSUMERSREQUEST']._serialized_start=556
-  _globals['_LISTCONSUMERSREQUEST']._serialized_end=622
-  _globals['_GETCONSUMERREQUEST']._serialized_start=624
-  _globals['_GETCONSUMERREQUEST']._serialized_end=702
-  _globals['_GETCONSUMERRESPONSE']._serialized_start=704
-  _globals['_GETCONSUMERRESPONSE']._serialized_end=804
-  _globals['_CONSUMER']._serialized_start=806
-  _globals['_CONSUMER']._serialized_end=901
-  _globals['_LISTCONSUMERSRESPONSE']._serialized_start=903
-  _globals['_LISTCONSUMERSRESPONSE']._serialized_end=1006
-  _globals['_CONSUMERS']._serialized_start=1009
-  _globals['_CONSUMERS']._serialized_end=1472
+  _globals['_SEEKCONSUMERREQUEST']._serialized_end=452
+  _globals['_SEEKCONSUMERRESPONSE']._serialized_start=454
+  _globals['_SEEKCONSUMERRESPONSE']._serialized_end=504
+  _globals['_DELETECONSUMERREQUEST']._serialized_start=506
+  _globals['_DELETECONSUMERREQUEST']._serialized_end=543
+  _globals['_DELETECONSUMERRESPONSE']._serialized_start=545
+  _globals['_DELETECONSUMERRESPONSE']._serialized_end=569
+  _globals['_LISTCONSUMERSREQUEST']._serialized_start=571
+  _globals['_LISTCONSUMERSREQUEST']._serialized_end=637
+  _globals['_GETCONSUMERREQUEST']._serialized_start=639
+  _globals['_GETCONSUMERREQUEST']._serialized_end=717
+  _globals['_GETCONSUMERRESPONSE']._serialized_start=719
+  _globals['_GETCONSUMERRESPONSE']._serialized_end=819
+  _globals['_CONSUMER']._serialized_start=821
+  _globals['_CONSUMER']._serialized_end=916
+  _globals['_LISTCONSUMERSRESPONSE']._serialized_start=918
+  _globals['_LISTCONSUMERSRESPONSE']._serialized_end=1021
+  _globals['_CONSUMERS']._serialized_start=1024
+  _globals['_CONSUMERS']._serialized_end=1536
 # @@protoc_insertion_point(module_scope)

@@ -62,13 +62,13 @@ class SeekConsumerResponse(_message.Message):
     lag: int
     def __init__(self, index: _Optional[int] = ..., lag: _Optional[int] = ...) -> None: ...
 
-class RemoveConsumerRequest(_message.Message):
+class DeleteConsumerRequest(_message.Message):
     __slots__ = ("name",)
     NAME_FIELD_NUMBER: _ClassVar[int]
     name: str
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
-class RemoveConsumerResponse(_message.Message):
+class DeleteConsumerResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 

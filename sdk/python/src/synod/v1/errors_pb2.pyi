@@ -16,89 +16,64 @@ class Reason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     REASON_NO_LEADER: _ClassVar[Reason]
     REASON_OUTCOME_UNKNOWN: _ClassVar[Reason]
     REASON_DEADLINE: _ClassVar[Reason]
-    REASON_STOPPING: _ClassVar[Reason]
     REASON_BEHIND: _ClassVar[Reason]
-    REASON_SESSION_EXPIRED: _ClassVar[Reason]
     REASON_SEQUENCE_GAP: _ClassVar[Reason]
-    REASON_SEQUENCE_FORGOTTEN: _ClassVar[Reason]
-    REASON_KEY_EXPIRED: _ClassVar[Reason]
-    REASON_KEY_REUSED: _ClassVar[Reason]
-    REASON_TOO_MANY_SESSIONS: _ClassVar[Reason]
     REASON_NOT_ACTIVE: _ClassVar[Reason]
     REASON_COMPACTED: _ClassVar[Reason]
     REASON_BEYOND_TAIL: _ClassVar[Reason]
-    REASON_UNKNOWN_CONSUMER: _ClassVar[Reason]
-    REASON_TOO_MANY_CONSUMERS: _ClassVar[Reason]
-    REASON_SUPERSEDED: _ClassVar[Reason]
-    REASON_NO_CHECKPOINT: _ClassVar[Reason]
-    REASON_NO_SOURCE: _ClassVar[Reason]
-    REASON_MISMATCH: _ClassVar[Reason]
-    REASON_OFFSET: _ClassVar[Reason]
-    REASON_STALLED: _ClassVar[Reason]
-    REASON_CHUNK_TOO_LARGE: _ClassVar[Reason]
-    REASON_DISK: _ClassVar[Reason]
     REASON_BACKPRESSURE: _ClassVar[Reason]
     REASON_DISK_FULL: _ClassVar[Reason]
-    REASON_ENTRY_TOO_LARGE: _ClassVar[Reason]
-    REASON_REQUEST_TOO_LARGE: _ClassVar[Reason]
-    REASON_SUBSCRIBERS: _ClassVar[Reason]
-    REASON_CONNECTIONS: _ClassVar[Reason]
-    REASON_EMPTY_REQUEST: _ClassVar[Reason]
     REASON_INVALID: _ClassVar[Reason]
-    REASON_MALFORMED: _ClassVar[Reason]
-    REASON_INDEX: _ClassVar[Reason]
-    REASON_CONSISTENCY: _ClassVar[Reason]
-    REASON_REQUEST_ID: _ClassVar[Reason]
-    REASON_UID: _ClassVar[Reason]
     REASON_DAMAGED: _ClassVar[Reason]
-    REASON_DISK_UNAVAILABLE: _ClassVar[Reason]
-    REASON_UNREADABLE: _ClassVar[Reason]
     REASON_INTERNAL: _ClassVar[Reason]
-    REASON_FORMAT_LEVEL: _ClassVar[Reason]
-    REASON_NOT_EVERY_MEMBER: _ClassVar[Reason]
-    REASON_VERSION_CONFLICT: _ClassVar[Reason]
-    REASON_CHANGE_PENDING: _ClassVar[Reason]
-    REASON_UNKNOWN_MEMBER: _ClassVar[Reason]
-    REASON_USED_MEMBER: _ClassVar[Reason]
-    REASON_ALREADY_VOTER: _ClassVar[Reason]
-    REASON_LAST_VOTER: _ClassVar[Reason]
-    REASON_INVALID_NAME: _ClassVar[Reason]
-    REASON_TOO_MANY_MEMBERS: _ClassVar[Reason]
-    REASON_NOT_CAUGHT_UP: _ClassVar[Reason]
-    REASON_NOT_LEADER: _ClassVar[Reason]
-    REASON_OTHER_CLUSTER: _ClassVar[Reason]
-    REASON_OTHER_GENESIS: _ClassVar[Reason]
-    REASON_NOT_LISTED: _ClassVar[Reason]
-    REASON_INVALID_GENESIS: _ClassVar[Reason]
-    REASON_INVALID_SETTINGS: _ClassVar[Reason]
-    REASON_NOT_TRANSFERRED: _ClassVar[Reason]
-    REASON_NOT_RENEWABLE: _ClassVar[Reason]
-    REASON_NOT_THE_OPERATOR: _ClassVar[Reason]
-    REASON_SLOW_READER: _ClassVar[Reason]
+    REASON_TRANSPORT: _ClassVar[Reason]
     REASON_OTHER_LOG: _ClassVar[Reason]
     REASON_FENCED: _ClassVar[Reason]
+    REASON_CLOSED: _ClassVar[Reason]
     REASON_UNAUTHENTICATED: _ClassVar[Reason]
     REASON_PERMISSION_DENIED: _ClassVar[Reason]
-    REASON_TOKEN_EXPIRED: _ClassVar[Reason]
-    REASON_KEYS_UNAVAILABLE: _ClassVar[Reason]
-    REASON_UNREACHABLE: _ClassVar[Reason]
     REASON_CONDITION_FAILED: _ClassVar[Reason]
     REASON_LEASE_LOST: _ClassVar[Reason]
-    REASON_UNKNOWN_QUEUE: _ClassVar[Reason]
-    REASON_QUEUE_EXISTS: _ClassVar[Reason]
-    REASON_TOO_MANY_QUEUES: _ClassVar[Reason]
     REASON_DEMOTED: _ClassVar[Reason]
-    REASON_DEMOTION_CONFLICT: _ClassVar[Reason]
     REASON_QUOTA_EXCEEDED: _ClassVar[Reason]
-    REASON_TOO_MANY_CHECKPOINTS: _ClassVar[Reason]
-    REASON_LOCK_LOST: _ClassVar[Reason]
-    REASON_TOO_MANY_LOCKS: _ClassVar[Reason]
-    REASON_UNKNOWN_SCHEDULE: _ClassVar[Reason]
-    REASON_TOO_MANY_SCHEDULES: _ClassVar[Reason]
     REASON_LOG_MOVED: _ClassVar[Reason]
-    REASON_TRANSPORT: _ClassVar[Reason]
-    REASON_OUT_OF_ORDER: _ClassVar[Reason]
-    REASON_CLOSED: _ClassVar[Reason]
+    REASON_UNAVAILABLE: _ClassVar[Reason]
+    REASON_INTERRUPTED: _ClassVar[Reason]
+    REASON_NO_CAPACITY: _ClassVar[Reason]
+    REASON_FORGOTTEN: _ClassVar[Reason]
+    REASON_NOT_FOUND: _ClassVar[Reason]
+    REASON_CONFLICT: _ClassVar[Reason]
+    REASON_TOO_MANY: _ClassVar[Reason]
+    REASON_TOO_LARGE: _ClassVar[Reason]
+
+class Resource(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    RESOURCE_UNSPECIFIED: _ClassVar[Resource]
+    RESOURCE_REQUEST: _ClassVar[Resource]
+    RESOURCE_ENTRY: _ClassVar[Resource]
+    RESOURCE_INDEX: _ClassVar[Resource]
+    RESOURCE_KEY: _ClassVar[Resource]
+    RESOURCE_SESSION: _ClassVar[Resource]
+    RESOURCE_SEQUENCE: _ClassVar[Resource]
+    RESOURCE_SUBSCRIPTION: _ClassVar[Resource]
+    RESOURCE_CONSUMER: _ClassVar[Resource]
+    RESOURCE_QUEUE: _ClassVar[Resource]
+    RESOURCE_JOB: _ClassVar[Resource]
+    RESOURCE_LOCK: _ClassVar[Resource]
+    RESOURCE_SCHEDULE: _ClassVar[Resource]
+    RESOURCE_CHECKPOINT: _ClassVar[Resource]
+    RESOURCE_TRANSFER: _ClassVar[Resource]
+    RESOURCE_CONNECTION: _ClassVar[Resource]
+    RESOURCE_TOKEN: _ClassVar[Resource]
+    RESOURCE_DISK: _ClassVar[Resource]
+    RESOURCE_MEMBER: _ClassVar[Resource]
+    RESOURCE_LEARNER: _ClassVar[Resource]
+    RESOURCE_LEADERSHIP: _ClassVar[Resource]
+    RESOURCE_CONFIGURATION: _ClassVar[Resource]
+    RESOURCE_PENDING_CHANGE: _ClassVar[Resource]
+    RESOURCE_SETTINGS: _ClassVar[Resource]
+    RESOURCE_FORMAT_LEVEL: _ClassVar[Resource]
+    RESOURCE_DEMOTION: _ClassVar[Resource]
 
 class Outcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -109,95 +84,67 @@ REASON_UNSPECIFIED: Reason
 REASON_NO_LEADER: Reason
 REASON_OUTCOME_UNKNOWN: Reason
 REASON_DEADLINE: Reason
-REASON_STOPPING: Reason
 REASON_BEHIND: Reason
-REASON_SESSION_EXPIRED: Reason
 REASON_SEQUENCE_GAP: Reason
-REASON_SEQUENCE_FORGOTTEN: Reason
-REASON_KEY_EXPIRED: Reason
-REASON_KEY_REUSED: Reason
-REASON_TOO_MANY_SESSIONS: Reason
 REASON_NOT_ACTIVE: Reason
 REASON_COMPACTED: Reason
 REASON_BEYOND_TAIL: Reason
-REASON_UNKNOWN_CONSUMER: Reason
-REASON_TOO_MANY_CONSUMERS: Reason
-REASON_SUPERSEDED: Reason
-REASON_NO_CHECKPOINT: Reason
-REASON_NO_SOURCE: Reason
-REASON_MISMATCH: Reason
-REASON_OFFSET: Reason
-REASON_STALLED: Reason
-REASON_CHUNK_TOO_LARGE: Reason
-REASON_DISK: Reason
 REASON_BACKPRESSURE: Reason
 REASON_DISK_FULL: Reason
-REASON_ENTRY_TOO_LARGE: Reason
-REASON_REQUEST_TOO_LARGE: Reason
-REASON_SUBSCRIBERS: Reason
-REASON_CONNECTIONS: Reason
-REASON_EMPTY_REQUEST: Reason
 REASON_INVALID: Reason
-REASON_MALFORMED: Reason
-REASON_INDEX: Reason
-REASON_CONSISTENCY: Reason
-REASON_REQUEST_ID: Reason
-REASON_UID: Reason
 REASON_DAMAGED: Reason
-REASON_DISK_UNAVAILABLE: Reason
-REASON_UNREADABLE: Reason
 REASON_INTERNAL: Reason
-REASON_FORMAT_LEVEL: Reason
-REASON_NOT_EVERY_MEMBER: Reason
-REASON_VERSION_CONFLICT: Reason
-REASON_CHANGE_PENDING: Reason
-REASON_UNKNOWN_MEMBER: Reason
-REASON_USED_MEMBER: Reason
-REASON_ALREADY_VOTER: Reason
-REASON_LAST_VOTER: Reason
-REASON_INVALID_NAME: Reason
-REASON_TOO_MANY_MEMBERS: Reason
-REASON_NOT_CAUGHT_UP: Reason
-REASON_NOT_LEADER: Reason
-REASON_OTHER_CLUSTER: Reason
-REASON_OTHER_GENESIS: Reason
-REASON_NOT_LISTED: Reason
-REASON_INVALID_GENESIS: Reason
-REASON_INVALID_SETTINGS: Reason
-REASON_NOT_TRANSFERRED: Reason
-REASON_NOT_RENEWABLE: Reason
-REASON_NOT_THE_OPERATOR: Reason
-REASON_SLOW_READER: Reason
+REASON_TRANSPORT: Reason
 REASON_OTHER_LOG: Reason
 REASON_FENCED: Reason
+REASON_CLOSED: Reason
 REASON_UNAUTHENTICATED: Reason
 REASON_PERMISSION_DENIED: Reason
-REASON_TOKEN_EXPIRED: Reason
-REASON_KEYS_UNAVAILABLE: Reason
-REASON_UNREACHABLE: Reason
 REASON_CONDITION_FAILED: Reason
 REASON_LEASE_LOST: Reason
-REASON_UNKNOWN_QUEUE: Reason
-REASON_QUEUE_EXISTS: Reason
-REASON_TOO_MANY_QUEUES: Reason
 REASON_DEMOTED: Reason
-REASON_DEMOTION_CONFLICT: Reason
 REASON_QUOTA_EXCEEDED: Reason
-REASON_TOO_MANY_CHECKPOINTS: Reason
-REASON_LOCK_LOST: Reason
-REASON_TOO_MANY_LOCKS: Reason
-REASON_UNKNOWN_SCHEDULE: Reason
-REASON_TOO_MANY_SCHEDULES: Reason
 REASON_LOG_MOVED: Reason
-REASON_TRANSPORT: Reason
-REASON_OUT_OF_ORDER: Reason
-REASON_CLOSED: Reason
+REASON_UNAVAILABLE: Reason
+REASON_INTERRUPTED: Reason
+REASON_NO_CAPACITY: Reason
+REASON_FORGOTTEN: Reason
+REASON_NOT_FOUND: Reason
+REASON_CONFLICT: Reason
+REASON_TOO_MANY: Reason
+REASON_TOO_LARGE: Reason
+RESOURCE_UNSPECIFIED: Resource
+RESOURCE_REQUEST: Resource
+RESOURCE_ENTRY: Resource
+RESOURCE_INDEX: Resource
+RESOURCE_KEY: Resource
+RESOURCE_SESSION: Resource
+RESOURCE_SEQUENCE: Resource
+RESOURCE_SUBSCRIPTION: Resource
+RESOURCE_CONSUMER: Resource
+RESOURCE_QUEUE: Resource
+RESOURCE_JOB: Resource
+RESOURCE_LOCK: Resource
+RESOURCE_SCHEDULE: Resource
+RESOURCE_CHECKPOINT: Resource
+RESOURCE_TRANSFER: Resource
+RESOURCE_CONNECTION: Resource
+RESOURCE_TOKEN: Resource
+RESOURCE_DISK: Resource
+RESOURCE_MEMBER: Resource
+RESOURCE_LEARNER: Resource
+RESOURCE_LEADERSHIP: Resource
+RESOURCE_CONFIGURATION: Resource
+RESOURCE_PENDING_CHANGE: Resource
+RESOURCE_SETTINGS: Resource
+RESOURCE_FORMAT_LEVEL: Resource
+RESOURCE_DEMOTION: Resource
 OUTCOME_UNSPECIFIED: Outcome
 OUTCOME_NOT_APPENDED: Outcome
 OUTCOME_UNKNOWN: Outcome
 
 class Failure(_message.Message):
-    __slots__ = ("code", "message", "tail", "first_index", "expected_sequence", "checkpoint", "reason", "outcome", "retry_after", "state", "next", "fencing_epoch", "conflict")
+    __slots__ = ("code", "message", "tail", "first_index", "expected_sequence", "checkpoint", "reason", "outcome", "retry_after", "state", "next", "fencing_epoch", "conflict", "resource")
     CODE_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     TAIL_FIELD_NUMBER: _ClassVar[int]
@@ -211,6 +158,7 @@ class Failure(_message.Message):
     NEXT_FIELD_NUMBER: _ClassVar[int]
     FENCING_EPOCH_FIELD_NUMBER: _ClassVar[int]
     CONFLICT_FIELD_NUMBER: _ClassVar[int]
+    RESOURCE_FIELD_NUMBER: _ClassVar[int]
     code: int
     message: str
     tail: int
@@ -224,4 +172,5 @@ class Failure(_message.Message):
     next: int
     fencing_epoch: int
     conflict: int
-    def __init__(self, code: _Optional[int] = ..., message: _Optional[str] = ..., tail: _Optional[int] = ..., first_index: _Optional[int] = ..., expected_sequence: _Optional[int] = ..., checkpoint: _Optional[int] = ..., reason: _Optional[_Union[Reason, str]] = ..., outcome: _Optional[_Union[Outcome, str]] = ..., retry_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., state: _Optional[_Union[_cluster_pb2.MemberState, str]] = ..., next: _Optional[int] = ..., fencing_epoch: _Optional[int] = ..., conflict: _Optional[int] = ...) -> None: ...
+    resource: Resource
+    def __init__(self, code: _Optional[int] = ..., message: _Optional[str] = ..., tail: _Optional[int] = ..., first_index: _Optional[int] = ..., expected_sequence: _Optional[int] = ..., checkpoint: _Optional[int] = ..., reason: _Optional[_Union[Reason, str]] = ..., outcome: _Optional[_Union[Outcome, str]] = ..., retry_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., state: _Optional[_Union[_cluster_pb2.MemberState, str]] = ..., next: _Optional[int] = ..., fencing_epoch: _Optional[int] = ..., conflict: _Optional[int] = ..., resource: _Optional[_Union[Resource, str]] = ...) -> None: ...

@@ -126,7 +126,7 @@ class WatchLockResponse(_message.Message):
     lock: Lock
     def __init__(self, lock: _Optional[_Union[Lock, _Mapping]] = ...) -> None: ...
 
-class WatchLockPrefixRequest(_message.Message):
+class WatchLocksRequest(_message.Message):
     __slots__ = ("prefix",)
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     prefix: str
@@ -140,7 +140,7 @@ class LockChange(_message.Message):
     ended: bool
     def __init__(self, lock: _Optional[_Union[Lock, _Mapping]] = ..., ended: bool = ...) -> None: ...
 
-class WatchLockPrefixResponse(_message.Message):
+class WatchLocksResponse(_message.Message):
     __slots__ = ("restart", "changes", "complete")
     RESTART_FIELD_NUMBER: _ClassVar[int]
     CHANGES_FIELD_NUMBER: _ClassVar[int]

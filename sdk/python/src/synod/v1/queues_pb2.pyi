@@ -52,7 +52,7 @@ JOB_OUTCOME_CANCELLED: JobOutcome
 JOB_OUTCOME_UNKNOWN: JobOutcome
 
 class QueueConfig(_message.Message):
-    __slots__ = ("query", "lease", "max_attempts", "backoff", "max_backoff", "order_by", "max_in_flight", "max_dead_letters", "timeout", "max_leased", "rate", "on_dead_letter", "run_redacted", "max_per_group", "dead_letter_type")
+    __slots__ = ("query", "lease", "max_attempts", "backoff", "max_backoff", "order_by", "max_in_flight", "max_dead_letters", "timeout", "max_leased", "rate", "on_dead_letter", "run_redacted", "max_per_group", "dead_letter_type", "all_entries")
     QUERY_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
     MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
@@ -68,6 +68,7 @@ class QueueConfig(_message.Message):
     RUN_REDACTED_FIELD_NUMBER: _ClassVar[int]
     MAX_PER_GROUP_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTER_TYPE_FIELD_NUMBER: _ClassVar[int]
+    ALL_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     query: _log_pb2.Query
     lease: _duration_pb2.Duration
     max_attempts: int
@@ -83,7 +84,8 @@ class QueueConfig(_message.Message):
     run_redacted: bool
     max_per_group: int
     dead_letter_type: str
-    def __init__(self, query: _Optional[_Union[_log_pb2.Query, _Mapping]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_attempts: _Optional[int] = ..., backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., order_by: _Optional[str] = ..., max_in_flight: _Optional[int] = ..., max_dead_letters: _Optional[int] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_leased: _Optional[int] = ..., rate: _Optional[float] = ..., on_dead_letter: _Optional[_Union[OnDeadLetter, str]] = ..., run_redacted: bool = ..., max_per_group: _Optional[int] = ..., dead_letter_type: _Optional[str] = ...) -> None: ...
+    all_entries: bool
+    def __init__(self, query: _Optional[_Union[_log_pb2.Query, _Mapping]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_attempts: _Optional[int] = ..., backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., order_by: _Optional[str] = ..., max_in_flight: _Optional[int] = ..., max_dead_letters: _Optional[int] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_leased: _Optional[int] = ..., rate: _Optional[float] = ..., on_dead_letter: _Optional[_Union[OnDeadLetter, str]] = ..., run_redacted: bool = ..., max_per_group: _Optional[int] = ..., dead_letter_type: _Optional[str] = ..., all_entries: bool = ...) -> None: ...
 
 class CreateQueueRequest(_message.Message):
     __slots__ = ("name", "config", "after")
@@ -120,26 +122,18 @@ class UpdateQueueResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class ClaimRequest(_message.Message):
-    __slots__ = ("name", "max", "wait", "worker", "queues")
-    NAME_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("queues", "max", "wait", "worker", "weights")
+    QUEUES_FIELD_NUMBER: _ClassVar[int]
     MAX_FIELD_NUMBER: _ClassVar[int]
     WAIT_FIELD_NUMBER: _ClassVar[int]
     WORKER_FIELD_NUMBER: _ClassVar[int]
-    QUEUES_FIELD_NUMBER: _ClassVar[int]
-    name: str
+    WEIGHTS_FIELD_NUMBER: _ClassVar[int]
+    queues: _containers.RepeatedScalarFieldContainer[str]
     max: int
     wait: _duration_pb2.Duration
     worker: str
-    queues: _containers.RepeatedCompositeFieldContainer[ClaimSource]
-    def __init__(self, name: _Optional[str] = ..., max: _Optional[int] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., worker: _Optional[str] = ..., queues: _Optional[_Iterable[_Union[ClaimSource, _Mapping]]] = ...) -> None: ...
-
-class ClaimSource(_message.Message):
-    __slots__ = ("name", "weight")
-    NAME_FIELD_NUMBER: _ClassVar[int]
-    WEIGHT_FIELD_NUMBER: _ClassVar[int]
-    name: str
-    weight: int
-    def __init__(self, name: _Optional[str] = ..., weight: _Optional[int] = ...) -> None: ...
+    weights: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, queues: _Optional[_Iterable[str]] = ..., max: _Optional[int] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., worker: _Optional[str] = ..., weights: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ClaimResponse(_message.Message):
     __slots__ = ("jobs", "lease", "waited", "timeout", "queue")
@@ -168,11 +162,11 @@ class Job(_message.Message):
     def __init__(self, entry: _Optional[_Union[_log_pb2.Entry, _Mapping]] = ..., attempt: _Optional[int] = ..., receipt: _Optional[str] = ..., stream_ended: bool = ...) -> None: ...
 
 class SettleRequest(_message.Message):
-    __slots__ = ("name", "receipts", "ack", "retry", "extend", "dead_letter", "release")
+    __slots__ = ("queue", "receipts", "ack", "fail", "extend", "dead_letter", "release")
     class Ack(_message.Message):
         __slots__ = ()
         def __init__(self) -> None: ...
-    class Retry(_message.Message):
+    class Fail(_message.Message):
         __slots__ = ("delay", "error")
         DELAY_FIELD_NUMBER: _ClassVar[int]
         ERROR_FIELD_NUMBER: _ClassVar[int]
@@ -189,26 +183,26 @@ class SettleRequest(_message.Message):
         LEASE_FIELD_NUMBER: _ClassVar[int]
         lease: _duration_pb2.Duration
         def __init__(self, lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
-    class Reject(_message.Message):
+    class DeadLetter(_message.Message):
         __slots__ = ("error",)
         ERROR_FIELD_NUMBER: _ClassVar[int]
         error: str
         def __init__(self, error: _Optional[str] = ...) -> None: ...
-    NAME_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
     RECEIPTS_FIELD_NUMBER: _ClassVar[int]
     ACK_FIELD_NUMBER: _ClassVar[int]
-    RETRY_FIELD_NUMBER: _ClassVar[int]
+    FAIL_FIELD_NUMBER: _ClassVar[int]
     EXTEND_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTER_FIELD_NUMBER: _ClassVar[int]
     RELEASE_FIELD_NUMBER: _ClassVar[int]
-    name: str
+    queue: str
     receipts: _containers.RepeatedScalarFieldContainer[str]
     ack: SettleRequest.Ack
-    retry: SettleRequest.Retry
+    fail: SettleRequest.Fail
     extend: SettleRequest.Extend
-    dead_letter: SettleRequest.Reject
+    dead_letter: SettleRequest.DeadLetter
     release: SettleRequest.Release
-    def __init__(self, name: _Optional[str] = ..., receipts: _Optional[_Iterable[str]] = ..., ack: _Optional[_Union[SettleRequest.Ack, _Mapping]] = ..., retry: _Optional[_Union[SettleRequest.Retry, _Mapping]] = ..., extend: _Optional[_Union[SettleRequest.Extend, _Mapping]] = ..., dead_letter: _Optional[_Union[SettleRequest.Reject, _Mapping]] = ..., release: _Optional[_Union[SettleRequest.Release, _Mapping]] = ...) -> None: ...
+    def __init__(self, queue: _Optional[str] = ..., receipts: _Optional[_Iterable[str]] = ..., ack: _Optional[_Union[SettleRequest.Ack, _Mapping]] = ..., fail: _Optional[_Union[SettleRequest.Fail, _Mapping]] = ..., extend: _Optional[_Union[SettleRequest.Extend, _Mapping]] = ..., dead_letter: _Optional[_Union[SettleRequest.DeadLetter, _Mapping]] = ..., release: _Optional[_Union[SettleRequest.Release, _Mapping]] = ...) -> None: ...
 
 class SettleResponse(_message.Message):
     __slots__ = ("lost",)
@@ -243,12 +237,11 @@ class ListQueuesResponse(_message.Message):
     def __init__(self, queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ...) -> None: ...
 
 class Queue(_message.Message):
-    __slots__ = ("name", "config", "backlog", "leased", "delayed", "dead_letters", "acknowledged", "scanned", "oldest_index", "oldest_time", "stalled", "paused", "scheduled", "cancelled", "retrying", "estimated", "outcomes_from", "rows", "row_limit")
+    __slots__ = ("name", "config", "backlog", "leased", "dead_letters", "acknowledged", "scanned", "oldest_index", "oldest_time", "stalled", "paused", "scheduled", "cancelled", "retrying", "estimated", "outcomes_from", "records", "record_limit")
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONFIG_FIELD_NUMBER: _ClassVar[int]
     BACKLOG_FIELD_NUMBER: _ClassVar[int]
     LEASED_FIELD_NUMBER: _ClassVar[int]
-    DELAYED_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     ACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
     SCANNED_FIELD_NUMBER: _ClassVar[int]
@@ -261,13 +254,12 @@ class Queue(_message.Message):
     RETRYING_FIELD_NUMBER: _ClassVar[int]
     ESTIMATED_FIELD_NUMBER: _ClassVar[int]
     OUTCOMES_FROM_FIELD_NUMBER: _ClassVar[int]
-    ROWS_FIELD_NUMBER: _ClassVar[int]
-    ROW_LIMIT_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    RECORD_LIMIT_FIELD_NUMBER: _ClassVar[int]
     name: str
     config: QueueConfig
     backlog: int
     leased: int
-    delayed: int
     dead_letters: int
     acknowledged: int
     scanned: int
@@ -280,9 +272,9 @@ class Queue(_message.Message):
     retrying: int
     estimated: bool
     outcomes_from: int
-    rows: int
-    row_limit: int
-    def __init__(self, name: _Optional[str] = ..., config: _Optional[_Union[QueueConfig, _Mapping]] = ..., backlog: _Optional[int] = ..., leased: _Optional[int] = ..., delayed: _Optional[int] = ..., dead_letters: _Optional[int] = ..., acknowledged: _Optional[int] = ..., scanned: _Optional[int] = ..., oldest_index: _Optional[int] = ..., oldest_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., stalled: _Optional[str] = ..., paused: bool = ..., scheduled: _Optional[int] = ..., cancelled: _Optional[int] = ..., retrying: _Optional[int] = ..., estimated: bool = ..., outcomes_from: _Optional[int] = ..., rows: _Optional[int] = ..., row_limit: _Optional[int] = ...) -> None: ...
+    records: int
+    record_limit: int
+    def __init__(self, name: _Optional[str] = ..., config: _Optional[_Union[QueueConfig, _Mapping]] = ..., backlog: _Optional[int] = ..., leased: _Optional[int] = ..., dead_letters: _Optional[int] = ..., acknowledged: _Optional[int] = ..., scanned: _Optional[int] = ..., oldest_index: _Optional[int] = ..., oldest_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., stalled: _Optional[str] = ..., paused: bool = ..., scheduled: _Optional[int] = ..., cancelled: _Optional[int] = ..., retrying: _Optional[int] = ..., estimated: bool = ..., outcomes_from: _Optional[int] = ..., records: _Optional[int] = ..., record_limit: _Optional[int] = ...) -> None: ...
 
 class DeleteQueueRequest(_message.Message):
     __slots__ = ("name",)
@@ -293,50 +285,6 @@ class DeleteQueueRequest(_message.Message):
 class DeleteQueueResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
-
-class ListDeadLettersRequest(_message.Message):
-    __slots__ = ("name", "after", "limit", "consistency")
-    NAME_FIELD_NUMBER: _ClassVar[int]
-    AFTER_FIELD_NUMBER: _ClassVar[int]
-    LIMIT_FIELD_NUMBER: _ClassVar[int]
-    CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
-    name: str
-    after: int
-    limit: int
-    consistency: _log_pb2.Consistency
-    def __init__(self, name: _Optional[str] = ..., after: _Optional[int] = ..., limit: _Optional[int] = ..., consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ...) -> None: ...
-
-class ListDeadLettersResponse(_message.Message):
-    __slots__ = ("dead_letters",)
-    DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
-    dead_letters: _containers.RepeatedCompositeFieldContainer[DeadLetter]
-    def __init__(self, dead_letters: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ...) -> None: ...
-
-class DeadLetter(_message.Message):
-    __slots__ = ("entry", "attempts", "error")
-    ENTRY_FIELD_NUMBER: _ClassVar[int]
-    ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
-    ERROR_FIELD_NUMBER: _ClassVar[int]
-    entry: _log_pb2.Entry
-    attempts: int
-    error: str
-    def __init__(self, entry: _Optional[_Union[_log_pb2.Entry, _Mapping]] = ..., attempts: _Optional[int] = ..., error: _Optional[str] = ...) -> None: ...
-
-class DeadLettersRequest(_message.Message):
-    __slots__ = ("name", "indexes", "all")
-    NAME_FIELD_NUMBER: _ClassVar[int]
-    INDEXES_FIELD_NUMBER: _ClassVar[int]
-    ALL_FIELD_NUMBER: _ClassVar[int]
-    name: str
-    indexes: _containers.RepeatedScalarFieldContainer[int]
-    all: bool
-    def __init__(self, name: _Optional[str] = ..., indexes: _Optional[_Iterable[int]] = ..., all: bool = ...) -> None: ...
-
-class DeadLettersResponse(_message.Message):
-    __slots__ = ("count",)
-    COUNT_FIELD_NUMBER: _ClassVar[int]
-    count: int
-    def __init__(self, count: _Optional[int] = ...) -> None: ...
 
 class JobInfo(_message.Message):
     __slots__ = ("entry", "state", "attempts", "error", "worker", "start_time", "next_time")
@@ -357,20 +305,20 @@ class JobInfo(_message.Message):
     def __init__(self, entry: _Optional[_Union[_log_pb2.Entry, _Mapping]] = ..., state: _Optional[_Union[JobState, str]] = ..., attempts: _Optional[int] = ..., error: _Optional[str] = ..., worker: _Optional[str] = ..., start_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., next_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class ListJobsRequest(_message.Message):
-    __slots__ = ("name", "state", "after", "limit", "consistency", "stream")
-    NAME_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("queue", "state", "after", "limit", "consistency", "stream")
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     STREAM_FIELD_NUMBER: _ClassVar[int]
-    name: str
+    queue: str
     state: JobState
     after: int
     limit: int
     consistency: _log_pb2.Consistency
     stream: str
-    def __init__(self, name: _Optional[str] = ..., state: _Optional[_Union[JobState, str]] = ..., after: _Optional[int] = ..., limit: _Optional[int] = ..., consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ..., stream: _Optional[str] = ...) -> None: ...
+    def __init__(self, queue: _Optional[str] = ..., state: _Optional[_Union[JobState, str]] = ..., after: _Optional[int] = ..., limit: _Optional[int] = ..., consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ..., stream: _Optional[str] = ...) -> None: ...
 
 class ListJobsResponse(_message.Message):
     __slots__ = ("jobs", "next")
@@ -381,14 +329,14 @@ class ListJobsResponse(_message.Message):
     def __init__(self, jobs: _Optional[_Iterable[_Union[JobInfo, _Mapping]]] = ..., next: _Optional[int] = ...) -> None: ...
 
 class GetJobRequest(_message.Message):
-    __slots__ = ("name", "index", "consistency")
-    NAME_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("queue", "index", "consistency")
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
-    name: str
+    queue: str
     index: int
     consistency: _log_pb2.Consistency
-    def __init__(self, name: _Optional[str] = ..., index: _Optional[int] = ..., consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ...) -> None: ...
+    def __init__(self, queue: _Optional[str] = ..., index: _Optional[int] = ..., consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ...) -> None: ...
 
 class GetJobResponse(_message.Message):
     __slots__ = ("job", "outcome")
@@ -398,15 +346,33 @@ class GetJobResponse(_message.Message):
     outcome: JobOutcome
     def __init__(self, job: _Optional[_Union[JobInfo, _Mapping]] = ..., outcome: _Optional[_Union[JobOutcome, str]] = ...) -> None: ...
 
-class JobsRequest(_message.Message):
-    __slots__ = ("name", "indexes")
-    NAME_FIELD_NUMBER: _ClassVar[int]
+class CancelJobsRequest(_message.Message):
+    __slots__ = ("queue", "indexes", "all_dead")
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
     INDEXES_FIELD_NUMBER: _ClassVar[int]
-    name: str
+    ALL_DEAD_FIELD_NUMBER: _ClassVar[int]
+    queue: str
     indexes: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, name: _Optional[str] = ..., indexes: _Optional[_Iterable[int]] = ...) -> None: ...
+    all_dead: bool
+    def __init__(self, queue: _Optional[str] = ..., indexes: _Optional[_Iterable[int]] = ..., all_dead: bool = ...) -> None: ...
 
-class JobsResponse(_message.Message):
+class CancelJobsResponse(_message.Message):
+    __slots__ = ("count",)
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    count: int
+    def __init__(self, count: _Optional[int] = ...) -> None: ...
+
+class RetryJobsRequest(_message.Message):
+    __slots__ = ("queue", "indexes", "all_dead")
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    INDEXES_FIELD_NUMBER: _ClassVar[int]
+    ALL_DEAD_FIELD_NUMBER: _ClassVar[int]
+    queue: str
+    indexes: _containers.RepeatedScalarFieldContainer[int]
+    all_dead: bool
+    def __init__(self, queue: _Optional[str] = ..., indexes: _Optional[_Iterable[int]] = ..., all_dead: bool = ...) -> None: ...
+
+class RetryJobsResponse(_message.Message):
     __slots__ = ("count",)
     COUNT_FIELD_NUMBER: _ClassVar[int]
     count: int

@@ -15,8 +15,9 @@ struct Session {
     rows: BTreeMap<u64, (AppendRequest, Result<Appended, RequestError>)>,
 }
 
-fn rejected(reason: Reason) -> RequestError {
-    RequestError::local(reason, reason.word()).of_append(reason.append_outcome())
+fn rejected(kind: impl Into<crate::ErrorKind>) -> RequestError {
+    let kind = kind.into();
+    RequestError::local(kind, kind.word()).of_append(kind.reason.append_outcome())
 }
 
 fn no_leader() -> RequestError {
@@ -41,17 +42,17 @@ impl Log {
     fn apply(&mut self, request: &AppendRequest) -> Result<Appended, RequestError> {
         let Some(Identity::Session(call)) = &request.identity else { panic!("a call without a session") };
         let Some(session) = self.sessions.get_mut(&call.session) else {
-            return Err(rejected(Reason::SessionExpired));
+            return Err(rejected(Reason::Forgotten.of(Resource::Session)));
         };
         let same = |row: &AppendRequest| row.entries == request.entries && row.condition == request.condition;
         if let Some((row, outcome)) = session.rows.get(&call.sequence) {
             if !same(row) {
-                return Err(rejected(Reason::KeyReused));
+                return Err(rejected(Reason::Conflict.of(Resource::Key)));
             }
             return outcome.clone().map(|appended| Appended { duplicate: true, ..appended });
         }
         if call.sequence <= session.acknowledged {
-            return Err(rejected(Reason::SequenceForgotten));
+            return Err(rejected(Reason::Forgotten.of(Resource::Sequence)));
         }
         if call.sequence != session.last + 1 {
             return Err(RequestError { tail: Some(session.last + 1), ..rejected(Reason::SequenceGap) });
@@ -374,7 +375,7 @@ fn an_expired_session_duplicates_nothing() {
     for at in [1, 2] {
         let reported = world.reported[at].response.as_mut().unwrap().try_recv().unwrap();
         assert!(
-            matches!(reported, Err(AppendError::OutcomeUnknown(ref e)) if e.reason == Reason::SessionExpired),
+            matches!(reported, Err(AppendError::OutcomeUnknown(ref e)) if e.kind() == Reason::Forgotten.of(Resource::Session)),
             "{reported:?}"
         );
     }

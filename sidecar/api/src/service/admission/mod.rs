@@ -91,7 +91,7 @@ impl Service {
         let result: Result<Reply> =
             handle.propose_and_wait(operation, Some(context.deadline)).await.map_err(Into::into);
         if let Some(event) = event {
-            event.finish(result.as_ref().map_or_else(|failure| failure.reason().word(), |_| audit::OK));
+            event.finish(result.as_ref().map_or_else(|failure| failure.kind().word(), |_| audit::OK));
         }
         result
     }

@@ -11,7 +11,7 @@ use synod_log::{Index, limits};
 use synod_member::failure;
 use synod_member::failure::Result;
 use synod_member::replica::driver::{CommandOutcome, Handle};
-use synod_proto::v1::{AppendOutcome, AppendRequest, AppendResponse, Entry, Failure, Reason};
+use synod_proto::v1::{AppendOutcome, AppendRequest, AppendResponse, Entry, Failure, Reason, Resource};
 use tokio::time::Instant;
 
 /// The most appends in a group.
@@ -62,7 +62,7 @@ impl Service {
                 "a group has at most {MAX_APPENDS} appends, with {} entries together: split it",
                 limits::BATCH_ENTRIES
             );
-            return Err(failure::rejected(Reason::RequestTooLarge, message).into());
+            return Err(failure::rejected(Reason::TooLarge.of(Resource::Request), message).into());
         }
         let mut group = AdmittedGroup { appends: Vec::with_capacity(requests.len()), unproposed_bytes: 0 };
         let mut operations = Vec::with_capacity(requests.len());

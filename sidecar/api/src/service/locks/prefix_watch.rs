@@ -10,7 +10,7 @@ use std::time::Duration;
 use synod_log::locks::HolderChanges;
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
-use synod_proto::v1::{LockChange, WatchLockPrefixRequest, WatchLockPrefixResponse};
+use synod_proto::v1::{LockChange, WatchLocksRequest, WatchLocksResponse};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -32,7 +32,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    async fn next(&mut self) -> Result<WatchLockPrefixResponse> {
+    async fn next(&mut self) -> Result<WatchLocksResponse> {
         if let Some(after) = self.list_after.take() {
             return self.list(after).await;
         }
@@ -56,11 +56,11 @@ impl Watcher {
         self.list_after.is_none() && self.position >= self.complete_at
     }
 
-    fn message(&self, changes: Vec<LockChange>) -> WatchLockPrefixResponse {
-        WatchLockPrefixResponse { restart: false, changes, complete: self.is_complete() }
+    fn message(&self, changes: Vec<LockChange>) -> WatchLocksResponse {
+        WatchLocksResponse { restart: false, changes, complete: self.is_complete() }
     }
 
-    async fn list(&mut self, after: String) -> Result<WatchLockPrefixResponse> {
+    async fn list(&mut self, after: String) -> Result<WatchLocksResponse> {
         let restart = after.is_empty();
         let (locks, revision) =
             read_page(&self.handle, self.context.clone(), self.prefix.clone(), after).await?;
@@ -70,7 +70,7 @@ impl Watcher {
         self.complete_at = revision;
         self.list_after = locks.get(PAGE_LOCKS - 1).map(|last| last.name.clone());
         let changes = locks.into_iter().map(|lock| LockChange { lock: Some(lock), ended: false });
-        Ok(WatchLockPrefixResponse { restart, ..self.message(changes.collect()) })
+        Ok(WatchLocksResponse { restart, ..self.message(changes.collect()) })
     }
 
     /// Returns false at the deadline.
@@ -107,11 +107,11 @@ impl Watcher {
 }
 
 impl Service {
-    pub(crate) async fn watch_lock_prefix(
+    pub(crate) async fn watch_locks(
         self: &Arc<Self>,
         context: &RequestContext,
-        WatchLockPrefixRequest { prefix }: WatchLockPrefixRequest,
-    ) -> Result<ResponseStream<WatchLockPrefixResponse>> {
+        WatchLocksRequest { prefix }: WatchLocksRequest,
+    ) -> Result<ResponseStream<WatchLocksResponse>> {
         context.check_lock_prefix(&prefix)?;
         let permit = self.subscriber_permit(context)?;
         let (handle, _) = consistency::read_point(&self.shared, None, context.deadline).await?;

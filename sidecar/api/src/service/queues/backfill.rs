@@ -23,7 +23,7 @@ impl Service {
     }
 
     /// Makes jobs of the entries that match any of the `wanted` queries, up to the present end of the log. Returns false if the queue
-    /// has no rows or the request no time for all of them. The next call then continues.
+    /// has no records or the request no time for all of them. The next call then continues.
     pub(in crate::service) async fn backfill_queue(
         &self,
         context: &RequestContext,

@@ -30,7 +30,7 @@ const MAX_WAIT: Duration = Duration::from_secs(300);
 const PROPOSAL_TIME: Duration = Duration::from_secs(1);
 /// Pause before a waiting claim looks again after a change of the log that brought it nothing.
 const IDLE_DELAY: Duration = Duration::from_millis(1);
-/// After this time, any write wakes a waiting claim. So it learns of rare changes outside its queue, such as free rows in the pool.
+/// After this time, any write wakes a waiting claim. So it learns of rare changes outside its queue, such as free records in the pool.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The dispatchers of the queues from which jobs were claimed through this member, by log and queue id.
@@ -414,9 +414,9 @@ impl Service {
     pub(crate) async fn claim(
         &self,
         context: &RequestContext,
-        ClaimRequest { name, max, wait, worker, queues }: ClaimRequest,
+        ClaimRequest { queues, weights, max, wait, worker }: ClaimRequest,
     ) -> Result<ClaimResponse> {
-        let names = priorities::order(name, queues, || RandomState::new().hash_one(()))?;
+        let names = priorities::order(queues, weights, || RandomState::new().hash_one(()))?;
         names.iter().try_for_each(|name| context.check_queue_and_read(name))?;
         let wait = config::duration("wait", wait)?.unwrap_or_default();
         if max as usize > limits::JOBS_PER_REQUEST || wait > MAX_WAIT {

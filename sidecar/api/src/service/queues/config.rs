@@ -6,6 +6,21 @@ use synod_log::queues::QueueConfig;
 use synod_member::failure::{self, Result};
 use synod_proto::v1;
 
+pub(super) const NO_FILTER: &str =
+    "a queue needs a `query` with at least one item: to make every entry a job, set `all_entries`";
+
+/// The query that a request sets, if any. A forgotten filter would make jobs of the whole log, so that needs `all_entries`.
+pub(super) fn explicit_query(query: Option<v1::Query>, all_entries: bool) -> Result<Option<v1::Query>> {
+    match query {
+        Some(query) if query.items.is_empty() && !all_entries => Err(failure::invalid(NO_FILTER)),
+        Some(query) if !query.items.is_empty() && all_entries => {
+            Err(failure::invalid("set either `query` or `all_entries`"))
+        }
+        None if all_entries => Ok(Some(v1::Query::default())),
+        query => Ok(query),
+    }
+}
+
 /// An optional duration of a request.
 pub(super) fn duration(field: &str, wire: Option<prost_types::Duration>) -> Result<Option<Duration>> {
     let invalid = || failure::invalid(format!("`{field}` must be a valid duration that is not negative"));
@@ -61,6 +76,7 @@ pub(in crate::service) fn from_proto(wanted: v1::QueueConfig, default: QueueConf
 }
 
 pub(in crate::service) fn to_proto(config: QueueConfig) -> v1::QueueConfig {
+    let all_entries = config.query.items.is_empty();
     let timeout = Some(synod_proto::duration(config.attempt_timeout()));
     let policy =
         if config.blocks_on_dead_letter { v1::OnDeadLetter::Block } else { v1::OnDeadLetter::Continue };
@@ -82,5 +98,6 @@ pub(in crate::service) fn to_proto(config: QueueConfig) -> v1::QueueConfig {
         rate: Some(f64::from(config.millirate) / 1e3),
         on_dead_letter: policy.into(),
         run_redacted: Some(config.runs_redacted),
+        all_entries,
     }
 }

@@ -15,8 +15,8 @@ use synod_member::failure::{self, Result, ensure_active, ensure_writable};
 use synod_net::access::Permission;
 use synod_paxos::Rejection;
 use synod_proto::v1::{
-    self, Cancellation, CreateQueueRequest, CreateQueueResponse, JobState, JobsRequest, JobsResponse, Reason,
-    UpdateQueueRequest, UpdateQueueResponse,
+    self, CancelJobsRequest, CancelJobsResponse, Cancellation, CreateQueueRequest, CreateQueueResponse,
+    JobState, Reason, Resource, RetryJobsRequest, RetryJobsResponse, UpdateQueueRequest, UpdateQueueResponse,
 };
 use tokio::time::Instant;
 
@@ -27,7 +27,8 @@ impl RequestContext {
     /// The requested options, if they name only the client's categories.
     fn check_config(&self, name: &str, wanted: Option<v1::QueueConfig>) -> Result<v1::QueueConfig> {
         self.check_queue_and_read(name)?;
-        let wanted = wanted.unwrap_or_default();
+        let mut wanted = wanted.unwrap_or_default();
+        wanted.query = config::explicit_query(wanted.query, wanted.all_entries)?;
         if let Some(remote) = self.remote.as_ref().filter(|_| !wanted.dead_letter_type().is_empty()) {
             remote.principal.require("queue with a `dead_letter_type`", Some(Permission::Append))?;
         }
@@ -80,6 +81,9 @@ impl Service {
         CreateQueueRequest { name, config, after }: CreateQueueRequest,
     ) -> Result<CreateQueueResponse> {
         let mut wanted = context.check_config(&name, config)?;
+        if wanted.query.is_none() {
+            return Err(failure::invalid(config::NO_FILTER));
+        }
         let query = convert::query(wanted.query.take())?;
         let narrowed = context.narrowed(&query);
         while let Some(state) = self.current_queue(&name, context.deadline).await? {
@@ -92,7 +96,9 @@ impl Service {
             }
             match self.try_update(context, &state, wanted.clone(), None, None).await {
                 Ok(true) => return Ok(CreateQueueResponse { created: false }),
-                Err(failure) if failure.reason() != Reason::UnknownQueue => return Err(failure),
+                Err(failure) if failure.kind() != Reason::NotFound.of(Resource::Queue) => {
+                    return Err(failure);
+                }
                 Ok(false) | Err(_) => {}
             }
         }
@@ -261,12 +267,39 @@ impl Service {
         .await
     }
 
+    /// Every dead letter has a record, so one command changes them all, and no entry is read.
+    async fn change_dead_letters(
+        &self,
+        context: &RequestContext,
+        action: JobAction,
+        name: &str,
+    ) -> Result<u32> {
+        self.report_deaths_first(context, name).await?;
+        let action = match action {
+            JobAction::Cancel => QueueAction::Discard(None),
+            JobAction::RetryNow => QueueAction::Requeue(None),
+        };
+        match self.act_on_queue(context, name, action).await? {
+            QueueReply::Count(count) => Ok(count),
+            other => unreachable!("the core changed dead letters with {other:?}"),
+        }
+    }
+
+    /// Cancels or retries the selected jobs, and returns their number.
     async fn change_jobs(
         &self,
         context: &RequestContext,
         action: JobAction,
-        JobsRequest { name, indexes }: JobsRequest,
-    ) -> Result<JobsResponse> {
+        name: String,
+        indexes: Vec<u64>,
+        all_dead: bool,
+    ) -> Result<u32> {
+        if all_dead {
+            if !indexes.is_empty() {
+                return Err(failure::invalid("set either `indexes` or `all_dead`"));
+            }
+            return self.change_dead_letters(context, action, &name).await;
+        }
         let withdrawal = context.new_withdrawal(name, action, indexes)?;
         ensure_writable(&self.shared)?;
         // Apply rejects what was resolved for an earlier queue of the name, so this member catches up first.
@@ -284,7 +317,7 @@ impl Service {
         }
         let withdrawal = self.resolve_withdrawal(context, withdrawal, context.deadline).await?;
         match self.execute(context, withdrawal.into()).await? {
-            Reply::Queue(QueueReply::Count(count)) => Ok(JobsResponse { count }),
+            Reply::Queue(QueueReply::Count(count)) => Ok(count),
             other => unreachable!("the core changed jobs with {other:?}"),
         }
     }
@@ -292,16 +325,19 @@ impl Service {
     pub(crate) async fn cancel_jobs(
         &self,
         context: &RequestContext,
-        request: JobsRequest,
-    ) -> Result<JobsResponse> {
-        Box::pin(self.change_jobs(context, JobAction::Cancel, request)).await
+        CancelJobsRequest { queue, indexes, all_dead }: CancelJobsRequest,
+    ) -> Result<CancelJobsResponse> {
+        let count = Box::pin(self.change_jobs(context, JobAction::Cancel, queue, indexes, all_dead)).await?;
+        Ok(CancelJobsResponse { count })
     }
 
     pub(crate) async fn retry_jobs(
         &self,
         context: &RequestContext,
-        request: JobsRequest,
-    ) -> Result<JobsResponse> {
-        Box::pin(self.change_jobs(context, JobAction::RetryNow, request)).await
+        RetryJobsRequest { queue, indexes, all_dead }: RetryJobsRequest,
+    ) -> Result<RetryJobsResponse> {
+        let count =
+            Box::pin(self.change_jobs(context, JobAction::RetryNow, queue, indexes, all_dead)).await?;
+        Ok(RetryJobsResponse { count })
     }
 }

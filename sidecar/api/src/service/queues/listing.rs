@@ -16,10 +16,7 @@ use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::Searcher;
 use synod_net::runtime::clock;
-use synod_proto::v1::{
-    DeadLetter, JobInfo, JobState, ListDeadLettersRequest, ListDeadLettersResponse, ListJobsRequest,
-    ListJobsResponse,
-};
+use synod_proto::v1::{JobInfo, JobState, ListJobsRequest, ListJobsResponse};
 
 /// Number of jobs in a page unless the request says otherwise.
 const DEFAULT_LIMIT: usize = 100;
@@ -209,7 +206,7 @@ impl Service {
         context: &RequestContext,
         request: ListJobsRequest,
     ) -> Result<ListJobsResponse> {
-        let ListJobsRequest { name, state, after, limit, consistency, stream } = request;
+        let ListJobsRequest { queue: name, state, after, limit, consistency, stream } = request;
         context.check_queue_and_read(&name)?;
         let stream = Some(stream.as_str()).filter(|tag| !tag.is_empty());
         if stream.is_some_and(|tag| tag.len() > limits::TAG_BYTES || wildcard_category(tag).is_some()) {
@@ -239,29 +236,5 @@ impl Service {
                     .await?;
         }
         Ok(ListJobsResponse { jobs, next: if range.after < range.through { range.after.0 } else { 0 } })
-    }
-
-    pub(crate) async fn list_dead_letters(
-        &self,
-        context: &RequestContext,
-        ListDeadLettersRequest { name, after, limit, consistency }: ListDeadLettersRequest,
-    ) -> Result<ListDeadLettersResponse> {
-        let mut request = ListJobsRequest {
-            name,
-            state: JobState::Dead.into(),
-            after,
-            limit,
-            consistency,
-            stream: String::new(),
-        };
-        // An empty page is the last one, so pages of deleted entries are skipped.
-        loop {
-            let ListJobsResponse { jobs, next } = self.list_jobs(context, request.clone()).await?;
-            if !jobs.is_empty() || next == 0 {
-                let letter = |JobInfo { entry, attempts, error, .. }| DeadLetter { entry, attempts, error };
-                return Ok(ListDeadLettersResponse { dead_letters: jobs.into_iter().map(letter).collect() });
-            }
-            request.after = next;
-        }
     }
 }

@@ -83,29 +83,21 @@ fn shorten(mut error: String) -> String {
 fn settlement(action: Option<Action>) -> Result<Settlement> {
     Ok(
         match action.ok_or_else(|| {
-            failure::invalid("set one of `ack`, `retry`, `extend`, `release` and `dead_letter`")
+            failure::invalid("set one of `ack`, `fail`, `extend`, `release` and `dead_letter`")
         })? {
             Action::Ack(_) => Settlement::Ack,
             Action::Release(release) => match config::duration("delay", release.delay)? {
                 Some(delay) if !delay.is_zero() => Settlement::Snooze(delay),
                 _ => Settlement::Release,
             },
-            Action::Retry(retry) => Settlement::Retry {
-                delay: config::duration("delay", retry.delay)?,
-                error: shorten(retry.error),
+            Action::Fail(fail) => Settlement::Retry {
+                delay: config::duration("delay", fail.delay)?,
+                error: shorten(fail.error),
             },
             Action::Extend(extend) => Settlement::Extend(config::duration("lease", extend.lease)?),
-            Action::DeadLetter(reject) => Settlement::DeadLetter(shorten(reject.error)),
+            Action::DeadLetter(letter) => Settlement::DeadLetter(shorten(letter.error)),
         },
     )
-}
-
-fn selection(indexes: Vec<u64>, all: bool) -> Result<Option<Vec<Index>>> {
-    match (indexes.is_empty(), all) {
-        (true, true) => Ok(None),
-        (false, false) => Ok(Some(indexes.into_iter().map(Index).collect())),
-        _ => Err(failure::invalid("set either `indexes` or `all`")),
-    }
 }
 
 impl RequestContext {
@@ -172,7 +164,7 @@ impl Service {
         context: &RequestContext,
         request: SettleRequest,
     ) -> Result<SettleResponse> {
-        let SettleRequest { name, receipts: texts, action } = request;
+        let SettleRequest { queue: name, receipts: texts, action } = request;
         let is_heartbeat = matches!(action, Some(Action::Extend(_)));
         context
             .charge_request(if is_heartbeat { RateClass::JobHeartbeat } else { RateClass::Settlement })
@@ -193,35 +185,6 @@ impl Service {
         };
         let lost = texts.into_iter().zip(parsed).filter(|(_, receipt)| lost.contains(receipt));
         Ok(SettleResponse { lost: lost.map(|(text, _)| text).collect() })
-    }
-
-    pub(crate) async fn requeue(
-        &self,
-        context: &RequestContext,
-        DeadLettersRequest { name, indexes, all }: DeadLettersRequest,
-    ) -> Result<DeadLettersResponse> {
-        self.resolve_dead_letters(context, &name, QueueAction::Requeue(selection(indexes, all)?)).await
-    }
-
-    pub(crate) async fn discard(
-        &self,
-        context: &RequestContext,
-        DeadLettersRequest { name, indexes, all }: DeadLettersRequest,
-    ) -> Result<DeadLettersResponse> {
-        self.resolve_dead_letters(context, &name, QueueAction::Discard(selection(indexes, all)?)).await
-    }
-
-    async fn resolve_dead_letters(
-        &self,
-        context: &RequestContext,
-        name: &str,
-        action: QueueAction,
-    ) -> Result<DeadLettersResponse> {
-        self.report_deaths_first(context, name).await?;
-        match self.act_on_queue(context, name, action).await? {
-            QueueReply::Count(count) => Ok(DeadLettersResponse { count }),
-            other => unreachable!("the core resolved dead letters with {other:?}"),
-        }
     }
 
     pub(crate) async fn get_queue(

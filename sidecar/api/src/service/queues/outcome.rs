@@ -46,7 +46,7 @@ impl Service {
     pub(crate) async fn get_job(
         &self,
         context: &RequestContext,
-        GetJobRequest { name, index, consistency }: GetJobRequest,
+        GetJobRequest { queue: name, index, consistency }: GetJobRequest,
     ) -> Result<GetJobResponse> {
         context.check_queue_and_read(&name)?;
         let after = index.checked_sub(1).ok_or_else(|| failure::invalid("`index` must be at least 1"))?;

@@ -3,41 +3,35 @@
 use std::collections::BTreeSet;
 use synod_log::limits;
 use synod_member::failure::{self, Result};
-use synod_proto::v1::ClaimSource;
 
 /// The names of a claim's queues, in the order in which it prefers them. `random` returns uniform numbers.
 ///
 /// With weights, they are drawn without replacement. So among those that have jobs, each comes first in proportion to its weight.
 pub(super) fn order(
-    name: String,
-    mut queues: Vec<ClaimSource>,
+    mut queues: Vec<String>,
+    mut weights: Vec<u32>,
     mut random: impl FnMut() -> u64,
 ) -> Result<Vec<String>> {
-    if queues.is_empty() {
-        return Ok(vec![name]);
-    }
-    if !name.is_empty() {
-        return Err(failure::invalid("set either `name` or `queues`"));
-    }
-    if queues.len() > limits::CLAIM_QUEUES
-        || BTreeSet::from_iter(queues.iter().map(|queue| &queue.name)).len() < queues.len()
+    if !(1..=limits::CLAIM_QUEUES).contains(&queues.len())
+        || BTreeSet::from_iter(&queues).len() < queues.len()
     {
-        return Err(failure::invalid("`queues` names at most 32 queues, and each of them once"));
+        return Err(failure::invalid("`queues` names 1 to 32 queues, and each of them once"));
     }
-    if queues.iter().all(|queue| queue.weight == 0) {
-        return Ok(queues.into_iter().map(|queue| queue.name).collect());
+    if weights.is_empty() {
+        return Ok(queues);
     }
-    if queues.iter().any(|queue| queue.weight == 0) {
-        return Err(failure::invalid("give a `weight` of at least 1 to every queue, or to none"));
+    if weights.len() != queues.len() || weights.contains(&0) {
+        return Err(failure::invalid("`weights` is empty, or has a weight of at least 1 for each queue"));
     }
     let mut names = Vec::new();
     while !queues.is_empty() {
-        let total: u64 = queues.iter().map(|queue| u64::from(queue.weight)).sum();
+        let total: u64 = weights.iter().copied().map(u64::from).sum();
         let (mut draw, mut chosen) = (random() % total, 0);
-        while let Some(rest) = draw.checked_sub(queues[chosen].weight.into()) {
+        while let Some(rest) = draw.checked_sub(weights[chosen].into()) {
             (draw, chosen) = (rest, chosen + 1);
         }
-        names.push(queues.remove(chosen).name);
+        weights.remove(chosen);
+        names.push(queues.remove(chosen));
     }
     Ok(names)
 }
@@ -46,19 +40,17 @@ pub(super) fn order(
 mod tests {
     use super::*;
 
-    fn draw(weights: [u32; 3], number: u64) -> Result<String> {
-        let queues = ["a", "b", "c"]
-            .into_iter()
-            .zip(weights)
-            .map(|(name, weight)| ClaimSource { name: name.into(), weight });
-        Ok(order(String::new(), queues.collect(), || number)?.concat())
+    fn draw(weights: &[u32], number: u64) -> Result<String> {
+        Ok(order(["a", "b", "c"].map(String::from).into(), weights.into(), || number)?.concat())
     }
 
     #[test]
     fn each_queue_comes_first_in_proportion_to_its_weight() {
-        let firsts: String = (0..6).map(|number| draw([3, 1, 2], number).unwrap().remove(0)).collect();
+        let firsts: String = (0..6).map(|number| draw(&[3, 1, 2], number).unwrap().remove(0)).collect();
         assert_eq!(firsts, "aaabcc");
-        assert_eq!(draw([0; 3], 5).unwrap(), "abc");
-        assert!(draw([1, 0, 1], 0).unwrap_err().message.contains("`weight`"));
+        assert_eq!(draw(&[], 5).unwrap(), "abc");
+        for invalid in [&[1, 0, 1][..], &[1, 1], &[1; 4]] {
+            assert!(draw(invalid, 0).unwrap_err().message.contains("`weights`"));
+        }
     }
 }

@@ -122,7 +122,7 @@ impl Service {
         // After any other failure the new queue may exist, and both would run the jobs.
         let is_rejected = created
             .as_ref()
-            .is_err_and(|failure| matches!(failure.reason(), Reason::Invalid | Reason::TooManyQueues));
+            .is_err_and(|failure| matches!(failure.reason(), Reason::Invalid | Reason::TooMany));
         if pauses && is_rejected {
             set_paused(false).await?;
         }

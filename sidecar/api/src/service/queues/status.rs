@@ -43,8 +43,8 @@ pub(super) struct QueueState {
     tracked: u64,
     leased: usize,
     retrying: usize,
-    rows: usize,
-    row_limit: usize,
+    records: usize,
+    record_limit: usize,
     outcomes_from: Index,
     has_unmarked_skips: bool,
     pub(super) has_unreported_deaths: bool,
@@ -94,8 +94,8 @@ impl QueueState {
             tracked,
             leased: jobs.leased(),
             retrying: jobs.retrying(),
-            rows: queue.used_records(),
-            row_limit: system.queues().record_limit(queue).0,
+            records: queue.used_records(),
+            record_limit: system.queues().record_limit(queue).0,
             outcomes_from: queue.outcomes_from(),
             has_unmarked_skips: queue.has_unmarked_skips(),
             has_unreported_deaths: !queue.unreported_deaths.is_empty(),
@@ -139,9 +139,9 @@ impl QueueState {
         state.within_grant(shared)
     }
 
-    /// The number of rows that the pool has left for the queue.
+    /// The number of records that the pool has left for the queue.
     pub(super) fn spare_rows(&self) -> usize {
-        self.row_limit.saturating_sub(self.rows)
+        self.record_limit.saturating_sub(self.records)
     }
 
     /// Whether this member may search for jobs by its own version of the grant.
@@ -240,15 +240,14 @@ impl QueueState {
             config: Some(config::to_proto(self.config.clone())),
             backlog: self.tracked + due.count,
             leased: count(self.leased),
-            delayed: count(self.retrying),
             retrying: count(self.retrying),
             estimated: due.is_estimate
                 || scheduled.is_estimate
                 || self.is_suspended
                 || self.has_unmarked_skips && self.tracked + due.count + scheduled.count > 0,
             outcomes_from: self.outcomes_from.0,
-            rows: count(self.rows),
-            row_limit: count(self.row_limit),
+            records: count(self.records),
+            record_limit: count(self.record_limit),
             dead_letters: count(self.dead_letters),
             acknowledged: self.acknowledged,
             scanned: self.progress.scanned.index.0,
@@ -267,7 +266,7 @@ impl QueueState {
         }
         if self.dead_letters >= self.config.max_dead_letters as usize {
             return Some(format!(
-                "its {} dead letters have reached `max_dead_letters`: requeue or discard them",
+                "its {} dead letters have reached `max_dead_letters`: retry or cancel them",
                 self.dead_letters
             ));
         }
@@ -276,15 +275,15 @@ impl QueueState {
         {
             return Some(failure.message);
         }
-        // Jobs in flight give their rows back when they are done.
+        // Jobs in flight give their records back when they are done.
         let is_busy = self.progress.available + self.leased > 0 || self.progress.has_idle_groups();
-        let is_full =
-            self.retrying + self.dead_letters >= self.row_limit || self.rows >= self.row_limit && !is_busy;
+        let is_full = self.retrying + self.dead_letters >= self.record_limit
+            || self.records >= self.record_limit && !is_busy;
         is_full.then(|| {
             format!(
-                "its {} retrying jobs and {} dead letters have used its share of the rows, {}: fix what makes them fail, \
-                 and requeue, discard or cancel them",
-                self.retrying, self.dead_letters, self.row_limit
+                "its {} retrying jobs and {} dead letters have used its share of the records, {}: fix what makes them fail, \
+                 and retry or cancel them",
+                self.retrying, self.dead_letters, self.record_limit
             )
         })
     }

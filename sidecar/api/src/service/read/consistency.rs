@@ -29,7 +29,7 @@ pub(crate) async fn read_point(
         Some(Kind::StaleBounded(StaleBounded { max, at_least })) => {
             let Some(bound) = max.as_ref().and_then(synod_proto::span) else {
                 let message = "stale-bounded requires `max`, the maximum staleness: a positive duration";
-                return Err(failure::rejected(Reason::Consistency, message).into());
+                return Err(failure::rejected(Reason::Invalid, message).into());
             };
             let bound = Freshness::StaleBounded(bound.min(MAX_STALENESS));
             match handle.read_point(bound, deadline).await {

@@ -122,7 +122,7 @@ impl Demand {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use synod_proto::v1::Reason;
+    use synod_proto::v1::{Reason, Resource};
 
     /// Regression: stalled readers never released their permits.
     #[tokio::test]
@@ -133,7 +133,10 @@ mod tests {
             let _held = &permit;
             Ok(n)
         });
-        let slow = |n: &u64| Failure { next: Some(*n), ..Failure::new(Reason::SlowReader, "slow") };
+        let slow = |n: &u64| Failure {
+            next: Some(*n),
+            ..Failure::new(Reason::Interrupted.of(Resource::Subscription), "slow")
+        };
         let mut reader = std::pin::pin!(with_flow_control(items, Duration::from_millis(20), slow));
         assert_eq!(reader.next().await.unwrap().unwrap(), 1);
         // The reader stalls until its permit is released.
@@ -146,7 +149,10 @@ mod tests {
             }
             expected += 1;
         };
-        assert_eq!((failure.reason(), failure.next), (Reason::SlowReader, Some(expected)));
+        assert_eq!(
+            (failure.kind(), failure.next),
+            (Reason::Interrupted.of(Resource::Subscription), Some(expected))
+        );
         assert!(reader.next().await.is_none());
     }
 
@@ -161,8 +167,9 @@ mod tests {
             Ok(n)
         });
         let hour = Duration::from_secs(3_600);
-        let mut reader =
-            Box::pin(with_flow_control(items, hour, |_: &u64| Failure::new(Reason::SlowReader, "slow")));
+        let mut reader = Box::pin(with_flow_control(items, hour, |_: &u64| {
+            Failure::new(Reason::Interrupted.of(Resource::Subscription), "slow")
+        }));
         assert_eq!(reader.next().await.unwrap().unwrap(), 1);
         drop(reader);
         drop(tokio::time::timeout(hour / 60, permits.acquire()).await.unwrap());

@@ -19,8 +19,8 @@ use synod_net::spans;
 use synod_proto::codec;
 use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::{
-    Failure, ReadBatchRequest, ReadBatchResponse, ReadRequest, Reason, SubscribeRequest, SubscribeResponse,
-    TailRequest, TailResponse,
+    Failure, ReadBatchRequest, ReadBatchResponse, ReadRequest, Reason, Resource, SubscribeRequest,
+    SubscribeResponse, TailRequest, TailResponse,
 };
 
 /// Largest number of ranges in one batch of reads.
@@ -157,7 +157,11 @@ pub(crate) fn add_checkpoint_hint(mut failure: Box<Failure>, handle: &Handle, na
 }
 
 fn index_zero() -> Box<Failure> {
-    failure::rejected(Reason::Index, "indexes begin at 1: read from 1 for the whole log").into()
+    failure::rejected(
+        Reason::Invalid.of(Resource::Index),
+        "indexes begin at 1: read from 1 for the whole log",
+    )
+    .into()
 }
 
 fn subscribed(context: &RequestContext, request: &SubscribeRequest) -> Result<Selection> {

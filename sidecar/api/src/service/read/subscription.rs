@@ -17,7 +17,9 @@ use synod_member::replica::tag_index::MatchWatch;
 use synod_proto::Timestamp;
 use synod_proto::v1::subscribe_request::{End, Start};
 use synod_proto::v1::subscribe_response::Event;
-use synod_proto::v1::{CaughtUp, Entry, Failure, Heartbeat, Reason, SubscribeRequest, SubscribeResponse};
+use synod_proto::v1::{
+    CaughtUp, Entry, Failure, Heartbeat, Reason, Resource, SubscribeRequest, SubscribeResponse,
+};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -305,7 +307,7 @@ async fn find_start(
     Ok(match &request.start {
         Some(Start::From(0)) | None => {
             let message = "indexes begin at 1: subscribe from 1, or from the first entry that is retained";
-            return Err(failure::rejected(Reason::Index, message).into());
+            return Err(failure::rejected(Reason::Invalid.of(Resource::Index), message).into());
         }
         Some(Start::From(index)) => Index(*index),
         Some(Start::FirstRetained(_)) => selection.start_with_retained(&view),
@@ -385,5 +387,5 @@ pub(crate) fn slow_reader_failure(unread: &Message) -> Failure {
     let from =
         next.map_or_else(|| "after the last entry received".to_owned(), |next| format!("from index {next}"));
     let message = format!("the client read nothing for a minute while entries were waiting: resume {from}");
-    Failure { next, ..failure::rejected(Reason::SlowReader, message) }
+    Failure { next, ..failure::rejected(Reason::Interrupted.of(Resource::Subscription), message) }
 }

@@ -15,7 +15,7 @@ use synod_log::{Reply, Time, names};
 use synod_member::failure::{self, Result};
 use synod_net::access::Permission;
 use synod_net::runtime::clock;
-use synod_proto::v1::{self, Reason};
+use synod_proto::v1::{self, Reason, Resource};
 
 fn timestamp(time: Option<Time>) -> Option<synod_proto::Timestamp> {
     time.map(|time| synod_proto::timestamp(time.0))
@@ -131,10 +131,11 @@ impl Service {
         let wanted = name.clone();
         match handle.inspect(move |state| state.schedules().all().get(&wanted).cloned()).await?.flatten() {
             Some(schedule) => Ok(v1::GetScheduleResponse { schedule: Some(to_proto(name, schedule)) }),
-            None => {
-                Err(failure::rejected(Reason::UnknownSchedule, format!("there is no schedule {name:?}"))
-                    .into())
-            }
+            None => Err(failure::rejected(
+                Reason::NotFound.of(Resource::Schedule),
+                format!("there is no schedule {name:?}"),
+            )
+            .into()),
         }
     }
 

@@ -14,7 +14,8 @@ use synod_member::failure::{self, Result};
 use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::subscribe_response::Event;
 use synod_proto::v1::{
-    Entry, ListRowsRequest, Reason, Row, SubscribeRequest, Tombstone, WatchTableRequest, WatchTableResponse,
+    Entry, ListRowsRequest, Reason, Resource, Row, SubscribeRequest, Tombstone, WatchTableRequest,
+    WatchTableResponse,
 };
 use tokio::time::Instant;
 
@@ -159,7 +160,7 @@ impl Service {
         });
         let slow = |_: &WatchTableResponse| {
             failure::rejected(
-                Reason::SlowReader,
+                Reason::Interrupted.of(Resource::Subscription),
                 "the client read nothing for a minute: resume after the last `through`",
             )
         };
