@@ -339,9 +339,6 @@ impl Node {
     /// Serves chosen values to any member of this cluster, with one read of the disk at a time for each.
     pub(crate) fn handle_learn_request(&mut self, now: Instant, from: MemberId, request: LearnRequest) {
         let slot = request.from;
-        if self.views.is_serving_learn(from) && !request.window.acknowledges {
-            return;
-        }
         let last_available = self.shared.chosen_through.min(self.last_slot_readable_by(from));
         if slot <= self.shared.trim_through || slot > last_available {
             // The empty response has the ends of this log. They tell the member to fetch a snapshot, or to ask elsewhere.

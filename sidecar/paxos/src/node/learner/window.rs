@@ -20,6 +20,8 @@ pub(crate) struct ReceiveWindow {
     arrivals: VecDeque<(Instant, usize)>,
     /// The position at which the transfer was last restarted because of a missing part.
     restarted_at: Option<u64>,
+    /// Whether a part was discarded after that restart. The sender counts it as in flight, and does not send it again.
+    has_discarded: bool,
 }
 
 impl ReceiveWindow {
@@ -32,6 +34,10 @@ impl ReceiveWindow {
 
     /// The window for a request that acknowledges the parts of `source` so far.
     pub(crate) fn acknowledge(&mut self, shared: &Shared, now: Instant, source: MemberId) -> Window {
+        if core::mem::take(&mut self.has_discarded) {
+            // An acknowledgement could leave the sender's window full, and both sides would wait for a timeout.
+            return Window::default();
+        }
         let span = shared.response_timeout(source, 0);
         while self.arrivals.pop_front_if(|(arrived, _)| now.since(*arrived) >= span).is_some() {}
         let bytes: usize = self.arrivals.iter().map(|(_, bytes)| bytes).sum();
@@ -44,7 +50,8 @@ impl ReceiveWindow {
     /// transfer: the other parts in flight show the same gap.
     pub(crate) fn note_gap(&mut self, position: u64) -> bool {
         self.arrivals.clear();
-        self.restarted_at.replace(position) != Some(position)
+        self.has_discarded = self.restarted_at.replace(position) == Some(position);
+        !self.has_discarded
     }
 }
 
