@@ -80,6 +80,24 @@ fn is_secret_back(site: &Site, log: &Log, policy: ErasurePolicy) -> Result<bool>
     Ok(served(&site.restore(pod, log)?.0).contains("secret"))
 }
 
+/// After the purge, only a digest in the shared entry names the stream.
+#[test]
+fn erasure_of_a_purged_stream_is_repeated() {
+    let site = Site::new(1, 0);
+    let mut log = site.first_log();
+    register(&mut log, &["user:1", "order:1"], "secret");
+    append(&mut log, Entry::tombstone("user:1", SystemEntryKind::Delete).unwrap());
+    files::purge(&mut log, &|log| site.upload(log));
+    register(&mut log, &["user:2"], "other");
+    assert!(served(&log).contains("secret"), "{:?}", log.last().history().manifest);
+    let target = Target::Index(log.last().last_index());
+    erase(&mut log, "user:1");
+    site.upload(&log);
+    let mut pod = site.prepare(Mode::Copy, &log);
+    pod.order.target = target;
+    assert_eq!(served(&site.restore(pod, &log).unwrap().0), ["other".to_owned()].into());
+}
+
 #[test]
 fn unreadable_ledger_stops_a_restore_until_it_is_overridden() {
     let (site, mut log) = log_with_secret();
