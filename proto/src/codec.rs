@@ -5,9 +5,9 @@
 use crate::v1::{
     AppendStreamRequest, Entry, Failure, ReadBatchResponse, ReadResponse, Reason, Resource, SubscribeResponse,
 };
-use bytes::{BufMut, Bytes};
-use prost::Message;
+use bytes::{Buf, BufMut, Bytes};
 use prost::encoding::{WireType, encode_key, encode_varint};
+use prost::{Message, Name};
 use std::any::Any;
 use std::marker::PhantomData;
 use tonic::Status;
@@ -26,7 +26,7 @@ impl<E, D> Default for Codec<E, D> {
 impl<E, D> tonic::codec::Codec for Codec<E, D>
 where
     E: Message + Send + 'static,
-    D: Message + Default + Send + 'static,
+    D: Name + Default + Send + 'static,
 {
     type Encode = E;
     type Decode = D;
@@ -126,32 +126,42 @@ fn encode_batch(responses: Vec<ReadResponse>, buffer: &mut EncodeBuf<'_>) {
 #[derive(Clone, Copy, Debug)]
 pub struct Reader<D>(PhantomData<D>);
 
-impl<D: Message + Default + 'static> Decoder for Reader<D> {
+impl<D: Name + Default + 'static> Decoder for Reader<D> {
     type Item = D;
     type Error = Status;
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<D>, Status> {
+        let received = buffer.copy_to_bytes(buffer.remaining());
         let mut message = D::default();
-        let taken = bytes::Buf::remaining(buffer);
-        match message.merge(&mut *buffer) {
-            Ok(()) => Ok(Some(compact(message, taken))),
-            Err(error) => {
-                // The frame is over: what is left of it is not the next message.
-                bytes::Buf::advance(buffer, bytes::Buf::remaining(buffer));
-                if salvage(&mut message) {
-                    return Ok(Some(message));
-                }
-                let why = format!("the message cannot be read: {error}");
-                Err(Failure::new(Reason::Invalid.of(Resource::Request), why).to_status())
-            }
+        match merge(&mut message, &received) {
+            Ok(()) => Ok(Some(compact(message, received.len()))),
+            Err(_) if salvage(&mut message) => Ok(Some(message)),
+            Err(why) => Err(Failure::new(Reason::Invalid.of(Resource::Request), why).to_status()),
         }
     }
+}
+
+fn merge<D: Name>(message: &mut D, received: &Bytes) -> Result<(), String> {
+    message.merge(received.clone()).map_err(|error| format!("the message cannot be read: {error}"))?;
+    // If the known fields account for every byte, the search is not needed.
+    #[cfg(feature = "server")]
+    if D::PACKAGE == "synod.v1"
+        && D::NAME.ends_with("Request")
+        && message.encoded_len() != received.len()
+        && let Some(field) = crate::unknown_fields::find(&D::full_name(), received)
+    {
+        let version = env!("CARGO_PKG_VERSION");
+        return Err(format!(
+            "{field} is unknown to this member: use a client for Synod {version}, or upgrade the log"
+        ));
+    }
+    Ok(())
 }
 
 /// Bytes that a message may keep in memory beside its own.
 const SLACK: usize = 4 << 10;
 
-/// Copies a message of `taken` bytes if most of them were fields that this version does not know: its payloads are slices of
+/// Copies a message of `taken` bytes if most of them were unknown or overwritten fields: its payloads are slices of
 /// the received bytes, and would keep all of these in memory for as long as an append waits.
 fn compact<D: Message + Default>(message: D, taken: usize) -> D {
     if taken <= SLACK || taken <= 2 * message.encoded_len() {
@@ -164,7 +174,7 @@ fn compact<D: Message + Default>(message: D, taken: usize) -> D {
 fn salvage(message: &mut dyn Any) -> bool {
     match message.downcast_mut::<AppendStreamRequest>() {
         Some(request) if request.request_id != 0 => {
-            (request.append, request.group) = (None, Vec::new());
+            request.appends = Vec::new();
             true
         }
         _ => false,

@@ -120,8 +120,13 @@ impl Failure {
             let word = self.state().as_str_name();
             word.strip_prefix("MEMBER_STATE_").unwrap_or(word).to_owned()
         });
-        let words =
-            [("outcome", outcome), ("state", state), ("resource", self.resource().word().map(str::to_owned))];
+        let can_reload = self.can_reload.map(|can_reload| can_reload.to_string());
+        let words = [
+            ("can_reload", can_reload),
+            ("outcome", outcome),
+            ("state", state),
+            ("resource", self.resource().word().map(str::to_owned)),
+        ];
         let words = words.into_iter().filter_map(|(name, value)| Some((name, value?)));
         numbers.chain(words).map(|(name, value)| (name.to_owned(), value)).collect()
     }

@@ -2,7 +2,7 @@
 //!
 //! `synod.v1` is what an application speaks on the socket, `synod.admin.v1` what the operator and the tools speak to one
 //! member, `synod.peer.v1` what members speak to each other. Field numbers are never used again for something else; a
-//! reader skips what it does not know.
+//! reader skips what it does not know, except that a member rejects such a request of `synod.v1`.
 #![forbid(unsafe_code)]
 
 pub mod codec;
@@ -12,6 +12,8 @@ pub mod json;
 mod reason;
 pub mod table;
 mod times;
+#[cfg(feature = "server")]
+mod unknown_fields;
 
 pub use failure::DOMAIN;
 pub use prost_types::Timestamp;
@@ -36,6 +38,13 @@ pub mod v1 {
     impl<T: Into<bytes::Bytes>> From<T> for NewEntry {
         fn from(payload: T) -> NewEntry {
             NewEntry { payload: payload.into(), ..NewEntry::default() }
+        }
+    }
+
+    impl Query {
+        /// The query for the entries of one stream.
+        pub fn of_stream(stream: impl Into<String>) -> Query {
+            Query { items: vec![QueryItem { tags: vec![stream.into()], ..QueryItem::default() }] }
         }
     }
 

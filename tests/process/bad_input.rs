@@ -10,7 +10,6 @@ use synod_client::{
     AppendError, AppendOptions, Consistency, Deduplication, IdempotencyKey, Outcome, Reason, RequestError,
     Resource,
 };
-use synod_proto::v1::append_stream_response::Outcome as Response;
 use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::{
@@ -52,8 +51,7 @@ async fn oversized_requests_are_rejected() {
     let error = synod_client::wire::error(&log.append(huge()).await.unwrap_err());
     assert_eq!(error.kind(), Reason::TooLarge.of(Resource::Request), "{error}");
     assert_eq!(error.outcome, Outcome::NotAppended);
-    let request =
-        AppendStreamRequest { request_id: 1, append: Some(huge()), timeout_ms: 0, group: Vec::new() };
+    let request = AppendStreamRequest { request_id: 1, appends: vec![huge()], timeout_ms: 0 };
     let mut status = log.append_stream(futures::stream::iter([request])).await.unwrap().into_inner();
     let error = synod_client::wire::error(&status.message().await.unwrap_err());
     assert_eq!(error.kind(), Reason::TooLarge.of(Resource::Request), "{error}");
@@ -84,7 +82,7 @@ async fn unfinished_stream_reports_an_error() {
     let mut cluster = Cluster::start_formed(1).await;
     let mut log = LogClient::new(channel(&cluster.members[0].socket).unwrap());
     let append = AppendRequest { entries: vec!["one".into()], ..Default::default() };
-    let first = AppendStreamRequest { request_id: 1, append: Some(append), timeout_ms: 0, group: Vec::new() };
+    let first = AppendStreamRequest { request_id: 1, appends: vec![append], timeout_ms: 0 };
     // The client has more to send.
     let requests = futures::stream::iter([first]).chain(futures::stream::pending());
     let mut status = log.append_stream(requests).await.unwrap().into_inner();
@@ -127,13 +125,10 @@ async fn headers_out_of_their_bounds() {
         let failure = Failure::from_status(&status).unwrap();
         let reported = (failure.kind(), failure.outcome());
         assert_eq!(reported, (reason, Outcome::NotAppended), "{status}");
-        let request =
-            AppendStreamRequest { request_id: 1, append: Some(request), timeout_ms: 0, group: Vec::new() };
+        let request = AppendStreamRequest { request_id: 1, appends: vec![request], timeout_ms: 0 };
         let mut status = log.append_stream(futures::stream::iter([request])).await.unwrap().into_inner();
         let reported = match status.message().await {
-            Ok(Some(AppendStreamResponse { outcome: Some(Response::Failure(failure)), .. })) => {
-                failure.kind()
-            }
+            Ok(Some(AppendStreamResponse { outcomes, .. })) => outcomes[0].failure.as_ref().unwrap().kind(),
             Err(status) => Failure::from_status(&status).unwrap().kind(),
             other => panic!("{other:?}"),
         };
@@ -226,10 +221,7 @@ async fn malformed_append_fails_only_its_request() {
     let cluster = Cluster::start_formed(1).await;
     let good = |request_id| {
         let append = AppendRequest { entries: vec!["fine".into()], ..AppendRequest::default() };
-        Bytes::from(
-            AppendStreamRequest { request_id, append: Some(append), timeout_ms: 0, group: Vec::new() }
-                .encode_to_vec(),
-        )
+        Bytes::from(AppendStreamRequest { request_id, appends: vec![append], timeout_ms: 0 }.encode_to_vec())
     };
     // Request 2, and three bytes that are not an append.
     let bad = Bytes::from_static(b"\x08\x02\x12\x03\x52\xff\xff");
@@ -242,9 +234,9 @@ async fn malformed_append_fails_only_its_request() {
     status.sort_by_key(|response| response.request_id);
     assert_eq!(status.iter().map(|response| response.request_id).collect::<Vec<_>>(), [1, 2, 3]);
     for n in [0, 2] {
-        assert!(matches!(status[n].outcome, Some(Response::Appended(_))), "{status:?}");
+        assert!(status[n].outcomes[0].appended.is_some(), "{status:?}");
     }
-    let Some(Response::Failure(failure)) = &status[1].outcome else { panic!("{status:?}") };
+    let Some(failure) = &status[1].failure else { panic!("{status:?}") };
     assert_eq!(
         (failure.kind(), failure.outcome()),
         (Reason::Invalid.of(Resource::Request), Outcome::NotAppended)
@@ -272,10 +264,9 @@ async fn deadline_has_the_same_code_on_every_rpc() {
     let mut request = tonic::Request::new(append());
     request.set_timeout(timely(2_000));
     let unary = log.append(request).await.unwrap_err();
-    let request =
-        AppendStreamRequest { request_id: 1, append: Some(append()), timeout_ms: 2_000, group: Vec::new() };
+    let request = AppendStreamRequest { request_id: 1, appends: vec![append()], timeout_ms: 2_000 };
     let mut status = log.append_stream(futures::stream::iter([request])).await.unwrap().into_inner();
-    let Some(Response::Failure(streamed)) = status.message().await.unwrap().unwrap().outcome else {
+    let Some(streamed) = status.message().await.unwrap().unwrap().outcomes.remove(0).failure else {
         panic!("it was appended without a quorum");
     };
     let mut request = tonic::Request::new(TailRequest::default());

@@ -15,7 +15,7 @@ fn typed(kind: &str, payload: &str) -> AppendRequest {
 }
 
 fn of_type(kind: &str) -> Option<Query> {
-    Some(Query { items: vec![QueryItem { types: vec![kind.into()], tags: Vec::new() }] })
+    Some(Query { items: vec![QueryItem { types: vec![kind.into()], ..Default::default() }] })
 }
 
 /// A sole voter whose entry 1 is damaged, and not in a file of the tag index. Returns it with its last index.
@@ -80,9 +80,9 @@ async fn only_the_readers_of_a_damaged_record_wait_and_the_status_names_it() {
             .unwrap();
         log.append(typed("job", "new")).await.unwrap();
         while jobs.message().await.unwrap().unwrap().entries.is_empty() {}
-        let ranges = [1, last + 1].map(|from| ReadRange { from, limit: 1, ..ReadRange::default() }).into();
+        let reads = [1, last + 1].map(|from| ReadRequest { from, limit: 1, ..ReadRequest::default() }).into();
         let pages =
-            log.read_batch(ReadBatchRequest { ranges, consistency: None }).await.unwrap().into_inner().pages;
+            log.read_batch(ReadBatchRequest { reads, consistency: None }).await.unwrap().into_inner().pages;
         assert_eq!([pages[0].entries.len(), pages[1].entries.len()], [0, 1]);
         let claimed = queues
             .claim(ClaimRequest {

@@ -14,7 +14,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use synod_proto::v1::append_stream_response::Outcome as Response;
 use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::{AppendStreamResponse, Failure, Outcome, Reason, TailRequest};
 use tokio::net::UnixStream;
@@ -351,15 +350,12 @@ fn error_defect(method: &Method, status: &Status) -> Option<&'static str> {
 /// The reasons of the failed appends in one response of a stream.
 fn streamed_failure_reasons(response: Bytes) -> Vec<&'static str> {
     let mut failures = Vec::new();
-    match AppendStreamResponse::decode(response).unwrap().outcome.expect("a response has an outcome") {
-        Response::Appended(_) => {}
-        Response::Group(group) => {
-            for outcome in group.outcomes {
-                assert_ne!(outcome.appended.is_some(), outcome.failure.is_some(), "{outcome:?}");
-                failures.extend(outcome.failure);
-            }
-        }
-        Response::Failure(failure) => failures.push(failure),
+    let response = AppendStreamResponse::decode(response).unwrap();
+    assert_eq!(response.outcomes.is_empty(), response.failure.is_some(), "{response:?}");
+    failures.extend(response.failure);
+    for outcome in response.outcomes {
+        assert_ne!(outcome.appended.is_some(), outcome.failure.is_some(), "{outcome:?}");
+        failures.extend(outcome.failure);
     }
     for failure in &failures {
         assert_ne!(failure.outcome(), Outcome::Unspecified, "{failure:?}");

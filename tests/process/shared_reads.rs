@@ -7,7 +7,7 @@ use futures::{StreamExt, TryStreamExt};
 use synod_client::wire::channel;
 use synod_client::{Client, Consistency, Entry, ReadOptions, Reason, Resource, Start, Until};
 use synod_proto::v1::log_client::LogClient;
-use synod_proto::v1::{Failure, ReadBatchRequest, ReadRange};
+use synod_proto::v1::{Failure, ReadBatchRequest, ReadRequest};
 
 async fn read(client: &Client, from: u64, limit: u64, consistency: Consistency) -> Vec<Entry> {
     let options = ReadOptions { limit: Some(limit), consistency, ..ReadOptions::default() };
@@ -43,20 +43,18 @@ async fn batch_is_bounded_and_the_sdk_reads_the_rest_alone() {
     }
     let mut log = LogClient::new(channel(&cluster.members[0].socket).unwrap());
     let batch = |starts: &[u64]| {
-        let ranges =
-            starts.iter().map(|from| ReadRange { from: *from, limit: 1, ..ReadRange::default() }).collect();
-        ReadBatchRequest { ranges, consistency: None }
+        let reads = starts
+            .iter()
+            .map(|from| ReadRequest { from: *from, limit: 1, ..ReadRequest::default() })
+            .collect();
+        ReadBatchRequest { reads, consistency: None }
     };
     let pages = log.read_batch(batch(&[u64::MAX, 30, 1, 29, 28])).await.unwrap().into_inner().pages;
     let served: Vec<_> = pages.iter().map(|page| (page.entries.len(), page.next)).collect();
     assert_eq!(served, [(0, u64::MAX), (1, 31), (1, 2), (1, 30), (0, 0)]);
-    for (starts, reason) in [
-        (&[][..], Reason::Invalid.into()),
-        (&[1; 257], Reason::Invalid.into()),
-        (&[1, 0], Reason::Invalid.of(Resource::Index)),
-    ] {
+    for starts in [&[][..], &[1; 257]] {
         let status = log.read_batch(batch(starts)).await.unwrap_err();
-        assert_eq!(Failure::from_status(&status).unwrap().kind(), reason);
+        assert_eq!(Failure::from_status(&status).unwrap().reason(), Reason::Invalid);
     }
     let reads = (1..=ENTRIES + 1).map(|from| read(&client, from, 2, Consistency::Sequential));
     for (from, found) in (1..).zip(join_all(reads).await) {

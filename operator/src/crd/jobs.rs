@@ -7,7 +7,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A work queue. Without `types` and `tags`, every entry is a job.
+/// A work queue. Without `types`, `tags` and `categories`, every entry is a job.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Queue {
@@ -24,10 +24,15 @@ pub struct Queue {
     #[schemars(length(max = 64), inner(length(min = 1, max = 255)))]
     pub types: Vec<String>,
 
-    /// A job has all of these tags; `order:*` stands for a category. A change applies to the entries that are appended later.
+    /// A job has all of these tags. A change applies to the entries that are appended later.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 255)))]
     pub tags: Vec<String>,
+
+    /// A job is in a stream of each of these categories, such as `order`. A change applies like one of `tags`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 253)))]
+    pub categories: Vec<String>,
 
     /// Jobs with the same tag of this prefix, such as `customer:`, are a group, and groups take turns. It cannot be changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -99,7 +99,7 @@ fn queue_request(queue: Queue) -> v1::CreateQueueRequest {
     let duration =
         |text: String| synod_proto::duration(synod_types::parse_duration(&text).unwrap_or(Duration::MAX));
     let count = |number: Option<i32>| number.map_or(0, i32::cast_unsigned);
-    let item = v1::QueryItem { types: queue.types, tags: queue.tags };
+    let item = v1::QueryItem { types: queue.types, tags: queue.tags, categories: queue.categories };
     let on_dead_letter = match queue.on_dead_letter {
         Some(OnDeadLetter::Block) => v1::OnDeadLetter::Block,
         Some(OnDeadLetter::Continue) | None => v1::OnDeadLetter::Continue,

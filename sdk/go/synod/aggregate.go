@@ -49,17 +49,17 @@ func (a Aggregate[S]) Fold(ctx context.Context, stream *Stream, snapshot *Snapsh
 		return Snapshot[S]{}, err
 	}
 	if snapshot != nil && snapshot.LogID == logID && snapshot.Version > 0 {
-		set, err := loadOptions(ctx, stream.Query(), FromIndex(snapshot.Version+1))
+		set, err := loadOptions(ctx, stream.Query(), FromIndex(max(snapshot.Through, snapshot.Version)+1))
 		if err != nil {
 			return Snapshot[S]{}, err
 		}
-		found, err := stream.client.readState(ctx, set, new(max(snapshot.Through, snapshot.Version)))
+		found, err := stream.client.readState(ctx, set, "")
 		switch err = cmp.Or(err, found.checkStart()); {
-		case err != nil:
-			return Snapshot[S]{}, err
-		case found.reset == 0:
+		case err == nil:
 			return a.evolveAll(*snapshot, found)
-		case found.reset == synodpb.Reset_RESET_EXPIRED:
+		case !isOutOfDate(err):
+			return Snapshot[S]{}, err
+		case !*failed(err).canReload:
 			return Snapshot[S]{}, local(ErrCompacted, "the stream, or entries that the snapshot lacks, may have expired: fold "+
 				"without the snapshot for the state of what remains")
 		}

@@ -67,8 +67,8 @@ type appendOptions struct {
 	cancellations []*synodpb.Cancellation
 	// table is the name of the Table that puts a row.
 	table string
-	// stateToken is that of the entries on which Decide has decided.
-	stateToken uint64
+	// position is that of the cached entries on which Decide has decided.
+	position string
 	// size is what the encoded append counts against limits in bytes. The method request sets it.
 	size int
 }

@@ -23,7 +23,7 @@ const (
 
 // request validates and copies an append. It rejects what might end the stream that all appends share.
 func (a *appendOptions) request(entries []NewEntry) (*synodpb.AppendRequest, *Error) {
-	request := &synodpb.AppendRequest{Fence: a.fence, Table: a.table, StateToken: a.stateToken}
+	request := &synodpb.AppendRequest{Fence: a.fence, Table: a.table}
 	if a.key != nil {
 		request.Identity = &synodpb.AppendRequest_Key{Key: &synodpb.IdempotencyKey{Key: []byte(*a.key), MintedAt: a.mintedAt}}
 	} else if a.mintedAt != nil {
@@ -32,18 +32,15 @@ func (a *appendOptions) request(entries []NewEntry) (*synodpb.AppendRequest, *Er
 	if err := a.applyStream(); err != nil {
 		return nil, err
 	}
-	condition, conditionErr := a.encodeCondition()
+	conditions, conditionErr := a.encodeConditions()
 	ack, ackErr := a.encodeAck()
 	lock, lockErr := a.encodeLock()
 	cancel, cancelErr := a.encodeCancel()
 	if err := cmp.Or(conditionErr, ackErr, lockErr, cancelErr); err != nil {
 		return nil, err
 	}
-	request.Condition, request.Ack, request.Lock, request.Cancel = condition, ack, lock, cancel
+	request.Conditions, request.Ack, request.Lock, request.Cancel = conditions, ack, lock, cancel
 	headers, tags := 0, 0
-	if err := a.listConditions(request); err != nil {
-		return nil, err
-	}
 	// One allocation for all entries.
 	copies := make([]synodpb.NewEntry, len(entries))
 	request.Entries = make([]*synodpb.NewEntry, len(entries))
@@ -80,35 +77,24 @@ func (a *appendOptions) applyStream() *Error {
 	return validStream(*a.stream)
 }
 
-func (a *appendOptions) encodeCondition() (*synodpb.Condition, *Error) {
-	switch len(a.conditions) {
-	case 0:
-		return nil, nil
-	case 1:
-		return a.conditions[0].encode()
-	}
-	return nil, invalid("an append takes one WithCondition or WithExpectedVersion: pass the others to WithConditions")
-}
-
-func (c Condition) encode() (*synodpb.Condition, *Error) {
-	query, err := c.FailIf.encode("FailIf of the condition")
-	return &synodpb.Condition{FailIf: query, After: c.After, RetainedOnly: c.RetainedOnly, Exact: c.Exact}, err
-}
-
-// listConditions puts all conditions in the request's list, if there are further ones.
-func (a *appendOptions) listConditions(request *synodpb.AppendRequest) *Error {
-	if len(a.further) == 0 {
-		return nil
+func (a *appendOptions) encodeConditions() (encoded []*synodpb.Condition, _ *Error) {
+	if len(a.conditions) > 1 {
+		return nil, invalid("an append takes one WithCondition or WithExpectedVersion: pass the others to WithConditions")
 	}
 	for _, condition := range slices.Concat(a.conditions, a.further) {
-		encoded, err := condition.encode()
+		query, err := condition.FailIf.encode("FailIf of the condition")
 		if err != nil {
-			return err
+			return nil, err
 		}
-		request.Conditions = append(request.Conditions, encoded)
+		wire := &synodpb.Condition{FailIf: query, Position: a.position, RetainedOnly: condition.RetainedOnly}
+		if condition.Exact {
+			wire.Version = new(condition.After)
+		} else {
+			wire.After = condition.After
+		}
+		encoded = append(encoded, wire)
 	}
-	request.Condition = nil
-	return nil
+	return encoded, nil
 }
 
 func (a *appendOptions) encodeAck() (*synodpb.Acknowledgement, *Error) {

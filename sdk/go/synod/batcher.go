@@ -3,7 +3,6 @@ package synod
 import (
 	"context"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,7 +33,7 @@ type batcher struct {
 }
 
 type loadBatch struct {
-	ranges []*synodpb.ReadRange
+	reads []*synodpb.ReadRequest
 	// deadline is the latest of its loads.
 	deadline time.Time
 	// done is closed when pages or err is set.
@@ -45,14 +44,14 @@ type loadBatch struct {
 
 // streamOf returns the tag of a linearizable load of one stream, or else "".
 func streamOf(load *synodpb.ReadRequest) string {
-	if load.Seen != nil || load.ResumeToken != "" {
+	if load.From > 1 {
 		return ""
 	}
 	items := load.GetQuery().GetItems()
-	if load.Consistency != nil || len(items) != 1 || len(items[0].Types) > 0 || len(items[0].Tags) != 1 {
+	if load.Consistency != nil || len(items) != 1 || len(items[0].Types)+len(items[0].Categories) > 0 || len(items[0].Tags) != 1 {
 		return ""
 	}
-	if tag := items[0].Tags[0]; len(tag) <= tagBytes && !strings.HasSuffix(tag, "*") {
+	if tag := items[0].Tags[0]; len(tag) <= tagBytes {
 		return tag
 	}
 	return ""
@@ -70,7 +69,7 @@ func (b *batcher) readPage(ctx context.Context, load *synodpb.ReadRequest) (*pag
 		ctx, cancel = b.client.bounded(ctx)
 		defer cancel()
 	}
-	wanted, delays := &synodpb.ReadRange{From: load.From, Stream: stream, State: load.State}, newBackoff()
+	wanted, delays := &synodpb.ReadRequest{Stream: &stream}, newBackoff()
 	var failure *Error
 	for {
 		batch, position := b.join(wanted, b.client.deadline(ctx))
@@ -98,10 +97,10 @@ func (b *batcher) readPage(ctx context.Context, load *synodpb.ReadRequest) (*pag
 	}
 }
 
-func (b *batcher) join(wanted *synodpb.ReadRange, deadline time.Time) (batch *loadBatch, position int) {
+func (b *batcher) join(wanted *synodpb.ReadRequest, deadline time.Time) (batch *loadBatch, position int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if len(b.waiting) == 0 || len(b.waiting[len(b.waiting)-1].ranges) == batchLoads {
+	if len(b.waiting) == 0 || len(b.waiting[len(b.waiting)-1].reads) == batchLoads {
 		batch = &loadBatch{done: make(chan struct{})}
 		if b.senders < batchesInFlight {
 			if !b.client.spawn(b.send) {
@@ -116,8 +115,8 @@ func (b *batcher) join(wanted *synodpb.ReadRange, deadline time.Time) (batch *lo
 	if deadline.After(batch.deadline) {
 		batch.deadline = deadline
 	}
-	batch.ranges = append(batch.ranges, wanted)
-	return batch, len(batch.ranges) - 1
+	batch.reads = append(batch.reads, wanted)
+	return batch, len(batch.reads) - 1
 }
 
 func (b *batcher) take() *loadBatch {
@@ -135,7 +134,7 @@ func (b *batcher) take() *loadBatch {
 func (b *batcher) send() {
 	for batch := b.take(); batch != nil; batch = b.take() {
 		ctx, cancel := context.WithTimeout(b.client.ctx, min(time.Until(batch.deadline), attemptTimeout))
-		request := &synodpb.ReadBatchRequest{Ranges: batch.ranges}
+		request := &synodpb.ReadBatchRequest{Reads: batch.reads}
 		if err := b.client.requests.Invoke(ctx, synodpb.Log_ReadBatch_FullMethodName, request, &batch.pages, withEntryCodec); err != nil {
 			batch.pages, batch.err = nil, failed(err)
 		}

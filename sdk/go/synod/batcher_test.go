@@ -25,7 +25,7 @@ func pageWith(tag, payload string) *page {
 
 func (m batchingMember) Invoke(ctx context.Context, _ string, request, response any, _ ...grpc.CallOption) error {
 	if batch, ok := response.(*pageBatch); ok {
-		if request.(*synodpb.ReadBatchRequest).Ranges[0].Stream == "first" {
+		if request.(*synodpb.ReadBatchRequest).Reads[0].GetStream() == "first" {
 			m.responses = nil
 		}
 		select {

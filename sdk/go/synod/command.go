@@ -25,6 +25,8 @@ type command[S any] struct {
 	known   streamCopy
 	// shouldKeep: known goes to the cache afterwards.
 	shouldKeep bool
+	// wasStale: the log has rejected an append that was decided on the remembered entries.
+	wasStale bool
 }
 
 // run decides until an attempt has no conflict, or retries has ended.
@@ -54,8 +56,8 @@ func (c *command[S]) run(ctx, retries context.Context) (Decision[S], error) {
 	if c.known, _, err = c.stream.refresh(ctx, remembered); err != nil {
 		return Decision[S]{}, err
 	}
-	if remembered.token != 0 {
-		cache.record(c.known.isSameAs(remembered))
+	if remembered.position != "" {
+		cache.record(!c.wasStale && c.known.position != "" && c.known.version() == remembered.version())
 	}
 	if err := c.foldFrom(0); err != nil {
 		return Decision[S]{}, err
@@ -71,7 +73,8 @@ func (c *command[S]) speculate(ctx context.Context) (_ Appended, isFinal bool, _
 		return Appended{}, false, nil
 	}
 	appended, err := c.append(ctx, change)
-	isRejected := isConflict(err) || errors.Is(err, ErrNotAppended) && !failed(err).retryable() && ctx.Err() == nil
+	c.wasStale = isConflict(err)
+	isRejected := c.wasStale || errors.Is(err, ErrNotAppended) && !failed(err).retryable() && ctx.Err() == nil
 	return appended, !isRejected, err
 }
 
@@ -87,7 +90,7 @@ func (c *command[S]) tentativeChange() Change {
 	return Change{}
 }
 
-// hasFurtherConditions rules out a token, which needs the stream's version as the only condition.
+// hasFurtherConditions rules out a position, which needs the stream's version as the only condition.
 func (c *command[S]) hasFurtherConditions(change Change) bool {
 	return len(c.set.further) > 0 || change.hasConditions()
 }
@@ -106,8 +109,8 @@ func (c *command[S]) attemptUntil(ctx, retries context.Context) (Decision[S], er
 		if !isConflict(err) || retries.Err() != nil || !isFirst && !sleep(retries, delays.after(0)) {
 			return Decision[S]{c.current, appended}, err
 		}
-		// The token may have been the cause, and a state that was just read needs none.
-		c.shouldKeep, c.known.token = false, 0
+		// The position may have been the cause, and a state that was just read needs none.
+		c.shouldKeep, c.known.position = false, ""
 		if err := c.reload(ctx); err != nil {
 			return Decision[S]{}, err
 		}
@@ -161,7 +164,7 @@ func (c *command[S]) append(ctx context.Context, change Change) (Appended, error
 	expect := func(set *appendOptions) {
 		set.stream, set.version = &c.stream.tag, &c.current.Version
 		if c.shouldKeep {
-			set.stateToken = c.known.token
+			set.position = c.known.position
 		}
 	}
 	options := slices.Concat(c.options, change.Options, []AppendOption{expect})

@@ -132,7 +132,7 @@ func (f *fieldScanner) next() bool {
 
 // decodeResponse copies all that it keeps, so an entry holds no memory of its page.
 func decodeResponse(wire []byte, entries *[]Entry, others proto.Message) error {
-	count, otherFields := 0, make([]byte, 0, 32)
+	count, otherFields := 0, make([]byte, 0, 96)
 	fields := fieldScanner{wire: wire}
 	for start := 0; fields.next(); start = fields.end {
 		if fields.key == itemKey {

@@ -40,6 +40,8 @@ type Error struct {
 	// Conflict is the index of an entry that matches the condition, for ErrConditionFailed; 0 if there is none, but the
 	// stream never had the expected version.
 	Conflict uint64
+	// canReload is set if a copy of a state is out of date: whether a read from the beginning can replace it.
+	canReload *bool
 	// Metadata has all details of the reason, by their names in docs/socket.md.
 	Metadata map[string]string
 
@@ -89,6 +91,7 @@ func fromFailure(failure *synodpb.Failure) *Error {
 		FirstIndex: failure.GetFirstIndex(),
 		Checkpoint: failure.GetCheckpoint(),
 		Conflict:   failure.GetConflict(),
+		canReload:  failure.CanReload,
 		Metadata:   map[string]string{},
 		code:       codes.Code(failure.GetCode()),
 	}

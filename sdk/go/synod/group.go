@@ -20,7 +20,7 @@ const (
 
 // guardBytes returns a size for the fields of an append's conditions, receipts and cancellations, of which a group may have 2,048.
 func guardBytes(request *synodpb.AppendRequest) int {
-	fields := len(request.Ack.GetReceipts()) + len(request.Cancel.GetIndexes()) + conditionFields(request.Condition)
+	fields := len(request.Ack.GetReceipts()) + len(request.Cancel.GetIndexes())
 	for _, condition := range request.Conditions {
 		fields += conditionFields(condition)
 	}
@@ -28,12 +28,9 @@ func guardBytes(request *synodpb.AppendRequest) int {
 }
 
 func conditionFields(condition *synodpb.Condition) int {
-	if condition == nil {
-		return 0
-	}
 	fields := 4
 	for _, item := range condition.FailIf.GetItems() {
-		fields += 1 + len(item.Types) + len(item.Tags)
+		fields += 1 + len(item.Types) + len(item.Tags) + len(item.Categories)
 	}
 	return fields
 }
@@ -67,23 +64,14 @@ func encodeGroup(id uint64, group []outgoing, now time.Time) *synodpb.AppendStre
 	for at, member := range group {
 		requests[at], left = member.request, min(left, member.deadline.Sub(now))
 	}
-	message := &synodpb.AppendStreamRequest{RequestId: id, TimeoutMs: uint32(min(max(left.Milliseconds(), 1), 1<<31))}
-	// A state token always travels in a group, because only a group's outcomes have the stored entries.
-	if len(group) == 1 && requests[0].StateToken == 0 {
-		message.Append = requests[0]
-	} else {
-		message.Group = requests
-	}
-	return message
+	return &synodpb.AppendStreamRequest{RequestId: id, TimeoutMs: uint32(min(max(left.Milliseconds(), 1), 1<<31)), Appends: requests}
 }
 
 // resultAt returns the outcome of one of the count appends of a message.
 func resultAt(response *synodpb.AppendStreamResponse, at, count int) result {
 	outcome := &synodpb.AppendOutcome{Failure: response.GetFailure()}
-	if outcomes := response.GetGroup().GetOutcomes(); len(outcomes) == count {
+	if outcomes := response.GetOutcomes(); len(outcomes) == count {
 		outcome = outcomes[at]
-	} else if count == 1 {
-		outcome.Appended = response.GetAppended()
 	}
 	switch done := outcome.Appended; {
 	case done != nil:

@@ -31,7 +31,7 @@ func (a *appender) expectGroups(t *testing.T, want ...int) {
 	var got []int
 	requests, _, _ := a.advance()
 	for _, request := range requests {
-		got = append(got, len(request.Group))
+		got = append(got, len(request.Appends))
 	}
 	if !slices.Equal(got, want) {
 		t.Fatalf("groups of %v, want %v", got, want)
@@ -44,18 +44,11 @@ func TestAppendsThatWaitShareAMessage(t *testing.T) {
 		appender.enqueue(&synodpb.AppendRequest{}, 1, time.Now().Add(time.Minute))
 		appender.queue(groupAppends+2, 1, time.Minute)
 		appender.queue(3, groupBytes/2, time.Second)
-		appender.expectGroups(t, groupAppends, 3, 2, 0)
+		appender.expectGroups(t, groupAppends, 3, 2, 1)
 		// Groups without a response hold later appends back, but only briefly.
 		appender.queue(2, 1, time.Minute)
 		appender.expectGroups(t)
 		time.Sleep(linger)
 		appender.expectGroups(t, 2)
 	})
-}
-
-func TestAStateTokenTravelsInAGroup(t *testing.T) {
-	appender := connectedAppender()
-	appender.queue(1, 1, time.Minute)
-	appender.ordered.waiting[0].request.StateToken = 7
-	appender.expectGroups(t, 1)
 }

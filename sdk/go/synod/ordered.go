@@ -143,7 +143,7 @@ func (o *ordered) complete(slot *numbered, appended Appended, err error) {
 func (n *numbered) attempt(now time.Time) outgoing {
 	if n.caller == nil {
 		never := &synodpb.Condition{FailIf: &synodpb.Query{}, After: math.MaxUint64}
-		filler := &synodpb.AppendRequest{Entries: []*synodpb.NewEntry{{}}, Condition: never}
+		filler := &synodpb.AppendRequest{Entries: []*synodpb.NewEntry{{}}, Conditions: []*synodpb.Condition{never}}
 		return outgoing{request: filler, size: itemBytes, deadline: now.Add(fillerTimeout)}
 	}
 	request := n.request

@@ -58,7 +58,7 @@ func (m *model) apply(request *synodpb.AppendRequest) (Appended, *Error) {
 	if known, ok := session.rows[call.Sequence]; ok {
 		samePayload := func(a, b *synodpb.NewEntry) bool { return slices.Equal(a.Payload, b.Payload) }
 		if !slices.EqualFunc(known.request.Entries, request.Entries, samePayload) ||
-			known.request.GetCondition().GetAfter() != request.GetCondition().GetAfter() {
+			afterOf(known.request) != afterOf(request) {
 			return Appended{}, rejection(ErrConflict, codes.AlreadyExists, ErrNotAppended).about(ResourceKey)
 		}
 		known.appended.Duplicate = true
@@ -84,7 +84,7 @@ func (m *model) apply(request *synodpb.AppendRequest) (Appended, *Error) {
 	}
 	result := row{request: request}
 	tail := uint64(len(m.entries))
-	if request.GetCondition().GetAfter() > tail {
+	if afterOf(request) > tail {
 		result.err = rejection(ErrBeyondTail, codes.OutOfRange, ErrNotAppended)
 	} else {
 		for _, entry := range request.Entries {
@@ -381,7 +381,7 @@ func TestAFillerTakesThePlaceOfWhatTimedOut(t *testing.T) {
 	world.pass(20 * time.Millisecond)
 	world.call(time.Second)
 	world.send()
-	if filler := world.floating[1].request; len(filler.Entries[0].Payload) != 0 || filler.GetCondition().GetAfter() == 0 {
+	if filler := world.floating[1].request; len(filler.Entries[0].Payload) != 0 || afterOf(filler) == 0 {
 		t.Errorf("no filler: %v", filler)
 	}
 	world.heal()
@@ -488,4 +488,11 @@ func TestATimeoutDoesNotReportTheRejectionOfAnotherAppend(t *testing.T) {
 			t.Errorf("append %d ended with %v", at, err)
 		}
 	}
+}
+
+func afterOf(request *synodpb.AppendRequest) uint64 {
+	if len(request.Conditions) == 0 {
+		return 0
+	}
+	return request.Conditions[0].After
 }

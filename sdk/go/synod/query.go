@@ -105,35 +105,26 @@ func validTerms(types, tags []string) (err *Error) {
 
 func isCategory(name string) bool { return name != "" && !strings.Contains(name, ":") }
 
-// wildcardCategory returns the category that this tag stands for in a request's query: "order" for "order:*".
-func wildcardCategory(tag string) (string, bool) {
-	category, found := strings.CutSuffix(tag, ":*")
-	return category, found && isCategory(category)
-}
-
-// validStream fails if a member would take this tag, which may contain a user's input, for a whole category.
+// validStream fails for the reserved id, as a member would.
 func validStream(tag string) *Error {
-	if _, isWildcard := wildcardCategory(tag); isWildcard {
+	if category, isReserved := strings.CutSuffix(tag, ":*"); isReserved && isCategory(category) {
 		return invalid(`%q is not a stream, because the id "*" is reserved: Category selects all streams of a category`, tag)
 	}
 	return nil
 }
 
-// encodeTags validates the item, and returns its tags and categories as a request has them.
-func (item QueryItem) encodeTags() ([]string, *Error) {
+func (item QueryItem) validate() *Error {
 	for _, tag := range item.Tags {
 		if err := validStream(tag); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	tags := slices.Clip(item.Tags)
 	for _, category := range item.Categories {
 		if !isCategory(category) {
-			return nil, invalid("a category must not be empty or have a colon, as %q does", category)
+			return invalid("a category must not be empty or have a colon, as %q does", category)
 		}
-		tags = append(tags, category+":*")
 	}
-	return tags, validTerms(item.Types, tags)
+	return cmp.Or(validTerms(item.Types, item.Tags), validTerms(nil, item.Categories))
 }
 
 // encode validates the query, which is the argument of this name.
@@ -143,16 +134,16 @@ func (q Query) encode(name string) (*synodpb.Query, *Error) {
 	}
 	wire, terms := &synodpb.Query{}, 0
 	for _, item := range q.items {
-		tags, err := item.encodeTags()
-		if err != nil {
+		if err := item.validate(); err != nil {
 			return nil, err
 		}
-		if len(item.Types)+len(tags) == 0 {
+		names := len(item.Types) + len(item.Tags) + len(item.Categories)
+		if names == 0 {
 			return nil, invalid("an item of %s has no type, tag or category: AllEntries selects every entry", name)
 		}
-		terms += len(item.Types) + len(tags)
+		terms += names
 		if !q.all {
-			wire.Items = append(wire.Items, &synodpb.QueryItem{Types: item.Types, Tags: tags})
+			wire.Items = append(wire.Items, &synodpb.QueryItem{Types: item.Types, Tags: item.Tags, Categories: item.Categories})
 		}
 	}
 	if len(q.items) > queryItems || terms > queryTerms {
@@ -176,14 +167,7 @@ func encodeFilter(queries []Query) (*synodpb.Query, *Error) {
 func queryOf(wire *synodpb.Query) Query {
 	query := Query{all: len(wire.GetItems()) == 0}
 	for _, item := range wire.GetItems() {
-		decoded := QueryItem{Types: item.GetTypes()}
-		for _, tag := range item.GetTags() {
-			if category, isWildcard := wildcardCategory(tag); isWildcard {
-				decoded.Categories = append(decoded.Categories, category)
-			} else {
-				decoded.Tags = append(decoded.Tags, tag)
-			}
-		}
+		decoded := QueryItem{Types: item.GetTypes(), Tags: item.GetTags(), Categories: item.GetCategories()}
 		query.items = append(query.items, decoded)
 	}
 	return query

@@ -168,6 +168,17 @@ func (m Mode) subscribe(s *subscribeOptions) { s.mode |= m }
 
 func (m Mode) has(flag Mode) bool { return m&flag != 0 }
 
+// wire returns the mode of a request, which is special if the caller has asked for that.
+func (m Mode) wire(isSpecial bool, special synodpb.ReadMode) synodpb.ReadMode {
+	switch {
+	case m.has(Raw):
+		return synodpb.ReadMode_READ_MODE_RAW
+	case isSpecial:
+		return special
+	}
+	return synodpb.ReadMode_READ_MODE_EVENTS
+}
+
 type readOptions struct {
 	mode        Mode
 	start       *Start
@@ -187,6 +198,9 @@ func (r *readOptions) apply(options []ReadOption) *Error {
 		}
 		option.read(r)
 	}
+	if r.state && r.mode.has(Raw) {
+		return invalid("CurrentState and Raw exclude each other")
+	}
 	var err *Error
 	r.filter, err = encodeFilter(r.queries)
 	if err == nil && r.start != nil {
@@ -200,7 +214,7 @@ func (r *readOptions) apply(options []ReadOption) *Error {
 func (r *readOptions) request(from uint64, consistency *synodpb.Consistency) *synodpb.ReadRequest {
 	return &synodpb.ReadRequest{
 		From: from, Reverse: r.reverse, Limit: pageLimit(r.limit), Consistency: consistency, Query: r.filter,
-		RetainedOnly: r.mode.has(RetainedOnly), Raw: r.mode.has(Raw), State: r.state,
+		RetainedOnly: r.mode.has(RetainedOnly), Mode: r.mode.wire(r.state, synodpb.ReadMode_READ_MODE_STATE),
 	}
 }
 
@@ -253,6 +267,14 @@ func (c *Client) firstPage(ctx context.Context, set readOptions) (*page, uint64,
 		request.From = 1
 	}
 	for {
+		if set.state && !set.reverse && request.From > 1 {
+			// Unlike a load, this read skips the earlier entries, so their changes do not concern it.
+			tail, err := retry(ctx, c, c.log.Tail, &synodpb.TailRequest{Consistency: request.Consistency})
+			if err != nil {
+				return nil, 0, err
+			}
+			request.Position = tail.GetPosition()
+		}
 		page, err := c.readPage(ctx, request)
 		if err != nil {
 			if failure := failed(err); fromFirst && failure.Reason == ErrCompacted && failure.FirstIndex > request.From {
@@ -287,9 +309,6 @@ func (c *Client) pages(ctx context.Context, set readOptions, yield func([]Entry)
 	last, allowsGaps := page.GetLastIndex(), set.filter != nil || !set.mode.has(Raw)
 	c.NotBefore(last)
 	for err == nil {
-		if page.GetReset_() != 0 {
-			return changedDuringRead()
-		}
 		count := 0
 		for ; count < len(page.entries) && set.limit > 0; count, set.limit = count+1, set.limit-1 {
 			index := page.entries[count].Index
@@ -316,7 +335,7 @@ func (c *Client) pages(ctx context.Context, set readOptions, yield func([]Entry)
 			return nil
 		}
 		request := set.request(due, atLeast(last))
-		request.ResumeToken = page.GetResumeToken()
+		request.Position = page.GetPosition()
 		page, err = c.readPage(ctx, request)
 	}
 	return err

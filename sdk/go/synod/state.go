@@ -5,8 +5,6 @@ import (
 	"context"
 	"math"
 	"strconv"
-
-	"synod.dev/sdk/go/synodpb"
 )
 
 // A state read returns what streams are now. The member decides whether a copy is still valid, and the reader obeys its resets.
@@ -20,11 +18,12 @@ type matches struct {
 	before, through uint64
 	// firstIndex is the lowest index from which the query can be read.
 	firstIndex uint64
-	// token is the state token that all pages had, or else 0.
-	token uint64
-	// If reset is set, the earlier pages or the caller's copy are out of date, and the other fields are empty.
-	reset synodpb.Reset
+	// position is that of the last page if the entries may be cached, or else empty.
+	position string
 }
+
+// isOutOfDate reports whether a read has failed because its earlier pages, or the caller's copy, are out of date.
+func isOutOfDate(err error) bool { return err != nil && failed(err).canReload != nil }
 
 // checkStart fails if the caller's copy cannot be from this log, which ends before it.
 func (m matches) checkStart() error {
@@ -48,8 +47,7 @@ func loadOptions(ctx context.Context, query Query, options ...ReadOption) (readO
 	if set.reverse || set.mode != 0 || set.limit != math.MaxUint64 || set.start.kind != fromIndex {
 		return set, invalid("the options of Load are a Consistency and FromIndex: use Read for a part of the entries")
 	}
-	// The whole log is no stream, and has no state.
-	set.state = !query.all
+	set.state = true
 	return set, nil
 }
 
@@ -59,55 +57,41 @@ func (c *Client) load(ctx context.Context, query Query, options []ReadOption) (m
 	if err != nil {
 		return matches{}, err
 	}
-	var seen *uint64
-	if set.start.index > 1 {
-		seen = new(set.start.index - 1)
-	}
 	for range readAttempts {
-		found, err := c.readState(ctx, set, seen)
-		if err != nil || found.reset == 0 {
+		if found, err := c.readState(ctx, set, ""); !isOutOfDate(err) || set.start.index > 1 {
 			return found, err
-		}
-		if seen != nil {
-			return matches{}, local(ErrCompacted, "entries may have been deleted, redacted or expired since the start of this "+
-				"load: discard your copy, and load from index 1")
 		}
 	}
 	return matches{}, changedDuringRead()
 }
 
-// readState reads all pages once. seen is the index at which the caller's copy of the earlier matches was current.
-func (c *Client) readState(ctx context.Context, set readOptions, seen *uint64) (matches, error) {
+// readState reads all pages once. A start after 1 continues the caller's copy, which may have a position.
+func (c *Client) readState(ctx context.Context, set readOptions, position string) (matches, error) {
 	found, request := matches{before: set.start.index - 1}, set.request(set.start.index, c.wire(set.consistency))
-	request.Seen = seen
-	for isFirst := true; ; isFirst = false {
+	request.Position = position
+	for {
 		page, err := c.batcher.readPage(ctx, request)
 		if err != nil {
 			return matches{}, err
 		}
 		c.NotBefore(page.GetLastIndex())
-		if page.GetReset_() != 0 {
-			return matches{reset: page.GetReset_()}, nil
-		}
 		if err := checkOrder(page.entries, request.From); err != nil {
 			return matches{}, err
-		}
-		if isFirst {
-			found.token = page.GetStateToken()
-		} else if found.token != page.GetStateToken() {
-			found.token = 0
 		}
 		if found.entries == nil && len(page.entries) > 0 {
 			found.entries = page.entries
 		} else {
 			found.entries = append(found.entries, page.entries...)
 		}
-		if page.GetNext() > page.GetLastIndex() {
+		if !page.GetMore() {
+			if page.GetCacheable() {
+				found.position = page.GetPosition()
+			}
 			found.through, found.firstIndex = page.GetThrough(), page.GetFirstIndex()
 			return found, nil
 		}
 		request = set.request(page.GetNext(), atLeast(page.GetLastIndex()))
-		request.ResumeToken = page.GetResumeToken()
+		request.Position = page.GetPosition()
 	}
 }
 
@@ -133,13 +117,13 @@ func (c *Client) startOfLast(ctx context.Context, set readOptions, from, count u
 				// The default retention has removed all earlier entries.
 				return oldest, nil
 			}
+			if isOutOfDate(err) {
+				break
+			}
 			if err != nil {
 				return 0, err
 			}
 			c.NotBefore(page.GetLastIndex())
-			if page.GetReset_() != 0 {
-				break
-			}
 			if found := len(page.entries); found > 0 {
 				oldest, set.limit = page.entries[found-1].Index, set.limit-uint64(found)
 			}
@@ -147,7 +131,7 @@ func (c *Client) startOfLast(ctx context.Context, set readOptions, from, count u
 				return oldest, nil
 			}
 			request = set.request(page.GetNext(), atLeast(page.GetLastIndex()))
-			request.ResumeToken = page.GetResumeToken()
+			request.Position = page.GetPosition()
 		}
 	}
 	return 0, changedDuringRead()

@@ -33,8 +33,8 @@ const (
 type streamCopy struct {
 	entries []Entry
 	through uint64
-	// token is the member's state token. If it is 0, the copy must not outlive the call.
-	token uint64
+	// position is that of its read. It is empty if that was not cacheable: the copy must not outlive the call then.
+	position string
 }
 
 func (c streamCopy) version() uint64 {
@@ -42,10 +42,6 @@ func (c streamCopy) version() uint64 {
 		return 0
 	}
 	return c.entries[len(c.entries)-1].Index
-}
-
-func (c streamCopy) isSameAs(other streamCopy) bool {
-	return c.token == other.token && c.version() == other.version()
 }
 
 func (c streamCopy) size() int {
@@ -87,22 +83,22 @@ func (e Entry) clone() Entry {
 // refresh returns a current copy by a linearizable read, and whether it begins with the entries of the old one.
 func (s *Stream) refresh(ctx context.Context, old streamCopy) (current streamCopy, isContinued bool, err error) {
 	if len(old.entries) > shortStream {
-		set, err := loadOptions(ctx, s.Query(), FromIndex(old.version()+1))
+		set, err := loadOptions(ctx, s.Query(), FromIndex(old.through+1))
 		if err != nil {
 			return streamCopy{}, false, err
 		}
-		found, err := s.client.readState(ctx, set, new(old.through))
+		found, err := s.client.readState(ctx, set, old.position)
 		if err != nil && !errors.Is(err, ErrCompacted) && !errors.Is(err, ErrBeyondTail) {
 			return streamCopy{}, false, err
 		}
-		// A copy without a token was read during this call, so only a reset invalidates it.
-		isTokenValid := old.token == 0 || found.token == old.token
-		if err == nil && found.reset == 0 && isTokenValid && found.through >= old.through {
-			return streamCopy{append(old.entries, found.entries...), found.through, old.token}, true, nil
+		// A copy without a position was read during this call, so only a reset invalidates it.
+		isCurrent := old.position == "" || found.position != ""
+		if err == nil && isCurrent && found.through >= old.through {
+			return streamCopy{append(old.entries, found.entries...), found.through, old.position}, true, nil
 		}
 	}
 	found, err := s.client.load(ctx, s.Query(), nil)
-	return streamCopy{found.entries, found.through, found.token}, false, err
+	return streamCopy{found.entries, found.through, found.position}, false, err
 }
 
 // streamCache has the most recently used copies. They need no log id, because a client is bound to one log permanently.
@@ -132,7 +128,7 @@ func (c *streamCache) take(tag string) (known streamCopy, isTrusted, shouldKeep 
 	defer c.mu.Unlock()
 	c.calls++
 	known, isUseful := c.remove(tag), c.staleness < stalenessLimit
-	return known, isUseful && known.token != 0, isUseful || c.calls%sampleInterval == 0
+	return known, isUseful && known.position != "", isUseful || c.calls%sampleInterval == 0
 }
 
 func (c *streamCache) remove(tag string) streamCopy {
@@ -147,7 +143,7 @@ func (c *streamCache) remove(tag string) streamCopy {
 }
 
 func (c *streamCache) put(tag string, known streamCopy) {
-	if known.token == 0 {
+	if known.position == "" {
 		return
 	}
 	size := len(tag) + known.size()

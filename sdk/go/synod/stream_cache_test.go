@@ -10,9 +10,9 @@ func TestTheCacheEvictsTheOldestAndRegainsTrust(t *testing.T) {
 		return isTrusted
 	}
 	for _, tag := range []string{"a", "b", "c"} {
-		cache.put(tag, streamCopy{token: 1})
+		cache.put(tag, streamCopy{position: "p"})
 	}
-	cache.put("long", streamCopy{token: 1, entries: make([]Entry, 1)})
+	cache.put("long", streamCopy{position: "p", entries: make([]Entry, 1)})
 	if isTrusted("a") || isTrusted("long") || !isTrusted("b") || !isTrusted("c") {
 		t.Errorf("the cache has %v", cache.byTag)
 	}

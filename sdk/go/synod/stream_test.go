@@ -26,8 +26,7 @@ func (shortLog) AppendStream(stream grpc.BidiStreamingServer[synodpb.AppendStrea
 		if err != nil {
 			return err
 		}
-		outcome := &synodpb.AppendStreamResponse_Failure{Failure: failure}
-		_ = stream.Send(&synodpb.AppendStreamResponse{RequestId: request.GetRequestId(), Outcome: outcome})
+		_ = stream.Send(&synodpb.AppendStreamResponse{RequestId: request.GetRequestId(), Outcomes: []*synodpb.AppendOutcome{{Failure: failure}}})
 		failure = &synodpb.Failure{Code: uint32(codes.OutOfRange), Reason: synodpb.Reason_REASON_BEYOND_TAIL, Outcome: synodpb.Outcome_OUTCOME_NOT_APPENDED}
 	}
 }
@@ -47,8 +46,8 @@ type sparseLog struct{ synodpb.UnimplementedLogServer }
 
 func (sparseLog) Read(_ context.Context, request *synodpb.ReadRequest) (*synodpb.ReadResponse, error) {
 	return map[uint64]*synodpb.ReadResponse{
-		1: {Next: 4, LastIndex: 9},
-		4: {Entries: []*synodpb.Entry{{Index: 5}}, Next: 7, LastIndex: 10},
+		1: {More: true, Next: 4, LastIndex: 9},
+		4: {Entries: []*synodpb.Entry{{Index: 5}}, More: true, Next: 7, LastIndex: 10},
 		7: {Entries: []*synodpb.Entry{{Index: 9}, {Index: 11}}, Next: 13, Through: 12, LastIndex: 12},
 	}[request.GetFrom()], nil
 }

@@ -179,9 +179,8 @@ type Subscription struct {
 	options subscribeOptions
 	delays  backoff
 	lostAt  time.Time
-	// seen is sent until there is a resumeToken, which tells the member which removals had preceded the subscription.
-	seen        *uint64
-	resumeToken string
+	// position tells the member which removals had preceded the subscription.
+	position string
 	// notBefore is the time of FromTime once start is an index. Earlier entries are dropped.
 	notBefore time.Time
 	// held are the entries that were received and not returned. The last stays until it is known whether it ends the backlog.
@@ -210,9 +209,6 @@ func (c *Client) Subscribe(ctx context.Context, start Start, options ...Subscrib
 		if err := s.startWithLast(ctx, start.count); err != nil {
 			return nil, err
 		}
-	}
-	if start.index > 1 {
-		s.seen = new(start.index - 1)
 	}
 	if !s.options.notices && s.options.untilTail {
 		// As an index, the end stays the same after a reconnect.
@@ -248,7 +244,7 @@ func (c *Client) Subscribe(ctx context.Context, start Start, options ...Subscrib
 // startWithLast sets the start to the index at which the last count matches begin.
 func (s *Subscription) startWithLast(ctx context.Context, count uint64) error {
 	// The tail comes first, so that an entry that is appended meanwhile is not skipped.
-	tail, err := s.client.Tail(ctx, Linearizable)
+	tail, err := retry(ctx, s.client, s.client.log.Tail, &synodpb.TailRequest{})
 	if err != nil {
 		return err
 	}
@@ -256,7 +252,7 @@ func (s *Subscription) startWithLast(ctx context.Context, count uint64) error {
 	set := readOptions{mode: s.options.mode, filter: s.options.filter}
 	set.state = len(set.filter.GetItems()) > 0 && !set.mode.has(Raw)
 	oldest, err := s.client.startOfLast(ctx, set, 0, count)
-	s.start = FromIndex(cmp.Or(oldest, tail+1))
+	s.start, s.position = FromIndex(cmp.Or(oldest, tail.GetLastIndex()+1)), tail.GetPosition()
 	return err
 }
 
@@ -409,14 +405,14 @@ func (s *Subscription) receive(ctx context.Context) *Error {
 		// Only the member knows whether markers are still to be appended.
 		request.End = &synodpb.SubscribeRequest_Tail{Tail: &synodpb.AtTail{}}
 	}
-	request.Seen, request.ResumeToken, request.Notices = s.seen, s.resumeToken, s.options.notices
+	request.Position, request.Mode = s.position, s.options.mode.wire(s.options.notices, synodpb.ReadMode_READ_MODE_CHANGES)
 	request.RequireLeader = s.options.needsLeader
 	failure := local(ErrTransport, "the member ended the stream")
 	if request.End != nil {
 		failure = nil
 	}
 	reopen := false
-	request.Query, request.RetainedOnly, request.Raw = s.options.filter, s.options.mode.has(RetainedOnly), s.options.mode.has(Raw)
+	request.Query, request.RetainedOnly = s.options.filter, s.options.mode.has(RetainedOnly)
 	for message, err := range messages(ctx, s.open, request) {
 		if err != nil {
 			failure = err
@@ -446,9 +442,7 @@ func (s *Subscription) receive(ctx context.Context) *Error {
 func (s *Subscription) handle(ctx context.Context, message *subscribePage) *Error {
 	s.delays, s.lostAt = newBackoff(), time.Time{}
 	s.stale.Store(false)
-	if token := message.GetResumeToken(); token != "" {
-		s.seen, s.resumeToken = nil, token
-	}
+	s.position = message.GetPosition()
 	if event := message.GetCaughtUp(); event != nil {
 		// If no entry has fixed the start yet, this does.
 		if s.start.kind != fromIndex {

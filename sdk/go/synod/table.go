@@ -61,7 +61,7 @@ func (t *Table) validateKey(key string) *Error {
 // Get returns the row of a key. Its Version is 0 if there is none.
 func (t *Table) Get(ctx context.Context, key string, consistency Consistency) (Row, error) {
 	request := &synodpb.GetRowsRequest{Table: t.name, Keys: []string{key}, Consistency: t.client.wire(consistency)}
-	response, err := retryIfValid(ctx, t.client, cmp.Or(t.validateKey(key), consistency.validate()), t.client.tables.Get, request)
+	response, err := retryIfValid(ctx, t.client, cmp.Or(t.validateKey(key), consistency.validate()), t.client.tables.GetRows, request)
 	if len(response.GetRows()) == 0 {
 		return Row{}, err
 	}
@@ -107,7 +107,7 @@ func (t *Table) List(ctx context.Context, options ListRowsOptions) ([]Row, error
 	var rows []Row
 	for wanted := cmp.Or(options.Limit, math.MaxUint64); ; {
 		request.Limit, request.Consistency = uint32(min(wanted-uint64(len(rows)), pageNames)), t.client.wire(options.Consistency)
-		page, err := retryIfValid(ctx, t.client, misuse, t.client.tables.List, request)
+		page, err := retryIfValid(ctx, t.client, misuse, t.client.tables.ListRows, request)
 		if err != nil {
 			return nil, err
 		}
@@ -152,7 +152,7 @@ func (t *Table) Watch(ctx context.Context, prefix string) iter.Seq2[TableUpdate,
 		var rows []Row
 		open := func(ctx context.Context) iter.Seq2[*synodpb.WatchTableResponse, *Error] {
 			rows = nil
-			return messages(ctx, t.client.tables.Watch, &synodpb.WatchTableRequest{Table: t.name, Prefix: prefix, After: after})
+			return messages(ctx, t.client.tables.WatchTable, &synodpb.WatchTableRequest{Table: t.name, Prefix: prefix, After: after})
 		}
 		receive := func(message *synodpb.WatchTableResponse) bool {
 			accepted = true

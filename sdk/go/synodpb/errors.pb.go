@@ -55,7 +55,7 @@ const (
 	Reason_REASON_SEQUENCE_GAP Reason = 8
 	// This member belongs to no cluster, or is no longer active in it; `state` says which. Use another member.
 	Reason_REASON_NOT_ACTIVE Reason = 14
-	// Entries before `first_index` were removed: read from there, or set `retained_only`. A retention rule keeps a category or a type. If there is a `checkpoint`, start with the state at it.
+	// Entries before `first_index` were removed: read from there, or set `retained_only`. A retention rule keeps a category or a type. If there is a `checkpoint`, start with the state at it. Without `first_index`, what you have read is out of date: discard it, and read from the beginning.
 	Reason_REASON_COMPACTED Reason = 15
 	// The log ends at `tail`: use an index up to that one. Of an append with a key, an earlier attempt with an unknown outcome may still be appended.
 	Reason_REASON_BEYOND_TAIL Reason = 16
@@ -453,7 +453,10 @@ type Failure struct {
 	// The index of an entry that matches the condition, of CONDITION_FAILED. Unset if the stream never had the version.
 	Conflict *uint64 `protobuf:"varint,13,opt,name=conflict,proto3,oneof" json:"conflict,omitempty"`
 	// What the failure is about, where the reason can apply to several things.
-	Resource      Resource `protobuf:"varint,14,opt,name=resource,proto3,enum=synod.v1.Resource" json:"resource,omitempty"`
+	Resource Resource `protobuf:"varint,14,opt,name=resource,proto3,enum=synod.v1.Resource" json:"resource,omitempty"`
+	// Set with COMPACTED if the caller's copy of a state is out of date. If true, streams were deleted or redacted, and a read from
+	// the beginning replaces the copy. If false, entries may have expired, which such a read no longer returns.
+	CanReload     *bool `protobuf:"varint,15,opt,name=can_reload,json=canReload,proto3,oneof" json:"can_reload,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -586,11 +589,18 @@ func (x *Failure) GetResource() Resource {
 	return Resource_RESOURCE_UNSPECIFIED
 }
 
+func (x *Failure) GetCanReload() bool {
+	if x != nil && x.CanReload != nil {
+		return *x.CanReload
+	}
+	return false
+}
+
 var File_synod_v1_errors_proto protoreflect.FileDescriptor
 
 const file_synod_v1_errors_proto_rawDesc = "" +
 	"\n" +
-	"\x15synod/v1/errors.proto\x12\bsynod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16synod/v1/cluster.proto\"\x87\x05\n" +
+	"\x15synod/v1/errors.proto\x12\bsynod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16synod/v1/cluster.proto\"\xba\x05\n" +
 	"\aFailure\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x17\n" +
@@ -610,14 +620,17 @@ const file_synod_v1_errors_proto_rawDesc = "" +
 	"\x04next\x18\v \x01(\x04H\x04R\x04next\x88\x01\x01\x12(\n" +
 	"\rfencing_epoch\x18\f \x01(\x04H\x05R\ffencingEpoch\x88\x01\x01\x12\x1f\n" +
 	"\bconflict\x18\r \x01(\x04H\x06R\bconflict\x88\x01\x01\x12.\n" +
-	"\bresource\x18\x0e \x01(\x0e2\x12.synod.v1.ResourceR\bresourceB\a\n" +
+	"\bresource\x18\x0e \x01(\x0e2\x12.synod.v1.ResourceR\bresource\x12\"\n" +
+	"\n" +
+	"can_reload\x18\x0f \x01(\bH\aR\tcanReload\x88\x01\x01B\a\n" +
 	"\x05_tailB\x0e\n" +
 	"\f_first_indexB\x14\n" +
 	"\x12_expected_sequenceB\r\n" +
 	"\v_checkpointB\a\n" +
 	"\x05_nextB\x10\n" +
 	"\x0e_fencing_epochB\v\n" +
-	"\t_conflict*\xcb\x06\n" +
+	"\t_conflictB\r\n" +
+	"\v_can_reload*\xcb\x06\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10REASON_NO_LEADER\x10\x01\x12\x1a\n" +

@@ -530,11 +530,13 @@ const file_synod_v1_tables_proto_rawDesc = "" +
 	"\x04rows\x18\x01 \x03(\v2\r.synod.v1.RowR\x04rows\x12\x1d\n" +
 	"\athrough\x18\x02 \x01(\x04H\x00R\athrough\x88\x01\x01B\n" +
 	"\n" +
-	"\b_through2\xc9\x01\n" +
-	"\x06Tables\x12:\n" +
-	"\x03Get\x12\x18.synod.v1.GetRowsRequest\x1a\x19.synod.v1.GetRowsResponse\x12=\n" +
-	"\x04List\x12\x19.synod.v1.ListRowsRequest\x1a\x1a.synod.v1.ListRowsResponse\x12D\n" +
-	"\x05Watch\x12\x1b.synod.v1.WatchTableRequest\x1a\x1c.synod.v1.WatchTableResponse0\x01b\x06proto3"
+	"\b_through2\xd6\x01\n" +
+	"\x06Tables\x12>\n" +
+	"\aGetRows\x12\x18.synod.v1.GetRowsRequest\x1a\x19.synod.v1.GetRowsResponse\x12A\n" +
+	"\bListRows\x12\x19.synod.v1.ListRowsRequest\x1a\x1a.synod.v1.ListRowsResponse\x12I\n" +
+	"\n" +
+	"WatchTable\x12\x1b.synod.v1.WatchTableRequest\x1a\x1c.synod.v1.WatchTableResponse0\x01B(\n" +
+	"\fdev.synod.v1B\vTablesProtoP\x01\xaa\x02\bSynod.V1b\x06proto3"
 
 var (
 	file_synod_v1_tables_proto_rawDescOnce sync.Once
@@ -567,12 +569,12 @@ var file_synod_v1_tables_proto_depIdxs = []int32{
 	8, // 3: synod.v1.ListRowsRequest.consistency:type_name -> synod.v1.Consistency
 	0, // 4: synod.v1.ListRowsResponse.rows:type_name -> synod.v1.Row
 	0, // 5: synod.v1.WatchTableResponse.rows:type_name -> synod.v1.Row
-	1, // 6: synod.v1.Tables.Get:input_type -> synod.v1.GetRowsRequest
-	3, // 7: synod.v1.Tables.List:input_type -> synod.v1.ListRowsRequest
-	5, // 8: synod.v1.Tables.Watch:input_type -> synod.v1.WatchTableRequest
-	2, // 9: synod.v1.Tables.Get:output_type -> synod.v1.GetRowsResponse
-	4, // 10: synod.v1.Tables.List:output_type -> synod.v1.ListRowsResponse
-	6, // 11: synod.v1.Tables.Watch:output_type -> synod.v1.WatchTableResponse
+	1, // 6: synod.v1.Tables.GetRows:input_type -> synod.v1.GetRowsRequest
+	3, // 7: synod.v1.Tables.ListRows:input_type -> synod.v1.ListRowsRequest
+	5, // 8: synod.v1.Tables.WatchTable:input_type -> synod.v1.WatchTableRequest
+	2, // 9: synod.v1.Tables.GetRows:output_type -> synod.v1.GetRowsResponse
+	4, // 10: synod.v1.Tables.ListRows:output_type -> synod.v1.ListRowsResponse
+	6, // 11: synod.v1.Tables.WatchTable:output_type -> synod.v1.WatchTableResponse
 	9, // [9:12] is the sub-list for method output_type
 	6, // [6:9] is the sub-list for method input_type
 	6, // [6:6] is the sub-list for extension type_name

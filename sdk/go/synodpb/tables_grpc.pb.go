@@ -21,9 +21,9 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Tables_Get_FullMethodName   = "/synod.v1.Tables/Get"
-	Tables_List_FullMethodName  = "/synod.v1.Tables/List"
-	Tables_Watch_FullMethodName = "/synod.v1.Tables/Watch"
+	Tables_GetRows_FullMethodName    = "/synod.v1.Tables/GetRows"
+	Tables_ListRows_FullMethodName   = "/synod.v1.Tables/ListRows"
+	Tables_WatchTable_FullMethodName = "/synod.v1.Tables/WatchTable"
 )
 
 // TablesClient is the client API for Tables service.
@@ -34,15 +34,15 @@ const (
 // retention rule with `keepLast: 1`, so that old values are removed and current ones never expire.
 //
 // Writes are appends. A put is an entry with that tag, and a delete is a tombstone. A compare-and-swap has a condition
-// on that tag, with `exact`, and with the row's version as `after`: 0 if the row must not exist.
+// on that stream, with the row's version: 0 if the row must not exist.
 type TablesClient interface {
 	// Returns the rows with the given keys, all from one view of the log.
-	Get(ctx context.Context, in *GetRowsRequest, opts ...grpc.CallOption) (*GetRowsResponse, error)
+	GetRows(ctx context.Context, in *GetRowsRequest, opts ...grpc.CallOption) (*GetRowsResponse, error)
 	// Returns a page of rows, in the byte order of their keys.
-	List(ctx context.Context, in *ListRowsRequest, opts ...grpc.CallOption) (*ListRowsResponse, error)
+	ListRows(ctx context.Context, in *ListRowsRequest, opts ...grpc.CallOption) (*ListRowsResponse, error)
 	// Streams all rows, then the changes. Fails with COMPACTED if a deletion after `after` is no longer in the log: discard
 	// the copy, and watch without `after`. Fails with NO_LEADER once this member has had no leader for two election timeouts.
-	Watch(ctx context.Context, in *WatchTableRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchTableResponse], error)
+	WatchTable(ctx context.Context, in *WatchTableRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchTableResponse], error)
 }
 
 type tablesClient struct {
@@ -53,29 +53,29 @@ func NewTablesClient(cc grpc.ClientConnInterface) TablesClient {
 	return &tablesClient{cc}
 }
 
-func (c *tablesClient) Get(ctx context.Context, in *GetRowsRequest, opts ...grpc.CallOption) (*GetRowsResponse, error) {
+func (c *tablesClient) GetRows(ctx context.Context, in *GetRowsRequest, opts ...grpc.CallOption) (*GetRowsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetRowsResponse)
-	err := c.cc.Invoke(ctx, Tables_Get_FullMethodName, in, out, cOpts...)
+	err := c.cc.Invoke(ctx, Tables_GetRows_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-func (c *tablesClient) List(ctx context.Context, in *ListRowsRequest, opts ...grpc.CallOption) (*ListRowsResponse, error) {
+func (c *tablesClient) ListRows(ctx context.Context, in *ListRowsRequest, opts ...grpc.CallOption) (*ListRowsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListRowsResponse)
-	err := c.cc.Invoke(ctx, Tables_List_FullMethodName, in, out, cOpts...)
+	err := c.cc.Invoke(ctx, Tables_ListRows_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-func (c *tablesClient) Watch(ctx context.Context, in *WatchTableRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchTableResponse], error) {
+func (c *tablesClient) WatchTable(ctx context.Context, in *WatchTableRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchTableResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Tables_ServiceDesc.Streams[0], Tables_Watch_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Tables_ServiceDesc.Streams[0], Tables_WatchTable_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func (c *tablesClient) Watch(ctx context.Context, in *WatchTableRequest, opts ..
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Tables_WatchClient = grpc.ServerStreamingClient[WatchTableResponse]
+type Tables_WatchTableClient = grpc.ServerStreamingClient[WatchTableResponse]
 
 // TablesServer is the server API for Tables service.
 // All implementations must embed UnimplementedTablesServer
@@ -100,15 +100,15 @@ type Tables_WatchClient = grpc.ServerStreamingClient[WatchTableResponse]
 // retention rule with `keepLast: 1`, so that old values are removed and current ones never expire.
 //
 // Writes are appends. A put is an entry with that tag, and a delete is a tombstone. A compare-and-swap has a condition
-// on that tag, with `exact`, and with the row's version as `after`: 0 if the row must not exist.
+// on that stream, with the row's version: 0 if the row must not exist.
 type TablesServer interface {
 	// Returns the rows with the given keys, all from one view of the log.
-	Get(context.Context, *GetRowsRequest) (*GetRowsResponse, error)
+	GetRows(context.Context, *GetRowsRequest) (*GetRowsResponse, error)
 	// Returns a page of rows, in the byte order of their keys.
-	List(context.Context, *ListRowsRequest) (*ListRowsResponse, error)
+	ListRows(context.Context, *ListRowsRequest) (*ListRowsResponse, error)
 	// Streams all rows, then the changes. Fails with COMPACTED if a deletion after `after` is no longer in the log: discard
 	// the copy, and watch without `after`. Fails with NO_LEADER once this member has had no leader for two election timeouts.
-	Watch(*WatchTableRequest, grpc.ServerStreamingServer[WatchTableResponse]) error
+	WatchTable(*WatchTableRequest, grpc.ServerStreamingServer[WatchTableResponse]) error
 	mustEmbedUnimplementedTablesServer()
 }
 
@@ -119,14 +119,14 @@ type TablesServer interface {
 // pointer dereference when methods are called.
 type UnimplementedTablesServer struct{}
 
-func (UnimplementedTablesServer) Get(context.Context, *GetRowsRequest) (*GetRowsResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Get not implemented")
+func (UnimplementedTablesServer) GetRows(context.Context, *GetRowsRequest) (*GetRowsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetRows not implemented")
 }
-func (UnimplementedTablesServer) List(context.Context, *ListRowsRequest) (*ListRowsResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method List not implemented")
+func (UnimplementedTablesServer) ListRows(context.Context, *ListRowsRequest) (*ListRowsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListRows not implemented")
 }
-func (UnimplementedTablesServer) Watch(*WatchTableRequest, grpc.ServerStreamingServer[WatchTableResponse]) error {
-	return status.Error(codes.Unimplemented, "method Watch not implemented")
+func (UnimplementedTablesServer) WatchTable(*WatchTableRequest, grpc.ServerStreamingServer[WatchTableResponse]) error {
+	return status.Error(codes.Unimplemented, "method WatchTable not implemented")
 }
 func (UnimplementedTablesServer) mustEmbedUnimplementedTablesServer() {}
 func (UnimplementedTablesServer) testEmbeddedByValue()                {}
@@ -149,52 +149,52 @@ func RegisterTablesServer(s grpc.ServiceRegistrar, srv TablesServer) {
 	s.RegisterService(&Tables_ServiceDesc, srv)
 }
 
-func _Tables_Get_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+func _Tables_GetRows_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetRowsRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(TablesServer).Get(ctx, in)
+		return srv.(TablesServer).GetRows(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Tables_Get_FullMethodName,
+		FullMethod: Tables_GetRows_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(TablesServer).Get(ctx, req.(*GetRowsRequest))
+		return srv.(TablesServer).GetRows(ctx, req.(*GetRowsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Tables_List_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+func _Tables_ListRows_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListRowsRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(TablesServer).List(ctx, in)
+		return srv.(TablesServer).ListRows(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Tables_List_FullMethodName,
+		FullMethod: Tables_ListRows_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(TablesServer).List(ctx, req.(*ListRowsRequest))
+		return srv.(TablesServer).ListRows(ctx, req.(*ListRowsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Tables_Watch_Handler(srv interface{}, stream grpc.ServerStream) error {
+func _Tables_WatchTable_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(WatchTableRequest)
 	if err := stream.RecvMsg(m); err != nil {
 		return err
 	}
-	return srv.(TablesServer).Watch(m, &grpc.GenericServerStream[WatchTableRequest, WatchTableResponse]{ServerStream: stream})
+	return srv.(TablesServer).WatchTable(m, &grpc.GenericServerStream[WatchTableRequest, WatchTableResponse]{ServerStream: stream})
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Tables_WatchServer = grpc.ServerStreamingServer[WatchTableResponse]
+type Tables_WatchTableServer = grpc.ServerStreamingServer[WatchTableResponse]
 
 // Tables_ServiceDesc is the grpc.ServiceDesc for Tables service.
 // It's only intended for direct use with grpc.RegisterService,
@@ -204,18 +204,18 @@ var Tables_ServiceDesc = grpc.ServiceDesc{
 	HandlerType: (*TablesServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
-			MethodName: "Get",
-			Handler:    _Tables_Get_Handler,
+			MethodName: "GetRows",
+			Handler:    _Tables_GetRows_Handler,
 		},
 		{
-			MethodName: "List",
-			Handler:    _Tables_List_Handler,
+			MethodName: "ListRows",
+			Handler:    _Tables_ListRows_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{
 		{
-			StreamName:    "Watch",
-			Handler:       _Tables_Watch_Handler,
+			StreamName:    "WatchTable",
+			Handler:       _Tables_WatchTable_Handler,
 			ServerStreams: true,
 		},
 	},

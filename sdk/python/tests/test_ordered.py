@@ -47,7 +47,7 @@ class Log:
         for number in [number for number in self.outcomes if number <= call.acknowledged]:
             del self.outcomes[number]
         payloads = [entry.payload for entry in request.entries]
-        content = repr((payloads, request.HasField("condition") and request.condition.after)).encode()
+        content = repr((payloads, bool(request.conditions) and request.conditions[0].after)).encode()
         if call.sequence > self.next:
             return rejection(Reason.SEQUENCE_GAP, expected_sequence=self.next)
         if call.sequence < self.next:
@@ -62,9 +62,9 @@ class Log:
         if len(request.entries) > self.request_entries:
             return rejection(Reason.TOO_LARGE, 3)
         outcome: Appended | AttemptError
-        if request.HasField("condition") and request.condition.after != len(self.entries):
+        if request.conditions and request.conditions[0].after != len(self.entries):
             outcome = rejection(
-                Reason.BEYOND_TAIL if request.condition.after > len(self.entries) else Reason.CONDITION_FAILED
+                Reason.BEYOND_TAIL if request.conditions[0].after > len(self.entries) else Reason.CONDITION_FAILED
             )
         else:
             self.entries.extend(payloads)
@@ -90,7 +90,7 @@ class World:
 
     def submit(self) -> None:
         payloads = [b"%d.%d" % (len(self.callers), part) for part in range(self.random.choice([1, 1, 1, 2, 3]))]
-        options = {"condition": {"after": len(self.log.entries)}} if self.random.random() < 0.1 else {}
+        options = {"conditions": [{"after": len(self.log.entries)}]} if self.random.random() < 0.1 else {}
         future: Future = Future()
         deadline = self.now + self.random.choice([1.0, 5.0, 50.0])
         self.ordered.push(Append(payloads, options, 100, deadline, future))

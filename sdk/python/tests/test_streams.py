@@ -45,7 +45,7 @@ def test_beyond_tail_does_not_settle_an_earlier_attempt_with_a_key(tmp_path: Pat
         context.send_initial_metadata([("synod-log", "fake")])
         failure = {"code": 14, "reason": errors_pb2.REASON_OUTCOME_UNKNOWN, "outcome": errors_pb2.OUTCOME_UNKNOWN}
         for request in requests:
-            yield log_pb2.AppendStreamResponse(request_id=request.request_id, failure=failure)
+            yield log_pb2.AppendStreamResponse(request_id=request.request_id, outcomes=[{"failure": failure}])
             failure = {"code": 11, "reason": errors_pb2.REASON_BEYOND_TAIL, "outcome": errors_pb2.OUTCOME_NOT_APPENDED}
 
     with fake_member(tmp_path, AppendStream=append_stream) as log:
@@ -56,8 +56,8 @@ def test_beyond_tail_does_not_settle_an_earlier_attempt_with_a_key(tmp_path: Pat
 
 def test_a_load_continues_after_an_empty_page_and_ends_with_the_last_page(tmp_path: Path) -> None:
     pages = {
-        1: log_pb2.ReadResponse(next=4, last_index=9),
-        4: log_pb2.ReadResponse(entries=[{"index": 5}], next=7, last_index=10),
+        1: log_pb2.ReadResponse(more=True, next=4, last_index=9),
+        4: log_pb2.ReadResponse(entries=[{"index": 5}], more=True, next=7, last_index=10),
         7: log_pb2.ReadResponse(entries=[{"index": 9}, {"index": 11}], next=13, through=12, last_index=12),
     }
     with fake_member(tmp_path, Read=lambda request, _: pages[getattr(request, "from")]) as log:
@@ -141,7 +141,7 @@ def test_concurrent_loads_are_batched_and_what_is_not_served_is_read_alone(tmp_p
         return page(tag, b"alone")
 
     def read_batch(request, context):
-        if (tag := request.ranges[0].stream) == "failed":
+        if (tag := request.reads[0].stream) == "failed":
             context.abort(grpc.StatusCode.PERMISSION_DENIED, "denied")
         if tag == "served" and overloads:
             context.abort(overloads.pop(), "overloaded")

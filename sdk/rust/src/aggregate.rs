@@ -1,6 +1,6 @@
 //! Aggregates: load a stream, decide, and append unless it has changed (docs: decisions/0176).
 
-use crate::read::state::{self, Pass};
+use crate::read::state;
 use crate::retry::{Backoff, deadline_after, with_retries};
 use crate::stream_cache::StreamCopy;
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
 use std::hash::{BuildHasher, RandomState};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
-use synod_proto::v1::{LookupKeyRequest, Reset};
+use synod_proto::v1::LookupKeyRequest;
 use tokio::time::Instant;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(2);
@@ -85,20 +85,23 @@ impl EventStream {
     ) -> Result<Snapshot<S>, RequestError> {
         let log_id = self.client.log_id().await?;
         if let Some(old) = snapshot.filter(|old| old.log_id == log_id && old.version > 0) {
-            let options = LoadOptions { start: old.version.saturating_add(1), ..LoadOptions::default() };
-            let seen = old.through.max(old.version);
-            match state::read_pages(&self.client, self.query(), options, Some(seen)).await? {
-                Pass::Complete(loaded) => {
+            let options = LoadOptions {
+                start: old.through.max(old.version).saturating_add(1),
+                ..LoadOptions::default()
+            };
+            match state::read_pages(&self.client, self.query(), options, String::new()).await {
+                Ok(loaded) => {
                     state::check_start(options.start, loaded.through)?;
                     return Ok(old.advance(&loaded.entries, loaded.through));
                 }
                 // The application's snapshot may be the only record of the expired entries.
-                Pass::Reset(Reset::Expired) => {
+                Err(RequestError { can_reload: Some(false), .. }) => {
                     let message = "the stream, or entries that the snapshot lacks, may have expired: fold without the snapshot \
                                    for the state of what remains";
                     return Err(RequestError::local(Reason::Compacted, message));
                 }
-                Pass::Reset(_) => {}
+                Err(RequestError { can_reload: Some(true), .. }) => {}
+                Err(error) => return Err(error),
             }
         }
         let loaded = state::load(&self.client, self.query(), LoadOptions::default()).await?;
@@ -169,8 +172,8 @@ impl EventStream {
                 Err(error) => return Err(DecideError::Append(error)),
             }
             snapshot = Some(current);
-            // The token may have been the cause, and a state that was just read needs none.
-            (command.should_keep, command.known.token) = (false, 0);
+            // The position may have been the cause, and a state that was just read needs none.
+            (command.should_keep, command.known.position) = (false, String::new());
             if std::mem::take(&mut is_first) {
                 continue;
             }
@@ -208,7 +211,7 @@ struct Command<'a> {
     /// The state continues a snapshot of the application, so `known` stays empty.
     has_snapshot: bool,
     known: StreamCopy,
-    /// `known` came from the cache, and no read has replaced it.
+    /// `known` came from the cache, and no response has shown whether it is current.
     is_remembered: bool,
     /// `known` goes to the cache afterwards.
     should_keep: bool,
@@ -254,7 +257,11 @@ impl<'a> Command<'a> {
                 self.stream.client.stream_cache().record(true);
                 Some(Ok(Decision { snapshot, appended: Some(appended) }))
             }
-            Err(AppendError::ConditionFailed { .. }) => None,
+            Err(AppendError::ConditionFailed { .. }) => {
+                self.stream.client.stream_cache().record(false);
+                self.is_remembered = false;
+                None
+            }
             Err(AppendError::NotAppended(error)) if !error.is_retryable() => None,
             Err(error) => Some(Err(error)),
         }
@@ -268,10 +275,10 @@ impl<'a> Command<'a> {
         if self.has_snapshot {
             return self.stream.fold(previous).await;
         }
-        let (client, before) = (&self.stream.client, (self.known.token, self.known.version()));
+        let (client, before) = (&self.stream.client, self.known.version());
         let (known, kept) = std::mem::take(&mut self.known).refresh(client, self.stream.query()).await?;
         if std::mem::take(&mut self.is_remembered) {
-            client.stream_cache().record(before == (known.token, known.version()));
+            client.stream_cache().record(before == known.version() && !known.position.is_empty());
         }
         let current = match previous {
             Some(previous) if kept > 0 => previous.advance(&known.entries[kept..], known.through),
@@ -288,12 +295,12 @@ impl<'a> Command<'a> {
         version: u64,
         options: AppendOptions,
     ) -> Result<Appended, AppendError> {
-        // A token needs the stream's version as the only condition.
+        // A position needs the stream's version as the only condition.
         self.should_keep &= options.conditions.is_empty();
         // The copy is lost if the outcome is unknown, also because this future is dropped.
         let known = std::mem::take(&mut self.known);
-        let token = if self.should_keep { known.token } else { 0 };
-        match self.stream.append_with_token(entries, Some(version), token, options).await {
+        let position = if self.should_keep { known.position.clone() } else { String::new() };
+        match self.stream.append_at(entries, Some(version), position, options).await {
             Ok(accepted) => {
                 let appended = accepted.appended;
                 self.known = known.after_append(accepted);

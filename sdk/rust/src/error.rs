@@ -64,6 +64,8 @@ pub struct RequestError {
     /// Whether the deadline passed before the member responded.
     pub(crate) is_late: bool,
     pub(crate) is_invalid_argument: bool,
+    /// Set if a copy of a state is out of date: whether a read from the beginning can replace it.
+    pub(crate) can_reload: Option<bool>,
 }
 
 impl RequestError {
@@ -84,6 +86,7 @@ impl RequestError {
             state: state.map(crate::MemberState::from),
             is_late: false,
             is_invalid_argument: false,
+            can_reload: failure.can_reload,
         }
     }
 

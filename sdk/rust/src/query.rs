@@ -34,18 +34,13 @@ pub struct QueryItem {
     pub categories: Vec<String>,
 }
 
-/// The category that this tag stands for in a request's query: `order` for `order:*`.
-fn wildcard_category(tag: &str) -> Option<&str> {
-    tag.strip_suffix(":*").filter(|name| is_category(name))
-}
-
 fn is_category(name: &str) -> bool {
     !name.is_empty() && !name.contains(':')
 }
 
-/// Fails if a member would take this tag, which may contain a user's input, for a whole category.
+/// Fails for the reserved id, as a member would.
 pub(crate) fn check_tag(tag: &str) -> Result<(), String> {
-    if wildcard_category(tag).is_none() {
+    if !tag.strip_suffix(":*").is_some_and(is_category) {
         return Ok(());
     }
     Err(format!(
@@ -59,22 +54,17 @@ impl QueryItem {
     }
 
     fn into_wire(self) -> Result<v1::QueryItem, RequestError> {
-        let QueryItem { types, mut tags, categories } = self;
+        let QueryItem { types, tags, categories } = self;
         for tag in &tags {
             check_tag(tag).map_err(|message| RequestError::invalid_argument(&message))?;
         }
-        for category in categories {
-            if !is_category(&category) {
-                return Err(RequestError::invalid_argument("a category must not be empty, or have a colon"));
-            }
-            tags.push(category + ":*");
+        if !categories.iter().all(|category| is_category(category)) {
+            return Err(RequestError::invalid_argument("a category must not be empty, or have a colon"));
         }
-        Ok(v1::QueryItem { types, tags })
+        Ok(v1::QueryItem { types, tags, categories })
     }
 
-    fn from_wire(v1::QueryItem { types, mut tags }: v1::QueryItem) -> QueryItem {
-        let categories = tags.iter().filter_map(|tag| wildcard_category(tag)).map(str::to_owned).collect();
-        tags.retain(|tag| wildcard_category(tag).is_none());
+    fn from_wire(v1::QueryItem { types, tags, categories }: v1::QueryItem) -> QueryItem {
         QueryItem { types, tags, categories }
     }
 }
@@ -223,7 +213,14 @@ impl Condition {
 
     pub(crate) fn into_wire(self) -> Result<v1::Condition, RequestError> {
         let Condition { fail_if, after, retained_only, exact } = self;
-        Ok(v1::Condition { fail_if: Some(fail_if.into_wire()?), after, retained_only, exact })
+        let (version, after) = if exact { (Some(after), 0) } else { (None, after) };
+        Ok(v1::Condition {
+            fail_if: Some(fail_if.into_wire()?),
+            version,
+            after,
+            retained_only,
+            ..v1::Condition::default()
+        })
     }
 }
 

@@ -2,7 +2,7 @@
 //! never holds anything that a later decision depends on (docs: decisions/0237).
 
 use crate::append::Accepted;
-use crate::read::state::{self, Loaded, Pass};
+use crate::read::state::{self, Loaded};
 use crate::{Client, Entry, LoadOptions, Query, Reason, RequestError};
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap};
@@ -27,8 +27,8 @@ const SAMPLE_INTERVAL: u64 = 8;
 pub(crate) struct StreamCopy {
     pub(crate) entries: Vec<Entry>,
     pub(crate) through: u64,
-    /// The member's state token. If it is 0, the copy must not outlive the call.
-    pub(crate) token: u64,
+    /// The position of its read. It is empty if that was not cacheable: the copy must not outlive the call then.
+    pub(crate) position: String,
     /// The number of first entries that have been in the cache, and their size.
     detached: usize,
     bytes: usize,
@@ -47,11 +47,12 @@ impl StreamCopy {
     ) -> Result<(StreamCopy, usize), RequestError> {
         let kept = self.entries.len();
         if kept > SHORT_STREAM {
-            let options = LoadOptions { start: self.version() + 1, ..LoadOptions::default() };
-            match state::read_pages(client, query.clone(), options, Some(self.through)).await {
-                // A copy without a token was read during this call, so only a reset invalidates it.
-                Ok(Pass::Complete(later))
-                    if (self.token == 0 || later.token == self.token) && later.through >= self.through =>
+            let options = LoadOptions { start: self.through + 1, ..LoadOptions::default() };
+            match state::read_pages(client, query.clone(), options, self.position.clone()).await {
+                // A copy without a position was read during this call, so only a reset invalidates it.
+                Ok(later)
+                    if (self.position.is_empty() || !later.position.is_empty())
+                        && later.through >= self.through =>
                 {
                     self.entries.extend(later.entries);
                     return Ok((StreamCopy { through: later.through, ..self }, kept));
@@ -60,9 +61,9 @@ impl StreamCopy {
                 Err(error) => return Err(error),
             }
         }
-        let Loaded { entries, through, token, .. } =
+        let Loaded { entries, through, position, .. } =
             state::load(client, query, LoadOptions::default()).await?;
-        Ok((StreamCopy { entries, through, token, ..StreamCopy::default() }, 0))
+        Ok((StreamCopy { entries, through, position, ..StreamCopy::default() }, 0))
     }
 
     /// Returns the copy with the entries that the member has stored, or an empty one if they do not continue it.
@@ -133,7 +134,7 @@ impl StreamCache {
     pub(crate) fn put(&mut self, tag: &str, mut copy: StreamCopy) {
         // One stream must not evict all others.
         let limit = self.capacity / 2;
-        if copy.token == 0
+        if copy.position.is_empty()
             || copy.entries.iter().map(|entry| ENTRY_OVERHEAD + entry.payload.len()).sum::<usize>() > limit
         {
             return;

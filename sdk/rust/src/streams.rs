@@ -84,15 +84,15 @@ impl EventStream {
         expected: impl Into<Option<u64>>,
         options: AppendOptions,
     ) -> Result<Appended, AppendError> {
-        Ok(self.append_with_token(entries, expected.into(), 0, options).await?.appended)
+        Ok(self.append_at(entries, expected.into(), String::new(), options).await?.appended)
     }
 
-    /// Unless `state_token` is 0, the append also requires that it is still valid, and returns the stored entries.
-    pub(crate) async fn append_with_token(
+    /// With the `position` of a cached state, the append also requires that this is current, and returns the stored entries.
+    pub(crate) async fn append_at(
         &self,
         entries: Vec<NewEntry>,
         expected: Option<u64>,
-        state_token: u64,
+        position: String,
         mut options: AppendOptions,
     ) -> Result<Accepted, AppendError> {
         if self.tag.is_empty() {
@@ -109,7 +109,7 @@ impl EventStream {
         }
         let entries: Vec<_> = entries.into_iter().map(|entry| entry.tag(&self.tag)).collect();
         let mut content = Content::from(entries);
-        content.state_token = state_token;
+        content.position = position;
         self.client.appender.append(content, options, self.client.timeout).await
     }
 

@@ -10,15 +10,15 @@ import type { ReadBatchRequest, ReadResponse } from "./wire/messages.js";
 test("loads share the next batch, and what it does not serve is read alone", async () => {
   const batches: { streams: string; respond: (pages: ReadResponse[]) => void; reject: (error: Error) => void }[] = [];
   const alone = { next: 99 };
-  const unary = (_: string, { ranges }: ReadBatchRequest) =>
+  const unary = (_: string, { reads }: ReadBatchRequest) =>
     new Promise((resolve, reject) => {
       const respond = (pages: ReadResponse[]) => resolve({ response: { pages } });
-      if (ranges) batches.push({ streams: ranges.map(({ stream }) => stream).join(), respond, reject });
+      if (reads) batches.push({ streams: reads.map(({ stream }) => stream).join(), respond, reject });
       else resolve({ response: alone });
     });
   const batcher = new Batcher({ context: new Context(60_000, undefined), unary } as unknown as Channel);
   const load = (tag: string, signal?: AbortSignal) => batcher.page({ from: 1, query: { items: [{ tags: [tag] }] } }, { signal });
-  const loads = ["first", "served", "unserved", "category:*"].map((tag) => load(tag));
+  const loads = ["first", "served", "unserved", "too long".repeat(32)].map((tag) => load(tag));
   await setImmediate();
   const abort = new AbortController();
   const [late, aborted] = [load("late"), load("aborted", abort.signal)];

@@ -11,13 +11,13 @@ import { isRetryable, localError, SynodError } from "./errors.js";
 import { retry } from "./retry.js";
 import { Notifier, now, type Signals } from "./wait.js";
 import { toNumber } from "./wire/codec.js";
-import type { ReadRange, ReadRequest, ReadResponse } from "./wire/messages.js";
+import type { ReadRequest, ReadResponse } from "./wire/messages.js";
 
 const MAX_LOADS = 256;
 const MAX_TAG_BYTES = 255;
 
 class Batch {
-  readonly ranges: ReadRange[] = [];
+  readonly reads: ReadRequest[] = [];
   /** The latest of its loads. */
   deadline = 0;
   readonly done = new Notifier();
@@ -27,11 +27,11 @@ class Batch {
 }
 
 /** The tag of a linearizable load of one stream. */
-function streamOf({ query, consistency, seen, resumeToken }: ReadRequest): string | undefined {
-  if (seen || resumeToken) return undefined;
+function streamOf({ query, consistency, from }: ReadRequest): string | undefined {
+  if (toNumber(from) > 1) return undefined;
   const item = query?.items?.length === 1 ? query.items[0] : undefined;
-  const tag = item?.tags?.length === 1 && !item.types?.length ? item.tags[0] : undefined;
-  return tag && !consistency && !tag.endsWith("*") && Buffer.byteLength(tag) <= MAX_TAG_BYTES ? tag : undefined;
+  const tag = item?.tags?.length === 1 && !item.types?.length && !item.categories?.length ? item.tags[0] : undefined;
+  return tag && !consistency && Buffer.byteLength(tag) <= MAX_TAG_BYTES ? tag : undefined;
 }
 
 /** Requests the pages of loads. */
@@ -56,8 +56,7 @@ export class Batcher {
     try {
       const stream = this.#inProgress > 1 ? streamOf(request) : undefined;
       if (stream !== undefined) {
-        const range = { from: request.from ?? 1, stream, state: request.state ?? false };
-        const page = await retry(policy, (left) => this.#join(range, policy.signals, left));
+        const page = await retry(policy, (left) => this.#join({ stream }, policy.signals, left));
         if (page && toNumber(page.next) > 0) return page;
       }
       return (await retry(policy, (left) => this.channel.unary("Log/Read", request, left, signal))).response;
@@ -66,9 +65,9 @@ export class Batcher {
     }
   }
 
-  async #join(range: ReadRange, signals: Signals, timeout: number): Promise<ReadResponse | undefined> {
+  async #join(read: ReadRequest, signals: Signals, timeout: number): Promise<ReadResponse | undefined> {
     const batch = this.#openBatch();
-    const position = batch.ranges.push(range) - 1;
+    const position = batch.reads.push(read) - 1;
     batch.deadline = Math.max(batch.deadline, now() + timeout);
     if (!(await batch.done.wait(signals, timeout))) throw localError("DEADLINE", "there was no response before the timeout");
     if (batch.failure) throw batch.failure;
@@ -77,7 +76,7 @@ export class Batcher {
 
   #openBatch(): Batch {
     const last = this.#waiting.at(-1);
-    if (last && last.ranges.length < MAX_LOADS) return last;
+    if (last && last.reads.length < MAX_LOADS) return last;
     const batch = new Batch();
     this.#waiting.push(batch);
     if (!this.#isSending) queueMicrotask(() => void this.#send());
@@ -88,7 +87,7 @@ export class Batcher {
   async #send(): Promise<void> {
     for (let batch = this.#waiting.shift(); batch; batch = this.#waiting.shift()) {
       try {
-        const { response } = await this.channel.unary("Log/ReadBatch", { ranges: batch.ranges }, batch.deadline - now());
+        const { response } = await this.channel.unary("Log/ReadBatch", { reads: batch.reads }, batch.deadline - now());
         batch.pages = response.pages ?? [];
       } catch (error) {
         // Another error may concern only one of the loads, so each is then sent alone.

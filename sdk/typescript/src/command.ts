@@ -6,8 +6,6 @@ import { hasReason, isRetryable, NotAppendedError } from "./errors.js";
 import type { StateReader } from "./load.js";
 import { cloneEntry, type StreamCache, StreamCopy } from "./stream-cache.js";
 import { now, sleep } from "./wait.js";
-import { toId } from "./wire/codec.js";
-import type { Uint64 } from "./wire/messages.js";
 
 /** The backoff after the second conflict and later ones, in milliseconds. */
 const [MIN_CONFLICT_DELAY, MAX_CONFLICT_DELAY] = [2, 200];
@@ -27,7 +25,7 @@ export interface Call<S> {
   /** The application's decision, with all options of its append. */
   decide(state: S): Change;
   reader(start: number): StateReader;
-  append(change: Change, version: number, token: Uint64 | undefined): Promise<Accepted>;
+  append(change: Change, version: number, position: string | undefined): Promise<Accepted>;
   /** The append that has used the command's key; undefined if it has no key. */
   firstResult: ((through: number) => Promise<AppendResult | undefined>) | undefined;
 }
@@ -38,6 +36,8 @@ export class Command<S> {
   #known = new StreamCopy();
   /** Whether they go to the cache afterwards. */
   #shouldKeep = false;
+  /** The log has rejected an append that was decided on the remembered entries. */
+  #wasStale = false;
 
   constructor(call: Call<S>) {
     this.#call = call;
@@ -46,16 +46,16 @@ export class Command<S> {
   async runWithCache(cache: StreamCache, tag: string): Promise<Decision<S>> {
     this.#shouldKeep = cache.admit();
     this.#known = cache.take(tag) ?? this.#known;
-    const { token, version } = this.#known;
+    const { position, version } = this.#known;
     try {
       // A command with a key must not be decided if the key was used, which only a read can tell.
-      const decision = token && cache.isTrusted && !this.#call.firstResult && (await this.#speculate());
+      const decision = position && cache.isTrusted && !this.#call.firstResult && (await this.#speculate());
       if (decision) {
         cache.record(true);
         return decision;
       }
       const current = await this.#reload(undefined);
-      if (token) cache.record(version === current.version && toId(token) === toId(this.#known.token));
+      if (position) cache.record(version === current.version && Boolean(this.#known.position) && !this.#wasStale);
       return await this.run(current, (previous) => this.#reload(previous));
     } finally {
       if (this.#shouldKeep) cache.put(tag, this.#known);
@@ -76,9 +76,9 @@ export class Command<S> {
         if (!(error instanceof NotAppendedError) || now() >= call.deadline) throw error;
         if (!isConflict(error)) throw error;
       }
-      // The token may have been the cause, and a state that was just read needs none.
+      // The position may have been the cause, and a state that was just read needs none.
       this.#shouldKeep = false;
-      this.#known.token = undefined;
+      this.#known.position = undefined;
       if (delay > 0) await sleep(delay * (1 + Math.random() / 2), [call.signal]);
       delay = Math.min(Math.max(delay * 2, MIN_CONFLICT_DELAY), MAX_CONFLICT_DELAY);
     }
@@ -102,6 +102,7 @@ export class Command<S> {
       return await this.#append(snapshot, change);
     } catch (error) {
       this.#call.signal?.throwIfAborted();
+      this.#wasStale = hasReason(error, "CONDITION_FAILED");
       const isInvalid = error instanceof TypeError || error instanceof RangeError;
       const isRejected = error instanceof NotAppendedError && (isConflict(error) || !isRetryable(error));
       if (isInvalid || isRejected) return undefined;
@@ -114,18 +115,18 @@ export class Command<S> {
     const kept = this.#known.entries.length;
     if (kept > SHORT_STREAM && (await this.#extend(this.#known))) return this.#fold(previous, previous ? kept : 0);
     this.#known = new StreamCopy();
-    const { entries, through, token } = await this.#call.reader(1).load();
-    this.#known = new StreamCopy(entries, through, token);
+    const { entries, through, position } = await this.#call.reader(1).load();
+    this.#known = new StreamCopy(entries, through, position);
     return this.#fold(undefined, 0);
   }
 
   /** Adds the later entries to a copy. Returns false if the stream must be loaded from its start. */
   async #extend(copy: StreamCopy): Promise<boolean> {
     try {
-      const later = await this.#call.reader(copy.version + 1).readPages(copy.through);
+      const later = await this.#call.reader(copy.through + 1).readPages(copy.position);
       if (typeof later !== "object" || later.through < copy.through) return false;
-      // A copy without a token was read during this call, so only a reset invalidates it.
-      if (copy.token && toId(later.token) !== toId(copy.token)) return false;
+      // A copy without a position was read during this call, so only a reset invalidates it.
+      if (copy.position && !later.position) return false;
       copy.extend(later.entries, later.through);
       return true;
     } catch (error) {
@@ -134,19 +135,19 @@ export class Command<S> {
     }
   }
 
-  /** Applies the known entries from a position on. */
-  #fold(previous: Snapshot<S> | undefined, position: number): Snapshot<S> {
+  /** Applies the known entries after the first `skipped`. */
+  #fold(previous: Snapshot<S> | undefined, skipped: number): Snapshot<S> {
     const { aggregate, logId } = this.#call;
-    const { entries, version, through, token } = this.#known;
+    const { entries, version, through, position } = this.#known;
     let state = previous ? previous.state : initialState(aggregate);
-    for (const entry of entries.slice(position))
-      state = aggregate.evolve(state, this.#shouldKeep && token ? cloneEntry(entry) : entry);
+    for (const entry of entries.slice(skipped))
+      state = aggregate.evolve(state, this.#shouldKeep && position ? cloneEntry(entry) : entry);
     return { state, version, logId, through };
   }
 
   /** Appends, and updates the copy. That is lost if the outcome is unknown, also after a cancellation. */
   async #append(snapshot: Snapshot<S>, change: Change): Promise<Decision<S>> {
-    // A token needs the stream's version as the only condition.
+    // A position needs the stream's version as the only condition.
     this.#shouldKeep &&= !change.conditions;
     const known = this.#known;
     this.#known = new StreamCopy();
@@ -154,7 +155,7 @@ export class Command<S> {
       const { appended, stored = [] } = await this.#call.append(
         change,
         snapshot.version,
-        this.#shouldKeep ? known.token : undefined,
+        this.#shouldKeep ? known.position : undefined,
       );
       if (!appended.duplicate && stored.length > 0 && !stored.some((entry) => entry.tombstone)) {
         known.extend(stored.map(decodeEntry), appended.lastIndex);

@@ -119,6 +119,7 @@ function metadataOf(failure: Failure): Record<string, string> {
     const snake = name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
     if (value !== null && value !== undefined) metadata[snake] = String(toNumber(value));
   }
+  if (field(failure, "canReload") !== undefined) metadata["can_reload"] = String(failure.canReload);
   if (failure.outcome) metadata["outcome"] = enumName("Outcome", "OUTCOME_", failure.outcome);
   if (failure.state) metadata["state"] = enumName("MemberState", "MEMBER_STATE_", failure.state);
   return metadata;

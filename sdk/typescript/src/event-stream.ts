@@ -120,8 +120,11 @@ export class EventStream {
       through,
     });
     if (snapshot?.logId === logId && snapshot.version > 0) {
-      const reader = new StateReader(this.#batcher, this.query, { ...request, start: snapshot.version + 1 });
-      const loaded = await reader.readPages(Math.max(snapshot.through ?? 0, snapshot.version));
+      const reader = new StateReader(this.#batcher, this.query, {
+        ...request,
+        start: Math.max(snapshot.through ?? 0, snapshot.version) + 1,
+      });
+      const loaded = await reader.readPages();
       if (typeof loaded === "object") {
         reader.checkStart(loaded.through);
         return advance(snapshot.state, snapshot.version, loaded);
@@ -169,8 +172,12 @@ export class EventStream {
         logId: await this.#log.logId(request),
         decide: (state) => ({ ...append, ...validateChange(decide(state), append) }),
         reader: (start) => new StateReader(this.#batcher, this.query, { ...request, start }),
-        append: ({ entries, ...rest }, expected, token) =>
-          appender.append(validate.array(entries, "entries", validateEntry), this.#appendOptions({ ...rest, expected }), token),
+        append: ({ entries, ...rest }, expected, position) =>
+          appender.append(
+            validate.array(entries, "entries", validateEntry),
+            this.#appendOptions({ ...rest, expected }),
+            position,
+          ),
         firstResult: key && ((through) => this.#firstResult({ key, mintedAt }, through, request)),
       });
       if (!snapshot) return command.runWithCache(cache, this.tag);

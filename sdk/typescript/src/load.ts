@@ -6,7 +6,7 @@ import { decodeEntry, type Entry } from "./entry.js";
 import { CompactedError, outOfDateError, outOfOrderError, SynodError } from "./errors.js";
 import { encodeQuery, validateQuery } from "./query.js";
 import * as validate from "./validate.js";
-import { enumName, toId, toNumber } from "./wire/codec.js";
+import { readMode, toNumber } from "./wire/codec.js";
 import type * as wire from "./wire/messages.js";
 
 /** How often a read begins before it gives up on streams that keep changing. */
@@ -32,8 +32,8 @@ export interface Matches {
 interface Loaded extends Matches {
   /** The lowest index from which the query can be read. */
   firstIndex: number;
-  /** The state token, if all pages had the same. */
-  token: wire.Uint64 | undefined;
+  /** The position of the last page, if the entries may be cached. */
+  position: string | undefined;
 }
 
 /** Why the earlier pages, or the caller's copy, are out of date. */
@@ -41,13 +41,20 @@ type Reset = "changed" | "expired";
 
 const LOAD_OPTIONS = { ...CONSISTENCY_OPTIONS, start: validate.positiveInteger };
 
-export function changedDuringRead(): CompactedError {
+/** The reset that a failed read stands for. Any other error is thrown. */
+function resetOf(error: unknown): Reset {
+  const canReload = error instanceof CompactedError ? error.metadata["can_reload"] : undefined;
+  if (canReload === undefined) throw error;
+  return canReload === "true" ? "changed" : "expired";
+}
+
+function changedDuringRead(): CompactedError {
   return outOfDateError("entries were deleted, redacted or expired during the read: begin it again");
 }
 
 function nextPage(request: wire.ReadRequest, page: wire.ReadResponse): wire.ReadRequest {
   const consistency = { sequential: { atLeast: toNumber(page.lastIndex) } };
-  return { ...request, from: toNumber(page.next), seen: null, resumeToken: page.resumeToken ?? "", consistency };
+  return { ...request, from: toNumber(page.next), position: page.position ?? "", consistency };
 }
 
 /** The state reads of one query from one start. */
@@ -65,28 +72,28 @@ export class StateReader {
     this.#options = options;
   }
 
-  /** Reads all pages once. `seen` is the index at which the caller's copy of the earlier matches was current. */
-  async readPages(seen: number | null): Promise<Loaded | Reset> {
+  /** Reads all pages once. A start after 1 continues the caller's copy, which may have a `position`. */
+  async readPages(position = ""): Promise<Loaded | Reset> {
     const { channel } = this.#batcher;
     const consistency = channel.context.encodeConsistency(this.#options.consistency);
-    // The whole log is no stream, and has no state.
-    const state = Boolean(this.#query.items?.length);
-    let request: wire.ReadRequest = { from: this.#start, query: this.#query, state, seen, consistency };
+    let request: wire.ReadRequest = { from: this.#start, query: this.#query, mode: readMode("STATE"), position, consistency };
     const entries: Entry[] = [];
-    let token: wire.Uint64 | undefined;
-    for (let due = this.#start, isFirst = true; ; isFirst = false) {
-      const page = await this.#batcher.page(request, this.#options);
+    for (let due = this.#start; ; ) {
+      const page = await this.#batcher.page(request, this.#options).catch(resetOf);
+      if (typeof page === "string") return page;
       channel.context.observeIndex(toNumber(page.lastIndex));
-      if (page.reset) return enumName("Reset", "RESET_", page.reset) === "EXPIRED" ? "expired" : "changed";
-      if (isFirst && toNumber(page.stateToken) > 0) token = page.stateToken ?? undefined;
-      else if (token && toId(token) !== toId(page.stateToken)) token = undefined;
       for (const entry of (page.entries ?? []).map(decodeEntry)) {
         if (entry.index < due) throw outOfOrderError(entry.index, due);
         due = entry.index + 1;
         entries.push(entry);
       }
-      if (toNumber(page.next) > toNumber(page.lastIndex)) {
-        return { entries, through: toNumber(page.through), firstIndex: toNumber(page.firstIndex), token };
+      if (!page.more) {
+        return {
+          entries,
+          through: toNumber(page.through),
+          firstIndex: toNumber(page.firstIndex),
+          position: page.cacheable ? (page.position ?? undefined) : undefined,
+        };
       }
       request = nextPage(request, page);
     }
@@ -94,11 +101,10 @@ export class StateReader {
 
   /** All matches. After a reset it begins again, unless the caller has the earlier matches. */
   async load(): Promise<Loaded> {
-    const seen = this.#start > 1 ? this.#start - 1 : null;
     for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
-      const loaded = await this.readPages(seen);
+      const loaded = await this.readPages();
       if (typeof loaded === "object") return loaded;
-      if (seen !== null) {
+      if (this.#start > 1) {
         const advice = "discard your copy, and load from index 1";
         throw outOfDateError(`entries may have been deleted, redacted or expired since the start of this load: ${advice}`);
       }
@@ -117,7 +123,7 @@ export class StateReader {
   async earlierVersion(through: number): Promise<number> {
     this.checkStart(through);
     if (this.#start === 1) return 0;
-    const request = { from: this.#start - 1, query: this.#query, state: true, consistency: { sequential: { atLeast: through } } };
+    const request = { from: this.#start - 1, query: this.#query, consistency: { sequential: { atLeast: through } } };
     const head = await startOfLast(this.#batcher.channel, request, 1, this.#options).catch((error: unknown) => {
       if (error instanceof CompactedError) return undefined;
       throw error;
@@ -143,10 +149,10 @@ export async function startOfLast(
       } catch (error) {
         // The default retention has removed all earlier entries.
         if (error instanceof CompactedError && error.firstIndex > 0) return oldest;
-        throw error;
+        resetOf(error);
+        break;
       }
       channel.context.observeIndex(toNumber(page.lastIndex));
-      if (page.reset) break;
       const found = page.entries ?? [];
       oldest = toNumber(found.at(-1)?.index) || oldest;
       limit -= found.length;

@@ -57,14 +57,9 @@ export function lastIndexIs(index: number): Condition {
   return { failIf: "all", after: validate.integer(index, "index") };
 }
 
-/** Whether this tag stands for a whole category in a request's query, as "order:*" does. */
-function isWildcard(tag: string): boolean {
-  return /^[^:]+:\*$/.test(tag);
-}
-
-/** Throws if a member would take this tag, which may contain a user's input, for a whole category. */
+/** Throws for the reserved id, as a member would. */
 export function rejectWildcard(tag: string): void {
-  if (!isWildcard(tag)) return;
+  if (!/^[^:]+:\*$/.test(tag)) return;
   const advice = "a query with categories selects all streams of a category";
   throw new RangeError(`${JSON.stringify(tag)} is not a stream, because the id "*" is reserved: ${advice}`);
 }
@@ -117,19 +112,15 @@ export function matches(query: OwnedQuery, type: string, tags: readonly string[]
   return query === "all" || query.some(matchesItem);
 }
 
-function encodeItem({ types, tags, categories }: OwnedItem): wire.QueryItem {
-  return { types, tags: [...tags, ...categories.map((category) => `${category}:*`)] };
-}
-
 function decodeItem(item: wire.QueryItem): QueryItem {
   const types = item.types ?? [];
-  const tags = (item.tags ?? []).filter((tag) => !isWildcard(tag));
-  const categories = (item.tags ?? []).filter(isWildcard).map((tag) => tag.slice(0, -":*".length));
+  const tags = item.tags ?? [];
+  const categories = item.categories ?? [];
   return categories.length > 0 ? { types, tags, categories } : { types, tags };
 }
 
 export function encodeQuery(query: OwnedQuery): wire.Query {
-  return { items: query === "all" ? [] : query.map(encodeItem) };
+  return { items: query === "all" ? [] : query };
 }
 
 export function decodeQuery(query: wire.Query | null | undefined): Query {

@@ -3,11 +3,10 @@ import type { Channel } from "./connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions } from "./context.js";
 import { decodeEntry, type Entry } from "./entry.js";
 import { CompactedError, outOfOrderError } from "./errors.js";
-import { changedDuringRead } from "./load.js";
 import { encodeQuery, type Query, validateQuery } from "./query.js";
 import * as validate from "./validate.js";
 import { throwIfAborted } from "./wait.js";
-import { toNumber } from "./wire/codec.js";
+import { readMode, toNumber } from "./wire/codec.js";
 import type { ReadRequest, ReadResponse } from "./wire/messages.js";
 
 /** How a read or a subscription treats removed entries. */
@@ -50,6 +49,7 @@ const READ_OPTIONS = {
 /** Validates the arguments now, and reads when the result is iterated. */
 export function read(channel: Channel, from: unknown, given: unknown): AsyncGenerator<Entry, void, undefined> {
   const options = validate.options(given, READ_OPTIONS);
+  if (options.state && options.raw) throw new RangeError("state and raw exclude each other");
   return entries(channel, from === undefined ? undefined : validate.integer(from, "from", options.reverse ? 0 : 1), options);
 }
 
@@ -61,6 +61,7 @@ async function* entries(
 ): AsyncGenerator<Entry, void, undefined> {
   const { context } = channel;
   const { reverse = false, retainedOnly = false, raw = false, state = false, query } = options;
+  const mode = readMode(raw ? "RAW" : state ? "STATE" : "EVENTS");
   const allowsGaps = query !== undefined || !raw;
   const signals = [options.signal, context.closed];
   let next = from ?? (reverse ? 0 : 1);
@@ -68,16 +69,20 @@ async function* entries(
   /** The end of the log at the first page. */
   let last = Infinity;
   /** From the previous page. The member then reports a removal that has overtaken this read. */
-  let resumeToken = "";
+  let position = "";
   while (remaining > 0 && next <= last) {
     const isFirstPage = last === Infinity;
     const limit = Math.min(remaining, reverse ? Infinity : last - next + 1);
     // Later pages only have to be as fresh as the first.
     const consistency = isFirstPage ? context.encodeConsistency(options.consistency) : { sequential: { atLeast: last } };
+    if (state && isFirstPage && !reverse && next > 1) {
+      // Unlike a load, this read skips the earlier entries, so their changes do not concern it.
+      position = (await channel.request("Log/Tail", { consistency }, options)).position ?? "";
+    }
     let page: ReadResponse;
     try {
-      const read = { from: next, limit: limit === Infinity ? 0 : limit, reverse, retainedOnly, raw, consistency };
-      const request: ReadRequest = { ...read, state, resumeToken, query: query ? encodeQuery(query) : null };
+      const read = { from: next, limit: limit === Infinity ? 0 : limit, reverse, retainedOnly, consistency };
+      const request: ReadRequest = { ...read, mode, position, query: query ? encodeQuery(query) : null };
       page = await channel.request("Log/Read", request, options);
     } catch (error) {
       const isSeekingStart = isFirstPage && from === undefined && !reverse;
@@ -86,8 +91,7 @@ async function* entries(
       continue;
     }
     if (isFirstPage) last = toNumber(page.lastIndex);
-    if (page.reset) throw changedDuringRead();
-    resumeToken = page.resumeToken ?? "";
+    position = page.position ?? "";
     const found = (page.entries ?? []).map(decodeEntry);
     if (reverse && (next === 0 || next > last)) next = last;
     context.observeIndex(last);

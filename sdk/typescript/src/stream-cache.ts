@@ -3,7 +3,6 @@
  * never holds anything that a later decision depends on (docs: decisions/0237).
  */
 import type { Entry } from "./entry.js";
-import type { Uint64 } from "./wire/messages.js";
 
 export const DEFAULT_CACHE_BYTES = 16 << 20;
 /** The approximate memory of an entry or a stream, and of a text, besides their bytes. */
@@ -19,17 +18,17 @@ const SAMPLE_INTERVAL = 8;
 /** All entries of a stream, as they were at the index `through`. It has one owner: the cache, or a call. */
 export class StreamCopy {
   readonly entries: Entry[];
-  /** The member's state token. Without one, the copy must not outlive the call. */
-  token: Uint64 | undefined;
+  /** The position of its read, if that was cacheable. Without one, the copy must not outlive the call. */
+  position: string | undefined;
   through: number;
   /** The size of the first `#detached` entries. */
   size = ENTRY_OVERHEAD;
   #detached = 0;
 
-  constructor(entries: Entry[] = [], through = 0, token?: Uint64) {
+  constructor(entries: Entry[] = [], through = 0, position?: string) {
     this.entries = entries;
     this.through = through;
-    this.token = token;
+    this.position = position;
   }
 
   get version(): number {
@@ -98,7 +97,7 @@ export class StreamCache {
   }
 
   put(tag: string, copy: StreamCopy): void {
-    if (!copy.token) return;
+    if (!copy.position) return;
     // One stream must not evict all others.
     const limit = this.#capacity / 2;
     copy.detach(limit);

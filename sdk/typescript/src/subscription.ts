@@ -10,7 +10,7 @@ import { MODE_OPTIONS, type ModeOptions } from "./read.js";
 import { MIN_BACKOFF, retry } from "./retry.js";
 import * as validate from "./validate.js";
 import { now, sleep } from "./wait.js";
-import { fromDate, toNumber } from "./wire/codec.js";
+import { fromDate, readMode, toNumber } from "./wire/codec.js";
 import type { SubscribeRequest, SubscribeResponse } from "./wire/messages.js";
 
 /**
@@ -104,25 +104,26 @@ export class Subscription extends Feed<Entry> {
 export async function subscribe(channel: Channel, start: unknown, given: unknown): Promise<Subscription> {
   let position = validateStart(start, "start");
   const options = validate.options(given, SUBSCRIBE_OPTIONS);
-  const seen = typeof position === "number" && position > 1 ? position - 1 : null;
+  let continuation = "";
   if (typeof position === "object" && "last" in position) {
-    position = await indexOfLast(channel, position.last, options);
+    [position, continuation] = await indexOfLast(channel, position.last, options);
   }
   channel.context.throwIfClosing();
   options.signal?.throwIfAborted();
-  const receiver = new Receiver(channel, position, seen, options);
+  const receiver = new Receiver(channel, position, continuation, options);
   await receiver.start();
   return new Subscription(receiver);
 }
 
-/** The index at which the last `limit` matches begin. */
-async function indexOfLast(channel: Channel, limit: number, owned: OwnedOptions): Promise<number> {
+/** The index at which the last `limit` matches begin, and the position with which a subscription skips the earlier ones. */
+async function indexOfLast(channel: Channel, limit: number, owned: OwnedOptions): Promise<[number, string]> {
   const { query = "all", raw = false, retainedOnly = false, timeout, signal } = owned;
   // The tail comes first, so that an entry that is appended meanwhile is not skipped.
-  const afterTail = toNumber((await channel.request("Log/Tail", {}, { timeout, signal })).lastIndex) + 1;
+  const tail = await channel.request("Log/Tail", {}, { timeout, signal });
   // In the subscription's mode, the read ends where the subscription may begin.
-  const request = { query: encodeQuery(query), raw, retainedOnly, state: query !== "all" && !raw };
-  return (await startOfLast(channel, request, limit, { timeout, signal })) ?? afterTail;
+  const request = { query: encodeQuery(query), retainedOnly, mode: readMode(raw ? "RAW" : "STATE") };
+  const oldest = await startOfLast(channel, request, limit, { timeout, signal });
+  return [oldest ?? toNumber(tail.lastIndex) + 1, tail.position ?? ""];
 }
 
 /** Fills the buffer of a subscription. */
@@ -140,16 +141,16 @@ class Receiver {
   #until = Infinity;
   /** With notices the member finds the tail, because only it knows whether markers are still to be appended. */
   readonly #endsAtMembersTail: boolean;
-  /** What the member needs to report a missed removal: `seen` at first, and then its own token. */
-  #continuation: Pick<SubscribeRequest, "seen" | "resumeToken">;
+  /** The member's last `position`, which tells it what removals had preceded the subscription. */
+  #continuation: string;
   #isComplete = false;
   #stream: ResponseStream<SubscribeResponse> | undefined;
 
-  constructor(channel: Channel, start: WireStart, seen: number | null, options: OwnedOptions) {
+  constructor(channel: Channel, start: WireStart, continuation: string, options: OwnedOptions) {
     this.#channel = channel;
     this.#position = start;
     this.#options = options;
-    this.#continuation = { seen };
+    this.#continuation = continuation;
     this.#endsAtMembersTail = options.until === "tail" && options.notices === true;
     this.buffer = new FeedBuffer([options.signal, channel.context.closed]);
   }
@@ -229,12 +230,11 @@ class Receiver {
     const { query, retainedOnly = false, raw = false, notices = false, requireLeader = false } = this.#options;
     return this.#channel.serverStream("Log/Subscribe", {
       ...this.#request(),
-      ...this.#continuation,
+      position: this.#continuation,
       tail: this.#endsAtMembersTail ? {} : null,
-      notices,
+      mode: readMode(raw ? "RAW" : notices ? "CHANGES" : "EVENTS"),
       requireLeader,
       retainedOnly,
-      raw,
       query: query ? encodeQuery(query) : null,
     });
   }
@@ -252,7 +252,7 @@ class Receiver {
     // Entries that are not buffered must not move the position.
     this.buffer.signal.throwIfAborted();
     this.isStale = false;
-    if (message.resumeToken) this.#continuation = { resumeToken: message.resumeToken };
+    this.#continuation = message.position ?? "";
     const allowsGaps = this.#options.query !== undefined || !this.#options.raw;
     const entries = (message.entries ?? []).map(decodeEntry);
     let next = this.#position;

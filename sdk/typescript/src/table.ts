@@ -94,7 +94,7 @@ export class Table {
     const { context } = this.#channel;
     const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
     const request = { table: this.name, keys: [validateKey(key)], consistency: context.encodeConsistency(consistency) };
-    const { rows, through } = await this.#channel.request("Tables/Get", request, rest);
+    const { rows, through } = await this.#channel.request("Tables/GetRows", request, rest);
     context.observeIndex(toNumber(through));
     return rows?.map(decodeRow).find(({ version }) => version > 0);
   }
@@ -121,7 +121,7 @@ export class Table {
     const rows: Row[] = [];
     while (rows.length < limit) {
       request.limit = Math.min(limit - rows.length, PAGE_ROWS);
-      const page = await this.#channel.request("Tables/List", request, rest);
+      const page = await this.#channel.request("Tables/ListRows", request, rest);
       context.observeIndex(toNumber(page.through));
       rows.push(...(page.rows ?? []).map(decodeRow));
       if (!page.next) break;
@@ -149,7 +149,7 @@ export class Table {
       return { table: this.name, prefix, after };
     };
     try {
-      for await (const message of follow(this.#channel, "Tables/Watch", reopen, buffer.signal)) {
+      for await (const message of follow(this.#channel, "Tables/WatchTable", reopen, buffer.signal)) {
         if (message === "stale") {
           if (copy.isCurrent) buffer.push([new TableUpdate(false, [], true)]);
           copy.isCurrent = false;

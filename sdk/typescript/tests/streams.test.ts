@@ -57,8 +57,8 @@ test("BEYOND_TAIL does not settle an earlier attempt with a key", async () => {
 
 test("a load continues after an empty page, and ends with the last page", async () => {
   const pages: Record<number, object> = {
-    1: { next: 4, lastIndex: 9 },
-    4: { entries: [{ index: 5 }], next: 7, lastIndex: 10 },
+    1: { more: true, next: 4, lastIndex: 9 },
+    4: { entries: [{ index: 5 }], more: true, next: 7, lastIndex: 10 },
     7: { entries: [{ index: 9 }], next: 13, through: 12, lastIndex: 12 },
   };
   const read: handleUnaryCall<Message, Message> = ({ request }, respond) => respond(null, pages[Number(request.from)]);

@@ -365,22 +365,11 @@ fn new_tombstone(kind: i32, tags: &[String], has_only_tags: bool) -> Result<Entr
 }
 
 fn with_condition(append: Append, wanted: v1::Condition, hasher: TermHasher) -> Result<Append> {
-    let v1::Condition { fail_if, after, retained_only, exact } = wanted;
+    let v1::Condition { fail_if, version, after, retained_only, stream: _, position: _ } = wanted;
+    let (after, exact) = (version.unwrap_or(after), version.is_some());
     let query = query(fail_if)?;
     let condition = Condition { retained_only, exact, ..Condition::new(&query, Index(after), hasher) };
     Ok(append.and_condition(condition, query))
-}
-
-fn set_state_token(append: &mut Append, token: u64) -> Result<()> {
-    let has_version = append.expected_version().is_some();
-    let condition = append.preconditions.as_mut().and_then(|preconditions| preconditions.condition.as_mut());
-    let Some(condition) = condition.filter(|_| has_version) else {
-        return Err(failure::invalid(
-            "`state_token` needs the expected version of one stream: set `condition` with `exact` and one tag",
-        ));
-    };
-    condition.state_token = token;
-    Ok(())
 }
 
 /// Fails unless this is the name of one stream. It may contain a user's input, which must not become a wildcard in a query.
@@ -389,35 +378,66 @@ pub(crate) fn check_stream(name: &str) -> Result<()> {
         return Ok(());
     }
     Err(failure::invalid(format!(
-        "{name:?} is not a stream, because the id \"*\" is reserved: to select all streams of a category, query that category"
+        "{name:?} is not a stream, because the id \"*\" is reserved: to select all streams of a category, name it in `categories`"
     )))
 }
 
 /// A required query, in the core's form.
 pub(crate) fn query(query: Option<v1::Query>) -> Result<Query> {
     let missing = || failure::invalid("the query is missing: to match every entry, give one without items");
-    let item = |v1::QueryItem { types, tags }| QueryItem { types, tags };
-    Query::new(query.ok_or_else(missing)?.items.into_iter().map(item).collect()).map_err(failure::invalid)
+    let items = query.ok_or_else(missing)?.items.into_iter().map(query_item).collect::<Result<_>>()?;
+    Query::new(items).map_err(failure::invalid)
 }
 
-/// An append to the log with this id, in the core's form. The service resolves its `cancel`.
+/// The core indexes a category as the tag `NAME:*`, which no request may spell.
+fn query_item(v1::QueryItem { types, mut tags, categories }: v1::QueryItem) -> Result<QueryItem> {
+    tags.iter().try_for_each(|tag| check_stream(tag))?;
+    for category in categories {
+        if !synod_net::access::is_category(&category) {
+            return Err(failure::invalid(
+                "a category is the part of a tag before its colon, such as \"order\"",
+            ));
+        }
+        tags.push(category + ":*");
+    }
+    Ok(QueryItem { types, tags })
+}
+
+/// A query of the core, as a message.
+pub(crate) fn query_to_proto(query: Query) -> v1::Query {
+    let mut items = Vec::new();
+    for QueryItem { types, tags } in query.items {
+        let mut item = v1::QueryItem { types, ..v1::QueryItem::default() };
+        for tag in tags {
+            match synod_log::query::wildcard_category(&tag) {
+                Some(category) => item.categories.push(category.to_owned()),
+                None => item.tags.push(tag),
+            }
+        }
+        items.push(item);
+    }
+    v1::Query { items }
+}
+
+/// The query of a read that has `stream`, `query` or neither.
+pub(crate) fn stream_or_query(stream: Option<String>, query: Option<v1::Query>) -> Result<v1::Query> {
+    match (stream, query) {
+        (Some(_), Some(_)) => {
+            Err(failure::invalid("set either `stream` or `query`: a query names its streams in `tags`"))
+        }
+        (Some(stream), None) => Ok(v1::Query::of_stream(stream)),
+        (None, query) => Ok(query.unwrap_or_default()),
+    }
+}
+
+/// An append to the log with this id, in the core's form. The service resolves its `cancel`, and the `stream` and
+/// `position` of its conditions.
 pub(crate) fn append(
     request: v1::AppendRequest,
     hasher: TermHasher,
     log: impl FnOnce() -> Option<ClusterId>,
 ) -> Result<Operation> {
-    let v1::AppendRequest {
-        entries,
-        condition,
-        conditions,
-        ack,
-        cancel: _,
-        table: _,
-        state_token,
-        lock,
-        fence,
-        identity,
-    } = request;
+    let v1::AppendRequest { entries, conditions, ack, cancel: _, table: _, lock, fence, identity } = request;
     let lock = lock.map(|v1::LockToken { name, token }| LockToken { name, token });
     let ack = ack.map(|ack| receipts::acknowledgement(ack, log())).transpose()?;
     let preconditions = (ack.is_some() || lock.is_some())
@@ -434,11 +454,8 @@ pub(crate) fn append(
         }
     };
     let mut append = Append { identity, entries: new_entries(entries)?, preconditions };
-    for wanted in condition.into_iter().chain(conditions) {
+    for wanted in conditions {
         append = with_condition(append, wanted, hasher)?;
-    }
-    if state_token != 0 {
-        set_state_token(&mut append, state_token)?;
     }
     Ok(match fence {
         None => Operation::Append(append),

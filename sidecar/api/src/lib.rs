@@ -20,6 +20,7 @@ mod log_id;
 pub mod member;
 mod metric_labels;
 pub mod payload_json;
+mod position;
 pub mod proxy;
 mod receipts;
 pub mod retention_status;

@@ -29,11 +29,21 @@ pub(crate) fn no_log_failure(shared: &Shared) -> Box<Failure> {
 /// Checks that this member has the log `wanted`. A member without a log may be about to join that one, so it does not report
 /// `OTHER_LOG`, which is final for a client.
 pub(crate) fn check(shared: &Shared, wanted: &str) -> Result<()> {
-    let actual = shared.cluster().ok_or_else(|| no_log_failure(shared))?;
+    let actual = current(shared)?;
     let invalid = |_| {
         failure::rejected(Reason::Invalid, format!("{wanted:?} is not a log id; this member's is {actual}"))
     };
-    let wanted = wanted.parse::<ClusterId>().map_err(invalid)?;
+    check_id(shared, wanted.parse().map_err(invalid)?)
+}
+
+/// The id of this member's log, for a request that needs one.
+pub(crate) fn current(shared: &Shared) -> Result<ClusterId> {
+    shared.cluster().ok_or_else(|| no_log_failure(shared))
+}
+
+/// As [`check`], for an id that is parsed.
+pub(crate) fn check_id(shared: &Shared, wanted: ClusterId) -> Result<()> {
+    let actual = current(shared)?;
     if wanted == actual || continues(shared, wanted) {
         return Ok(());
     }

@@ -18,7 +18,7 @@ pub(crate) fn check_request(bytes: &[u8]) {
         check_call(operation);
     }
     if let Ok(request) = v1::AppendStreamRequest::decode(bytes)
-        && let Some(request) = request.append
+        && let Some(request) = request.appends.into_iter().next()
         && let Ok(operation) = convert::append(request, hasher, || None)
     {
         check_call(operation);

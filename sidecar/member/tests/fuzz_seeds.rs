@@ -197,14 +197,12 @@ fn values() -> Vec<Value> {
 
 fn requests() -> Vec<Seed> {
     let append = v1::AppendRequest {
-        conditions: Vec::new(),
         entries: vec!["hello".into()],
-        condition: Some(v1::Condition::last_index_is(3)),
+        conditions: vec![v1::Condition::last_index_is(3)],
         ack: None,
         cancel: None,
         lock: None,
         table: String::new(),
-        state_token: 0,
         fence: Some(9),
         identity: Some(v1::append_request::Identity::Session(v1::SessionCall {
             session: 5,
@@ -215,7 +213,7 @@ fn requests() -> Vec<Seed> {
     let key = v1::IdempotencyKey { key: Bytes::from_static(b"k"), minted_at: Some(1) };
     let keyed =
         v1::AppendRequest { identity: Some(v1::append_request::Identity::Key(key)), ..append.clone() };
-    let plain = v1::AppendRequest { identity: None, condition: None, fence: None, ..append.clone() };
+    let plain = v1::AppendRequest { identity: None, conditions: Vec::new(), fence: None, ..append.clone() };
     let new = v1::NewEntry {
         payload: Bytes::from_static(b"x"),
         headers: [("a".into(), "b".into())].into(),
@@ -224,12 +222,7 @@ fn requests() -> Vec<Seed> {
         ..Default::default()
     };
     let headed = v1::AppendRequest { entries: vec![new], ..append.clone() };
-    let stream = v1::AppendStreamRequest {
-        request_id: 1,
-        append: Some(append.clone()),
-        timeout_ms: 100,
-        group: Vec::new(),
-    };
+    let stream = v1::AppendStreamRequest { request_id: 1, appends: vec![append.clone()], timeout_ms: 100 };
     let settings = v1::Settings {
         version: 1,
         election: Some(v1::Election { heartbeat_ms: 100, timeout_ms: 1_000 }),

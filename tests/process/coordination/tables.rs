@@ -102,7 +102,7 @@ async fn rows_locks_and_schedules_outlast_retention_and_purges() {
         WatchTableRequest { table: "config".into(), prefix: String::new(), after: Some(before_deletion) };
     let mut tables = TablesClient::new(synod_client::wire::channel(&cluster.members[0].socket).unwrap());
     assert_eq!(
-        Failure::from_status(&tables.watch(behind).await.unwrap_err()).unwrap().reason(),
+        Failure::from_status(&tables.watch_table(behind).await.unwrap_err()).unwrap().reason(),
         Reason::Compacted
     );
     append_under(&client, "lock", guard.token()).await.unwrap();

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use synod_client::wire::channel;
 use synod_client::{AppendOptions, Client, NewEntry};
 use synod_proto::v1::log_client::LogClient;
-use synod_proto::v1::{ReadBatchRequest, ReadRange};
+use synod_proto::v1::{ReadBatchRequest, ReadRequest};
 
 const STREAMS: usize = 40;
 
@@ -53,19 +53,22 @@ async fn batched_loads_return_whole_streams_from_every_tier() {
     model.check(&client, 7).await;
     join_all((0..2 * STREAMS).map(|stream| model.check(&client, stream % STREAMS))).await;
 
-    let ranges = (0..STREAMS).map(|stream| ReadRange {
-        from: 1,
-        limit: 0,
-        stream: format!("s:{stream}"),
-        state: false,
-    });
-    let request = ReadBatchRequest { ranges: ranges.collect(), consistency: None };
+    let reads =
+        (0..STREAMS).map(|stream| ReadRequest { stream: Some(format!("s:{stream}")), ..Default::default() });
+    let request = ReadBatchRequest { reads: reads.collect(), consistency: None };
     let response = LogClient::new(channel(&member.socket).unwrap()).read_batch(request).await.unwrap();
     assert!(response.get_ref().pages.iter().all(|page| page.next == 0), "a page was cut short");
 
-    let ranges = [("s:1", 1, 0), ("s:1", 3, 2), ("none", 1, 0), ("s:1", u64::MAX, 0), ("\n", 1, 0)]
-        .map(|(stream, from, limit)| ReadRange { from, limit, stream: stream.into(), state: false });
-    let request = ReadBatchRequest { ranges: ranges.into(), consistency: None };
+    let reads = [("s:1", 1, 0), ("s:1", 3, 2), ("none", 1, 0), ("s:1", u64::MAX, 0), ("\n", 1, 0)].map(
+        |(stream, from, limit)| ReadRequest {
+            from,
+            limit,
+            stream: Some(stream.into()),
+            mode: synod_proto::v1::ReadMode::Events.into(),
+            ..Default::default()
+        },
+    );
+    let request = ReadBatchRequest { reads: reads.into(), consistency: None };
     let pages = LogClient::new(channel(&member.socket).unwrap())
         .read_batch(request)
         .await

@@ -200,22 +200,18 @@ async fn remote_client_is_never_the_leader() {
     let role = roles.unwrap().get_mut().message().await.unwrap().unwrap();
     assert_eq!((role.leads, role.role(), role.remote), (false, Role::Follower, true));
     let fenced = AppendRequest { fence: Some(role.fencing_epoch), ..entry("x") };
-    let conditional = AppendRequest { condition: Some(Condition::last_index_is(0)), ..entry("x") };
+    let conditional = AppendRequest { conditions: vec![Condition::last_index_is(0)], ..entry("x") };
     for (token, request) in [(&app, fenced), (&secured.token("writer"), conditional)] {
         let denied = failure(log.append(with_token(token, request.clone())).await);
         assert_eq!((denied.reason(), denied.outcome()), (Reason::PermissionDenied, Outcome::NotAppended));
         let streamed = tokio_stream::iter([AppendStreamRequest {
             request_id: 1,
-            append: Some(request),
+            appends: vec![request],
             timeout_ms: 0,
-            group: Vec::new(),
         }]);
         let response =
             log.append_stream(with_token(token, streamed)).await.unwrap().get_mut().message().await;
-        assert_eq!(
-            response.unwrap().unwrap().outcome,
-            Some(append_stream_response::Outcome::Failure(denied))
-        );
+        assert_eq!(response.unwrap().unwrap().outcomes[0].failure, Some(denied));
     }
     assert_eq!(secured.cluster.members[0].status().await.last_index, 0);
 }

@@ -285,7 +285,7 @@ async fn clients_leave_a_member_without_a_leader() {
     let waiting = async {
         let mut log = LogClient::new(channel(&secured.path("proxy.sock")).unwrap());
         let mut never = Request::new(AppendRequest {
-            condition: Some(synod_proto::v1::Condition::last_index_is(0)),
+            conditions: vec![synod_proto::v1::Condition::last_index_is(0)],
             ..entry("never")
         });
         never.set_timeout(TIMEOUT * 10);

@@ -14,7 +14,7 @@ fn create() -> CreateQueueRequest {
 
 fn append(condition: Option<Condition>, ack: Option<Acknowledgement>) -> AppendRequest {
     let entries = vec![NewEntry { tags: vec!["tag".into()], ..NewEntry::default() }];
-    AppendRequest { entries, condition, ack, ..AppendRequest::default() }
+    AppendRequest { entries, conditions: Vec::from_iter(condition), ack, ..AppendRequest::default() }
 }
 
 #[track_caller]

@@ -27,7 +27,7 @@ async fn subscribe(
     user: usize,
 ) -> Result<Streaming<SubscribeResponse>, Status> {
     let query =
-        Some(Query { items: vec![QueryItem { types: Vec::new(), tags: vec![format!("user-{user}")] }] });
+        Some(Query { items: vec![QueryItem { tags: vec![format!("user-{user}")], ..Default::default() }] });
     let request = SubscribeRequest { start: Some(Start::From(1)), query, end: None, ..Default::default() };
     Ok(LogClient::new(channel.clone()).subscribe(with_token(token, request)).await?.into_inner())
 }

@@ -183,7 +183,7 @@ async fn rejected_keys_stay_unused() {
     let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     let second = || AppendRequest {
-        condition: Some(v1::Condition::last_index_is(1)),
+        conditions: vec![v1::Condition::last_index_is(1)],
         ..keyed_request("second", None, "second")
     };
     assert_eq!(append(member, second()).await.unwrap_err().reason, Reason::BeyondTail);
@@ -241,7 +241,7 @@ async fn other_content_and_gaps_are_rejected() {
     assert_eq!(failure.expected_sequence, Some(2));
     // A rejection by the log is remembered as well: the lookup comes before the condition.
     let late = |sequence| AppendRequest {
-        condition: Some(v1::Condition::last_index_is(1)),
+        conditions: vec![v1::Condition::last_index_is(1)],
         ..call(session, sequence, "late")
     };
     for _ in 0..2 {

@@ -14,7 +14,7 @@ fn names(count: usize) -> Vec<String> {
 }
 
 fn query(items: usize, types: Vec<String>, tags: Vec<String>) -> Option<v1::Query> {
-    Some(v1::Query { items: vec![QueryItem { types, tags }; items] })
+    Some(v1::Query { items: vec![QueryItem { types, tags, categories: Vec::new() }; items] })
 }
 
 /// Each invalid query, with what is wrong with it.
@@ -51,7 +51,7 @@ fn append_request(
     condition: Option<v1::Condition>,
     ack: Option<v1::Acknowledgement>,
 ) -> AppendRequest {
-    AppendRequest { entries, condition, ack, ..AppendRequest::default() }
+    AppendRequest { entries, conditions: Vec::from_iter(condition), ack, ..AppendRequest::default() }
 }
 
 /// Reads all pages, since those of a costly query are short.

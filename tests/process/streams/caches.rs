@@ -1,6 +1,6 @@
 //! The stream cache and the tokens of remembered states. The simulator checks their decisions, and this how a member uses them.
 
-use super::groups::{append_group, at_version, connect, event, query, summary};
+use super::groups::{append_group, at_version, connect, event, summary};
 use crate::common::Cluster;
 use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::*;
@@ -8,17 +8,17 @@ use tonic::transport::Channel;
 
 /// Loads a stream alone and in a batch, and compares both with a read that never uses the cache.
 async fn load(log: &mut LogClient<Channel>, tag: &str) -> ReadResponse {
-    let request = ReadRequest { from: 1, query: query(tag), state: true, ..ReadRequest::default() };
+    let request = ReadRequest { stream: Some(tag.into()), ..ReadRequest::default() };
     let alone = log.read(request.clone()).await.unwrap().into_inner();
-    let ranges = vec![ReadRange { from: 1, limit: 0, stream: tag.into(), state: true }];
-    let batch = log.read_batch(ReadBatchRequest { ranges, consistency: None }).await.unwrap().into_inner();
+    let reads = vec![request.clone()];
+    let batch = log.read_batch(ReadBatchRequest { reads, consistency: None }).await.unwrap().into_inner();
     let uncached = log.read(ReadRequest { retained_only: true, ..request }).await.unwrap().into_inner();
     assert_eq!((&alone.entries, &batch.pages[0].entries), (&uncached.entries, &uncached.entries));
-    assert_eq!(alone.state_token, batch.pages[0].state_token);
+    assert_eq!(alone.cacheable, batch.pages[0].cacheable);
     alone
 }
 
-fn tombstone(tag: &str, kind: Tombstone) -> AppendRequest {
+pub(super) fn tombstone(tag: &str, kind: Tombstone) -> AppendRequest {
     let entry = NewEntry { tags: vec![tag.into()], tombstone: kind.into(), ..NewEntry::default() };
     AppendRequest { entries: vec![entry], ..AppendRequest::default() }
 }
@@ -43,8 +43,12 @@ async fn redaction_reaches_cached_and_remembered_states() {
     let cluster = Cluster::start_formed(1).await;
     let mut log = connect(&cluster.members[0]).await;
     log.append(event(&["order:1", "user:1"])).await.unwrap();
-    let state_token = load(&mut log, "order:1").await.state_token;
-    let decide = |version| vec![AppendRequest { state_token, ..at_version("order:1", version) }];
+    let position = load(&mut log, "order:1").await.position;
+    let decide = |version| {
+        let mut request = at_version("order:1", version);
+        request.conditions[0].position.clone_from(&position);
+        vec![request]
+    };
     let stored = append_group(&mut log, decide(1)).await.remove(0).stored;
     assert_eq!(stored, load(&mut log, "order:1").await.entries[1..]);
 

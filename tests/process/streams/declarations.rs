@@ -25,7 +25,7 @@ async fn declarations_converge_and_keep_jobs() {
     )
     .await;
     add_jobs(&client, &["unfinished"]).await;
-    let items = vec![v1::QueryItem { types: vec!["mail".into(), "job".into()], tags: Vec::new() }];
+    let items = vec![v1::QueryItem { types: vec!["mail".into(), "job".into()], ..Default::default() }];
     let config =
         Some(v1::QueueConfig { query: Some(v1::Query { items }), rate: Some(0.3), ..Default::default() });
     let mut jobs = JobDeclarations {
@@ -67,7 +67,7 @@ async fn a_queue_replaces_another_only_if_it_gets_exactly_the_unfinished_jobs() 
     old.ack(&[&second]).await.unwrap();
     old.release(&[&first]).await.unwrap();
 
-    let items = vec![v1::QueryItem { types: vec!["job".into()], tags: Vec::new() }];
+    let items = vec![v1::QueryItem { types: vec!["job".into()], ..Default::default() }];
     let config = Some(v1::QueueConfig { query: Some(v1::Query { items }), ..Default::default() });
     let start = QueueStart { source: "jobs".into(), replaces_source: true, confirmed: false };
     let jobs = JobDeclarations {
@@ -106,7 +106,7 @@ async fn the_spec_record_is_replaced_only_by_its_next_version() {
 
 fn types(names: &[&str]) -> Option<v1::Query> {
     let types = names.iter().map(|name| (*name).to_owned()).collect();
-    Some(v1::Query { items: vec![v1::QueryItem { types, tags: Vec::new() }] })
+    Some(v1::Query { items: vec![v1::QueryItem { types, ..Default::default() }] })
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,6 @@
 use crate::common::{Cluster, Member};
 use synod_proto::ErrorKind;
 use synod_proto::v1::append_request::Identity;
-use synod_proto::v1::append_stream_response::Outcome as Response;
 use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::*;
 use tonic::transport::Channel;
@@ -12,37 +11,36 @@ pub(super) async fn connect(member: &Member) -> LogClient<Channel> {
     LogClient::connect(format!("unix://{}", member.socket.display())).await.unwrap()
 }
 
-pub(super) fn query(tag: &str) -> Option<Query> {
-    Some(Query { items: vec![QueryItem { types: Vec::new(), tags: vec![tag.into()] }] })
-}
-
 pub(super) fn event(tags: &[&str]) -> AppendRequest {
     let tags = tags.iter().map(|tag| (*tag).into()).collect();
     let entry = NewEntry { payload: "secret".into(), r#type: "paid".into(), tags, ..NewEntry::default() };
     AppendRequest { entries: vec![entry], ..AppendRequest::default() }
 }
 
-pub(super) fn at_version(tag: &str, after: u64) -> AppendRequest {
+pub(super) fn at_version(tag: &str, version: u64) -> AppendRequest {
     AppendRequest {
-        condition: Some(Condition { fail_if: query(tag), after, exact: true, retained_only: false }),
+        conditions: vec![Condition { stream: tag.into(), version: Some(version), ..Condition::default() }],
         ..event(&[tag])
     }
 }
 
-async fn send(log: &mut LogClient<Channel>, group: Vec<AppendRequest>, timeout_ms: u32) -> Response {
-    let request = AppendStreamRequest { request_id: 1, append: None, timeout_ms, group };
+async fn send(
+    log: &mut LogClient<Channel>,
+    group: Vec<AppendRequest>,
+    timeout_ms: u32,
+) -> AppendStreamResponse {
+    let request = AppendStreamRequest { request_id: 1, timeout_ms, appends: group };
     let mut responses = log.append_stream(tokio_stream::iter([request])).await.unwrap().into_inner();
-    responses.message().await.unwrap().unwrap().outcome.unwrap()
+    responses.message().await.unwrap().unwrap()
 }
 
 pub(super) async fn append_group(
     log: &mut LogClient<Channel>,
     group: Vec<AppendRequest>,
 ) -> Vec<AppendOutcome> {
-    match send(log, group, 0).await {
-        Response::Group(group) => group.outcomes,
-        other => panic!("{other:?}"),
-    }
+    let response = send(log, group, 0).await;
+    assert_eq!(response.failure, None);
+    response.outcomes
 }
 
 /// The index and whether it is a duplicate, or the reason of the failure.
@@ -74,7 +72,7 @@ async fn each_append_of_a_group_has_its_own_outcome() {
 
     let too_large = send(&mut log, vec![event(&[]); 257], 0).await;
     assert!(
-        matches!(&too_large, Response::Failure(failure) if failure.kind() == Reason::TooLarge.of(Resource::Request)),
+        matches!(&too_large.failure, Some(failure) if failure.kind() == Reason::TooLarge.of(Resource::Request)),
         "{too_large:?}"
     );
     assert_eq!(log.tail(TailRequest::default()).await.unwrap().get_ref().last_index, 3);
@@ -87,7 +85,7 @@ async fn timeout_ends_every_append_of_a_group() {
     append_group(&mut log, vec![event(&["a:1"])]).await;
     cluster.members[1..].iter_mut().for_each(Member::kill);
     let response = send(&mut log, vec![event(&["a:*"]), event(&[]), at_version("a:1", 1)], 200).await;
-    let Response::Group(GroupOutcomes { outcomes }) = response else { panic!("{response:?}") };
+    let outcomes = response.outcomes;
     assert_eq!(summary(&outcomes[0]), Err(Reason::Invalid.into()));
     assert_eq!(outcomes.iter().filter(|outcome| outcome.failure.is_some()).count(), 3, "{outcomes:?}");
 }

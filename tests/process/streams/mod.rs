@@ -5,6 +5,7 @@ mod caches;
 mod commands;
 mod conditions;
 mod declarations;
+mod defaults;
 mod groups;
 mod jobs;
 mod keys;

@@ -39,7 +39,7 @@ fn event(index: u64) -> NewEntry {
 
 fn item(types: &[&str], tags: &[&str]) -> QueryItem {
     let owned = |names: &[&str]| names.iter().map(ToString::to_string).collect();
-    QueryItem { types: owned(types), tags: owned(tags) }
+    QueryItem { types: owned(types), tags: owned(tags), categories: Vec::new() }
 }
 
 fn all_of(tags: &[&str]) -> Query {
@@ -99,7 +99,8 @@ impl Log {
         entries: Vec<NewEntry>,
         condition: Option<Condition>,
     ) -> Result<u64, Status> {
-        let request = AppendRequest { entries, condition, ..AppendRequest::default() };
+        let request =
+            AppendRequest { entries, conditions: Vec::from_iter(condition), ..AppendRequest::default() };
         Ok(self.0.clone().append(request).await?.into_inner().last_index)
     }
 
@@ -127,7 +128,11 @@ impl Log {
         read: ReadRequest,
         timeout: Duration,
     ) -> Result<ReadResponse, Status> {
-        let mut request = Request::new(ReadRequest { query: Some(query.clone()), ..read });
+        let mut request = Request::new(ReadRequest {
+            query: Some(query.clone()),
+            mode: synod_proto::v1::ReadMode::Events.into(),
+            ..read
+        });
         request.set_timeout(timeout);
         Ok(self.0.clone().read(request).await?.into_inner())
     }

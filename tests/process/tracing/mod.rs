@@ -120,7 +120,7 @@ async fn requests_join_their_callers_traces() {
     let member = &cluster.members[0];
     let append = |last_index: Option<u64>| AppendRequest {
         entries: vec!["traced".into()],
-        condition: last_index.map(synod_proto::v1::Condition::last_index_is),
+        conditions: Vec::from_iter(last_index.map(synod_proto::v1::Condition::last_index_is)),
         ..AppendRequest::default()
     };
     log(member).append(traced_request(append(Some(9)), "01")).await.unwrap_err();

@@ -79,7 +79,9 @@ impl Placeholders {
         let (missing, origin) = &demand.missing;
         for selector in &missing.0 {
             let name = prefix(demand.queue, origin)
-                + &short_hash(&serde_json::json!([selector.event_type, selector.tags]).to_string());
+                + &short_hash(
+                    &serde_json::json!([selector.event_type, selector.tags, selector.categories]).to_string(),
+                );
             if !log.existing_queues.contains_key(&name) {
                 let new = NewPlaceholder {
                     queue: demand.queue.to_owned(),
@@ -107,6 +109,7 @@ impl Placeholders {
                 let common = Selector {
                     event_type: held.event_type.clone().or_else(|| wanted.event_type.clone()),
                     tags: &held.tags | &wanted.tags,
+                    categories: &held.categories | &wanted.categories,
                 };
                 let after = end_of_handover(log, demand.queue, &common, after);
                 backfill.queries.push(QueryVersion { after, query: Some(common.to_query()) });

@@ -9,17 +9,20 @@ use crate::crd::Queue;
 /// A query cannot be empty, so a queue that has given up all its types selects this one, which nothing appends.
 const NO_TYPE: &str = "synod.none";
 
-/// The entries that have one type, or any if it is `None`, and all of the tags.
+/// The entries that have one type, or any if it is `None`, and all of the tags and categories.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Selector {
     pub(super) event_type: Option<String>,
     pub(super) tags: BTreeSet<String>,
+    pub(super) categories: BTreeSet<String>,
 }
 
 impl Selector {
     /// Whether every entry that matches `other` matches this one too.
     pub(super) fn includes(&self, other: &Selector) -> bool {
-        (self.event_type.is_none() || self.event_type == other.event_type) && self.tags.is_subset(&other.tags)
+        (self.event_type.is_none() || self.event_type == other.event_type)
+            && self.tags.is_subset(&other.tags)
+            && self.categories.is_subset(&other.categories)
     }
 
     /// Whether an entry can match both. It has one type, but any number of tags.
@@ -38,7 +41,11 @@ pub(super) struct Selectors(pub(super) BTreeSet<Selector>);
 
 impl Selectors {
     pub(super) fn declared(queue: &Queue) -> Selectors {
-        let item = QueryItem { types: queue.types.clone(), tags: queue.tags.clone() };
+        let item = QueryItem {
+            types: queue.types.clone(),
+            tags: queue.tags.clone(),
+            categories: queue.categories.clone(),
+        };
         Selectors::of(Some(&Query { items: vec![item] }))
     }
 
@@ -49,7 +56,11 @@ impl Selectors {
         };
         let mut all = BTreeSet::new();
         for item in &query.items {
-            let selector = |event_type| Selector { event_type, tags: item.tags.iter().cloned().collect() };
+            let selector = |event_type| Selector {
+                event_type,
+                tags: item.tags.iter().cloned().collect(),
+                categories: item.categories.iter().cloned().collect(),
+            };
             if item.types.is_empty() {
                 all.insert(selector(None));
             }
@@ -81,27 +92,36 @@ impl Selectors {
 
     pub(super) fn to_query(&self) -> Query {
         if self.is_empty() {
-            return Query { items: vec![QueryItem { types: vec![NO_TYPE.to_owned()], tags: Vec::new() }] };
+            return Query {
+                items: vec![QueryItem { types: vec![NO_TYPE.to_owned()], ..QueryItem::default() }],
+            };
         }
         if self.includes(&Selector::default()) {
             return Query::default();
         }
-        let mut by_tags: BTreeMap<&BTreeSet<String>, Vec<Option<String>>> = BTreeMap::new();
+        let mut by_tags: BTreeMap<_, Vec<Option<String>>> = BTreeMap::new();
         for selector in &self.0 {
-            by_tags.entry(&selector.tags).or_default().push(selector.event_type.clone());
+            by_tags
+                .entry((&selector.tags, &selector.categories))
+                .or_default()
+                .push(selector.event_type.clone());
         }
-        let items = by_tags.into_iter().map(|(tags, types)| QueryItem {
+        let items = by_tags.into_iter().map(|((tags, categories), types)| QueryItem {
             // One selector for any type makes the others redundant.
             types: types.into_iter().collect::<Option<_>>().unwrap_or_default(),
             tags: tags.iter().cloned().collect(),
+            categories: categories.iter().cloned().collect(),
         });
         Query { items: items.collect() }
     }
 
     /// Such as `type send-sms with tags ["region:eu"]`.
     pub(super) fn describe(&self) -> String {
-        let describe = |Selector { event_type, tags }: &Selector| {
-            let kind = event_type.as_ref().map_or("any type".to_owned(), |name| format!("type {name}"));
+        let describe = |Selector { event_type, tags, categories }: &Selector| {
+            let mut kind = event_type.as_ref().map_or("any type".to_owned(), |name| format!("type {name}"));
+            if !categories.is_empty() {
+                kind = format!("{kind} in categories {:?}", Vec::from_iter(categories));
+            }
             if tags.is_empty() { kind } else { format!("{kind} with tags {:?}", Vec::from_iter(tags)) }
         };
         Vec::from_iter(self.0.iter().map(describe)).join(" or ")

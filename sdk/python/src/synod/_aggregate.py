@@ -17,7 +17,7 @@ from synod._errors import CompactedError, NotAppendedError, Reason, Resource
 from synod._ordered import Appended
 from synod._reads import Entry
 from synod._retry import Backoff
-from synod._state import Loaded, StateReader, check_start
+from synod._state import Loaded, StateReader, check_start, is_out_of_date
 from synod.v1 import log_pb2
 
 if TYPE_CHECKING:
@@ -121,11 +121,17 @@ def fold(
     check_arguments(aggregate, snapshot)
     log_id = get_log_id()
     if snapshot is not None and snapshot.log_id == log_id and snapshot.version > 0:
-        loaded = reader.read_pages(snapshot.version + 1, seen=max(snapshot.through, snapshot.version))
-        if not loaded.reset:
-            check_start(snapshot.version + 1, loaded.through)
+        start = max(snapshot.through, snapshot.version) + 1
+        try:
+            loaded = reader.read_pages(start)
+        except CompactedError as error:
+            if not is_out_of_date(error):
+                raise
+            can_reload = error.metadata["can_reload"]
+        else:
+            check_start(start, loaded.through)
             return _advance(aggregate, snapshot, loaded)
-        if loaded.reset == log_pb2.RESET_EXPIRED:
+        if not can_reload:
             message = (
                 "the stream, or entries that the snapshot lacks, may have expired: fold without the snapshot for the "
                 "state of what remains"

@@ -177,9 +177,10 @@ class AppendRequest:
         fields = self.fields
         count = len(fields["ack"].receipts) if "ack" in fields else 0
         count += len(fields["cancel"].indexes) if "cancel" in fields else 0
-        conditions = [fields["condition"]] if "condition" in fields else fields.get("conditions", ())
-        for condition in conditions:
-            count += 4 + sum(1 + len(item.types) + len(item.tags) for item in condition.fail_if.items)
+        for condition in fields.get("conditions", ()):
+            count += 4 + sum(
+                1 + len(item.types) + len(item.tags) + len(item.categories) for item in condition.fail_if.items
+            )
         return count
 
     def _add_conditions(self, conditions: Sequence[Condition]) -> None:
@@ -188,12 +189,11 @@ class AppendRequest:
         encoded = [encode_condition(condition) for condition in conditions]
         self.size += sum(condition.ByteSize() for condition in encoded)
         if encoded:
-            first = [self.fields.pop("condition")] if "condition" in self.fields else []
-            self.fields["conditions"] = first + encoded
+            self.fields["conditions"] = self.fields.get("conditions", []) + encoded
 
     def _encode(self, copies: list[_Copy], condition: log_pb2.Condition | None) -> None:
         if condition is not None:
-            self.fields["condition"] = condition
+            self.fields["conditions"] = [condition]
         if self.jobs:
             receipts = [job.receipt for job in self.jobs]
             self.fields["ack"] = log_pb2.Acknowledgement(queue=self.jobs[0].queue, receipts=receipts)

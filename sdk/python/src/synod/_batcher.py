@@ -29,7 +29,7 @@ _MAX_TAG_BYTES = 255
 class Load:
     """A load that waits for a batch."""
 
-    range: log_pb2.ReadRange
+    request: log_pb2.ReadRequest
     deadline: float
     #: Called when the batch has ended; None once nobody waits.
     wake: Callable[[], object] | None
@@ -41,7 +41,7 @@ class Load:
 
 def can_batch(tag: str) -> bool:
     """Whether a batch accepts this stream."""
-    return 0 < len(tag.encode()) <= _MAX_TAG_BYTES and not tag.endswith("*")
+    return 0 < len(tag.encode()) <= _MAX_TAG_BYTES
 
 
 def timed_out() -> AttemptError:
@@ -49,17 +49,17 @@ def timed_out() -> AttemptError:
     return AttemptError(Reason.DEADLINE, "no response came before the deadline")
 
 
-def _range_of(request: log_pb2.ReadRequest) -> log_pb2.ReadRange | None:
-    """The range of a linearizable load of one stream."""
-    if request.HasField("seen") or request.resume_token:
+def _batched(request: log_pb2.ReadRequest) -> log_pb2.ReadRequest | None:
+    """A linearizable load of one stream, as a batch has it."""
+    if getattr(request, "from") > 1:
         return None
     items = request.query.items
     if request.HasField("consistency") or len(items) != 1 or items[0].types or len(items[0].tags) != 1:
         return None
     tag = items[0].tags[0]
-    if not can_batch(tag):
+    if items[0].categories or not can_batch(tag):
         return None
-    return log_pb2.ReadRange(stream=tag, state=request.state, **{"from": getattr(request, "from")})
+    return log_pb2.ReadRequest(stream=tag)
 
 
 class Batcher:
@@ -81,7 +81,7 @@ class Batcher:
         with self._lock:
             self._in_progress += 1
         try:
-            wanted = _range_of(request) if self._in_progress > 1 else None
+            wanted = _batched(request) if self._in_progress > 1 else None
             page = self.connection.retry(partial(self._attempt, wanted), timeout) if wanted else None
             left = max(deadline - time.monotonic(), 0.001)
             return cast(log_pb2.ReadResponse, page or self.connection.request(self.connection.log.Read, request, left))
@@ -97,7 +97,7 @@ class Batcher:
                 self.connection.workers.run(self._send)
                 self._is_sending = True
 
-    def _attempt(self, wanted: log_pb2.ReadRange, scope: Scope, timeout: float) -> log_pb2.ReadResponse | None:
+    def _attempt(self, wanted: log_pb2.ReadRequest, scope: Scope, timeout: float) -> log_pb2.ReadResponse | None:
         scope.check()
         done = threading.Event()
         load = Load(wanted, time.monotonic() + timeout, done.set)
@@ -131,7 +131,7 @@ class Batcher:
                     wake()
 
     def _serve(self, loads: list[Load]) -> None:
-        connection, request = self.connection, log_pb2.ReadBatchRequest(ranges=[load.range for load in loads])
+        connection, request = self.connection, log_pb2.ReadBatchRequest(reads=[load.request for load in loads])
         left = min(max(load.deadline for load in loads) - time.monotonic(), ATTEMPT_TIMEOUT)
         try:
             response, _ = connection.attempt(connection.scope(), connection.log.ReadBatch, request, max(left, 0.001))

@@ -89,6 +89,8 @@ class Command(Generic[S]):
         self._known = StreamCopy()
         #: Whether they go to the cache afterwards.
         self._should_keep = False
+        #: The log has rejected an append that was decided on the remembered entries.
+        self._was_stale = False
 
     async def run(self, snapshot: Snapshot[S] | None) -> Decision[S]:
         """Runs the command in its turn."""
@@ -118,14 +120,14 @@ class Command(Generic[S]):
     async def _run_with_cache(self) -> Decision[S]:
         cache = self._context.cache
         self._known, is_trusted, self._should_keep = cache.take(self._tag)
-        token, version = self._known.token, self._known.version
+        was_cached, version = bool(self._known.position), self._known.version
         # A command with a key must not be decided if the key was used, which only a read can tell.
         if is_trusted and self._attempts.key is None and (decision := await self._speculate()):
             cache.record(was_current=True)
             return decision
         current = await self._reload(None)
-        if token:
-            cache.record(was_current=(token, version) == (self._known.token, current.version))
+        if was_cached:
+            cache.record(was_current=bool(self._known.position) and version == current.version and not self._was_stale)
         return await self._decide(current, self._reload)
 
     async def _speculate(self) -> Decision[S] | None:
@@ -144,6 +146,7 @@ class Command(Generic[S]):
         except NotAppendedError as error:
             if is_retryable(error):
                 raise
+            self._was_stale = error.reason == Reason.CONDITION_FAILED
             return None
 
     async def _decide(
@@ -162,8 +165,8 @@ class Command(Generic[S]):
             except NotAppendedError as error:
                 if delay := attempts.delay(error):
                     await runtime.wait(Future(), delay)
-            # The token may have been the cause, and a state that was just read needs none.
-            self._should_keep, self._known.token = False, 0
+            # The position may have been the cause, and a state that was just read needs none.
+            self._should_keep, self._known.position = False, ""
             current = await reload(current)
 
     def _reader(self) -> StateReader:
@@ -181,13 +184,13 @@ class Command(Generic[S]):
             self._known = old
             return await self._fold(previous, kept if previous else 0)
         loaded = await self._runtime.load(reader, self._tag)
-        self._known = StreamCopy(loaded.entries, loaded.through, loaded.token)
+        self._known = StreamCopy(loaded.entries, loaded.through, loaded.position)
         return await self._fold(None, 0)
 
     async def _fold(self, previous: Snapshot[S] | None, position: int) -> Snapshot[S]:
         """Applies the known entries from a position on."""
         known, state = self._known, previous.state if previous else initial_state(self._aggregate)
-        is_shared = known.headers or (self._should_keep and known.token)
+        is_shared = known.headers or (self._should_keep and known.position)
         entries = (known.lend() if is_shared else known.entries)[position:]
 
         def evolve() -> S:
@@ -199,10 +202,10 @@ class Command(Generic[S]):
 
     def _request(self, current: Snapshot[S], entries: Sequence[Payload], options: AppendOptions) -> AppendRequest:
         request = AppendRequest("decide", entries, stream_options(self._tag, {**options, "expected": current.version}))
-        # A token needs the stream's version as the only condition.
+        # A position needs the stream's version as the only condition.
         self._should_keep = self._should_keep and not options.get("conditions")
         if self._should_keep:
-            request.fields["state_token"] = self._known.token
+            request.fields["conditions"][0].position = self._known.position
         return request
 
     async def _append(self, request: AppendRequest) -> Appended:
@@ -224,13 +227,13 @@ class Command(Generic[S]):
 def _extend(copy: StreamCopy, reader: StateReader) -> bool:
     """Adds the later entries to a copy. Returns False if the stream must be loaded from its start."""
     try:
-        later = reader.read_pages(copy.version + 1, seen=copy.through)
+        later = reader.read_pages(copy.through + 1, copy.position)
     except SynodError as error:
         if error.reason in (Reason.COMPACTED, Reason.BEYOND_TAIL):
             return False
         raise
-    # A copy without a token was read during this call, so only a reset invalidates it.
-    if later.reset or copy.token not in (0, later.token) or later.through < copy.through:
+    # A copy without a position was read during this call, so only a reset invalidates it.
+    if (copy.position and not later.position) or later.through < copy.through:
         return False
     copy.entries += later.entries
     copy.through = later.through

@@ -253,7 +253,7 @@ def is_final(error: SynodError) -> bool:
 
 
 _CANCELLED, _UNKNOWN, _DEADLINE_EXCEEDED, _ABORTED, UNIMPLEMENTED, _INTERNAL, UNAVAILABLE = 1, 2, 4, 10, 12, 13, 14
-_DETAILS = ("tail", "first_index", "expected_sequence", "checkpoint", "next", "fencing_epoch", "conflict")
+_DETAILS = ("tail", "first_index", "expected_sequence", "checkpoint", "next", "fencing_epoch", "conflict", "can_reload")
 
 
 def _reason(number: int) -> Reason:

@@ -48,28 +48,21 @@ def encode(request_id: int, group: Sequence[Outgoing], now: float) -> log_pb2.Ap
     """The message of a group."""
     deadline = min(append.deadline for append in group)
     left = max(1, min(int((deadline - now) * 1000), 0xFFFF_FFFF))
-    # A state token always travels in a group, because only a group's outcomes have the stored entries.
-    if len(group) == 1 and not group[0].request.state_token:
-        return log_pb2.AppendStreamRequest(request_id=request_id, append=group[0].request, timeout_ms=left)
-    return log_pb2.AppendStreamRequest(request_id=request_id, group=[one.request for one in group], timeout_ms=left)
+    return log_pb2.AppendStreamRequest(request_id=request_id, appends=[one.request for one in group], timeout_ms=left)
 
 
 def decode(response: log_pb2.AppendStreamResponse, count: int) -> list[Appended | AttemptError]:
     """The outcomes of the `count` appends of a message."""
-    if len(response.group.outcomes) == count:
-        return [_decode_one(outcome, outcome.stored) for outcome in response.group.outcomes]
-    if count == 1 or response.HasField("failure"):
-        return [_decode_one(response, ())] * count
-    return [_unknown()] * count
+    if len(response.outcomes) == count:
+        return [_decode_one(outcome) for outcome in response.outcomes]
+    return [from_failure(response.failure) if response.HasField("failure") else _unknown()] * count
 
 
-def _decode_one(
-    outcome: log_pb2.AppendOutcome | log_pb2.AppendStreamResponse, stored: Sequence[log_pb2.Entry]
-) -> Appended | AttemptError:
+def _decode_one(outcome: log_pb2.AppendOutcome) -> Appended | AttemptError:
     if not outcome.HasField("appended"):
         return from_failure(outcome.failure) if outcome.HasField("failure") else _unknown()
     done = outcome.appended
-    if stored:
+    if stored := outcome.stored:
         return Stored(done.first_index, done.last_index, done.duplicate, stored)
     return Appended(done.first_index, done.last_index, done.duplicate)
 

@@ -178,7 +178,7 @@ class Append:
     def content(self) -> dict[str, Any]:
         """The request's fields, without the identity."""
         if self.future is None:
-            return request_fields([b""], {"condition": log_pb2.Condition(fail_if=log_pb2.Query(), after=_NEVER)})
+            return request_fields([b""], {"conditions": [log_pb2.Condition(fail_if=log_pb2.Query(), after=_NEVER)]})
         return request_fields(self.entries, self.options)
 
 

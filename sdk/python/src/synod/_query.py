@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from synod import _validate
 from synod.v1 import log_pb2
@@ -23,7 +24,7 @@ class Query:
     def __init__(
         self, *, types: Collection[str] = (), tags: Collection[str] = (), categories: Collection[str] = ()
     ) -> None:
-        item = _validate.texts("types", types), _encode_tags(tags, categories)
+        item = _Item(_validate.texts("types", types), _valid_tags(tags), _valid_categories(categories))
         if not any(item):
             raise ValueError("a query needs a type, a tag or a category: Query.all() selects every entry")
         self._items = _limited((item,))
@@ -51,44 +52,50 @@ class Query:
         return hash(self._items)
 
     def __repr__(self) -> str:
-        return " | ".join(_describe(types, tags) for types, tags in self._items) or "Query.all()"
+        return " | ".join(_describe(item) for item in self._items) or "Query.all()"
 
 
-#: The types and the tags of each alternative, as a request has them. Without one, every entry matches.
-_Items = tuple[tuple[tuple[str, ...], tuple[str, ...]], ...]
+class _Item(NamedTuple):
+    """One alternative of a query."""
+
+    types: tuple[str, ...]
+    tags: tuple[str, ...]
+    categories: tuple[str, ...]
 
 
-def _is_wildcard(tag: str) -> bool:
-    """Whether this tag stands for a whole category in a request's query, as "order:*" does."""
-    category, _, rest = tag.partition(":")
-    return category != "" and rest == "*"
+#: Without an alternative, every entry matches.
+_Items = tuple[_Item, ...]
 
 
-def _encode_tags(tags: Collection[str], categories: Collection[str]) -> tuple[str, ...]:
-    encoded = list(_validate.texts("tags", tags))
-    for tag in encoded:
-        # It may contain a user's input, which must not select the streams of other users.
-        if _is_wildcard(tag):
+def _valid_tags(tags: Collection[str]) -> tuple[str, ...]:
+    valid = tuple(sorted(_validate.texts("tags", tags)))
+    for tag in valid:
+        category, _, name = tag.partition(":")
+        if category and name == "*":
             raise ValueError(
                 f'{tag!r} is not a stream, because the id "*" is reserved: '
                 "Query(categories=[...]) selects all streams of a category"
             )
-    for category in _validate.texts("categories", categories):
+    return valid
+
+
+def _valid_categories(categories: Collection[str]) -> tuple[str, ...]:
+    valid = tuple(sorted(_validate.texts("categories", categories)))
+    for category in valid:
         if not category or ":" in category:
             raise ValueError(f"a category must not be empty or have a colon, as {category!r} does")
-        encoded.append(f"{category}:*")
-    return tuple(sorted(encoded))
+    return valid
 
 
-def _describe(types: tuple[str, ...], tags: tuple[str, ...]) -> str:
-    arguments = f"types={list(types)}, tags={[tag for tag in tags if not _is_wildcard(tag)]}"
-    if categories := [tag.removesuffix(":*") for tag in tags if _is_wildcard(tag)]:
-        arguments += f", categories={categories}"
+def _describe(item: _Item) -> str:
+    arguments = f"types={list(item.types)}, tags={list(item.tags)}"
+    if item.categories:
+        arguments += f", categories={list(item.categories)}"
     return f"Query({arguments})"
 
 
 def _limited(items: _Items) -> _Items:
-    terms = sum(len(types) + len(tags) for types, tags in items)
+    terms = sum(len(names) for item in items for names in item)
     if len(items) > _MAX_ITEMS or terms > _MAX_TERMS:
         raise ValueError(
             f"the query has {len(items)} alternatives with {terms} types and tags; "
@@ -101,20 +108,24 @@ def encode_query(name: str, query: Query) -> log_pb2.Query:
     """The argument `name` as a request has it."""
     if not isinstance(query, Query):
         raise _validate.wrong_type(name, "a Query", query)
-    return log_pb2.Query(items=[log_pb2.QueryItem(types=types, tags=tags) for types, tags in query._items])
+    return log_pb2.Query(items=[log_pb2.QueryItem(**item._asdict()) for item in query._items])
 
 
 def matches(query: Query, entry: log_pb2.NewEntry) -> bool:
     """Whether the query selects this entry."""
-    terms = {*entry.tags, *(f"{tag.partition(':')[0]}:*" for tag in entry.tags if ":" in tag)}
-    return not query._items or any(
-        (not types or entry.type in types) and terms.issuperset(tags) for types, tags in query._items
-    )
+    tags, categories = set(entry.tags), {tag.partition(":")[0] for tag in entry.tags if ":" in tag}
+    for item in query._items:
+        has_type = not item.types or entry.type in item.types
+        if has_type and tags.issuperset(item.tags) and categories.issuperset(item.categories):
+            return True
+    return not query._items
 
 
 def decode_query(wire: log_pb2.Query) -> Query:
     """The query of a response."""
-    return Query._of(tuple((tuple(item.types), tuple(item.tags)) for item in wire.items))
+    return Query._of(
+        tuple(_Item(tuple(item.types), tuple(item.tags), tuple(sorted(item.categories))) for item in wire.items)
+    )
 
 
 @dataclass(frozen=True)
@@ -147,9 +158,11 @@ def encode_condition(condition: Condition) -> log_pb2.Condition:
     """The condition as a request has it."""
     if not isinstance(condition, Condition):
         raise _validate.wrong_type("condition", "a Condition (omit it for an unconditional append)", condition)
+    after = _validate.integer("condition.after", condition.after)
+    is_exact = _validate.flag("condition.exact", condition.exact)
     return log_pb2.Condition(
         fail_if=encode_query("condition.fail_if", condition.fail_if),
-        after=_validate.integer("condition.after", condition.after),
+        version=after if is_exact else None,
+        after=0 if is_exact else after,
         retained_only=_validate.flag("condition.retained_only", condition.retained_only),
-        exact=_validate.flag("condition.exact", condition.exact),
     )

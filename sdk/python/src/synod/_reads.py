@@ -172,11 +172,6 @@ def bounds(connection: Connection, consistency: Consistency, timeout: float | No
     return response
 
 
-def changed_during_read() -> CompactedError:
-    """The error of a read that cannot obey a reset."""
-    return CompactedError(Reason.COMPACTED, "entries were deleted, redacted or expired during the read: begin it again")
-
-
 def read(
     connection: Connection,
     start: int | None,
@@ -196,8 +191,13 @@ def read(
     consistency_of(consistency, connection)
     wire = None if query is None else encode_query("query", query)
     reader = _Reader(connection, wire, consistency, connection.timeout(timeout))
-    reader.retained_only, reader.raw = _validate.flag("retained_only", retained_only), _validate.flag("raw", raw)
-    reader.state = _validate.flag("state", state)
+    reader.retained_only = _validate.flag("retained_only", retained_only)
+    if _validate.flag("raw", raw):
+        reader.mode = log_pb2.READ_MODE_RAW
+    if _validate.flag("state", state):
+        if raw:
+            raise ValueError("state and raw exclude each other")
+        reader.mode = log_pb2.READ_MODE_STATE
     pages = reader.backward if _validate.flag("reverse", reverse) else reader.forward
 
     def source(_: object) -> Source[Entry]:
@@ -216,24 +216,24 @@ class _Reader:
     consistency: Consistency
     timeout: float
     retained_only: bool = False
-    raw: bool = False
-    state: bool = False
+    mode: log_pb2.ReadMode = log_pb2.READ_MODE_EVENTS
     #: From the previous page. The member then reports a removal that has overtaken this read.
-    resume_token: str = ""
+    position: str = ""
 
     @property
     def allows_gaps(self) -> bool:
-        return self.query is not None or not self.raw
+        return self.query is not None or self.mode != log_pb2.READ_MODE_RAW
 
     def _page(self, start: int, limit: int | None, **fields: Any) -> Any:
         request = log_pb2.ReadRequest(limit=min(limit or 0, PAGE_ENTRIES), query=self.query, **fields)
-        request.retained_only, request.raw = self.retained_only, self.raw
+        request.retained_only, request.mode = self.retained_only, self.mode
         setattr(request, "from", start)
-        request.state, request.resume_token = self.state, self.resume_token
+        if self.mode == log_pb2.READ_MODE_STATE and start > 1 and not (self.position or request.reverse):
+            # Unlike a load, this read skips the earlier entries, so their changes do not concern it.
+            self.position = bounds(self.connection, self.consistency, self.timeout).position
+        request.position = self.position
         page = self.connection.request(self.connection.log.Read, request, self.timeout)
-        if page.reset:
-            raise changed_during_read()
-        self.resume_token = page.resume_token
+        self.position = page.position
         return page
 
     def forward(self, start: int | None, limit: int | None) -> Iterator[Page[Entry]]:

@@ -25,10 +25,17 @@ class Loaded(NamedTuple):
     through: int = 0
     #: The lowest index from which the query can be read.
     first_index: int = 1
-    #: If set, the earlier pages or the caller's copy are out of date, and the other fields are empty.
-    reset: int = log_pb2.RESET_UNSPECIFIED
-    #: The state token that all pages had, or else 0.
-    token: int = 0
+    #: The position of the last page if the entries may be cached, or else empty.
+    position: str = ""
+
+
+def is_out_of_date(error: CompactedError) -> bool:
+    """Whether a read has failed because its earlier pages, or the caller's copy, are out of date."""
+    return "can_reload" in error.metadata
+
+
+def _changed_during_read() -> CompactedError:
+    return CompactedError(Reason.COMPACTED, "entries were deleted, redacted or expired during the read: begin it again")
 
 
 class StateReader:
@@ -39,53 +46,44 @@ class StateReader:
         self._query, self.timeout = encode_query("query", query), self._connection.timeout(timeout)
         self._consistency: Consistency = consistency
 
-    def read_pages(self, start: int, seen: int | None, page: log_pb2.ReadResponse | None = None) -> Loaded:
-        """Reads all pages once. `seen` is the index at which the caller's copy of the earlier matches was current, and
-        `page` the first page if the caller has it."""
+    def read_pages(self, start: int, position: str = "", page: log_pb2.ReadResponse | None = None) -> Loaded:
+        """Reads all pages once. A start after 1 continues the caller's copy, which may have a `position`.
+        `page` is the first page if the caller has it."""
         connection = self._connection
         consistency = _reads.consistency_of(self._consistency, connection)
-        # The whole log is no stream, and has no state.
         request = log_pb2.ReadRequest(
-            query=self._query, state=bool(self._query.items), seen=seen, consistency=consistency
+            query=self._query, mode=log_pb2.READ_MODE_STATE, position=position, consistency=consistency
         )
         entries: list[Entry] = []
-        token = None
         while True:
             setattr(request, "from", start)
             page = page or self.batcher.page(request, self.timeout)
-            token = page.state_token if token in (None, page.state_token) else 0
             connection.observe(page.last_index)
-            if page.reset:
-                return Loaded([], reset=page.reset)
             entries += _reads.decode(connection, page.entries, start, allows_gaps=True)
-            if page.next > page.last_index:
-                return Loaded(entries, page.through, page.first_index, token=token)
-            start, request.resume_token = page.next, page.resume_token
-            request.ClearField("seen")
+            if not page.more:
+                return Loaded(entries, page.through, page.first_index, page.position if page.cacheable else "")
+            start, request.position = page.next, page.position
             request.consistency.CopyFrom(_reads.sequential(page.last_index))
             page = None
 
     def load(self, start: int = 1, first_page: log_pb2.ReadResponse | None = None) -> Loaded:
         """All matches from `start` on. After a reset it begins again, unless the caller has the earlier matches."""
-        seen = start - 1 if _validate.integer("start", start, 1) > 1 else None
+        _validate.integer("start", start, 1)
         for _ in range(_MAX_ATTEMPTS):
-            loaded, first_page = self.read_pages(start, seen, first_page), None
-            if not loaded.reset:
-                return loaded
-            if seen is not None:
-                message = (
-                    "entries may have been deleted, redacted or expired since the start of this load: discard your copy, "
-                    "and load from index 1"
-                )
-                raise CompactedError(Reason.COMPACTED, message)
-        raise _reads.changed_during_read()
+            try:
+                return self.read_pages(start, page=first_page)
+            except CompactedError as error:
+                if start > 1 or not is_out_of_date(error):
+                    raise
+            first_page = None
+        raise _changed_during_read()
 
     def version_before(self, start: int, through: int) -> int:
         """The version of a stream that has no entry from `start` up to `through`, the last index of the log."""
         check_start(start, through)
         if start == 1:
             return 0
-        request = log_pb2.ReadRequest(query=self._query, state=True, consistency=_reads.sequential(through))
+        request = log_pb2.ReadRequest(query=self._query, consistency=_reads.sequential(through))
         setattr(request, "from", start - 1)
         with suppress(CompactedError):
             if head := start_of_last(self._connection, request, 1, self.timeout):
@@ -111,18 +109,18 @@ def start_of_last(connection: Connection, first: log_pb2.ReadRequest, count: int
             try:
                 page = connection.request(connection.log.Read, request, timeout)
             except CompactedError as error:
+                if is_out_of_date(error):
+                    break
                 if not error.first_index:
                     raise
                 # The default retention has removed all earlier entries.
                 return oldest
             connection.observe(page.last_index)
-            if page.reset:
-                break
             if page.entries:
                 oldest, left = page.entries[-1].index, left - len(page.entries)
             if left == 0 or page.next == 0:
                 return oldest
             setattr(request, "from", page.next)
-            request.resume_token = page.resume_token
+            request.position = page.position
             request.consistency.CopyFrom(_reads.sequential(page.last_index))
-    raise _reads.changed_during_read()
+    raise _changed_during_read()

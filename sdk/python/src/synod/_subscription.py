@@ -79,8 +79,11 @@ def cursor_of(
 ) -> Cursor:
     """Validates the options of a subscription."""
     request = _request(start, consumer)
-    request.retained_only, request.raw = _validate.flag("retained_only", retained_only), _validate.flag("raw", raw)
-    request.notices = _validate.flag("notices", notices)
+    request.retained_only = _validate.flag("retained_only", retained_only)
+    if _validate.flag("notices", notices):
+        request.mode = log_pb2.READ_MODE_CHANGES
+    if _validate.flag("raw", raw):
+        request.mode = log_pb2.READ_MODE_RAW
     if notices and until == "tail":
         # Only the member knows whether markers are still to be appended.
         request.tail.SetInParent()
@@ -113,8 +116,6 @@ def _request(start: Start | None, consumer: str | None) -> log_pb2.SubscribeRequ
         raise ValueError(f'start must be an index (int), "first", "now", Last(count) or a datetime, not {start!r}')
     else:
         setattr(request, "from", _validate.integer("start", start, 1))
-        if start > 1:
-            request.seen = start - 1
     return request
 
 
@@ -143,7 +144,7 @@ class Cursor:
         request, self.is_accepted, self.lost_at = self.request, True, None
         self.backoff.reset()
         self.must_reopen = request.HasField("time") and message.HasField("caught_up")
-        allows_gaps = request.HasField("query") or not request.raw
+        allows_gaps = request.HasField("query") or request.mode != log_pb2.READ_MODE_RAW
         entries = _reads.decode(connection, message.entries, getattr(request, "from") or None, allows_gaps=allows_gaps)
         if request.HasField("time"):
             self.since = request.time.ToDatetime(timezone.utc)
@@ -153,10 +154,8 @@ class Cursor:
             setattr(request, "from", message.caught_up.last_index + 1)
         if allows_gaps and message.through >= max(getattr(request, "from"), 1):
             setattr(request, "from", message.through + 1)
-        if message.resume_token and request.HasField("from"):
-            # After a reconnect, it tells the member which removals had preceded the subscription.
-            request.resume_token = message.resume_token
-            request.ClearField("seen")
+        # After a reconnect, it tells the member which removals had preceded the subscription.
+        request.position = message.position
         if self.since is not None:
             entries = [entry for entry in entries if entry.time is not None and entry.time >= self.since]
             self.since = None if entries else self.since
@@ -198,17 +197,19 @@ class Cursor:
 def start_with_last(connection: Connection, cursor: Cursor, count: int, timeout: float) -> None:
     """Sets the start to the index at which the last `count` matches begin."""
     # The tail comes first, so that an entry that is appended meanwhile is not skipped.
-    start, request = _reads.bounds(connection, "linearizable", timeout).last_index + 1, cursor.request
+    tail, request = _reads.bounds(connection, "linearizable", timeout), cursor.request
     # In the subscription's mode, the read ends where the subscription may begin.
-    read = log_pb2.ReadRequest(query=request.query, retained_only=request.retained_only, raw=request.raw)
-    read.state = bool(request.query.items) and not request.raw
-    setattr(request, "from", start_of_last(connection, read, count, timeout) or start)
+    read = log_pb2.ReadRequest(query=request.query, retained_only=request.retained_only)
+    if request.mode == log_pb2.READ_MODE_RAW:
+        read.mode = request.mode
+    setattr(request, "from", start_of_last(connection, read, count, timeout) or tail.last_index + 1)
+    request.position = tail.position
 
 
 def follow(link: Link, cursor: Cursor, timeout: float) -> Source[Entry]:
     """Yields a page for each message."""
     connection = link.connection
-    if cursor.ends_at_tail and not cursor.request.notices:
+    if cursor.ends_at_tail and not cursor.request.HasField("tail"):
         # As an index, the end stays the same after a reconnect.
         with link.scope.entered():
             cursor.request.until = _reads.bounds(connection, "linearizable", timeout).last_index

@@ -82,7 +82,7 @@ class Table:
         """The row of a key, or None."""
         fresh = consistency_of(consistency, self._connection)
         request = tables_pb2.GetRowsRequest(table=self.name, keys=[_key(key)], consistency=fresh)
-        response = self._connection.request(self._connection.tables.Get, request, timeout)
+        response = self._connection.request(self._connection.tables.GetRows, request, timeout)
         self._connection.observe(response.through)
         return _row(response.rows[0]) if response.rows[0].version else None
 
@@ -135,7 +135,7 @@ class Table:
         rows: list[Row] = []
         while limit is None or len(rows) < limit:
             request.limit = _PAGE_ROWS if limit is None else min(limit - len(rows), _PAGE_ROWS)
-            page = self._connection.request(self._connection.tables.List, request, timeout)
+            page = self._connection.request(self._connection.tables.ListRows, request, timeout)
             self._connection.observe(page.through)
             rows += map(_row, page.rows)
             if not page.next:
@@ -148,7 +148,7 @@ def _updates(link: Link, request: tables_pb2.WatchTableRequest, has_copy: bool) 
     """Ends when the watch has fallen behind retention."""
     rows, is_accepted, was_stale = list[Row](), False, link.is_stale
     try:
-        for message in follow(link, link.connection.tables.Watch, request):
+        for message in follow(link, link.connection.tables.WatchTable, request):
             if message is None:
                 rows = []
                 if has_copy and link.is_stale and not was_stale:

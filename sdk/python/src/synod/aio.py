@@ -196,8 +196,7 @@ class _LoopRuntime(Runtime):
         if not can_batch(tag):
             return await self.call(reader.load)
         woken, wake = _waker()
-        wanted = log_pb2.ReadRange(stream=tag, state=True)
-        setattr(wanted, "from", 1)
+        wanted = log_pb2.ReadRequest(stream=tag)
         load = Load(wanted, time.monotonic() + reader.timeout, wake)
         reader.batcher.join(load)
         try:

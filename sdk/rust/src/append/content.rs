@@ -125,14 +125,13 @@ pub(crate) struct Content {
     entries: Entries,
     /// The table of the first row among the entries; empty if there is none.
     table: String,
-    pub(super) condition: Option<v1::Condition>,
     pub(super) conditions: Vec<v1::Condition>,
     pub(super) ack: Option<v1::Acknowledgement>,
     pub(super) cancel: Option<v1::Cancellation>,
     pub(super) fence: Option<u64>,
     pub(super) lock: Option<v1::LockToken>,
-    /// That of the entries on which `decide` has decided; 0 for none.
-    pub(crate) state_token: u64,
+    /// That of the cached entries on which `decide` has decided; empty for none.
+    pub(crate) position: String,
 }
 
 #[derive(Clone, Debug)]
@@ -163,20 +162,18 @@ impl Content {
         Content {
             entries,
             table: String::new(),
-            condition: None,
             conditions: Vec::new(),
             ack: None,
             cancel: None,
             fence: None,
             lock: None,
-            state_token: 0,
+            position: String::new(),
         }
     }
 
     pub(super) fn set_conditions(&mut self, mut conditions: Vec<v1::Condition>) {
-        if conditions.len() <= 1 {
-            self.condition = conditions.pop();
-            return;
+        if let Some(only) = conditions.first_mut() {
+            only.position = std::mem::take(&mut self.position);
         }
         self.conditions = conditions;
     }
@@ -187,17 +184,14 @@ impl Content {
             Entries::Payloads(payloads) => payloads.iter().cloned().map(v1::NewEntry::from).collect(),
             Entries::Full(entries) => entries.clone(),
         };
-        let (condition, ack) = (self.condition.clone(), self.ack.clone());
         AppendRequest {
             entries,
-            condition,
             conditions: self.conditions.clone(),
-            ack,
+            ack: self.ack.clone(),
             cancel: self.cancel.clone(),
             fence: self.fence,
             lock: self.lock.clone(),
             table: self.table.clone(),
-            state_token: self.state_token,
             identity,
         }
     }
@@ -233,10 +227,14 @@ impl Content {
             Entries::Payloads(payloads) => payloads.iter().map(|payload| payload.len() + 64).sum(),
             Entries::Full(entries) => entries.iter().map(entry).sum(),
         };
-        let queries =
-            self.condition.iter().chain(&self.conditions).filter_map(|condition| condition.fail_if.as_ref());
+        let queries = self.conditions.iter().filter_map(|condition| condition.fail_if.as_ref());
         let terms = |query: &v1::Query| {
-            text_bytes(query.items.iter().flat_map(|item| item.types.iter().chain(&item.tags)))
+            text_bytes(
+                query
+                    .items
+                    .iter()
+                    .flat_map(|item| item.types.iter().chain(&item.tags).chain(&item.categories)),
+            )
         };
         let receipts = |ack: &v1::Acknowledgement| text_bytes(ack.receipts.iter().chain([&ack.queue]));
         let cancel = self.cancel.as_ref().map_or(0, |cancel| cancel.queue.len() + 10 * cancel.indexes.len());

@@ -4,8 +4,9 @@
 use super::{Accepted, Attempt, transport_error};
 use crate::error::RequestError;
 use std::time::Duration;
-use synod_proto::v1::append_stream_response::Outcome;
-use synod_proto::v1::{AppendOutcome, AppendRequest, AppendStreamRequest, Failure, Reason};
+use synod_proto::v1::{
+    AppendOutcome, AppendRequest, AppendStreamRequest, AppendStreamResponse, Failure, Reason,
+};
 use tokio::time::Instant;
 
 const MAX_APPENDS: usize = 256;
@@ -46,9 +47,11 @@ pub(super) fn length(appends: &[Outgoing], now: Instant) -> usize {
 fn guard_bytes(request: &AppendRequest) -> usize {
     let mut fields = request.ack.as_ref().map_or(0, |ack| ack.receipts.len());
     fields += request.cancel.as_ref().map_or(0, |cancel| cancel.indexes.len());
-    for condition in request.condition.iter().chain(&request.conditions) {
+    for condition in &request.conditions {
         let items = condition.fail_if.iter().flat_map(|query| &query.items);
-        fields += 4 + items.map(|item| 1 + item.types.len() + item.tags.len()).sum::<usize>();
+        fields += 4 + items
+            .map(|item| 1 + item.types.len() + item.tags.len() + item.categories.len())
+            .sum::<usize>();
     }
     fields * (MAX_BYTES / 2_048)
 }
@@ -57,24 +60,19 @@ pub(super) fn encode(request_id: u64, appends: Vec<Outgoing>, now: Instant) -> A
     let deadline = appends.iter().map(|append| append.deadline).min().unwrap_or(now);
     let left = deadline.saturating_duration_since(now);
     let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1);
-    let mut group: Vec<_> = appends.into_iter().map(|append| append.request).collect();
-    // A state token always travels in a group, because only a group's outcomes have the stored entries.
-    let is_single = matches!(&group[..], [only] if only.state_token == 0);
-    let append = if is_single { group.pop() } else { None };
-    AppendStreamRequest { request_id, append, timeout_ms, group }
+    AppendStreamRequest {
+        request_id,
+        timeout_ms,
+        appends: appends.into_iter().map(|append| append.request).collect(),
+    }
 }
 
 /// Returns the results of the `count` appends of a message.
-pub(super) fn decode(outcome: Option<Outcome>, count: usize) -> Vec<Attempt> {
-    match outcome {
-        Some(Outcome::Appended(appended)) if count == 1 => {
-            vec![Attempt::Appended(Accepted { appended: appended.into(), stored: Vec::new() })]
-        }
-        Some(Outcome::Failure(failure)) => std::iter::repeat_n(failure, count).map(failed).collect(),
-        Some(Outcome::Group(group)) if group.outcomes.len() == count => {
-            group.outcomes.into_iter().map(decode_one).collect()
-        }
-        _ => std::iter::repeat_with(unknown).take(count).collect(),
+pub(super) fn decode(response: AppendStreamResponse, count: usize) -> Vec<Attempt> {
+    match response.failure {
+        Some(failure) => std::iter::repeat_n(failure, count).map(failed).collect(),
+        None if response.outcomes.len() == count => response.outcomes.into_iter().map(decode_one).collect(),
+        None => std::iter::repeat_with(unknown).take(count).collect(),
     }
 }
 

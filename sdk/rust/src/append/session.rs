@@ -83,7 +83,7 @@ impl SessionAppend {
     /// Turns the request into a filler: its caller has its response, but its number must still be used up.
     fn make_filler(&mut self) {
         self.content = vec![Bytes::new()].into();
-        self.content.condition = Some(Condition::last_index_is(IMPOSSIBLE_INDEX));
+        self.content.conditions = vec![Condition::last_index_is(IMPOSSIBLE_INDEX)];
     }
 
     fn end(&mut self, outcome: Result<Accepted, AppendError>) {

@@ -274,7 +274,7 @@ impl StreamWorker {
         };
         let Some(callers) = self.waiting.remove(&response.request_id) else { return };
         self.in_flight -= callers.len();
-        let attempts = group::decode(response.outcome, callers.len());
+        let attempts = group::decode(response, callers.len());
         for (caller, attempt) in callers.into_iter().zip(attempts) {
             self.respond(caller, attempt);
         }

@@ -9,7 +9,7 @@ use crate::retry::{BatchWaiter, batch_request, finish_batch, join_batches};
 use crate::transport::Transport;
 use std::time::Duration;
 use synod_proto::v1::consistency::Kind;
-use synod_proto::v1::{ReadBatchRequest, ReadRange, ReadRequest, ReadResponse};
+use synod_proto::v1::{ReadBatchRequest, ReadMode, ReadRequest, ReadResponse};
 use tokio::sync::{mpsc, watch};
 
 /// Largest `limit` of an unfiltered read that is combined with others.
@@ -19,7 +19,7 @@ const MAX_TAG_BYTES: usize = 255;
 const MAX_READS: usize = 256;
 
 struct WaitingRead {
-    range: ReadRange,
+    request: ReadRequest,
     /// The index that the member must have applied; `None` for a linearizable read.
     at_least: Option<u64>,
     page: BatchWaiter<ReadResponse>,
@@ -56,36 +56,41 @@ impl Batcher {
         read: &ReadRequest,
         timeout: Duration,
     ) -> Result<Option<ReadResponse>, RequestError> {
-        let Some(range) = self.range_of(read) else { return Ok(None) };
+        let Some(request) = self.batched(read) else { return Ok(None) };
         let (queue, at_least) = match read.consistency.and_then(|consistency| consistency.kind) {
             None | Some(Kind::Linearizable(_)) => (&self.linearizable, None),
             Some(Kind::Sequential(wanted)) => (&self.sequential, Some(wanted.at_least)),
             Some(Kind::StaleBounded(_)) => return Ok(None),
         };
-        let join = |page| drop(queue.send(WaitingRead { range: range.clone(), at_least, page }));
+        let join = |page| drop(queue.send(WaitingRead { request: request.clone(), at_least, page }));
         let page = Box::pin(join_batches(timeout, join)).await?;
         Ok(page.filter(|page| page.next != 0))
     }
 
-    /// Returns the range of a read that should join a batch.
-    fn range_of(&self, read: &ReadRequest) -> Option<ReadRange> {
+    /// Returns the read as a batch has it, if it should join one.
+    fn batched(&self, read: &ReadRequest) -> Option<ReadRequest> {
         // A lone read would only pay for the handover to the task.
         let is_alone = self.readers.receiver_count() <= 1;
-        let continues_a_copy = read.seen.is_some() || !read.resume_token.is_empty();
-        if is_alone || continues_a_copy || read.reverse || read.retained_only || read.raw {
+        let continues_a_copy = !read.position.is_empty() || read.mode() == ReadMode::State && read.from > 1;
+        if is_alone || continues_a_copy || read.reverse || read.retained_only || read.mode() == ReadMode::Raw
+        {
             return None;
         }
         let stream = match read.query.as_ref().map(|query| &query.items[..]) {
-            None if !read.state && (1..=MAX_LIMIT).contains(&read.limit) => String::new(),
-            Some([item])
-                if item.types.is_empty() && item.tags.len() == 1 && !item.tags[0].ends_with(":*") =>
-            {
-                // An empty name would select every entry, and a long one could fail the whole batch.
-                item.tags.first().filter(|tag| (1..=MAX_TAG_BYTES).contains(&tag.len()))?.clone()
+            None if read.mode() == ReadMode::Events && (1..=MAX_LIMIT).contains(&read.limit) => None,
+            Some([item]) if item.types.is_empty() && item.tags.len() == 1 && item.categories.is_empty() => {
+                // A long name could fail the whole batch.
+                Some(item.tags.first().filter(|tag| tag.len() <= MAX_TAG_BYTES)?.clone())
             }
             _ => return None,
         };
-        Some(ReadRange { from: read.from, limit: read.limit, stream, state: read.state })
+        Some(ReadRequest {
+            from: read.from,
+            limit: read.limit,
+            stream,
+            mode: read.mode,
+            ..ReadRequest::default()
+        })
     }
 }
 
@@ -98,8 +103,9 @@ async fn send_batches(channel: Transport, mut queue: mpsc::UnboundedReceiver<Wai
             continue;
         }
         let consistency = reads.iter().filter_map(|read| read.at_least).max().map(sequential);
-        let (ranges, waiters): (_, Vec<_>) = reads.drain(..).map(|read| (read.range, read.page)).unzip();
-        let batch = log.read_batch(batch_request(ReadBatchRequest { ranges, consistency }, &waiters)).await;
+        let (requests, waiters): (_, Vec<_>) = reads.drain(..).map(|read| (read.request, read.page)).unzip();
+        let batch =
+            log.read_batch(batch_request(ReadBatchRequest { reads: requests, consistency }, &waiters)).await;
         finish_batch(waiters, batch.map(|batch| batch.into_inner().pages));
     }
 }

@@ -26,7 +26,9 @@ use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use synod_proto::v1::consistency::Kind;
 use synod_proto::v1::log_client::LogClient;
-use synod_proto::v1::{self, ReadRequest, ReadResponse, Reason, Reset, Resource, TailRequest, TailResponse};
+use synod_proto::v1::{
+    self, ReadMode, ReadRequest, ReadResponse, Reason, Resource, TailRequest, TailResponse,
+};
 use tokio::time::Instant;
 
 /// Maximum size of a message, which must fit a page of entries.
@@ -316,8 +318,7 @@ struct Pager {
     consistency: Consistency,
     filter: Option<v1::Query>,
     retained_only: bool,
-    raw: bool,
-    state: bool,
+    mode: ReadMode,
 }
 
 impl Pager {
@@ -325,6 +326,12 @@ impl Pager {
         let ReadOptions { consistency, query, retained_only, raw, state, .. } = options;
         let (channel, seen) = (client.channels.requests.clone(), client.seen.clone());
         let batcher = client.reads.clone();
+        let mode = match (state, raw) {
+            (true, true) => return Err(RequestError::invalid_argument("a read of the state cannot be raw")),
+            (true, false) => ReadMode::State,
+            (false, true) => ReadMode::Raw,
+            (false, false) => ReadMode::Events,
+        };
         Ok(Pager {
             channel,
             batcher,
@@ -333,25 +340,24 @@ impl Pager {
             consistency,
             filter: query::filter(query)?,
             retained_only,
-            raw,
-            state,
+            mode,
         })
     }
 
     fn allows_gaps(&self) -> bool {
-        self.filter.is_some() || !self.raw
+        self.filter.is_some() || self.mode != ReadMode::Raw
     }
 
     async fn fetch(&self, read: ReadRequest) -> Result<ReadResponse, RequestError> {
         let send = |request| async { log(self.channel.clone()).read(request).await };
-        let Pager { retained_only, raw, state, .. } = *self;
-        let request = ReadRequest { query: self.filter.clone(), retained_only, raw, state, ..read };
+        let Pager { retained_only, mode, .. } = *self;
+        let request = ReadRequest { query: self.filter.clone(), retained_only, mode: mode.into(), ..read };
         let (began, _in_progress) = (Instant::now(), self.batcher.begin());
         let page = match self.batcher.read(&request, self.timeout).await? {
             Some(page) => page,
             None => with_retries(self.timeout.saturating_sub(began.elapsed()), request, send).await?,
         };
-        if self.filter.is_some() || retained_only || raw {
+        if self.filter.is_some() || retained_only || mode == ReadMode::Raw {
             // The absence of a match has been seen, too.
             self.seen.fetch_max(page.through.min(page.last_index), Ordering::Relaxed);
         }
@@ -368,19 +374,13 @@ struct ForwardReader {
     /// The tail at the beginning of the read.
     through: Option<u64>,
     /// From the previous page. The member then reports a removal that has overtaken this read.
-    resume_token: String,
+    position: String,
 }
 
 impl ForwardReader {
     fn new(pager: Pager, from: Option<u64>, limit: Option<u64>) -> ForwardReader {
         let page = Page { next: from, allows_gaps: pager.allows_gaps(), ..Page::default() };
-        ForwardReader {
-            pager,
-            page,
-            left: limit.unwrap_or(u64::MAX),
-            through: None,
-            resume_token: String::new(),
-        }
+        ForwardReader { pager, page, left: limit.unwrap_or(u64::MAX), through: None, position: String::new() }
     }
 }
 
@@ -408,8 +408,12 @@ impl Source for ForwardReader {
             };
             let wanted = self.through.map_or(self.left, |through| self.left.min(through - from + 1));
             let limit = if wanted == u64::MAX { 0 } else { wanted };
-            let resume_token = self.resume_token.clone();
-            let request = ReadRequest { from, limit, consistency, resume_token, ..ReadRequest::default() };
+            if self.pager.mode == ReadMode::State && from > 1 && self.position.is_empty() {
+                // Unlike a load, this read skips the earlier entries, so their changes do not concern it.
+                self.position = tail(&self.pager.channel, self.pager.timeout, consistency).await?.position;
+            }
+            let position = self.position.clone();
+            let request = ReadRequest { from, limit, consistency, position, ..ReadRequest::default() };
             let mut read = match self.pager.fetch(request).await {
                 // Where the retained entries begin depends on the query, so only the read itself can tell.
                 Err(RequestError { reason: Reason::Compacted, first_index: Some(first), .. })
@@ -420,10 +424,7 @@ impl Source for ForwardReader {
                 }
                 read => read?,
             };
-            if read.reset() != Reset::Unspecified {
-                return Err(state::changed_during_read());
-            }
-            self.resume_token = read.resume_token;
+            self.position = read.position;
             let through = *self.through.get_or_insert(read.last_index);
             if from > through {
                 return Ok(None);

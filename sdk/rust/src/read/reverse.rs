@@ -1,10 +1,10 @@
 //! Reading backwards, page by page.
 
-use super::{Entry, Pager, Source, out_of_order, sequential, state};
+use super::{Entry, Pager, Source, out_of_order, sequential};
 use crate::error::RequestError;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
-use synod_proto::v1::{ReadRequest, Reset};
+use synod_proto::v1::ReadRequest;
 
 /// A read that returns the newest entries first.
 pub(super) struct ReverseReader {
@@ -15,7 +15,7 @@ pub(super) struct ReverseReader {
     /// Where the next page begins. Before the first page, 0 is the tail; afterwards, it is the end.
     next: u64,
     has_fetched: bool,
-    resume_token: String,
+    position: String,
     /// The highest index that the next entry may have; `None` before the first one, which may be any.
     due: Option<u64>,
 }
@@ -50,7 +50,7 @@ impl ReverseReader {
             entries: VecDeque::new(),
             next: from,
             has_fetched: false,
-            resume_token: String::new(),
+            position: String::new(),
             due: None,
         }
     }
@@ -66,14 +66,11 @@ impl ReverseReader {
             limit,
             consistency,
             reverse: true,
-            resume_token: self.resume_token.clone(),
+            position: self.position.clone(),
             ..ReadRequest::default()
         };
         let read = self.pager.fetch(request).await?;
-        if read.reset() != Reset::Unspecified {
-            return Err(state::changed_during_read());
-        }
-        self.resume_token = read.resume_token;
+        self.position = read.position;
         seen.fetch_max(read.entries.first().map_or(0, |entry| entry.index), Ordering::Relaxed);
         self.entries = read.entries.into_iter().map(Entry::from).collect();
         (self.next, self.has_fetched) = (read.next, true);

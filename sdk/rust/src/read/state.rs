@@ -3,7 +3,7 @@
 use super::{Consistency, Entry, LoadOptions, Page, Pager, ReadOptions, sequential};
 use crate::error::RequestError;
 use crate::{Client, Query};
-use synod_proto::v1::{ReadRequest, Reason, Reset, Resource};
+use synod_proto::v1::{ReadRequest, Reason, Resource};
 
 /// How often a read begins before it gives up on streams that keep changing.
 const MAX_ATTEMPTS: usize = 8;
@@ -15,59 +15,43 @@ pub(crate) struct Loaded {
     pub(crate) through: u64,
     /// The lowest index from which the query can be read.
     pub(crate) first_index: u64,
-    /// The state token that all pages had, or else 0.
-    pub(crate) token: u64,
+    /// The position of the last page if the entries may be cached, or else empty.
+    pub(crate) position: String,
 }
 
-/// The result of one pass over the pages.
-pub(crate) enum Pass {
-    Complete(Loaded),
-    /// The earlier pages, or the caller's copy, are out of date.
-    Reset(Reset),
-}
-
-pub(super) fn changed_during_read() -> RequestError {
+fn changed_during_read() -> RequestError {
     RequestError::local(
         Reason::Compacted,
         "entries were deleted, redacted or expired during the read: begin it again",
     )
 }
 
-/// Reads all pages once. `seen` is the index at which the caller's copy of the matches before the start was current.
+/// Reads all pages once. A start after 1 continues the caller's copy, which may have a `position`.
 pub(crate) async fn read_pages(
     client: &Client,
     query: Query,
     options: LoadOptions,
-    seen: Option<u64>,
-) -> Result<Pass, RequestError> {
+    position: String,
+) -> Result<Loaded, RequestError> {
     if options.start == 0 {
         return Err(RequestError::invalid_argument("start is 0, but indexes begin at 1"));
     }
-    // The whole log is no stream, and has no state.
-    let state = !query.items().is_empty();
-    let pager = Pager::new(client, ReadOptions { query: Some(query), state, ..ReadOptions::default() })?;
+    let pager =
+        Pager::new(client, ReadOptions { query: Some(query), state: true, ..ReadOptions::default() })?;
     let consistency = options.consistency.to_wire(&client.seen);
-    let mut request = ReadRequest { from: options.start, seen, consistency, ..ReadRequest::default() };
+    let mut request = ReadRequest { from: options.start, position, consistency, ..ReadRequest::default() };
     let mut received = Page { next: Some(options.start), allows_gaps: true, ..Page::default() };
-    let (mut entries, mut token) = (Vec::new(), 0);
+    let mut entries = Vec::new();
     loop {
         let from = request.from;
         let page = pager.fetch(request).await?;
-        if page.reset() != Reset::Unspecified {
-            return Ok(Pass::Reset(page.reset()));
-        }
-        token = if from == options.start || token == page.state_token { page.state_token } else { 0 };
         received.fill(page.entries, page.through, &client.seen);
         while let Some(entry) = received.pop()? {
             entries.push(entry);
         }
-        if page.next > page.last_index {
-            return Ok(Pass::Complete(Loaded {
-                entries,
-                through: page.through,
-                first_index: page.first_index,
-                token,
-            }));
+        if !page.more {
+            let position = if page.cacheable { page.position } else { String::new() };
+            return Ok(Loaded { entries, through: page.through, first_index: page.first_index, position });
         }
         if page.next <= from {
             return Err(RequestError::local(
@@ -77,7 +61,7 @@ pub(crate) async fn read_pages(
         }
         request = ReadRequest {
             from: page.next,
-            resume_token: page.resume_token,
+            position: page.position,
             consistency: Some(sequential(page.last_index)),
             ..ReadRequest::default()
         };
@@ -90,15 +74,10 @@ pub(crate) async fn load(
     query: Query,
     options: LoadOptions,
 ) -> Result<Loaded, RequestError> {
-    let seen = (options.start > 1).then(|| options.start - 1);
     for _ in 0..MAX_ATTEMPTS {
-        if let Pass::Complete(loaded) = read_pages(client, query.clone(), options, seen).await? {
-            return Ok(loaded);
-        }
-        if seen.is_some() {
-            let message = "entries may have been deleted, redacted or expired since the start of this load: discard your copy, \
-                           and load from index 1";
-            return Err(RequestError::local(Reason::Compacted, message));
+        match read_pages(client, query.clone(), options, String::new()).await {
+            Err(RequestError { can_reload: Some(_), .. }) if options.start == 1 => {}
+            result => return result,
         }
     }
     Err(changed_during_read())
@@ -123,18 +102,16 @@ pub(crate) async fn start_of_last(
                 Err(RequestError { reason: Reason::Compacted, first_index: Some(_), .. }) => {
                     return Ok(oldest);
                 }
+                Err(RequestError { can_reload: Some(_), .. }) => continue 'attempts,
                 page => page?,
             };
-            if page.reset() != Reset::Unspecified {
-                continue 'attempts;
-            }
             oldest = page.entries.last().map(|entry| entry.index).or(oldest);
             request.limit = request.limit.saturating_sub(page.entries.len() as u64);
             if request.limit == 0 || page.next == 0 {
                 return Ok(oldest);
             }
             request.from = page.next;
-            request.resume_token = page.resume_token;
+            request.position = page.position;
             request.consistency = Some(sequential(page.last_index));
         }
     }

@@ -75,7 +75,7 @@ pub struct SubscribeOptions {
     pub query: Option<Query>,
     /// As [`crate::ReadOptions::retained_only`].
     pub retained_only: bool,
-    /// As [`crate::ReadOptions::raw`].
+    /// As [`crate::ReadOptions::raw`]. It also returns each tombstone that may change a match.
     pub raw: bool,
     /// Also returns the [redaction markers](Entry::redaction_marker) of the query's streams, and for an item of only types the
     /// tombstones and markers of all streams. [`Until::Tail`] then waits for the markers of earlier erasures.
@@ -158,8 +158,6 @@ struct Subscriber {
     seen: Arc<AtomicU64>,
     /// The first request. Once the next index is known, it replaces the start.
     request: SubscribeRequest,
-    /// Tells the member, after a reconnection, which removals had preceded the subscription.
-    resume_token: String,
     ends_at_tail: bool,
     give_up_after: Option<Duration>,
     /// While disconnected, when the subscription gives up.
@@ -198,7 +196,6 @@ impl Subscriber {
                 let mut request = Request::new(self.request.clone());
                 if let Some(next) = self.page.next {
                     request.get_mut().start = Some(subscribe_request::Start::From(next));
-                    request.get_mut().resume_token.clone_from(&self.resume_token);
                 }
                 // The timeout is for the beginning of the response; the stream itself has no end.
                 request.set_timeout(ATTEMPT_TIMEOUT);
@@ -212,11 +209,9 @@ impl Subscriber {
         }
     }
 
-    fn accept(&mut self, SubscribeResponse { entries, through, event, resume_token }: SubscribeResponse) {
-        if !resume_token.is_empty() {
-            self.resume_token = resume_token;
-            self.request.seen = None;
-        }
+    fn accept(&mut self, SubscribeResponse { entries, through, event, position }: SubscribeResponse) {
+        // After a reconnection, it tells the member which removals had preceded the subscription.
+        self.request.position = position;
         self.backoff.reset();
         self.give_up_at = None;
         self.progress.is_stale.store(false, Ordering::Relaxed);
@@ -297,13 +292,17 @@ impl Source for Subscriber {
     }
 }
 
-/// The index at which the last `count` matches begin.
-async fn index_of_last(client: &Client, count: u64, options: &SubscribeOptions) -> Result<u64, RequestError> {
+/// The index at which the last `count` matches begin, and the position with which a subscription skips the earlier ones.
+async fn index_of_last(
+    client: &Client,
+    count: u64,
+    options: &SubscribeOptions,
+) -> Result<(u64, String), RequestError> {
     if count == 0 {
         return Err(RequestError::invalid_argument("Start::Last needs at least 1: use Start::Now for none"));
     }
     // The tail comes first, so that an entry that is appended meanwhile is not skipped.
-    let after_tail = tail(&client.channels.requests, client.timeout, None).await?.last_index + 1;
+    let end = tail(&client.channels.requests, client.timeout, None).await?;
     // In the subscription's mode, the read ends where the subscription may begin.
     let read = ReadOptions {
         state: !options.raw && options.query.as_ref().is_some_and(|query| !query.items().is_empty()),
@@ -312,7 +311,7 @@ async fn index_of_last(client: &Client, count: u64, options: &SubscribeOptions) 
         raw: options.raw,
         ..ReadOptions::default()
     };
-    Ok(state::start_of_last(client, 0, count, read).await?.unwrap_or(after_tail))
+    Ok((state::start_of_last(client, 0, count, read).await?.unwrap_or(end.last_index + 1), end.position))
 }
 
 /// Returns the request that opens a subscription.
@@ -323,14 +322,15 @@ async fn first_request(
 ) -> Result<SubscribeRequest, RequestError> {
     use subscribe_request::{End, Start as Wire};
     let query = query::filter(options.query.clone())?;
-    let seen = match start {
-        Start::Index(index) if index > 1 => Some(index - 1),
-        _ => None,
-    };
+    let mut position = String::new();
     let start = match start {
         Start::Index(0) => return Err(RequestError::invalid_argument("start is 0, but indexes begin at 1")),
         Start::Index(index) => Wire::From(index),
-        Start::Last(count) => Wire::From(index_of_last(client, count, options).await?),
+        Start::Last(count) => {
+            let (index, tail) = index_of_last(client, count, options).await?;
+            position = tail;
+            Wire::From(index)
+        }
         Start::First => Wire::FirstRetained(v1::FirstRetained {}),
         Start::Now => Wire::Now(v1::Now {}),
         Start::Consumer(name) => Wire::Consumer(name),
@@ -346,16 +346,20 @@ async fn first_request(
             Some(End::Until(tail(&client.channels.requests, client.timeout, None).await?.last_index))
         }
     };
+    let mode = match (raw, notices) {
+        (true, _) => v1::ReadMode::Raw,
+        (false, true) => v1::ReadMode::Changes,
+        (false, false) => v1::ReadMode::Events,
+    };
     Ok(SubscribeRequest {
         start: Some(start),
         query,
         end,
         retained_only,
-        raw,
-        seen,
-        notices,
+        mode: mode.into(),
+        position,
+        stream: None,
         require_leader,
-        resume_token: String::new(),
     })
 }
 
@@ -388,7 +392,6 @@ pub(crate) async fn subscribe(
         channel,
         seen,
         request,
-        resume_token: String::new(),
         ends_at_tail: options.until == Until::Tail,
         give_up_after: options.give_up_after,
         give_up_at: None,

@@ -66,7 +66,7 @@ async fn send_batches(channel: Transport, mut queue: mpsc::UnboundedReceiver<Wai
 async fn send_batch(channel: &Transport, table: String, gets: Vec<WaitingGet>) {
     let (keys, responses): (_, Vec<_>) = gets.into_iter().map(|get| (get.key, get.response)).unzip();
     let request = batch_request(GetRowsRequest { table, keys, consistency: None }, &responses);
-    let parts = service(channel).get(request).await.map(|found| {
+    let parts = service(channel).get_rows(request).await.map(|found| {
         let GetRowsResponse { rows, through } = found.into_inner();
         rows.into_iter().map(|row| GetRowsResponse { rows: vec![row], through }).collect()
     });

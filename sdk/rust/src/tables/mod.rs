@@ -139,7 +139,7 @@ impl Table {
         } else {
             let request =
                 GetRowsRequest { table: self.name.clone(), keys: vec![key.to_owned()], consistency };
-            let send = |request| async { service(channel).get(request).await };
+            let send = |request| async { service(channel).get_rows(request).await };
             with_retries(client.timeout.saturating_sub(began.elapsed()), request, send).await?
         };
         client.not_before(found.through);
@@ -153,7 +153,7 @@ impl Table {
     /// As [`Table::get`].
     pub async fn list(&self, prefix: &str) -> Result<Vec<Row>, RequestError> {
         self.check(None).map_err(RequestError::invalid_argument)?;
-        let send = |request| async { service(&self.client.channels.requests).list(request).await };
+        let send = |request| async { service(&self.client.channels.requests).list_rows(request).await };
         let (mut rows, mut after) = (Vec::new(), String::new());
         loop {
             let (table, prefix) = (self.name.clone(), prefix.to_owned());
@@ -213,7 +213,7 @@ impl Watcher {
                 Some(row) => return Ok(TableEvent::Put(Row::from_wire(row))),
                 None => {}
             }
-            let open = |request| async { service(&client.channels.requests).watch(request).await };
+            let open = |request| async { service(&client.channels.requests).watch_table(request).await };
             let has_begun = snapshot.is_some() || self.request.after.is_some();
             match self.messages.message(self.request.clone(), open).await {
                 Ok(Some(WatchTableResponse { rows, through })) => {

@@ -4,7 +4,7 @@ import type { Context } from "../context.js";
 import type { OwnedEntry } from "../entry.js";
 import { closedError, resourceError, type SynodError } from "../errors.js";
 import { Notifier, now, onAbort, sleep, timer } from "../wait.js";
-import type { AppendRequest, Uint64 } from "../wire/messages.js";
+import type { AppendRequest } from "../wire/messages.js";
 import {
   type Accepted,
   type Attempt,
@@ -43,7 +43,7 @@ export class Appender {
   }
 
   /** Validates the options and queues the append before it returns: that fixes the order. */
-  async append(entries: OwnedEntry[], options: unknown, stateToken?: Uint64): Promise<Accepted> {
+  async append(entries: OwnedEntry[], options: unknown, position?: string): Promise<Accepted> {
     const checked = validateAppendOptions(options);
     const { timeout = this.#context.timeout, signal, ack = [] } = checked;
     signal?.throwIfAborted();
@@ -51,7 +51,7 @@ export class Appender {
     const { request, size, excess } = encodeAppend(entries, checked);
     if (excess)
       throw toAppendError({ kind: "notAppended", error: resourceError("TOO_LARGE", "REQUEST", `the append has ${excess}`) });
-    if (stateToken) request.stateToken = stateToken;
+    if (position && request.conditions?.[0]) request.conditions[0].position = position;
 
     const result = this.#send({ request, size, deadline: now() + timeout, signal });
     for (const job of ack) job.trackAck(result);

@@ -23,11 +23,12 @@ interface Part {
 }
 
 /** A size for the fields of an append's conditions, receipts and cancellations, of which a group may have 2,048. */
-function guardBytes({ ack, cancel, condition, conditions }: AppendRequest): number {
+function guardBytes({ ack, cancel, conditions }: AppendRequest): number {
   let fields = (ack?.receipts?.length ?? 0) + (cancel?.indexes?.length ?? 0);
-  for (const { failIf } of condition ? [condition] : (conditions ?? [])) {
+  for (const { failIf } of conditions ?? []) {
     fields += 4;
-    for (const { types, tags } of failIf?.items ?? []) fields += 1 + (types?.length ?? 0) + (tags?.length ?? 0);
+    for (const { types, tags, categories } of failIf?.items ?? [])
+      fields += 1 + (types?.length ?? 0) + (tags?.length ?? 0) + (categories?.length ?? 0);
   }
   return fields * (MAX_BYTES / 2_048);
 }
@@ -54,17 +55,14 @@ export function* splitGroups<T extends Part>(appends: readonly T[], now: number)
 export function encodeGroup(requestId: number, appends: readonly Part[], now: number): AppendStreamRequest {
   const deadline = Math.min(...appends.map((append) => append.deadline));
   const timeoutMs = Math.max(Math.floor(deadline - now), 1);
-  const group = appends.map(({ request }) => request);
-  const only = group.length === 1 ? group[0] : undefined;
-  // A state token always travels in a group, because only a group's outcomes have the stored entries.
-  return only && !only.stateToken ? { requestId, append: only, timeoutMs } : { requestId, group, timeoutMs };
+  return { requestId, timeoutMs, appends: appends.map(({ request }) => request) };
 }
 
 /** The outcome of one of the `count` appends of a message. */
 export function attemptAt(response: AppendStreamResponse, position: number, count: number): Attempt {
-  const outcomes = response.group?.outcomes;
+  const { outcomes, failure = null } = response;
   if (outcomes?.length === count) return decodeOutcome(outcomes[position] ?? {});
-  return decodeOutcome(count === 1 || response.failure ? response : {});
+  return decodeOutcome({ failure });
 }
 
 function decodeOutcome({ appended: wire, failure, stored }: AppendOutcome): Attempt {

@@ -123,14 +123,13 @@ function excess(entries: number, { headers, tags, size }: ReturnType<typeof meas
 /** Returns their approximate size. */
 function addConditions(request: AppendRequest, { condition, conditions = [] }: OwnedOptions): number {
   const all = condition ? [condition, ...conditions] : conditions;
-  const encoded = all.map((one) => ({ ...one, failIf: encodeQuery(one.failIf) }));
-  if (encoded.length > 1) {
-    request.conditions = encoded;
-  } else if (encoded[0]) {
-    request.condition = encoded[0];
-  }
+  request.conditions = all.map(({ failIf, after, exact, retainedOnly }) => ({
+    failIf: encodeQuery(failIf),
+    ...(exact ? { version: after } : { after }),
+    ...(retainedOnly && { retainedOnly }),
+  }));
   const items = all.flatMap(({ failIf }) => (failIf === "all" ? [] : failIf));
-  return sizeOf(items.flatMap((item) => [...item.types, ...item.tags]));
+  return sizeOf(items.flatMap((item) => [...item.types, ...item.tags, ...item.categories]));
 }
 
 /** It modifies `entries`, and the request owns them. */

@@ -43,7 +43,7 @@ class Log {
   take({ request }: Outgoing): Attempt {
     const { session, sequence } = request.session as { session: number; sequence: number };
     if (session !== this.#session) return { failed: failure("FORGOTTEN", "UNKNOWN", "SESSION") };
-    const isFiller = request.condition !== undefined;
+    const isFiller = request.conditions !== undefined;
     const content = isFiller ? "filler" : String(request.entries?.map(({ payload }) => payload));
     const before = this.#responses.get(sequence);
     if (before) return before.content === content ? before.attempt : { failed: failure("CONFLICT", "NOT_APPENDED", "KEY") };

@@ -38,7 +38,7 @@ const WINDOW = 4_096;
 /** Bytes in flight of one client; the member accepts 64 MiB from all its clients. */
 const MAX_IN_FLIGHT_BYTES = 32 << 20;
 /** Its condition is after the index 2^64 - 1, so the log rejects it when it is applied. */
-const FILLER: AppendRequest = { entries: [{}], condition: { failIf: {}, after: { low: -1, high: -1, unsigned: true } } };
+const FILLER: AppendRequest = { entries: [{}], conditions: [{ failIf: {}, after: { low: -1, high: -1, unsigned: true } }] };
 const FILLER_TIMEOUT = 5_000;
 
 /** A sequence number in use. */

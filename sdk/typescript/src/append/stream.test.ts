@@ -48,7 +48,7 @@ test("appends share messages, and at most 512 with a key are in flight", async (
   }
   await member.accept({ "synod-log": "a" });
   const groups = member.written.splice(0);
-  assert.deepEqual([groups.length, groups.flatMap(({ group }) => group).length], [10, 2_512]);
+  assert.deepEqual([groups.length, groups.flatMap(({ appends }) => appends).length], [10, 2_512]);
 });
 
 for (const [headers, reason] of [

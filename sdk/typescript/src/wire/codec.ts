@@ -17,6 +17,7 @@ export interface MethodDefinition<M extends Method> {
 }
 
 const root = protobuf.Root.fromJSON({ nested: descriptor } as protobuf.INamespace);
+const READ_MODES = root.lookupEnum("synod.v1.ReadMode").values;
 const calls = new Map<Method, MethodDefinition<Method>>();
 
 /** The method with this name. */
@@ -93,4 +94,9 @@ export function failureOf(details: Uint8Array): Failure | undefined {
 /** The name of an enum's value, without its prefix: `NO_LEADER` of `synod.v1.Reason`. */
 export function enumName(name: string, prefix: string, value: number | null | undefined): string {
   return (root.lookupEnum(`synod.v1.${name}`).valuesById[value ?? 0] ?? `${prefix}UNSPECIFIED`).slice(prefix.length);
+}
+
+/** The number of a `synod.v1.ReadMode`. */
+export function readMode(name: "STATE" | "EVENTS" | "CHANGES" | "RAW"): number {
+  return READ_MODES[`READ_MODE_${name}`] ?? 0;
 }

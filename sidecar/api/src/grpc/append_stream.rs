@@ -1,4 +1,4 @@
-//! Many appends and groups of appends on one stream. Each response carries its request's id, and is sent as soon as it is known.
+//! Groups of appends on one stream. Each response carries its request's id, and is sent as soon as it is known.
 
 use super::{Adapter, middleware};
 use crate::service::RequestContext;
@@ -17,8 +17,7 @@ use synod_member::replica::driver::{CommandOutcome, GroupOutcome, Handle};
 use synod_net::connections::REASON_OK;
 use synod_net::runtime::task::spawn;
 use synod_proto::v1::{
-    self, AppendOutcome, AppendStreamRequest, AppendStreamResponse, Failure, GroupOutcomes, Reason, Resource,
-    append_stream_response::Outcome,
+    self, AppendOutcome, AppendStreamRequest, AppendStreamResponse, Failure, Reason, Resource,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
@@ -87,8 +86,6 @@ struct StreamWorker {
 /// A request that was submitted to the core and has no response yet.
 struct PendingRequest {
     appends: AdmittedGroup,
-    /// Whether the client has sent a group, and not a single append.
-    is_group: bool,
     request: RequestId,
     submitted_at: Instant,
     deadline: Option<Instant>,
@@ -168,45 +165,37 @@ impl StreamWorker {
     }
 
     /// Sends a response that counts as `weight` outcomes; returns `false` if the client is gone.
-    async fn respond(&self, id: u64, outcome: Option<Outcome>, weight: usize) -> bool {
+    async fn respond(&self, response: AppendStreamResponse, weight: usize) -> bool {
         let weight = u32::try_from(weight).unwrap_or(u32::MAX).min(MAX_QUEUED_OUTCOMES);
         // If the client is gone, the queue is dropped with its permits.
         let permit = self.queue_permits.clone().acquire_many_owned(weight).await.ok();
-        self.responses.send((Ok(AppendStreamResponse { request_id: id, outcome }), permit)).is_ok()
+        self.responses.send((Ok(response), permit)).is_ok()
     }
 
     async fn fail(&self, id: u64, failure: Failure) -> bool {
         self.adapter.metrics.count(STREAMED_APPEND, failure.kind().word(), 1);
-        self.respond(id, Some(Outcome::Failure(failure.of_append())), 1).await
+        self.respond(
+            AppendStreamResponse { request_id: id, failure: Some(failure.of_append()), outcomes: Vec::new() },
+            1,
+        )
+        .await
     }
 
     /// Responds to a request, given the outcomes of its proposed appends.
-    async fn finish(
-        &self,
-        id: u64,
-        appends: AdmittedGroup,
-        is_group: bool,
-        proposed: Vec<CommandOutcome>,
-    ) -> bool {
-        let mut outcomes = appends.finish(&self.context, &self.handle, proposed);
+    async fn finish(&self, id: u64, appends: AdmittedGroup, proposed: Vec<CommandOutcome>) -> bool {
+        let outcomes = appends.finish(&self.context, &self.handle, proposed);
         let reason = |outcome: &AppendOutcome| outcome.failure.as_ref().map(Failure::kind);
         for alike in outcomes.chunk_by(|one, next| reason(one) == reason(next)) {
             let word = reason(&alike[0]).map_or(REASON_OK, |reason| reason.word());
             self.adapter.metrics.count(STREAMED_APPEND, word, alike.len() as u64);
         }
-        if !is_group {
-            let AppendOutcome { appended, failure, .. } = outcomes.pop().unwrap_or_default();
-            return self
-                .respond(id, appended.map(Outcome::Appended).or(failure.map(Outcome::Failure)), 1)
-                .await;
-        }
         let stored_bytes: usize = outcomes.iter().flat_map(|outcome| &outcome.stored).map(memory_size).sum();
         let weight = outcomes.len() + stored_bytes / OUTCOME_BYTES;
-        self.respond(id, Some(Outcome::Group(GroupOutcomes { outcomes })), weight).await
+        self.respond(AppendStreamResponse { request_id: id, failure: None, outcomes }, weight).await
     }
 
     async fn submit(&mut self, request: AppendStreamRequest) -> bool {
-        let AppendStreamRequest { request_id: id, append, timeout_ms, mut group } = request;
+        let AppendStreamRequest { request_id: id, timeout_ms, appends: group } = request;
         // This check comes first: a response with this id must belong to the only request that has it.
         if self.pending.contains_key(&id) {
             let message =
@@ -215,16 +204,10 @@ impl StreamWorker {
             self.final_status = Some(failure::rejected(Reason::Invalid, message).into());
             return false;
         }
-        let is_group = !group.is_empty();
-        if is_group == append.is_some() {
-            let message = if is_group {
-                "set either `append` or `group`"
-            } else {
-                "the request contains no valid append"
-            };
+        if group.is_empty() {
+            let message = "the message has no valid `appends`, or a field that is unknown to this member: use a client for the log's version";
             return self.fail(id, failure::rejected(Reason::Invalid.of(Resource::Request), message)).await;
         }
-        group.extend(append);
         let (appends, operations) =
             match self.adapter.service.prepare_group(&self.context, &self.handle, group).await {
                 Ok(prepared) => prepared,
@@ -232,7 +215,7 @@ impl StreamWorker {
             };
         let count = operations.len();
         if count == 0 {
-            return self.finish(id, appends, is_group, Vec::new()).await;
+            return self.finish(id, appends, Vec::new()).await;
         }
         let request = match self.handle.propose_group(
             operations,
@@ -241,13 +224,13 @@ impl StreamWorker {
             self.outcomes.clone(),
         ) {
             Ok(request) => request,
-            Err(rejection) => return self.finish(id, appends, is_group, vec![Err(rejection); count]).await,
+            Err(rejection) => return self.finish(id, appends, vec![Err(rejection); count]).await,
         };
         let submitted_at = Instant::now();
         let deadline = (timeout_ms > 0).then(|| submitted_at + Duration::from_millis(u64::from(timeout_ms)));
         self.deadlines.extend(deadline.map(|at| (at, id)));
         self.pending_appends += appends.count();
-        self.pending.insert(id, PendingRequest { appends, is_group, request, submitted_at, deadline });
+        self.pending.insert(id, PendingRequest { appends, request, submitted_at, deadline });
         true
     }
 
@@ -267,8 +250,7 @@ impl StreamWorker {
     }
 
     async fn complete(&mut self, id: u64, outcomes: Vec<CommandOutcome>) -> bool {
-        let Some(PendingRequest { appends, is_group, submitted_at, deadline, .. }) = self.pending.remove(&id)
-        else {
+        let Some(PendingRequest { appends, submitted_at, deadline, .. }) = self.pending.remove(&id) else {
             return true;
         };
         self.adapter.metrics.time(STREAMED_APPEND, submitted_at);
@@ -276,10 +258,10 @@ impl StreamWorker {
             self.deadlines.remove(&(at, id));
         }
         self.pending_appends -= appends.count();
-        if is_group && appends.returns_entries() {
+        if appends.returns_entries() {
             self.wait_until_applied(&outcomes).await;
         }
-        self.finish(id, appends, is_group, outcomes).await
+        self.finish(id, appends, outcomes).await
     }
 
     /// A follower learns the outcomes just before it applies their entries. The wait saves the client a load, but it stops the whole
@@ -330,7 +312,7 @@ impl StreamWorker {
     /// Called when the core has ended: whether it proposed the pending requests is unknown.
     async fn abandon(&mut self) {
         for (id, pending) in std::mem::take(&mut self.pending) {
-            if !self.finish(id, pending.appends, pending.is_group, Vec::new()).await {
+            if !self.finish(id, pending.appends, Vec::new()).await {
                 return;
             }
         }

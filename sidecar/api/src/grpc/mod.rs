@@ -175,11 +175,11 @@ adapt! {
 
 adapt! {
     Tables {
-        get(GetRowsRequest) -> GetRowsResponse = get_rows, page_response;
-        list(ListRowsRequest) -> ListRowsResponse = list_rows, page_response;
-        watch(WatchTableRequest) -> RpcStream<WatchTableResponse> = watch_table, streaming_response;
+        get_rows(GetRowsRequest) -> GetRowsResponse = get_rows, page_response;
+        list_rows(ListRowsRequest) -> ListRowsResponse = list_rows, page_response;
+        watch_table(WatchTableRequest) -> RpcStream<WatchTableResponse> = watch_table, streaming_response;
     }
-    type WatchStream = RpcStream<WatchTableResponse>;
+    type WatchTableStream = RpcStream<WatchTableResponse>;
 }
 
 adapt! {

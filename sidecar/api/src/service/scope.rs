@@ -31,8 +31,7 @@ pub(crate) struct Remote {
 /// so it appends nothing. If a grant could deny it, all later appends of the session would wait for that number.
 fn is_filler(request: &AppendRequest) -> bool {
     matches!(request.identity, Some(Identity::Session(_)))
-        && request.condition == Some(synod_proto::v1::Condition::last_index_is(u64::MAX))
-        && request.conditions.is_empty()
+        && request.conditions == [synod_proto::v1::Condition::last_index_is(u64::MAX)]
         && request.entries == [Default::default()]
 }
 
@@ -103,7 +102,7 @@ impl Remote {
     fn scope_content(&self, request: &mut AppendRequest) -> Result<()> {
         self.check_entries(&request.entries)?;
         self.check_delays(&request.entries)?;
-        for condition in request.condition.iter_mut().chain(&mut request.conditions) {
+        for condition in &mut request.conditions {
             // A condition is a question about the content of the log.
             self.principal.require("conditional append", Some(Permission::Read))?;
             // Without items it asks only for the last index, which is no secret.
@@ -174,24 +173,23 @@ impl Remote {
     pub(super) fn scope_query(&self, request: &str, query: &mut Query) -> Result<()> {
         let Some(allowed) = self.readable() else { return Ok(()) };
         // Validated first, so that the copies below are small.
-        convert::query(Some(query.clone()))?;
-        query
-            .items
-            .iter()
-            .flat_map(|item| &item.tags)
-            .try_for_each(|tag| self.check_readable(request, tag))?;
+        for item in convert::query(Some(query.clone()))?.items {
+            item.tags.iter().try_for_each(|tag| self.check_readable(request, tag))?;
+        }
         let matches_all = query.items.is_empty();
-        let untagged = query.items.extract_if(.., |item| item.tags.is_empty());
+        let untagged = query.items.extract_if(.., |item| item.tags.is_empty() && item.categories.is_empty());
         let types: Vec<String> = untagged.flat_map(|item| item.types).collect();
-        if types.len() * allowed.patterns().count() > limits::QUERY_TERMS {
+        if types.len() * allowed.names().len() > limits::QUERY_TERMS {
             return Err(failure::invalid(
                 "the query is too large for all of the grant's categories: name a category in it",
             ));
         }
         if matches_all || !types.is_empty() {
-            query
-                .items
-                .extend(allowed.patterns().map(|tag| QueryItem { types: types.clone(), tags: vec![tag] }));
+            query.items.extend(allowed.names().iter().map(|name| QueryItem {
+                types: types.clone(),
+                tags: Vec::new(),
+                categories: vec![name.clone()],
+            }));
         }
         // With no category, nothing is left, and that would match every entry.
         if query.items.is_empty() { Err(self.deny_category(request)) } else { Ok(()) }

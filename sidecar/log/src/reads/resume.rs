@@ -10,7 +10,6 @@ use crate::history::{History, Range};
 use crate::query::{Query, QueryItem, TermQuery};
 use crate::retention::Footprint;
 use crate::types::Index;
-use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -26,7 +25,7 @@ pub struct ResumeToken {
     /// The reader needs no notice of what happened up to this index.
     pub seen: Index,
     /// For a feed, the manifest's `change_count` at its beginning. For a state read, the hash of where its streams begin.
-    stamp: u64,
+    pub stamp: u64,
     /// The reader has accepted what the default retention removed up to this index.
     pub accepted: Index,
 }
@@ -35,21 +34,6 @@ impl ResumeToken {
     /// The token of a feed that begins now.
     pub fn of_feed(history: &History, seen: Index) -> ResumeToken {
         ResumeToken { seen, stamp: history.manifest.change_count, accepted: Index(0) }
-    }
-
-    /// The text that clients get.
-    pub fn encode(&self) -> String {
-        format!("{:x}.{:x}.{:x}", self.seen.0, self.stamp, self.accepted.0)
-    }
-
-    /// Parses the output of [`ResumeToken::encode`].
-    pub fn decode(text: &str) -> Option<ResumeToken> {
-        let mut numbers = text.splitn(3, '.').map(|part| u64::from_str_radix(part, 16).ok());
-        Some(ResumeToken {
-            seen: Index(numbers.next()??),
-            stamp: numbers.next()??,
-            accepted: Index(numbers.next()??),
-        })
     }
 
     /// The highest index that a feed may miss if it continues after `cursor`; `None` if it misses nothing.
@@ -230,8 +214,10 @@ impl StateFilter {
         let dropped =
             history.removals.gaps.dropped_markers(&Footprint::of(query, source.hasher()), true, None);
         if dropped.tombstone.max(dropped.expiry_marker) > since.after {
-            // A tombstone outlives the entries of its stream. So if the copy's last entry is still there, it was another stream's.
-            let is_alive = only_stream.map_or(Ok(false), |tag| StreamIndex { source, tag }.has(cursor))?;
+            // A tombstone outlives the entries of its stream. So if an entry of the copy is still there, it was another stream's.
+            let is_alive = only_stream.map_or(Ok(false), |tag| {
+                StreamIndex { source, tag }.has_entry_through(cursor.min(since.after))
+            })?;
             if !is_alive {
                 let may_have_expired = dropped.expiry_marker > since.after;
                 return Ok(Some(if may_have_expired {

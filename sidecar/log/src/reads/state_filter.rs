@@ -52,10 +52,11 @@ impl<S: Source> StreamIndex<'_, S> {
         Ok(self.last_with(self.term().tombstone(), Range { through, ..range }, 1)?.pop())
     }
 
-    /// Whether the stream's entry at this index is still stored with its tag.
-    pub(crate) fn has(&self, index: Index) -> Result<bool, S::Error> {
-        let range = Range { after: index.previous(), through: index.min(self.source.through()) };
-        Ok(!self.last_with(self.term(), range, 1)?.is_empty())
+    /// Whether an entry of the stream, as it was at this index, is still stored with its tag.
+    pub(crate) fn has_entry_through(&self, index: Index) -> Result<bool, S::Error> {
+        let range = Range { after: Index(0), through: index.min(self.source.through()) };
+        let last = self.last_with(self.term(), range, 1)?.pop();
+        Ok(last > self.last_tombstone(range)?)
     }
 
     /// The stream's entries up to this index belong to an earlier stream of its name, or are below its category's floor.

@@ -59,6 +59,11 @@ pub fn is_category(name: &str) -> bool {
 }
 
 impl Categories {
+    /// Their names, in order.
+    pub fn names(&self) -> &BTreeSet<String> {
+        &self.0
+    }
+
     /// Whether this tag, or every tag with this prefix, is in one of them.
     pub fn contain(&self, tag: &str) -> bool {
         tag.split_once(':').is_some_and(|(category, _)| self.0.contains(category))

@@ -22,18 +22,19 @@ const CONDITION: Shape = Shape { max_fields: ENTRY_FIELDS, nested: &[(1, &QUERY)
 /// An entry or an acknowledgement.
 const ENTRY: Shape = Shape { max_fields: ENTRY_FIELDS, nested: &[] };
 /// A read or subscription.
-const READ: Shape = Shape { max_fields: ANY.max_fields, nested: &[(8, &QUERY), (10, &QUERY)] };
+const READ: Shape = Shape { max_fields: ANY.max_fields, nested: &[(7, &QUERY), (10, &QUERY)] };
+const READ_BATCH: Shape = Shape { max_fields: 1_024, nested: &[(3, &READ)] };
 /// The creation of a queue, whose configuration begins with a query.
 const CREATE_QUEUE: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &CONDITION)] };
 /// An append call.
 const APPEND: Shape = Shape {
     max_fields: ANY.max_fields,
-    nested: &[(10, &ENTRY), (2, &CONDITION), (35, &CONDITION), (3, &ENTRY), (15, &ENTRY)],
+    nested: &[(10, &ENTRY), (13, &CONDITION), (3, &ENTRY), (15, &ENTRY)],
 };
 /// The appends of a group together: the entries of one append, and the other fields of each.
 const GROUP: Shape = Shape { max_fields: ANY.max_fields + 256 * 24, nested: APPEND.nested };
-/// An append on a stream, or a group.
-const STREAMED_APPEND: Shape = Shape { max_fields: 1_024, nested: &[(2, &APPEND), (4, &GROUP)] };
+/// A message of the append stream.
+const STREAMED_APPEND: Shape = Shape { max_fields: 1_024, nested: &[(5, &GROUP)] };
 const SCHEDULE: Shape = Shape { max_fields: ANY.max_fields, nested: &[(3, &ANY)] };
 /// The creation of a schedule, whose configuration has an entry.
 const PUT_SCHEDULE: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &SCHEDULE)] };
@@ -44,6 +45,7 @@ pub(super) fn request_shape(path: &str) -> &'static Shape {
         Some("AppendStream") => &STREAMED_APPEND,
         Some("Append") => &APPEND,
         Some("Read" | "Subscribe") => &READ,
+        Some("ReadBatch") => &READ_BATCH,
         Some("CreateQueue" | "UpdateQueue") => &CREATE_QUEUE,
         Some("PutSchedule") => &PUT_SCHEDULE,
         _ => &ANY,
@@ -216,8 +218,7 @@ mod tests {
     }
 
     fn streamed(append: AppendRequest) -> Vec<u8> {
-        AppendStreamRequest { request_id: 7, append: Some(append), timeout_ms: 9, group: Vec::new() }
-            .encode_to_vec()
+        AppendStreamRequest { request_id: 7, timeout_ms: 9, appends: vec![append] }.encode_to_vec()
     }
 
     fn count(shape: &'static Shape, bytes: &[u8], piece: usize) -> Result<Vec<u32>, TooMany> {
@@ -228,10 +229,10 @@ mod tests {
 
     #[test]
     fn the_largest_calls_pass_and_larger_ones_do_not() {
-        let plain = [(1, 1 << 20, true), (4_096, 256, true), (6_000, 0, false)]
+        let plain = [(1, 1 << 20, true), (4_096, 256, true), (12_000, 0, false)]
             .map(|(entries, bytes, passes)| (append(entries, bytes), passes));
         let headed =
-            [(4_096, 2, true), (256, 32, true), (4_096, 7, false), (6_000, 1, false), (1, 32_000, false)]
+            [(4_096, 2, true), (256, 32, true), (4_096, 7, false), (12_000, 1, false), (1, 32_000, false)]
                 .map(|(entries, headers, passes)| (with_headers(entries, headers, 1), passes));
         for (append, passes) in plain.into_iter().chain(headed) {
             let alone = append.encode_to_vec();
@@ -247,8 +248,9 @@ mod tests {
     fn tags_and_query_terms_are_counted() {
         use synod_proto::v1::{Condition, Query, QueryItem, ReadRequest};
         let names = |count| vec![String::from("t"); count];
-        let query =
-            |items, terms| Query { items: vec![QueryItem { types: names(terms), tags: Vec::new() }; items] };
+        let query = |items, terms| Query {
+            items: vec![QueryItem { types: names(terms), ..QueryItem::default() }; items],
+        };
         let request = |entries, tags, fail_if| {
             let headers = [("a", ""), ("b", "")].map(|(name, value)| (name.into(), value.into())).into();
             let event = NewEntry {
@@ -259,18 +261,22 @@ mod tests {
                 r#type: "t".into(),
                 tags: names(tags),
             };
-            let condition =
-                Some(Condition { fail_if: Some(fail_if), after: 1, retained_only: true, exact: true });
+            let conditions = vec![Condition {
+                fail_if: Some(fail_if),
+                version: Some(1),
+                retained_only: true,
+                ..Condition::default()
+            }];
             let entries = vec![event; entries];
             count(
                 &STREAMED_APPEND,
-                &streamed(AppendRequest { entries, condition, ..AppendRequest::default() }),
+                &streamed(AppendRequest { entries, conditions, ..AppendRequest::default() }),
                 1_000,
             )
             .is_ok()
         };
         assert!(request(4_096, 2, query(128, 8)));
-        assert!(!request(6_000, 0, query(1, 1)) && !request(1, 32_000, query(1, 1)));
+        assert!(!request(12_000, 0, query(1, 1)) && !request(1, 32_000, query(1, 1)));
         assert!(!request(1, 1, query(6_000, 0)) && !request(1, 1, query(1, 6_000)));
         let read = |query| ReadRequest { query: Some(query), ..ReadRequest::default() }.encode_to_vec();
         assert!(count(&READ, &read(query(128, 8)), 7).is_ok());

@@ -14,7 +14,8 @@ import (
 
 const (
 	keyTable = "key"
-	anyKey   = keyTable + ":*"
+	// anyKey stands for the whole table in anyOf.
+	anyKey = keyTable
 )
 
 func revisionOf(index uint64) int64 { return int64(index) + 1 }
@@ -29,7 +30,11 @@ func keyTag(key []byte) string { return keyTable + ":" + rowKey(key) }
 func anyOf(tags ...string) *synodpb.Query {
 	query := &synodpb.Query{}
 	for _, tag := range tags {
-		query.Items = append(query.Items, &synodpb.QueryItem{Tags: []string{tag}})
+		item := &synodpb.QueryItem{Tags: []string{tag}}
+		if tag == anyKey {
+			item = &synodpb.QueryItem{Categories: []string{keyTable}}
+		}
+		query.Items = append(query.Items, item)
 	}
 	return query
 }
@@ -126,13 +131,13 @@ func (s *Server) readAt(ctx context.Context, keys keyRange, revision int64) ([]*
 func (s *Server) latestRows(ctx context.Context, keys keyRange, revision int64) ([]*synodpb.Row, error) {
 	if keys.isSingle() {
 		request := &synodpb.GetRowsRequest{Table: keyTable, Keys: []string{rowKey(keys.start)}, Consistency: atLeast(revision)}
-		response, err := s.tables.Get(ctx, request)
+		response, err := s.tables.GetRows(ctx, request)
 		return response.GetRows(), err
 	}
 	var rows []*synodpb.Row
 	request := &synodpb.ListRowsRequest{Table: keyTable, Prefix: rowKey(keys.commonPrefix()), Consistency: atLeast(revision)}
 	for {
-		page, err := s.tables.List(ctx, request)
+		page, err := s.tables.ListRows(ctx, request)
 		if err != nil {
 			return nil, err
 		}
@@ -151,6 +156,7 @@ func (s *Server) lastChange(ctx context.Context, row *synodpb.Row, revision int6
 	}
 	// A table cannot be read as of an index, but the row's stream can.
 	page, err := s.log.Read(ctx, &synodpb.ReadRequest{
+		Mode: synodpb.ReadMode_READ_MODE_EVENTS,
 		From: indexOf(revision), Reverse: true, Limit: 1, Query: anyOf(keyTable + ":" + row.Key), Consistency: atLeast(revision),
 	})
 	switch {
@@ -180,7 +186,9 @@ func (s *Server) Commits(ctx context.Context, revision int64) ([]Commit, error) 
 func (s *Server) matchingCommits(ctx context.Context, query *synodpb.Query, revision int64) ([]Commit, error) {
 	var commits []Commit
 	for from := uint64(1); from <= indexOf(revision); {
-		page, err := s.log.Read(ctx, &synodpb.ReadRequest{From: from, Query: query, Consistency: atLeast(revision)})
+		page, err := s.log.Read(ctx, &synodpb.ReadRequest{
+			Mode: synodpb.ReadMode_READ_MODE_EVENTS, From: from, Query: query, Consistency: atLeast(revision),
+		})
 		if err != nil {
 			return nil, err
 		}

@@ -59,14 +59,14 @@ func (t *transaction) commit() error {
 		entry.Tags = append(entry.Tags, t.lease.Name)
 	}
 	request := &synodpb.AppendRequest{
-		Entries:   []*synodpb.NewEntry{entry},
-		Condition: &synodpb.Condition{FailIf: anyOf(t.readTags...), After: indexOf(t.header.Revision)},
-		Lock:      t.lease,
+		Entries:    []*synodpb.NewEntry{entry},
+		Conditions: []*synodpb.Condition{{FailIf: anyOf(t.readTags...), After: indexOf(t.header.Revision)}},
+		Lock:       t.lease,
 		// Without a key, a retry would conflict with its own first attempt, and the request would be executed twice.
 		Identity: &synodpb.AppendRequest_Key{Key: &synodpb.IdempotencyKey{Key: []byte(rand.Text())}},
 	}
 	if t.server.options.Mutant == NoConditions {
-		request.Condition = nil
+		request.Conditions = nil
 	}
 	appended, err := t.server.log.Append(t.ctx, request)
 	if err != nil {

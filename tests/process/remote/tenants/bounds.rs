@@ -48,7 +48,7 @@ async fn requests_without_entries_are_trimmed() {
     app.append(append_of("job", 1)).await.unwrap();
     let appended = lab.members()[0].status().await.applied_slot;
     let tags = (0..60).map(|tag| format!("{tag:-<255}")).collect();
-    let query = Some(Query { items: vec![QueryItem { types: Vec::new(), tags }] });
+    let query = Some(Query { items: vec![QueryItem { tags, ..Default::default() }] });
     until("the log is trimmed", || async {
         for max_attempts in 1..=20 {
             let config = Some(QueueConfig { query: query.clone(), max_attempts, ..QueueConfig::default() });
@@ -235,7 +235,7 @@ async fn duplicate_result_finishes_its_job_and_entries_keep_their_grant() {
             Some(append_request::Identity::Key(IdempotencyKey { key: "order".into(), minted_at: None }));
         let mut result = app.result(&app.claim(1).await.unwrap(), 1);
         result.entries[0].payload = "the same".into();
-        let request = AppendRequest { identity, condition: Some(Condition::last_index_is(last)), ..result };
+        let request = AppendRequest { identity, conditions: vec![Condition::last_index_is(last)], ..result };
         assert_eq!(
             app.append(request.clone()).await.unwrap(),
             AppendResponse { first_index: 2, last_index: 2, duplicate }
@@ -272,7 +272,7 @@ async fn one_grant_takes_neither_a_table_nor_the_last_space() {
     app.open_session().await.unwrap();
 
     let tags = (0..60).map(|tag| format!("{tag:-<255}")).collect();
-    let query = Some(Query { items: vec![QueryItem { types: Vec::new(), tags }] });
+    let query = Some(Query { items: vec![QueryItem { tags, ..Default::default() }] });
     let update = async |tenant: &Tenant, max_attempts| {
         let config = Some(QueueConfig { query: query.clone(), max_attempts, ..QueueConfig::default() });
         tenant

@@ -23,18 +23,21 @@ fn tombstone(tag: &str) -> AppendRequest {
     AppendRequest { entries: vec![entry], ..AppendRequest::default() }
 }
 
-fn of_tags(tags: &[&str]) -> Option<Query> {
-    Some(Query {
-        items: vec![QueryItem {
-            types: Vec::new(),
-            tags: tags.iter().map(|tag| (*tag).to_owned()).collect(),
-        }],
-    })
+/// The query for these streams, where `NAME:*` abbreviates a category.
+fn of_tags(names: &[&str]) -> Option<Query> {
+    let mut item = QueryItem::default();
+    for name in names {
+        match name.strip_suffix(":*") {
+            Some(category) => item.categories.push(category.into()),
+            None => item.tags.push((*name).into()),
+        }
+    }
+    Some(Query { items: vec![item] })
 }
 
 fn unless(fail_if: Option<Query>, after: u64) -> AppendRequest {
     AppendRequest {
-        condition: Some(Condition { fail_if, after, ..Condition::default() }),
+        conditions: vec![Condition { fail_if, after, ..Condition::default() }],
         ..tagged(&["order:9"])
     }
 }
@@ -69,9 +72,9 @@ async fn other_categories_are_neither_shown_nor_changed() {
     assert_only_orders(
         shop.subscribe(Start::From(1)).await.unwrap().message().await.unwrap().unwrap().entries,
     );
-    let ranges =
-        ["", "salary:1"].map(|stream| ReadRange { from: 1, limit: 0, stream: stream.into(), state: false });
-    let batch = ReadBatchRequest { ranges: ranges.into(), consistency: None };
+    let reads =
+        [None, Some("salary:1".to_owned())].map(|stream| ReadRequest { stream, ..Default::default() });
+    let batch = ReadBatchRequest { reads: reads.into(), consistency: None };
     let mut pages = shop.call::<ReadBatchResponse>("Log/ReadBatch", batch).await.unwrap().pages;
     assert_eq!(pages.pop(), Some(ReadResponse::default()));
     pages.into_iter().for_each(|page| assert_only_orders(page.entries));
@@ -99,7 +102,7 @@ async fn other_categories_are_neither_shown_nor_changed() {
         shop.call("Log/Append", tagged(&[])).await,
         shop.call("Log/Append", tombstone("salary:1")).await,
         other.call("Log/Append", tombstone("order:1")).await,
-        other.call("Log/Read", ReadRequest { raw: true, ..read(None) }).await,
+        other.call("Log/Read", ReadRequest { mode: ReadMode::Raw.into(), ..read(None) }).await,
     ];
     for tags in
         [&["salary:1"][..], &["salary:2"], &["salary:*"], &["order:2", "salary:1"], &["order"], &["orders:1"]]
@@ -122,13 +125,9 @@ async fn other_categories_are_neither_shown_nor_changed() {
 #[tokio::test]
 async fn cached_streams_show_no_other_category() {
     let (secured, [shop, other]) = start(limited(&["order"])).await;
-    let ranges = ["order:1", "order:2", "salary:1"].map(|stream| ReadRange {
-        from: 1,
-        limit: 0,
-        stream: stream.into(),
-        state: true,
-    });
-    let batch = ReadBatchRequest { ranges: ranges.into(), consistency: None };
+    let reads = ["order:1", "order:2", "salary:1"]
+        .map(|stream| ReadRequest { stream: Some(stream.into()), ..Default::default() });
+    let batch = ReadBatchRequest { reads: reads.into(), consistency: None };
     other.call::<ReadBatchResponse>("Log/ReadBatch", batch.clone()).await.unwrap();
     let mut pages = shop.call::<ReadBatchResponse>("Log/ReadBatch", batch).await.unwrap().pages;
     assert_eq!(pages.pop(), Some(ReadResponse::default()));
@@ -149,7 +148,7 @@ async fn every_grant_can_use_up_a_sequence_number() {
         };
         let empty = |after| AppendRequest {
             entries: vec![v1::NewEntry::default()],
-            condition: Some(v1::Condition::last_index_is(after)),
+            conditions: vec![v1::Condition::last_index_is(after)],
             identity: identity(1),
             ..AppendRequest::default()
         };
@@ -282,8 +281,7 @@ async fn erasure_in_another_category_is_reported_without_its_name() {
     secured.cluster.members[0].client().stream("salary:1").erase(None).await.unwrap();
     let request = SubscribeRequest {
         start: Some(Start::From(6)),
-        seen: Some(5),
-        notices: true,
+        mode: ReadMode::Changes.into(),
         end: Some(subscribe_request::End::Tail(AtTail {})),
         ..SubscribeRequest::default()
     };

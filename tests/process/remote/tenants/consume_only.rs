@@ -41,14 +41,15 @@ async fn system_entries_cannot_be_forged_and_reach_only_readers_that_ask() {
         (false, of_type("synod.cancel"), &all[1..2]),
     ];
     for (raw, query, expected) in readers {
-        let read = ReadRequest { from: 1, raw, query: query.clone(), ..Default::default() };
+        let mode = if raw { ReadMode::Raw } else { ReadMode::Events }.into();
+        let read = ReadRequest { from: 1, mode, query: query.clone(), ..Default::default() };
         assert_eq!(indexes(&app.call::<ReadResponse>("Log/Read", read).await.unwrap().entries), expected);
-        let subscribe = SubscribeRequest { start: Some(Start::From(1)), raw, query, ..Default::default() };
+        let subscribe = SubscribeRequest { start: Some(Start::From(1)), mode, query, ..Default::default() };
         let mut messages = secured.log().subscribe(app.request(subscribe)).await.unwrap().into_inner();
         assert_eq!(indexes(&messages.message().await.unwrap().unwrap().entries), expected);
     }
     let batch =
-        ReadBatchRequest { ranges: vec![ReadRange { from: 1, ..Default::default() }], consistency: None };
+        ReadBatchRequest { reads: vec![ReadRequest { from: 1, ..Default::default() }], consistency: None };
     let pages = app.call::<ReadBatchResponse>("Log/ReadBatch", batch).await.unwrap().pages;
     assert_eq!(indexes(&pages[0].entries), own);
     assert_eq!(app.call::<ListTypesResponse>("Log/ListTypes", ()).await.unwrap().types, ["job"]);

@@ -39,13 +39,16 @@ async fn grant_reaches_only_its_own_and_ticks_end_with_it() {
         b.put_schedule(b.own("x"), EACH_SECOND, "a:1").await,
         b.call("Schedules/GetSchedule", GetScheduleRequest { name: name(), consistency: None }).await,
         b.call("Schedules/DeleteSchedule", DeleteScheduleRequest { name: name() }).await,
-        b.call("Tables/Get", get("a")).await,
-        b.call("Tables/List", ListRowsRequest { table: "a".into(), ..Default::default() }).await,
-        b.call("Tables/Watch", WatchTableRequest { table: "a".into(), after: Some(0), ..Default::default() })
-            .await,
+        b.call("Tables/GetRows", get("a")).await,
+        b.call("Tables/ListRows", ListRowsRequest { table: "a".into(), ..Default::default() }).await,
+        b.call(
+            "Tables/WatchTable",
+            WatchTableRequest { table: "a".into(), after: Some(0), ..Default::default() },
+        )
+        .await,
     ];
     assert_eq!(denied.map(reason), [Reason::PermissionDenied.into(); 15]);
-    b.call::<()>("Tables/Get", get("b")).await.unwrap();
+    b.call::<()>("Tables/GetRows", get("b")).await.unwrap();
     assert_eq!(b.call::<ListLocksResponse>("Locks/ListLocks", ()).await.unwrap().locks, []);
     assert_eq!(b.call::<ListSchedulesResponse>("Schedules/ListSchedules", ()).await.unwrap().schedules, []);
     await_tick(&local, &name()).await;
@@ -132,7 +135,7 @@ async fn watch_of_all_locks_and_further_conditions_reveal_no_other_grant() {
     assert_eq!(Vec::from_iter(changes.into_iter().map(|change| change.lock.unwrap().name)), ["b/x"]);
 
     let absent = |tag: &str| Condition {
-        fail_if: Some(Query { items: vec![QueryItem { types: Vec::new(), tags: vec![tag.into()] }] }),
+        fail_if: Some(Query { items: vec![QueryItem { tags: vec![tag.into()], ..Default::default() }] }),
         ..Condition::default()
     };
     let entries = vec![NewEntry { tags: vec!["b:1".into()], ..NewEntry::default() }];

@@ -89,9 +89,9 @@ async fn costly_query_gets_all_matches_in_short_pages() {
     let entries = vec![NewEntry { tags: tags.clone(), ..NewEntry::default() }; ENTRIES as usize];
     hostile.append(AppendRequest { entries, ..AppendRequest::default() }).await.unwrap();
     // The index drops a near miss at once, while an entry fails it only at its last tag.
-    let near_miss = QueryItem { types: Vec::new(), tags: [&tags[1..], &["missing".to_owned()]].concat() };
+    let near_miss = QueryItem { tags: [&tags[1..], &["missing".to_owned()]].concat(), ..Default::default() };
     let mut items = vec![near_miss; 15];
-    items.push(QueryItem { types: Vec::new(), tags: tags[..1].to_vec() });
+    items.push(QueryItem { tags: tags[..1].to_vec(), ..Default::default() });
     let query = Some(Query { items });
 
     for (reverse, mut from) in [(false, 1), (true, ENTRIES)] {

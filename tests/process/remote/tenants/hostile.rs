@@ -111,6 +111,8 @@ impl Attack {
         let entries = vec![append_of("job", 10).entries.remove(0); 2 * VARIANTS as usize];
         has.last_index =
             self.good.append(AppendRequest { entries, ..AppendRequest::default() }).await.unwrap().last_index;
+        has.position =
+            self.good.call::<TailResponse>("Log/Tail", TailRequest::default()).await.unwrap().position;
         has.receipts =
             worker.claim(VARIANTS as u32).await.unwrap().into_iter().map(|job| job.receipt).collect();
         self.good

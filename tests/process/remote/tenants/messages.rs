@@ -30,6 +30,7 @@ pub(super) enum Shape {
 pub(super) struct Possessions {
     pub(super) grant: String,
     pub(super) last_index: u64,
+    pub(super) position: String,
     pub(super) session: u64,
     /// Of its lock.
     pub(super) token: u64,
@@ -132,8 +133,7 @@ impl Builder<'_> {
         match (field.name(), field.oneof_index) {
             ("fence" | "length", Some(_)) | ("wait", _) => false,
             ("payload" | "headers" | "type", _) => !self.deletes(),
-            ("condition" | "expiry", _) => self.variant % 4 == 2,
-            ("conditions", _) => self.variant == 2,
+            ("conditions" | "expiry", _) => self.variant % 4 == 2,
             ("ack", None) => self.variant >= VARIANTS / 2,
             ("table", _) if message.name() == "AppendRequest" => self.variant == 7,
             ("weights", _) => !self.variant.is_multiple_of(2),
@@ -142,11 +142,16 @@ impl Builder<'_> {
             }
             ("index", _) if message.name() == "SeekConsumerRequest" => true,
             ("skip_if_unfinished_in" | "dead_letter_type", _) => self.variant == 5,
-            ("append" | "group", _) if message.name() == "AppendStreamRequest" => {
-                (field.name() == "group") == (self.variant == 1)
+            ("stream" | "version" | "position", _) if message.name() == "Condition" => self.variant == 6,
+            ("fail_if" | "after", _) if message.name() == "Condition" => self.variant != 6,
+            ("stream" | "query", _) if matches!(message.name(), "ReadRequest" | "SubscribeRequest") => {
+                (field.name() == "stream") == (self.variant % 2 == 1)
             }
-            ("state_token", _) => self.variant == 6 && self.shape == Shape::Failing,
-            ("resume_token", _) => self.variant == 4,
+            ("consistency" | "max_bytes", _) if message.name() == "ReadRequest" => {
+                !self.path.ends_with("Batch")
+            }
+            ("position", _) => self.variant == 4,
+            ("categories", _) => self.variant == 2,
             ("cancel", _) => self.variant == 5,
             ("lock", _) => self.variant == 6,
             ("delay", Some(_)) => self.variant == 1,
@@ -171,7 +176,7 @@ impl Builder<'_> {
         match field.name() {
             _ if field.label() != Label::Repeated || !self.is_large() => 1,
             "receipts" | "indexes" => 1_000,
-            "ranges" | "keys" => 256,
+            "reads" | "keys" => 256,
             "conditions" => 15,
             "tags" | "headers" => 32,
             _ => 1,
@@ -199,8 +204,8 @@ impl Builder<'_> {
             }
             ("key", _) => format!("header-{item}"),
             ("order_by" | "category" | "prefix" | "time_zone", _) => String::new(),
-            ("resume_token", _) => format!("{:x}.0.0", self.has.last_index),
-            ("table", _) => "t".to_owned(),
+            ("position", _) => self.has.position.clone(),
+            ("table" | "categories", _) => "t".to_owned(),
             ("keys", _) => format!("{item:-<253}"),
             ("holder" | "worker", _) => format!("{:-<64}", self.number),
             ("cron", Shape::Maximal) => "* * * * * *".to_owned(),
@@ -230,10 +235,8 @@ impl Builder<'_> {
             }
             ("index" | "indexes" | "after" | "from" | "until", _) => self.has.last_index + item,
             ("tombstone", _) if self.deletes() => 1 + self.number / VARIANTS % 2,
-            ("state" | "notices", _) if self.path.contains(".Log/") => {
-                u64::from(matches!(self.variant, 3 | 4))
-            }
-            ("raw" | "keep_leases" | "skip_expired", _) => u64::from(self.variant == 5),
+            ("mode", _) => [0, 2, 2, 3, 1, 4, 0, 0][self.variant as usize],
+            ("keep_leases" | "skip_expired", _) => u64::from(self.variant == 5),
             ("retained_only", _) => u64::from(self.variant == 6),
             ("session", _) => self.has.session,
             ("token", _) => self.has.token,

@@ -106,7 +106,7 @@ fn to_failure(status: Status) -> Box<Failure> {
 }
 
 fn of_type(name: &str) -> Option<Query> {
-    Some(Query { items: vec![QueryItem { types: vec![name.to_owned()], tags: Vec::new() }] })
+    Some(Query { items: vec![QueryItem { types: vec![name.to_owned()], ..Default::default() }] })
 }
 
 fn append_of(r#type: &str, bytes: usize) -> AppendRequest {

@@ -128,7 +128,8 @@ async fn job_policies_reach_no_further_than_the_grant() {
             UpdateQueueRequest { name: shop.own(name), config, ..Default::default() },
         )
     };
-    let query = Some(Query { items: vec![QueryItem { types: Vec::new(), tags: vec!["audit:*".into()] }] });
+    let query =
+        Some(Query { items: vec![QueryItem { categories: vec!["audit".into()], ..Default::default() }] });
     let config = Some(QueueConfig { query, ..Default::default() });
     local
         .call::<()>(

@@ -66,7 +66,8 @@ fn secret_in(stream: &str) -> AppendRequest {
 
 /// The victim's entries, locks, schedules and consumers.
 async fn describe_victim(good: &Tenant) -> String {
-    let query = Some(Query { items: vec![QueryItem { types: Vec::new(), tags: vec!["good:*".into()] }] });
+    let query =
+        Some(Query { items: vec![QueryItem { categories: vec!["good".into()], ..Default::default() }] });
     let read: ReadResponse =
         good.call("Log/Read", ReadRequest { from: 1, query, ..Default::default() }).await.unwrap();
     let locks: ListLocksResponse = good.call("Locks/ListLocks", ()).await.unwrap();
@@ -127,13 +128,15 @@ async fn no_id_reaches_another_stream() {
     let socket = format!("--socket={}", lab.members()[0].socket.display());
     for id in ["*", "**", "a*", "ada:*", "%2A", "?da"] {
         let stream = format!("chat:{id}");
-        let ranges = vec![ReadRange { from: 1, limit: 0, stream: stream.clone(), state: false }];
+        let read = ReadRequest { stream: Some(stream.clone()), ..Default::default() };
+        let as_query = ReadRequest { query: Some(Query::of_stream(&stream)), ..Default::default() };
         let get = GetRowsRequest { table: "chat".into(), keys: vec![id.into()], consistency: None };
         let tombstone =
             NewEntry { tags: vec![stream.clone()], tombstone: Tombstone::Erase.into(), ..Default::default() };
         for (rpc, request) in [
-            ("Log/ReadBatch", ReadBatchRequest { ranges, consistency: None }.encode_to_vec()),
-            ("Tables/Get", get.encode_to_vec()),
+            ("Log/Read", read.encode_to_vec()),
+            ("Log/Read", as_query.encode_to_vec()),
+            ("Tables/GetRows", get.encode_to_vec()),
             ("Log/Append", AppendRequest { entries: vec![tombstone], ..Default::default() }.encode_to_vec()),
         ] {
             let outcome = app.send_raw(&format!("/synod.v1.{rpc}"), vec![request.into()]).await;

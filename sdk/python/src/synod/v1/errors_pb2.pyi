@@ -144,7 +144,7 @@ OUTCOME_NOT_APPENDED: Outcome
 OUTCOME_UNKNOWN: Outcome
 
 class Failure(_message.Message):
-    __slots__ = ("code", "message", "tail", "first_index", "expected_sequence", "checkpoint", "reason", "outcome", "retry_after", "state", "next", "fencing_epoch", "conflict", "resource")
+    __slots__ = ("code", "message", "tail", "first_index", "expected_sequence", "checkpoint", "reason", "outcome", "retry_after", "state", "next", "fencing_epoch", "conflict", "resource", "can_reload")
     CODE_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     TAIL_FIELD_NUMBER: _ClassVar[int]
@@ -159,6 +159,7 @@ class Failure(_message.Message):
     FENCING_EPOCH_FIELD_NUMBER: _ClassVar[int]
     CONFLICT_FIELD_NUMBER: _ClassVar[int]
     RESOURCE_FIELD_NUMBER: _ClassVar[int]
+    CAN_RELOAD_FIELD_NUMBER: _ClassVar[int]
     code: int
     message: str
     tail: int
@@ -173,4 +174,5 @@ class Failure(_message.Message):
     fencing_epoch: int
     conflict: int
     resource: Resource
-    def __init__(self, code: _Optional[int] = ..., message: _Optional[str] = ..., tail: _Optional[int] = ..., first_index: _Optional[int] = ..., expected_sequence: _Optional[int] = ..., checkpoint: _Optional[int] = ..., reason: _Optional[_Union[Reason, str]] = ..., outcome: _Optional[_Union[Outcome, str]] = ..., retry_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., state: _Optional[_Union[_cluster_pb2.MemberState, str]] = ..., next: _Optional[int] = ..., fencing_epoch: _Optional[int] = ..., conflict: _Optional[int] = ..., resource: _Optional[_Union[Resource, str]] = ...) -> None: ...
+    can_reload: bool
+    def __init__(self, code: _Optional[int] = ..., message: _Optional[str] = ..., tail: _Optional[int] = ..., first_index: _Optional[int] = ..., expected_sequence: _Optional[int] = ..., checkpoint: _Optional[int] = ..., reason: _Optional[_Union[Reason, str]] = ..., outcome: _Optional[_Union[Outcome, str]] = ..., retry_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., state: _Optional[_Union[_cluster_pb2.MemberState, str]] = ..., next: _Optional[int] = ..., fencing_epoch: _Optional[int] = ..., conflict: _Optional[int] = ..., resource: _Optional[_Union[Resource, str]] = ..., can_reload: bool = ...) -> None: ...

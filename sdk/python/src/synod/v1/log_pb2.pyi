@@ -19,18 +19,22 @@ class Tombstone(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     TOMBSTONE_ERASE: _ClassVar[Tombstone]
     TOMBSTONE_IDLE: _ClassVar[Tombstone]
 
-class Reset(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+class ReadMode(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
-    RESET_UNSPECIFIED: _ClassVar[Reset]
-    RESET_CHANGED: _ClassVar[Reset]
-    RESET_EXPIRED: _ClassVar[Reset]
+    READ_MODE_UNSPECIFIED: _ClassVar[ReadMode]
+    READ_MODE_STATE: _ClassVar[ReadMode]
+    READ_MODE_EVENTS: _ClassVar[ReadMode]
+    READ_MODE_CHANGES: _ClassVar[ReadMode]
+    READ_MODE_RAW: _ClassVar[ReadMode]
 TOMBSTONE_UNSPECIFIED: Tombstone
 TOMBSTONE_DELETE: Tombstone
 TOMBSTONE_ERASE: Tombstone
 TOMBSTONE_IDLE: Tombstone
-RESET_UNSPECIFIED: Reset
-RESET_CHANGED: Reset
-RESET_EXPIRED: Reset
+READ_MODE_UNSPECIFIED: ReadMode
+READ_MODE_STATE: ReadMode
+READ_MODE_EVENTS: ReadMode
+READ_MODE_CHANGES: ReadMode
+READ_MODE_RAW: ReadMode
 
 class Consistency(_message.Message):
     __slots__ = ("linearizable", "sequential", "stale_bounded")
@@ -61,30 +65,26 @@ class StaleBounded(_message.Message):
     def __init__(self, max: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., at_least: _Optional[int] = ...) -> None: ...
 
 class AppendRequest(_message.Message):
-    __slots__ = ("entries", "condition", "conditions", "ack", "cancel", "fence", "lock", "table", "state_token", "session", "key")
+    __slots__ = ("entries", "conditions", "ack", "cancel", "fence", "lock", "table", "session", "key")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
-    CONDITION_FIELD_NUMBER: _ClassVar[int]
     CONDITIONS_FIELD_NUMBER: _ClassVar[int]
     ACK_FIELD_NUMBER: _ClassVar[int]
     CANCEL_FIELD_NUMBER: _ClassVar[int]
     FENCE_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
     TABLE_FIELD_NUMBER: _ClassVar[int]
-    STATE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     entries: _containers.RepeatedCompositeFieldContainer[NewEntry]
-    condition: Condition
     conditions: _containers.RepeatedCompositeFieldContainer[Condition]
     ack: Acknowledgement
     cancel: Cancellation
     fence: int
     lock: LockToken
     table: str
-    state_token: int
     session: SessionCall
     key: IdempotencyKey
-    def __init__(self, entries: _Optional[_Iterable[_Union[NewEntry, _Mapping]]] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., conditions: _Optional[_Iterable[_Union[Condition, _Mapping]]] = ..., ack: _Optional[_Union[Acknowledgement, _Mapping]] = ..., cancel: _Optional[_Union[Cancellation, _Mapping]] = ..., fence: _Optional[int] = ..., lock: _Optional[_Union[LockToken, _Mapping]] = ..., table: _Optional[str] = ..., state_token: _Optional[int] = ..., session: _Optional[_Union[SessionCall, _Mapping]] = ..., key: _Optional[_Union[IdempotencyKey, _Mapping]] = ...) -> None: ...
+    def __init__(self, entries: _Optional[_Iterable[_Union[NewEntry, _Mapping]]] = ..., conditions: _Optional[_Iterable[_Union[Condition, _Mapping]]] = ..., ack: _Optional[_Union[Acknowledgement, _Mapping]] = ..., cancel: _Optional[_Union[Cancellation, _Mapping]] = ..., fence: _Optional[int] = ..., lock: _Optional[_Union[LockToken, _Mapping]] = ..., table: _Optional[str] = ..., session: _Optional[_Union[SessionCall, _Mapping]] = ..., key: _Optional[_Union[IdempotencyKey, _Mapping]] = ...) -> None: ...
 
 class NewEntry(_message.Message):
     __slots__ = ("payload", "headers", "type", "tags", "tombstone", "delay", "due_time")
@@ -118,24 +118,30 @@ class Query(_message.Message):
     def __init__(self, items: _Optional[_Iterable[_Union[QueryItem, _Mapping]]] = ...) -> None: ...
 
 class QueryItem(_message.Message):
-    __slots__ = ("types", "tags")
+    __slots__ = ("types", "tags", "categories")
     TYPES_FIELD_NUMBER: _ClassVar[int]
     TAGS_FIELD_NUMBER: _ClassVar[int]
+    CATEGORIES_FIELD_NUMBER: _ClassVar[int]
     types: _containers.RepeatedScalarFieldContainer[str]
     tags: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, types: _Optional[_Iterable[str]] = ..., tags: _Optional[_Iterable[str]] = ...) -> None: ...
+    categories: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, types: _Optional[_Iterable[str]] = ..., tags: _Optional[_Iterable[str]] = ..., categories: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Condition(_message.Message):
-    __slots__ = ("fail_if", "after", "retained_only", "exact")
+    __slots__ = ("stream", "version", "fail_if", "position", "after", "retained_only")
+    STREAM_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
     FAIL_IF_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     RETAINED_ONLY_FIELD_NUMBER: _ClassVar[int]
-    EXACT_FIELD_NUMBER: _ClassVar[int]
+    stream: str
+    version: int
     fail_if: Query
+    position: str
     after: int
     retained_only: bool
-    exact: bool
-    def __init__(self, fail_if: _Optional[_Union[Query, _Mapping]] = ..., after: _Optional[int] = ..., retained_only: bool = ..., exact: bool = ...) -> None: ...
+    def __init__(self, stream: _Optional[str] = ..., version: _Optional[int] = ..., fail_if: _Optional[_Union[Query, _Mapping]] = ..., position: _Optional[str] = ..., after: _Optional[int] = ..., retained_only: bool = ...) -> None: ...
 
 class Acknowledgement(_message.Message):
     __slots__ = ("queue", "receipts", "keep_leases")
@@ -228,34 +234,24 @@ class CloseSessionResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class AppendStreamRequest(_message.Message):
-    __slots__ = ("request_id", "append", "timeout_ms", "group")
+    __slots__ = ("request_id", "timeout_ms", "appends")
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
-    APPEND_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
-    GROUP_FIELD_NUMBER: _ClassVar[int]
+    APPENDS_FIELD_NUMBER: _ClassVar[int]
     request_id: int
-    append: AppendRequest
     timeout_ms: int
-    group: _containers.RepeatedCompositeFieldContainer[AppendRequest]
-    def __init__(self, request_id: _Optional[int] = ..., append: _Optional[_Union[AppendRequest, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., group: _Optional[_Iterable[_Union[AppendRequest, _Mapping]]] = ...) -> None: ...
+    appends: _containers.RepeatedCompositeFieldContainer[AppendRequest]
+    def __init__(self, request_id: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., appends: _Optional[_Iterable[_Union[AppendRequest, _Mapping]]] = ...) -> None: ...
 
 class AppendStreamResponse(_message.Message):
-    __slots__ = ("request_id", "appended", "failure", "group")
+    __slots__ = ("request_id", "failure", "outcomes")
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
-    APPENDED_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
-    GROUP_FIELD_NUMBER: _ClassVar[int]
-    request_id: int
-    appended: AppendResponse
-    failure: _errors_pb2.Failure
-    group: GroupOutcomes
-    def __init__(self, request_id: _Optional[int] = ..., appended: _Optional[_Union[AppendResponse, _Mapping]] = ..., failure: _Optional[_Union[_errors_pb2.Failure, _Mapping]] = ..., group: _Optional[_Union[GroupOutcomes, _Mapping]] = ...) -> None: ...
-
-class GroupOutcomes(_message.Message):
-    __slots__ = ("outcomes",)
     OUTCOMES_FIELD_NUMBER: _ClassVar[int]
+    request_id: int
+    failure: _errors_pb2.Failure
     outcomes: _containers.RepeatedCompositeFieldContainer[AppendOutcome]
-    def __init__(self, outcomes: _Optional[_Iterable[_Union[AppendOutcome, _Mapping]]] = ...) -> None: ...
+    def __init__(self, request_id: _Optional[int] = ..., failure: _Optional[_Union[_errors_pb2.Failure, _Mapping]] = ..., outcomes: _Optional[_Iterable[_Union[AppendOutcome, _Mapping]]] = ...) -> None: ...
 
 class AppendOutcome(_message.Message):
     __slots__ = ("appended", "failure", "stored")
@@ -303,48 +299,35 @@ class Entry(_message.Message):
     def __init__(self, index: _Optional[int] = ..., payload: _Optional[bytes] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., headers: _Optional[_Mapping[str, str]] = ..., type: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ..., grant: _Optional[str] = ..., tombstone: _Optional[_Union[Tombstone, str]] = ..., redacted: bool = ..., due_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., system: bool = ..., redaction_marker: bool = ...) -> None: ...
 
 class ReadRequest(_message.Message):
-    __slots__ = ("limit", "consistency", "max_bytes", "reverse", "query", "retained_only", "raw", "state", "seen", "resume_token")
-    FROM_FIELD_NUMBER: _ClassVar[int]
-    LIMIT_FIELD_NUMBER: _ClassVar[int]
-    CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
-    MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
-    REVERSE_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("stream", "query", "mode", "position", "reverse", "limit", "max_bytes", "consistency", "retained_only")
+    STREAM_FIELD_NUMBER: _ClassVar[int]
     QUERY_FIELD_NUMBER: _ClassVar[int]
+    MODE_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    FROM_FIELD_NUMBER: _ClassVar[int]
+    REVERSE_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
+    CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     RETAINED_ONLY_FIELD_NUMBER: _ClassVar[int]
-    RAW_FIELD_NUMBER: _ClassVar[int]
-    STATE_FIELD_NUMBER: _ClassVar[int]
-    SEEN_FIELD_NUMBER: _ClassVar[int]
-    RESUME_TOKEN_FIELD_NUMBER: _ClassVar[int]
-    limit: int
-    consistency: Consistency
-    max_bytes: int
-    reverse: bool
+    stream: str
     query: Query
+    mode: ReadMode
+    position: str
+    reverse: bool
+    limit: int
+    max_bytes: int
+    consistency: Consistency
     retained_only: bool
-    raw: bool
-    state: bool
-    seen: int
-    resume_token: str
-    def __init__(self, limit: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ..., max_bytes: _Optional[int] = ..., reverse: bool = ..., query: _Optional[_Union[Query, _Mapping]] = ..., retained_only: bool = ..., raw: bool = ..., state: bool = ..., seen: _Optional[int] = ..., resume_token: _Optional[str] = ..., **kwargs) -> None: ...
+    def __init__(self, stream: _Optional[str] = ..., query: _Optional[_Union[Query, _Mapping]] = ..., mode: _Optional[_Union[ReadMode, str]] = ..., position: _Optional[str] = ..., reverse: bool = ..., limit: _Optional[int] = ..., max_bytes: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ..., retained_only: bool = ..., **kwargs) -> None: ...
 
 class ReadBatchRequest(_message.Message):
-    __slots__ = ("ranges", "consistency")
-    RANGES_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("reads", "consistency")
+    READS_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
-    ranges: _containers.RepeatedCompositeFieldContainer[ReadRange]
+    reads: _containers.RepeatedCompositeFieldContainer[ReadRequest]
     consistency: Consistency
-    def __init__(self, ranges: _Optional[_Iterable[_Union[ReadRange, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ...) -> None: ...
-
-class ReadRange(_message.Message):
-    __slots__ = ("limit", "stream", "state")
-    FROM_FIELD_NUMBER: _ClassVar[int]
-    LIMIT_FIELD_NUMBER: _ClassVar[int]
-    STREAM_FIELD_NUMBER: _ClassVar[int]
-    STATE_FIELD_NUMBER: _ClassVar[int]
-    limit: int
-    stream: str
-    state: bool
-    def __init__(self, limit: _Optional[int] = ..., stream: _Optional[str] = ..., state: bool = ..., **kwargs) -> None: ...
+    def __init__(self, reads: _Optional[_Iterable[_Union[ReadRequest, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ...) -> None: ...
 
 class ReadBatchResponse(_message.Message):
     __slots__ = ("pages",)
@@ -353,38 +336,37 @@ class ReadBatchResponse(_message.Message):
     def __init__(self, pages: _Optional[_Iterable[_Union[ReadResponse, _Mapping]]] = ...) -> None: ...
 
 class ReadResponse(_message.Message):
-    __slots__ = ("entries", "next", "first_index", "last_index", "through", "resume_token", "reset", "state_token")
+    __slots__ = ("entries", "more", "position", "cacheable", "next", "first_index", "last_index", "through")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    MORE_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    CACHEABLE_FIELD_NUMBER: _ClassVar[int]
     NEXT_FIELD_NUMBER: _ClassVar[int]
     FIRST_INDEX_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
     THROUGH_FIELD_NUMBER: _ClassVar[int]
-    RESUME_TOKEN_FIELD_NUMBER: _ClassVar[int]
-    RESET_FIELD_NUMBER: _ClassVar[int]
-    STATE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     entries: _containers.RepeatedCompositeFieldContainer[Entry]
+    more: bool
+    position: str
+    cacheable: bool
     next: int
     first_index: int
     last_index: int
     through: int
-    resume_token: str
-    reset: Reset
-    state_token: int
-    def __init__(self, entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., next: _Optional[int] = ..., first_index: _Optional[int] = ..., last_index: _Optional[int] = ..., through: _Optional[int] = ..., resume_token: _Optional[str] = ..., reset: _Optional[_Union[Reset, str]] = ..., state_token: _Optional[int] = ...) -> None: ...
+    def __init__(self, entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., more: bool = ..., position: _Optional[str] = ..., cacheable: bool = ..., next: _Optional[int] = ..., first_index: _Optional[int] = ..., last_index: _Optional[int] = ..., through: _Optional[int] = ...) -> None: ...
 
 class SubscribeRequest(_message.Message):
-    __slots__ = ("first_retained", "now", "consumer", "time", "query", "retained_only", "raw", "seen", "resume_token", "notices", "require_leader", "until", "tail")
+    __slots__ = ("first_retained", "now", "consumer", "time", "position", "stream", "query", "mode", "retained_only", "require_leader", "until", "tail")
     FROM_FIELD_NUMBER: _ClassVar[int]
     FIRST_RETAINED_FIELD_NUMBER: _ClassVar[int]
     NOW_FIELD_NUMBER: _ClassVar[int]
     CONSUMER_FIELD_NUMBER: _ClassVar[int]
     TIME_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    STREAM_FIELD_NUMBER: _ClassVar[int]
     QUERY_FIELD_NUMBER: _ClassVar[int]
+    MODE_FIELD_NUMBER: _ClassVar[int]
     RETAINED_ONLY_FIELD_NUMBER: _ClassVar[int]
-    RAW_FIELD_NUMBER: _ClassVar[int]
-    SEEN_FIELD_NUMBER: _ClassVar[int]
-    RESUME_TOKEN_FIELD_NUMBER: _ClassVar[int]
-    NOTICES_FIELD_NUMBER: _ClassVar[int]
     REQUIRE_LEADER_FIELD_NUMBER: _ClassVar[int]
     UNTIL_FIELD_NUMBER: _ClassVar[int]
     TAIL_FIELD_NUMBER: _ClassVar[int]
@@ -392,16 +374,15 @@ class SubscribeRequest(_message.Message):
     now: Now
     consumer: str
     time: _timestamp_pb2.Timestamp
+    position: str
+    stream: str
     query: Query
+    mode: ReadMode
     retained_only: bool
-    raw: bool
-    seen: int
-    resume_token: str
-    notices: bool
     require_leader: bool
     until: int
     tail: AtTail
-    def __init__(self, first_retained: _Optional[_Union[FirstRetained, _Mapping]] = ..., now: _Optional[_Union[Now, _Mapping]] = ..., consumer: _Optional[str] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., query: _Optional[_Union[Query, _Mapping]] = ..., retained_only: bool = ..., raw: bool = ..., seen: _Optional[int] = ..., resume_token: _Optional[str] = ..., notices: bool = ..., require_leader: bool = ..., until: _Optional[int] = ..., tail: _Optional[_Union[AtTail, _Mapping]] = ..., **kwargs) -> None: ...
+    def __init__(self, first_retained: _Optional[_Union[FirstRetained, _Mapping]] = ..., now: _Optional[_Union[Now, _Mapping]] = ..., consumer: _Optional[str] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., position: _Optional[str] = ..., stream: _Optional[str] = ..., query: _Optional[_Union[Query, _Mapping]] = ..., mode: _Optional[_Union[ReadMode, str]] = ..., retained_only: bool = ..., require_leader: bool = ..., until: _Optional[int] = ..., tail: _Optional[_Union[AtTail, _Mapping]] = ..., **kwargs) -> None: ...
 
 class FirstRetained(_message.Message):
     __slots__ = ()
@@ -416,18 +397,18 @@ class AtTail(_message.Message):
     def __init__(self) -> None: ...
 
 class SubscribeResponse(_message.Message):
-    __slots__ = ("entries", "through", "resume_token", "caught_up", "heartbeat")
+    __slots__ = ("entries", "through", "position", "caught_up", "heartbeat")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     THROUGH_FIELD_NUMBER: _ClassVar[int]
-    RESUME_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
     CAUGHT_UP_FIELD_NUMBER: _ClassVar[int]
     HEARTBEAT_FIELD_NUMBER: _ClassVar[int]
     entries: _containers.RepeatedCompositeFieldContainer[Entry]
     through: int
-    resume_token: str
+    position: str
     caught_up: CaughtUp
     heartbeat: Heartbeat
-    def __init__(self, entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., through: _Optional[int] = ..., resume_token: _Optional[str] = ..., caught_up: _Optional[_Union[CaughtUp, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ...) -> None: ...
+    def __init__(self, entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., through: _Optional[int] = ..., position: _Optional[str] = ..., caught_up: _Optional[_Union[CaughtUp, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ...) -> None: ...
 
 class CaughtUp(_message.Message):
     __slots__ = ("last_index",)
@@ -448,12 +429,14 @@ class TailRequest(_message.Message):
     def __init__(self, consistency: _Optional[_Union[Consistency, _Mapping]] = ...) -> None: ...
 
 class TailResponse(_message.Message):
-    __slots__ = ("last_index", "first_index")
+    __slots__ = ("last_index", "first_index", "position")
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
     FIRST_INDEX_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
     last_index: int
     first_index: int
-    def __init__(self, last_index: _Optional[int] = ..., first_index: _Optional[int] = ...) -> None: ...
+    position: str
+    def __init__(self, last_index: _Optional[int] = ..., first_index: _Optional[int] = ..., position: _Optional[str] = ...) -> None: ...
 
 class ListStreamsRequest(_message.Message):
     __slots__ = ("category", "after", "limit", "consistency")

@@ -44,7 +44,8 @@ impl Log {
         let Some(session) = self.sessions.get_mut(&call.session) else {
             return Err(rejected(Reason::Forgotten.of(Resource::Session)));
         };
-        let same = |row: &AppendRequest| row.entries == request.entries && row.condition == request.condition;
+        let same =
+            |row: &AppendRequest| row.entries == request.entries && row.conditions == request.conditions;
         if let Some((row, outcome)) = session.rows.get(&call.sequence) {
             if !same(row) {
                 return Err(rejected(Reason::Conflict.of(Resource::Key)));
@@ -61,7 +62,7 @@ impl Log {
         session.acknowledged = session.acknowledged.max(call.acknowledged);
         session.rows.retain(|sequence, _| *sequence > call.acknowledged);
         let tail = self.entries.len() as u64;
-        let outcome = if request.condition.as_ref().is_some_and(|condition| condition.after > tail) {
+        let outcome = if request.conditions.iter().any(|condition| condition.after > tail) {
             let error = rejected(Reason::BeyondTail);
             Err(RequestError { tail: Some(tail), ..error })
         } else {
@@ -308,7 +309,7 @@ fn filler_replaces_timed_out_append() {
     job(&mut world, 1_000);
     world.send();
     let filler = &world.in_transit[1].request;
-    assert_eq!(filler.condition, Some(Condition::last_index_is(IMPOSSIBLE_INDEX)));
+    assert_eq!(filler.conditions, [Condition::last_index_is(IMPOSSIBLE_INDEX)]);
     assert_eq!(filler.entries, [synod_proto::v1::NewEntry::default()]);
     world.heal();
     let first = world.reported[0].response.as_mut().unwrap().try_recv().unwrap();

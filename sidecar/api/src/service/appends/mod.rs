@@ -1,12 +1,12 @@
 //! Appends, and the sessions and idempotency keys that deduplicate them.
 
+mod conditions;
 pub(crate) mod group;
 mod keys;
 
 use super::{RequestContext, Service, tables, trace_headers};
 use crate::convert;
 use std::time::Duration;
-use synod_log::limits;
 use synod_log::state_machine::Reply;
 use synod_log::value::{Identity, Operation, SessionOperation};
 use synod_member::failure::{self, Result, ensure_active};
@@ -39,17 +39,12 @@ impl Service {
     ) -> Result<PreparedAppend> {
         // First, so that the rate also limits the work for appends that are rejected.
         context.charge_request(RateClass::General).await?;
-        if request.conditions.len() > limits::CONDITIONS {
-            return Err(failure::invalid(format!(
-                "an append has at most {} `conditions`",
-                limits::CONDITIONS
-            )));
-        }
+        let state_token = conditions::resolve(&self.shared, &mut request.conditions)?;
         if let Some(remote) = &context.remote {
             remote.scope_append(&mut request)?;
         }
         ensure_active(&self.shared)?;
-        let is_conditional = request.condition.is_some() || !request.conditions.is_empty();
+        let is_conditional = !request.conditions.is_empty();
         if is_conditional && handle.final_hasher().is_none() {
             Box::pin(wait_for_hasher(handle, context.deadline)).await?;
         }
@@ -59,6 +54,9 @@ impl Service {
         let cancel = request.cancel.take();
         let mut operation =
             convert::append(request, handle.hasher(), || self.shared.cluster())?.with_grant(context.share());
+        if let Some(append) = operation.as_append_mut().filter(|_| state_token != 0) {
+            conditions::set_state_token(append, state_token)?;
+        }
         if let Some((cancel, append)) = cancel.zip(operation.as_append_mut()) {
             append.set_withdrawal(Box::pin(self.resolve_cancellation(context, cancel)).await?);
         }

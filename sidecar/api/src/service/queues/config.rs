@@ -80,10 +80,8 @@ pub(in crate::service) fn to_proto(config: QueueConfig) -> v1::QueueConfig {
     let timeout = Some(synod_proto::duration(config.attempt_timeout()));
     let policy =
         if config.blocks_on_dead_letter { v1::OnDeadLetter::Block } else { v1::OnDeadLetter::Continue };
-    let items =
-        config.query.items.into_iter().map(|item| v1::QueryItem { types: item.types, tags: item.tags });
     v1::QueueConfig {
-        query: Some(v1::Query { items: items.collect() }),
+        query: Some(convert::query_to_proto(config.query)),
         lease: Some(synod_proto::duration(config.lease)),
         max_attempts: config.max_attempts,
         backoff: Some(synod_proto::duration(config.backoff)),

@@ -4,14 +4,15 @@
 use super::loads::{self, CacheReader, Lookup};
 use super::pages::{self, ITEM_OVERHEAD, MAX_PAGE, PAGE, PagePermit, clamp, memory_size};
 use super::selection::{Mode, Selection};
+use crate::convert;
 use crate::service::scope::Remote;
-use synod_log::Index;
 use synod_log::history::Range;
 use synod_log::reads::StateFilter;
+use synod_log::{ClusterId, Index};
 use synod_member::failure::Result;
 use synod_member::replica::driver::{Handle, PageSize};
 use synod_member::replica::log_view::{Page, ReadView, Scan};
-use synod_proto::v1::{Query, QueryItem, ReadRange, ReadResponse};
+use synod_proto::v1::{Query, ReadMode, ReadRequest, ReadResponse};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -21,9 +22,51 @@ const MAX_DISK_READS: usize = 16;
 /// Permits for batches that keep cached pages while they read the log for the others.
 static WAITING_BATCHES: Semaphore = Semaphore::const_new(16);
 
+/// A read of the kind that a batch serves.
+struct ReadRange {
+    /// `None` for the whole log.
+    stream: Option<String>,
+    from: u64,
+    limit: u64,
+    is_state: bool,
+}
+
+impl ReadRange {
+    fn of(read: ReadRequest) -> Option<ReadRange> {
+        let ReadRequest {
+            stream,
+            query: None,
+            mode,
+            position,
+            from,
+            reverse: false,
+            limit,
+            max_bytes: 0,
+            consistency: None,
+            retained_only: false,
+        } = read
+        else {
+            return None;
+        };
+        let is_state = match ReadMode::try_from(mode).ok()? {
+            ReadMode::Unspecified => stream.is_some(),
+            ReadMode::State if stream.is_some() => true,
+            ReadMode::Events => false,
+            _ => return None,
+        };
+        let continues_a_copy = !position.is_empty() || is_state && from > 1;
+        let is_reserved = stream.as_ref().is_some_and(|stream| convert::check_stream(stream).is_err());
+        (!continues_a_copy && !is_reserved).then(|| ReadRange { stream, from: from.max(1), limit, is_state })
+    }
+}
+
+fn unserved_page() -> ReadResponse {
+    ReadResponse { more: true, ..ReadResponse::default() }
+}
+
 /// A range that is valid and permitted.
 struct Request {
-    position: usize,
+    number: usize,
     selection: Selection,
     scan: Scan,
     is_state: bool,
@@ -32,7 +75,7 @@ struct Request {
 
 /// A range that the stream cache has not served.
 struct Miss {
-    position: usize,
+    number: usize,
     range: ReadRange,
     fills_cache: bool,
 }
@@ -57,6 +100,7 @@ pub(crate) struct Batch {
     pub(crate) permit: Option<PagePermit>,
     view: ReadView,
     last: Index,
+    log: ClusterId,
 }
 
 impl Batch {
@@ -64,13 +108,14 @@ impl Batch {
     pub(crate) async fn read(
         handle: &Handle,
         remote: Option<&Remote>,
-        ranges: Vec<ReadRange>,
+        log: ClusterId,
+        reads: Vec<ReadRequest>,
         deadline: Instant,
     ) -> Result<Batch> {
         let permit = pages::acquire_permit().await;
         // A batch with misses holds its hits while it waits, without a page permit. This bounds the memory of all such hits.
         let waiting = WAITING_BATCHES.try_acquire();
-        let (mut batch, misses) = Batch::read_cached(handle, remote, ranges, waiting.is_ok());
+        let (mut batch, misses) = Batch::read_cached(handle, remote, log, reads, waiting.is_ok());
         if misses.is_empty() {
             return Ok(Batch { permit, ..batch });
         }
@@ -90,17 +135,24 @@ impl Batch {
     fn read_cached(
         handle: &Handle,
         remote: Option<&Remote>,
-        ranges: Vec<ReadRange>,
+        log: ClusterId,
+        reads: Vec<ReadRequest>,
         may_wait: bool,
     ) -> (Batch, Vec<Miss>) {
-        let mut pages = vec![ReadResponse::default(); ranges.len()];
+        let ranges = Vec::from_iter(reads.into_iter().map(ReadRange::of));
+        let mut pages = vec![unserved_page(); ranges.len()];
         let (mut hit_bytes, mut is_reserved) = (0, vec![false; ranges.len()]);
         let mut cache = CacheReader::new(handle);
-        for (position, range) in ranges.iter().enumerate() {
-            if range.state && hit_bytes < MAX_PAGE.bytes {
-                match cache.load(remote, &range.stream, Index(range.from), page_size(range.limit)) {
-                    Lookup::Hit(page, bytes) => (pages[position], hit_bytes) = (page, hit_bytes + bytes),
-                    Lookup::Reserved => is_reserved[position] = true,
+        for (number, range) in ranges.iter().enumerate() {
+            if let Some(ReadRange { stream: Some(stream), is_state: true, limit, .. }) = range
+                && hit_bytes < MAX_PAGE.bytes
+            {
+                match cache.load(remote, stream, page_size(*limit)) {
+                    Lookup::Hit(page) => {
+                        hit_bytes += page.memory_size();
+                        pages[number] = page.into_response(log);
+                    }
+                    Lookup::Reserved => is_reserved[number] = true,
                     Lookup::Miss => {}
                 }
             }
@@ -108,15 +160,20 @@ impl Batch {
         let (view, last) = cache.finish();
         let is_full = hit_bytes >= MAX_PAGE.bytes;
         if !may_wait && !is_full && pages.iter().any(|page| page.next == 0) {
-            pages.fill(ReadResponse::default());
+            pages.fill(unserved_page());
             hit_bytes = 0;
         }
         let unserved =
-            ranges.into_iter().enumerate().filter(|(position, _)| !is_full && pages[*position].next == 0);
+            ranges.into_iter().enumerate().filter(|(number, _)| !is_full && pages[*number].next == 0);
         let misses = unserved
-            .map(|(position, range)| Miss { position, range, fills_cache: is_reserved[position] })
+            .filter_map(|(number, range)| {
+                Some(Miss { number, range: range?, fills_cache: is_reserved[number] })
+            })
             .collect();
-        (Batch { bytes: hit_bytes + pages.len() * ITEM_OVERHEAD, pages, permit: None, view, last }, misses)
+        (
+            Batch { bytes: hit_bytes + pages.len() * ITEM_OVERHEAD, pages, permit: None, view, last, log },
+            misses,
+        )
     }
 
     async fn read_log(&mut self, remote: Option<&Remote>, misses: Vec<Miss>, deadline: Instant) {
@@ -149,19 +206,15 @@ impl Batch {
     fn validate(
         &self,
         remote: Option<&Remote>,
-        Miss { position, range, fills_cache }: Miss,
+        Miss { number, range, fills_cache }: Miss,
     ) -> Option<Request> {
-        let ReadRange { from, limit, stream, state: is_state } = range;
-        if is_state && stream.is_empty() {
-            return None;
-        }
-        let query = (!stream.is_empty())
-            .then(|| Query { items: vec![QueryItem { types: Vec::new(), tags: vec![stream] }] });
+        let ReadRange { from, limit, stream, is_state } = range;
+        let query = stream.map(Query::of_stream).unwrap_or_default();
         let selection = Selection::requested(remote, query, Mode::Default).ok()?;
         selection.check_start(&self.view, Index(from)).ok()?;
         let scan =
             Scan::forward(Range { after: Index(from).previous(), through: self.last }, page_size(limit));
-        Some(Request { position, selection, scan, is_state, fills_cache })
+        Some(Request { number, selection, scan, is_state, fills_cache })
     }
 
     /// Serves ranges without a query, until the response is full. Any number may come from the cache, but only a few from the disk.
@@ -200,7 +253,7 @@ impl Batch {
 
     fn serve(
         &mut self,
-        Request { position, selection, fills_cache, .. }: &Request,
+        Request { number, selection, fills_cache, .. }: &Request,
         page: Page,
         state: Option<&StateFilter>,
     ) {
@@ -213,17 +266,18 @@ impl Batch {
         let state_token = stream.map_or(0, |tag| loads::state_token(&self.view, tag, &selected, self.last));
         let entries = selection.messages(selected);
         self.bytes += entries.iter().map(memory_size).sum::<usize>();
-        let resume_token = (page.through < self.last)
-            .then(|| selection.resume_token(&self.view, state, page.through, self.last));
-        self.pages[*position] = ReadResponse {
+        let more = page.through < self.last;
+        let end =
+            selection.position(&self.view, state, page.through, more.then_some(page.through), self.last);
+        self.pages[*number] = ReadResponse {
             entries,
             next: page.through.next().0,
             first_index: first.0,
-            state_token,
             last_index: self.last.0,
             through: page.through.min(self.last).0,
-            resume_token: resume_token.unwrap_or_default(),
-            ..ReadResponse::default()
+            more,
+            cacheable: state_token != 0,
+            position: end.with_state_token(state_token).to_text(self.log),
         };
     }
 }

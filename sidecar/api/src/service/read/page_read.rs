@@ -3,16 +3,20 @@
 use super::consistency::wait_for_follow_up;
 use super::loads::{self, CacheReader, Lookup};
 use super::pages::{MAX_PAGE, PAGE, PagePermit, acquire_permit, clamp};
-use super::selection::{Mode, Selection, parse_token};
+use super::selection::{Mode, Selection, parse_mode};
+use crate::position::Position;
 use crate::service::scope::Remote;
+use crate::{convert, log_id};
 use synod_files::index::Direction;
+use synod_log::ClusterId;
 use synod_log::Index;
 use synod_log::history::Range;
 use synod_log::reads::{ReaderCopy, Reset, ResumeToken, StateFilter};
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::{Handle, PageSize};
 use synod_member::replica::log_view::{ReadError, ReadView, Scan, with_view};
-use synod_proto::v1::{self, ReadRequest, ReadResponse};
+use synod_member::replica::shared::Shared;
+use synod_proto::v1::{Failure, ReadMode, ReadRequest, ReadResponse, Reason};
 use tokio::time::Instant;
 
 /// A request that is valid and permitted.
@@ -22,6 +26,9 @@ pub(crate) struct PageRead {
     bounds: PageSize,
     direction: Direction,
     is_state: bool,
+    log: ClusterId,
+    /// The position in the request.
+    position: Option<Position>,
     /// What the client has already.
     copy: Option<ReaderCopy>,
     /// The newest erasure that the copy may have missed; 0 if there is none.
@@ -39,43 +46,73 @@ fn seen_by(copy: ReaderCopy) -> Index {
     }
 }
 
+/// A reset is an error, so that a client that does not expect one cannot take it for the end of the stream.
+fn out_of_date(reset: Reset) -> Box<Failure> {
+    let message = match reset {
+        Reset::Changed => {
+            "entries that the reader has may have been deleted or redacted since: discard them, and read from the beginning"
+        }
+        Reset::Expired => {
+            "the stream, or entries that the reader lacks, may have expired: read from the beginning for the state of what remains"
+        }
+    };
+    Failure { can_reload: Some(reset == Reset::Changed), ..failure::rejected(Reason::Compacted, message) }
+        .into()
+}
+
 impl PageRead {
-    pub(crate) fn new(remote: Option<&Remote>, request: ReadRequest, deadline: Instant) -> Result<PageRead> {
+    pub(crate) fn new(
+        shared: &Shared,
+        remote: Option<&Remote>,
+        request: ReadRequest,
+        deadline: Instant,
+    ) -> Result<PageRead> {
         let ReadRequest {
+            stream,
+            query,
+            mode,
+            position,
             from,
+            reverse,
             limit,
             max_bytes,
-            reverse,
-            query,
             retained_only,
-            raw,
-            state,
-            seen,
-            resume_token,
-            ..
+            consistency: _,
         } = request;
-        let selection = Selection::requested(remote, query, Mode::new(retained_only, raw)?)?;
-        if state && (raw || !selection.is_filtered()) {
-            return Err(failure::invalid(
-                "`state` needs a query with at least one item, and cannot be `raw`",
-            ));
-        }
-        if reverse && seen.is_some() {
-            return Err(failure::invalid(
-                "`seen` continues a copy forwards: it cannot be combined with `reverse`",
-            ));
-        }
-        let snapshot = seen.map(|seen| ReaderCopy::Snapshot(Index(seen)));
+        let query = convert::stream_or_query(stream, query)?;
+        // Before the grant narrows the query: that must not change the mode.
+        let has_state = !query.items.is_empty();
+        let mode = match parse_mode(mode)? {
+            ReadMode::Unspecified if has_state => ReadMode::State,
+            ReadMode::Changes => return Err(failure::invalid("the mode CHANGES is only for subscriptions")),
+            mode => mode,
+        };
+        let selection = Selection::requested(remote, query, Mode::new(mode, retained_only)?)?;
+        let position = Position::parse(shared, &position)?;
+        // Whoever reads a state from an index on has the earlier part, and must learn if that is out of date.
+        let current = Index(if reverse { 0 } else { from.saturating_sub(1) });
+        let copy = match position {
+            Some(position) => Some(position.copy(reverse, current)),
+            None if mode == ReadMode::State && current > Index(0) => Some(ReaderCopy::Snapshot(current)),
+            None => None,
+        };
+        let from = match (from, position) {
+            (0, Some(position)) => position.start(reverse)?,
+            (0, None) if !reverse => Index(1),
+            (from, _) => Index(from),
+        };
         Ok(PageRead {
             selection,
-            from: Index(from),
+            from,
+            position,
+            copy,
+            log: log_id::current(shared)?,
             bounds: PageSize {
                 entries: clamp(limit, PAGE.entries, MAX_PAGE.entries),
                 bytes: clamp(u64::from(max_bytes), PAGE.bytes, MAX_PAGE.bytes),
             },
             direction: if reverse { Direction::Backward } else { Direction::Forward },
-            is_state: state,
-            copy: parse_token(&resume_token)?.map(ReaderCopy::Pages).or(snapshot),
+            is_state: mode == ReadMode::State && has_state,
             erasure: Index(0),
             fills_cache: false,
             deadline,
@@ -93,12 +130,12 @@ impl PageRead {
         remote: Option<&Remote>,
         handle: &Handle,
         mut read_point: Index,
-    ) -> Result<Response, ReadError> {
+    ) -> Result<Response> {
         if let Some(tag) = self.loaded_stream().filter(|_| self.copy.is_none()) {
             let permit = acquire_permit().await;
             let mut cache = CacheReader::new(handle);
-            match cache.load(remote, tag, self.from, self.bounds) {
-                Lookup::Hit(response, _) => return Ok((response, permit)),
+            match cache.load(remote, tag, self.bounds) {
+                Lookup::Hit(page) => return Ok((page.into_response(self.log), permit)),
                 Lookup::Reserved => self.fills_cache = true,
                 Lookup::Miss => {}
             }
@@ -114,18 +151,17 @@ impl PageRead {
                     read_point = read_point.max(wait_for_follow_up(handle, erasure, self.deadline).await);
                 }
             }
-            Some(ReaderCopy::Pages(token)) => self.selection.feed = Some(token),
-            Some(ReaderCopy::Snapshot(seen)) => {
-                self.selection.feed =
-                    Some(ResumeToken::of_feed(&handle.applied_history().read().history, seen));
+            Some(copy) => {
+                let position = self.position.unwrap_or(Position::new(seen_by(copy), seen_by(copy)));
+                self.selection.feed = Some(position.feed(&handle.applied_history().read().history));
             }
         }
-        with_view(handle, self.deadline, |view| self.attempt(view, read_point)).await
+        with_view(handle, self.deadline, |view| self.attempt(view, read_point)).await?.map_err(out_of_date)
     }
 
-    async fn attempt(&self, view: ReadView, read_point: Index) -> Result<Response, ReadError> {
+    async fn attempt(&self, view: ReadView, read_point: Index) -> Result<Result<Response, Reset>, ReadError> {
         if !self.is_state {
-            return self.page(&view.at(read_point), None, read_point).await;
+            return self.page(&view.at(read_point), None, read_point).await.map(Ok);
         }
         let last = view.state_index(read_point.max(view.history.removals.last_redaction_marker))?;
         let view = view.at(last);
@@ -136,16 +172,10 @@ impl PageRead {
             }
             _ => None,
         };
-        let reset = match reset {
-            None => return self.page(&view, Some(&filter), last).await,
-            Some(Reset::Changed) => v1::Reset::Changed,
-            Some(Reset::Expired) => v1::Reset::Expired,
-        };
-        let first_index = self.selection.first_in(&view).0;
-        Ok((
-            ReadResponse { reset: reset.into(), first_index, last_index: last.0, ..ReadResponse::default() },
-            None,
-        ))
+        match reset {
+            None => self.page(&view, Some(&filter), last).await.map(Ok),
+            Some(reset) => Ok(Err(reset)),
+        }
     }
 
     /// The index up to which the client has the matches. Expiry takes the oldest entries, which a backward read gets last, so that
@@ -202,21 +232,36 @@ impl PageRead {
             (if page.through <= oldest { Index(0) } else { page.through.previous() }, range.through)
         };
         let has_more = (Index(1)..=last).contains(&next);
-        let resume_token = has_more.then(|| selection.resume_token(view, state, self.cursor(through), last));
+        // A start beyond the end of the log stays ahead, so that the next read does not go back.
+        let reached = match self.position {
+            _ if is_forward => through.max(range.after),
+            // All pages of a backward read lead forwards from where the first began.
+            Some(earlier) if earlier.is_backward() => earlier.through(),
+            _ => through,
+        };
+        let mut position =
+            selection.position(view, state, reached, has_more.then(|| self.cursor(through)), last);
+        if !is_forward {
+            position = position.with_backward_next(next);
+        }
         let stream = self.loaded_stream().filter(|_| first == Index(1));
         if let Some(tag) = stream.filter(|_| self.fills_cache && !has_more) {
             loads::fill(view, tag, &page.entries, last);
         }
         let state_token = stream.map_or(0, |tag| loads::state_token(view, tag, &page.entries, last));
+        // The token speaks for the whole stream, so all earlier pages must have had it too.
+        if *from == Index(1) || self.position.is_some_and(|earlier| earlier.state_token == state_token) {
+            position = position.with_state_token(state_token);
+        }
         let response = ReadResponse {
             entries: selection.messages(page.entries),
             next: next.0,
             first_index: first.0,
             last_index: last.0,
             through: through.0,
-            resume_token: resume_token.unwrap_or_default(),
-            reset: v1::Reset::Unspecified.into(),
-            state_token,
+            more: has_more,
+            cacheable: position.state_token != 0,
+            position: position.to_text(self.log),
         };
         Ok((response, permit))
     }

@@ -5,48 +5,49 @@ use super::consistency;
 use super::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
 use super::page_read::PageRead;
 use super::pages::{Page, memory_size};
-use super::selection::{Mode, Selection};
+use super::selection::{Mode, Selection, new_feed, parse_mode};
 use super::subscription::{self, Format, Subscription};
 use crate::convert;
+use crate::log_id;
+use crate::position::Position;
 use crate::service::{RequestContext, ResponseStream, Service, trace_headers};
 use futures::TryStreamExt;
 use std::sync::Arc;
 use synod_log::Index;
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
+use synod_member::replica::log_view::ReadView;
 use synod_net::connections::ResponseMemory;
 use synod_net::spans;
 use synod_proto::codec;
 use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::{
-    Failure, ReadBatchRequest, ReadBatchResponse, ReadRequest, Reason, Resource, SubscribeRequest,
+    Failure, ReadBatchRequest, ReadBatchResponse, ReadMode, ReadRequest, Reason, SubscribeRequest,
     SubscribeResponse, TailRequest, TailResponse,
 };
 
-/// Largest number of ranges in one batch of reads.
-const MAX_RANGES: usize = 256;
+/// Largest number of reads in one batch.
+const MAX_READS: usize = 256;
 
 impl Service {
     pub(crate) async fn read_batch(
         &self,
         context: &RequestContext,
-        ReadBatchRequest { ranges, consistency }: ReadBatchRequest,
+        ReadBatchRequest { reads, consistency }: ReadBatchRequest,
     ) -> Result<Page<ReadBatchResponse>> {
         let read_permit = self.read_permit(context)?;
-        if !(1..=MAX_RANGES).contains(&ranges.len()) {
-            return Err(failure::invalid(format!(
-                "a batch has 1 to {MAX_RANGES} ranges, not {}",
-                ranges.len()
-            )));
+        if !(1..=MAX_READS).contains(&reads.len()) {
+            return Err(failure::invalid(format!("a batch has 1 to {MAX_READS} reads, not {}", reads.len())));
         }
-        if ranges.iter().any(|range| range.from == 0) {
-            return Err(index_zero());
-        }
-        // An error, and not an unserved page: the client would repeat that as a query, where the name is a wildcard.
-        ranges.iter().try_for_each(|range| convert::check_stream(&range.stream))?;
         let (handle, _) = consistency::data_read_point(&self.shared, consistency, context.deadline).await?;
-        let Batch { pages, bytes, permit, .. } =
-            Batch::read(&handle, context.remote.as_ref(), ranges, context.deadline).await?;
+        let Batch { pages, bytes, permit, .. } = Batch::read(
+            &handle,
+            context.remote.as_ref(),
+            log_id::current(&self.shared)?,
+            reads,
+            context.deadline,
+        )
+        .await?;
         let memory = ResponseMemory { bytes, read_permit: Some(Arc::new(read_permit)) };
         Ok(Page { response: ReadBatchResponse { pages }, memory, permit })
     }
@@ -61,18 +62,14 @@ impl Service {
 
     /// As [`Service::read`], with a response that only the gRPC codec can send.
     pub(crate) async fn read_encoded(&self, context: &RequestContext, request: ReadRequest) -> Result<Page> {
-        let (consistency, starts_at_zero) = (request.consistency, request.from == 0 && !request.reverse);
-        let read = PageRead::new(context.remote.as_ref(), request, context.deadline)?;
+        let consistency = request.consistency;
+        let read = PageRead::new(&self.shared, context.remote.as_ref(), request, context.deadline)?;
         let read_permit = self.read_permit(context)?;
-        if starts_at_zero {
-            return Err(index_zero());
-        }
         let (handle, last) =
             consistency::data_read_point(&self.shared, consistency, context.deadline).await?;
-        let (response, permit) =
-            Box::pin(read.run(context.remote.as_ref(), &handle, last)).await.map_err(|error| {
-                add_checkpoint_hint(error.into(), &handle, &context.default_checkpoint_name())
-            })?;
+        let (response, permit) = Box::pin(read.run(context.remote.as_ref(), &handle, last))
+            .await
+            .map_err(|error| add_checkpoint_hint(error, &handle, &context.default_checkpoint_name()))?;
         let bytes = response.entries.iter().map(memory_size).sum();
         Ok(Page {
             response,
@@ -121,9 +118,11 @@ impl Service {
         }
         let permit = self.subscriber_permit(context)?;
         let requires_leader = request.require_leader;
+        let (handle, name) = (self.shared.handle(), context.default_checkpoint_name());
         let subscription =
             Subscription::begin(self.shared.clone(), request, selection, format, permit, context.deadline)
-                .await?;
+                .await
+                .map_err(|failure| add_checkpoint_hint(failure, &handle, &name))?;
         let state = (Box::new(subscription), context.trace.clone());
         let messages = futures::stream::try_unfold(state, |(mut subscription, trace)| async move {
             let message = subscription.message().await?;
@@ -133,7 +132,6 @@ impl Service {
             Ok(message.map(|message| (message, (subscription, trace))))
         });
         let messages = with_flow_control(messages, SLOW_READER_TIMEOUT, subscription::slow_reader_failure);
-        let (handle, name) = (self.shared.handle(), context.default_checkpoint_name());
         let messages = messages.map_err(move |failure| add_checkpoint_hint(failure, &handle, &name));
         let messages = Box::pin(messages.map_ok(|message| message.response));
         Ok(if requires_leader { self.require_leader(messages) } else { messages })
@@ -143,7 +141,9 @@ impl Service {
         let _permit = self.read_permit(context)?;
         let (handle, last) =
             consistency::read_point(&self.shared, request.consistency, context.deadline).await?;
-        Ok(TailResponse { last_index: last.0, first_index: handle.first_index().0 })
+        let position = Position::of_feed(last, new_feed(&ReadView::new(&handle), last))
+            .to_text(log_id::current(&self.shared)?);
+        Ok(TailResponse { last_index: last.0, first_index: handle.first_index().0, position })
     }
 }
 
@@ -156,19 +156,15 @@ pub(crate) fn add_checkpoint_hint(mut failure: Box<Failure>, handle: &Handle, na
     failure
 }
 
-fn index_zero() -> Box<Failure> {
-    failure::rejected(
-        Reason::Invalid.of(Resource::Index),
-        "indexes begin at 1: read from 1 for the whole log",
-    )
-    .into()
-}
-
 fn subscribed(context: &RequestContext, request: &SubscribeRequest) -> Result<Selection> {
-    Selection::requested(
-        context.remote.as_ref(),
-        request.query.clone(),
-        Mode::new(request.retained_only, request.raw)?,
-    )
-    .map(|selection| selection.with_notices(request.notices))
+    let mode = parse_mode(request.mode)?;
+    if mode == ReadMode::State {
+        return Err(failure::invalid(
+            "the mode STATE is only for reads: read the state, and subscribe to CHANGES from its `position`",
+        ));
+    }
+    let query = convert::stream_or_query(request.stream.clone(), request.query.clone())?;
+    let selection =
+        Selection::requested(context.remote.as_ref(), query, Mode::new(mode, request.retained_only)?)?;
+    Ok(selection.with_notices(matches!(mode, ReadMode::Changes | ReadMode::Raw)))
 }

@@ -2,6 +2,7 @@
 
 use super::pages::{PAGE, PagePermit, acquire_permit};
 use crate::convert;
+use crate::position::Position;
 use crate::service::scope::Remote;
 use std::sync::{Arc, OnceLock};
 use synod_files::index::Direction;
@@ -29,14 +30,14 @@ pub(crate) enum Mode {
 }
 
 impl Mode {
-    pub(crate) fn new(retained_only: bool, raw: bool) -> Result<Mode> {
-        match (retained_only, raw) {
+    pub(crate) fn new(mode: v1::ReadMode, retained_only: bool) -> Result<Mode> {
+        match (retained_only, mode == v1::ReadMode::Raw) {
             (false, false) => Ok(Mode::Default),
             (true, false) => Ok(Mode::RetainedOnly),
             (false, true) => Ok(Mode::Raw),
-            (true, true) => {
-                Err(failure::invalid("a raw read never skips entries: set either `raw` or `retained_only`"))
-            }
+            (true, true) => Err(failure::invalid(
+                "a raw read never skips entries: choose another `mode`, or remove `retained_only`",
+            )),
         }
     }
 }
@@ -48,7 +49,7 @@ pub(crate) struct Selection {
     footprint: OnceLock<Footprint>,
     mode: Mode,
     /// Whether it also gets the entries of [`Query::matches_notice`], or if it is raw, those of [`Query::may_be_changed_by`].
-    has_notices: bool,
+    pub(super) has_notices: bool,
     /// What a feed has seen, if it must learn of later removals.
     pub(super) feed: Option<ResumeToken>,
     /// Set if it limits the categories that the reader may see.
@@ -76,12 +77,7 @@ impl Selection {
     }
 
     /// Validates and authorizes a request.
-    pub(crate) fn requested(
-        remote: Option<&Remote>,
-        query: Option<v1::Query>,
-        mode: Mode,
-    ) -> Result<Selection> {
-        let mut query = query.unwrap_or_default();
+    pub(crate) fn requested(remote: Option<&Remote>, mut query: v1::Query, mode: Mode) -> Result<Selection> {
         if let Some(remote) = remote {
             if mode == Mode::Raw {
                 remote.principal.require("raw read", Some(Permission::Raw))?;
@@ -197,19 +193,23 @@ impl Selection {
         self.feed_gap(view, from).map_or(Ok(()), |through| Err(ReadError::Missed { through }))
     }
 
-    /// The token for the page after `cursor`, of a read at `last`.
-    pub(super) fn resume_token(
+    /// The position after a page that ends at `through`, of a read at `last`. If more pages follow, `cursor` is the index up to which
+    /// the reader has the matches.
+    pub(super) fn position(
         &self,
         view: &ReadView,
         state: Option<&StateFilter>,
-        cursor: Index,
+        through: Index,
+        cursor: Option<Index>,
         last: Index,
-    ) -> String {
-        let token = match state {
-            Some(filter) => filter.resume_token(&self.query, cursor, last),
-            None => self.feed.unwrap_or_else(|| new_feed(view, last)),
-        };
-        token.encode()
+    ) -> Position {
+        match (state, cursor) {
+            (Some(filter), Some(cursor)) => {
+                Position::of_page(through, filter.resume_token(&self.query, cursor, last))
+            }
+            (Some(_), None) => Position::new(through, last),
+            (None, _) => Position::of_feed(through, self.feed.unwrap_or_else(|| new_feed(view, last))),
+        }
     }
 
     /// Returns the first page of a scan, and the permit for its memory. Backwards, it ends at [`Selection::first_in`].
@@ -299,8 +299,7 @@ pub(super) fn new_feed(view: &ReadView, last: Index) -> ResumeToken {
     ResumeToken::of_feed(&view.history, last.max(view.history.manifest.last_changed))
 }
 
-/// Parses the token in a request; `None` if it is empty.
-pub(super) fn parse_token(text: &str) -> Result<Option<ResumeToken>> {
-    let invalid = || failure::invalid("`resume_token` must be the one of an earlier response, unchanged");
-    (!text.is_empty()).then(|| ResumeToken::decode(text).ok_or_else(invalid)).transpose()
+/// The mode in a request. An unknown one is not taken for the default.
+pub(super) fn parse_mode(mode: i32) -> Result<v1::ReadMode> {
+    v1::ReadMode::try_from(mode).map_err(|_| failure::invalid("`mode` must be STATE, EVENTS, CHANGES or RAW"))
 }

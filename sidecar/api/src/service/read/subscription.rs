@@ -1,16 +1,18 @@
 //! Subscriptions: entries from a position on, then new ones as they are applied.
 
 use super::pages::{self, PAGE, PagePermit};
-use super::selection::{Selection, new_feed, parse_token};
+use super::selection::{Selection, new_feed};
 use super::{consistency, time_search};
+use crate::log_id;
+use crate::position::Position;
 use crate::service::permits::Permit;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::history::Range;
 use synod_log::reads::ResumeToken;
-use synod_log::{Index, Time};
+use synod_log::{ClusterId, Index, Time};
 use synod_member::failure::{self, Result, ensure_active};
-use synod_member::replica::driver::{Handle, Position, StatusSummary, TailReader};
+use synod_member::replica::driver::{Handle, Position as AppliedPosition, StatusSummary, TailReader};
 use synod_member::replica::log_view::{ReadError, ReadView, Scan, with_view};
 use synod_member::replica::shared::Shared;
 use synod_member::replica::tag_index::MatchWatch;
@@ -32,7 +34,7 @@ const PROGRESS_INTERVAL_EACH: Duration = Duration::from_millis(1);
 
 /// A subscription. With backpressure: a page is read only when the client has consumed the previous one.
 pub(crate) struct Subscription {
-    positions: watch::Receiver<Position>,
+    positions: watch::Receiver<AppliedPosition>,
     summary: watch::Receiver<StatusSummary>,
     shared: Arc<Shared>,
     handle: Handle,
@@ -40,8 +42,7 @@ pub(crate) struct Subscription {
     next: Index,
     selection: Selection,
     format: Format,
-    /// Sent with the first message, and empty afterwards.
-    resume_token: String,
+    log: ClusterId,
     /// `through` of the last message.
     reported: Index,
     /// The last requested index.
@@ -86,7 +87,7 @@ impl Subscription {
     /// Determines the start and the end. If this needs a fresh view, it waits for one until `deadline`.
     pub(crate) async fn begin(
         shared: Arc<Shared>,
-        request: SubscribeRequest,
+        mut request: SubscribeRequest,
         mut selection: Selection,
         format: Format,
         permit: Permit,
@@ -94,7 +95,8 @@ impl Subscription {
     ) -> Result<Subscription> {
         ensure_active(&shared)?;
         failure::ensure_not_moved(&shared)?;
-        let handle = shared.handle();
+        let (handle, log) = (shared.handle(), log_id::current(&shared)?);
+        let position = resolve_position(&shared, &mut request)?;
         // These refer to the log's present state, which a lagging member does not know.
         let needs_linearizable_read = matches!(request.start, Some(Start::Now(_) | Start::Consumer(_)))
             || matches!(request.end, Some(End::Tail(_)));
@@ -103,29 +105,27 @@ impl Subscription {
         } else {
             handle.position().index
         };
-        if request.notices && matches!(request.end, Some(End::Tail(_))) {
+        if selection.has_notices && matches!(request.end, Some(End::Tail(_))) {
             last = last.max(wait_for_markers(&handle, deadline).await?);
         }
         let not_before = match &request.start {
             Some(Start::Time(time)) => Some(parse_time(time)?),
-            _ => None,
+            _ => position.and_then(|position| position.pending_start_time()),
         };
-        let next = Box::pin(find_start(&handle, &request, &mut selection, last, deadline)).await?;
+        let next = Box::pin(find_start(&handle, &request, position, &mut selection, last, deadline)).await?;
         if matches!(request.start, Some(Start::Consumer(_))) {
             // Another owner may have moved it since the tail was read.
             last = last.max(next.previous());
-        }
-        if request.seen.is_some() {
-            // Over HTTP, this gives the response an error status.
-            if let Some(through) = selection.feed_gap(&ReadView::new(&handle), next) {
-                return Err(ReadError::Missed { through }.into());
-            }
         }
         let until = match request.end {
             None => None,
             Some(End::Until(index)) => Some(Index(index)),
             Some(End::Tail(_)) => Some(last),
         };
+        if until.is_none_or(|until| next <= until) {
+            // Before the response begins, so that it has an error status over HTTP.
+            selection.check_start(&ReadView::new(&handle), next)?;
+        }
         Ok(Subscription {
             _tail_reader: handle.tail_reader(),
             positions: handle.watch(),
@@ -135,7 +135,7 @@ impl Subscription {
             next,
             // Encoded pages are shared between subscribers, so they cannot be filtered by a query or a time.
             format: if not_before.is_some() || selection.is_filtered() { Format::Entries } else { format },
-            resume_token: selection.feed.unwrap_or_default().encode(),
+            log,
             selection,
             reported: next.previous(),
             until,
@@ -205,7 +205,9 @@ impl Subscription {
         SubscribeResponse {
             entries,
             through: self.reported.0,
-            resume_token: std::mem::take(&mut self.resume_token),
+            position: Position::of_feed(self.reported, self.selection.feed.unwrap_or_default())
+                .with_start_time(self.not_before)
+                .to_text(self.log),
             event,
         }
     }
@@ -292,17 +294,32 @@ impl Subscription {
     }
 }
 
+/// What the subscriber has got before, if anything. With a position, the request's start becomes an index.
+fn resolve_position(shared: &Shared, request: &mut SubscribeRequest) -> Result<Option<Position>> {
+    let position = Position::parse(shared, &request.position)?;
+    match (position, &request.start) {
+        // Whoever continues at an index has the earlier entries, and must learn if later ones are gone.
+        (None, Some(Start::From(from @ 2..))) => {
+            return Ok(Some(Position::new(Index(from - 1), Index(from - 1))));
+        }
+        (None, _) | (Some(_), Some(Start::From(_))) => {}
+        (Some(position), _) => request.start = Some(Start::From(position.start(false)?.0)),
+    }
+    Ok(position)
+}
+
 /// Finds the first index of a subscription, in a log that ends at `last`, and records in its selection what it has seen.
 async fn find_start(
     handle: &Handle,
     request: &SubscribeRequest,
+    position: Option<Position>,
     selection: &mut Selection,
     last: Index,
     deadline: Instant,
 ) -> Result<Index> {
     let view = ReadView::new(handle);
     let at = |seen| Some(ResumeToken::of_feed(&view.history, seen));
-    let requested = parse_token(&request.resume_token)?.or_else(|| at(Index(request.seen?)));
+    let requested = position.map(|position| position.feed(&view.history));
     selection.feed = Some(requested.unwrap_or_else(|| new_feed(&view, last)));
     Ok(match &request.start {
         Some(Start::From(0)) | None => {
@@ -314,7 +331,7 @@ async fn find_start(
         Some(Start::Now(_)) => last.next(),
         Some(Start::Consumer(name)) => {
             let done = consumer_position(handle, name).await?;
-            if requested.is_none() && done > Index(0) {
+            if done > Index(0) {
                 // The consumer is intact, so a gap after its position is from before it was put there.
                 selection.feed = at(done);
                 selection.feed = at(selection.feed_gap(&view, done.next()).unwrap_or(done));
@@ -347,7 +364,7 @@ async fn wait_for_markers(handle: &Handle, deadline: Instant) -> Result<Index> {
 /// Waits until entry `next` is applied and, with a filter, until there may be a match or `bound` is applied. Returns the
 /// last applied index.
 async fn wait_for_entries(
-    positions: &mut watch::Receiver<Position>,
+    positions: &mut watch::Receiver<AppliedPosition>,
     next: Index,
     watch: Option<&MatchWatch<'_>>,
     bound: Option<Index>,

@@ -3,6 +3,7 @@
 use crate::service::read::loads::{self, CacheReader, Lookup};
 use crate::service::read::pages::{self, PAGE};
 use crate::service::read::selection::{Mode, Selection};
+use prost::Message;
 use synod_files::index::Direction;
 use synod_log::Index;
 use synod_log::history::Range;
@@ -12,8 +13,7 @@ use synod_log::value::LogEntry;
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::{Handle, PageSize};
 use synod_member::replica::log_view::{ReadError, ReadView, Scan, Searcher, with_view};
-use synod_proto::codec;
-use synod_proto::v1::{GetRowsResponse, Reason, Row};
+use synod_proto::v1::{GetRowsResponse, ReadResponse, Reason, Row};
 use tokio::time::Instant;
 
 /// Approximate size of the rows in one message, in bytes.
@@ -84,7 +84,7 @@ impl RowReader<'_> {
             let mut cache = CacheReader::new(self.handle);
             let bounds = PageSize { entries: 1, bytes: PAGE_BYTES / tags.len().max(1) };
             for tag in tags {
-                if let Lookup::Hit(page, _) = cache.load(None, tag, Index(1), bounds) {
+                if let Lookup::Hit(page) = cache.load(None, tag, bounds) {
                     pages.push(page);
                 }
             }
@@ -95,8 +95,9 @@ impl RowReader<'_> {
             return self.read_log(tags, true).await;
         }
         let mut rows = Vec::with_capacity(tags.len());
-        for (tag, mut page) in tags.iter().zip(pages) {
-            codec::decode_pages(&mut page).map_err(|error| failure::rejected(Reason::Internal, error))?;
+        for (tag, page) in tags.iter().zip(pages) {
+            let mut page = ReadResponse::decode(page.encoded)
+                .map_err(|error| failure::rejected(Reason::Internal, error))?;
             let last = page.entries.pop().unwrap_or_default();
             rows.push(Row {
                 key: key_of(tag),

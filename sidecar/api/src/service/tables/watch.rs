@@ -1,6 +1,8 @@
 //! The watch of a table: note the tail, list the rows up to it, and subscribe from there.
 
 use super::{at_least, rows};
+use crate::log_id;
+use crate::position::Position;
 use crate::service::permits::Permit;
 use crate::service::read::consistency;
 use crate::service::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
@@ -11,7 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_log::Index;
 use synod_member::failure::{self, Result};
-use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::subscribe_response::Event;
 use synod_proto::v1::{
     Entry, ListRowsRequest, Reason, Resource, Row, SubscribeRequest, Tombstone, WatchTableRequest,
@@ -91,8 +92,9 @@ impl Watcher {
     }
 
     async fn subscribe(&self, permit: Permit) -> Result<Phase> {
-        let start = Some(Start::From(self.position.0.saturating_add(1)));
-        let request = SubscribeRequest { start, seen: Some(self.position.0), ..SubscribeRequest::default() };
+        let position =
+            Position::new(self.position, self.position).to_text(log_id::current(&self.service.shared)?);
+        let request = SubscribeRequest { position, ..SubscribeRequest::default() };
         let selection = rows::selection(format!("{}:*", self.table), Mode::Default)?.with_notices(true);
         let (shared, deadline) = (self.service.shared.clone(), self.context.deadline);
         let subscription = Subscription::begin(shared, request, selection, Format::Entries, permit, deadline);
@@ -139,7 +141,7 @@ impl Service {
         synod_member::failure::ensure_not_moved(&self.shared)?;
         let permit = self.subscriber_permit(context)?;
         let position = match after {
-            Some(after) => Index(after),
+            Some(after) => Index(after.min(u64::MAX - 1)),
             None => {
                 // A marker that comes after the list would reset the watch, although the list has the redacted rows.
                 let (handle, _) = consistency::read_point(&self.shared, None, context.deadline).await?;

@@ -81,7 +81,9 @@ impl Snapshot {
         }
         let (mut state, filter) = load(log, &query);
         if let Some(copy) = self.copy.filter(|_| cursor > Index(0)) {
-            let Ok(None) = filter.check_copy(log, &query, cursor, copy) else { return Ok(false) };
+            // A finished read continues after the index at which it was current.
+            let start = if let ReaderCopy::Snapshot(seen) = copy { seen } else { cursor };
+            let Ok(None) = filter.check_copy(log, &query, start, copy) else { return Ok(false) };
             check_kept(model, &self.tag, &self.entries)?;
             let appended = model.after(self.seen).iter().filter(|record| record.was_in_stream(&self.tag));
             let mut owed = self.unread.iter().map(|index| model.record(*index)).chain(appended);

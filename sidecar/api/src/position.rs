@@ -1,0 +1,179 @@
+//! The position that every read returns, and that reads, subscriptions and conditions accept (docs: socket.md, "Positions").
+//!
+//! Clients store it, so it is a protobuf message, which can gain a field. It is not signed: it grants no access, and a forged one
+//! harms only its own reader.
+
+use crate::log_id;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use prost::Message;
+use synod_log::history::History;
+use synod_log::reads::{ReaderCopy, ResumeToken};
+use synod_log::{ClusterId, Index, Time};
+use synod_member::failure::{self, Result};
+use synod_member::replica::shared::Shared;
+
+/// The longest text that is decoded, in bytes.
+const MAX_BYTES: usize = 1_024;
+
+/// What a reader has got so far.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct Position {
+    /// A forward reader continues after this index.
+    #[prost(uint64, tag = "1")]
+    through: u64,
+    /// Set by a backward read: the index of its next page, or 0 after its last.
+    #[prost(uint64, optional, tag = "2")]
+    backward_next: Option<u64>,
+    /// How far the log went beyond `through` when the reader was last up to date; negative once a feed has passed that index.
+    #[prost(sint64, tag = "3")]
+    seen_offset: i64,
+    /// The stamp of a feed: see [`ResumeToken`].
+    #[prost(uint64, optional, tag = "4")]
+    feed_stamp: Option<u64>,
+    /// The stamp of a read of a state that has more pages.
+    #[prost(fixed64, optional, tag = "5")]
+    page_stamp: Option<u64>,
+    #[prost(uint64, tag = "6")]
+    accepted: u64,
+    /// See [`History::state_token`]; 0 if the reader must not cache its entries.
+    #[prost(uint64, tag = "7")]
+    pub(crate) state_token: u64,
+    /// The start time of a subscription that no entry has reached yet, in microseconds.
+    #[prost(uint64, optional, tag = "8")]
+    start_time: Option<u64>,
+    /// The halves of the log id. They come last, so that a truncated position is invalid.
+    #[prost(fixed64, optional, tag = "14")]
+    log_high: Option<u64>,
+    #[prost(fixed64, optional, tag = "15")]
+    log_low: Option<u64>,
+}
+
+impl Position {
+    /// Of a reader that has all matches up to `through`, as they were at `seen`.
+    pub(crate) fn new(through: Index, seen: Index) -> Position {
+        Position {
+            through: through.0,
+            seen_offset: seen.0.wrapping_sub(through.0).cast_signed(),
+            ..Position::default()
+        }
+    }
+
+    pub(crate) fn of_feed(through: Index, token: ResumeToken) -> Position {
+        Position {
+            feed_stamp: Some(token.stamp),
+            accepted: token.accepted.0,
+            ..Position::new(through, token.seen)
+        }
+    }
+
+    /// Between two pages of a state.
+    pub(crate) fn of_page(through: Index, token: ResumeToken) -> Position {
+        Position { page_stamp: Some(token.stamp), ..Position::new(through, token.seen) }
+    }
+
+    pub(crate) fn with_state_token(self, state_token: u64) -> Position {
+        Position { state_token, ..self }
+    }
+
+    pub(crate) fn with_backward_next(self, next: Index) -> Position {
+        Position { backward_next: Some(next.0), ..self }
+    }
+
+    pub(crate) fn with_start_time(self, time: Option<Time>) -> Position {
+        Position { start_time: time.map(|time| time.0), ..self }
+    }
+
+    pub(crate) fn pending_start_time(&self) -> Option<Time> {
+        self.start_time.map(Time)
+    }
+
+    pub(crate) fn through(&self) -> Index {
+        Index(self.through)
+    }
+
+    pub(crate) fn is_backward(&self) -> bool {
+        self.backward_next.is_some()
+    }
+
+    fn seen(&self) -> Index {
+        Index(self.through.wrapping_add_signed(self.seen_offset))
+    }
+
+    /// The index at which a read in this direction continues.
+    pub(crate) fn start(&self, is_backward: bool) -> Result<Index> {
+        if !is_backward {
+            return Ok(self.through().next());
+        }
+        match self.backward_next.unwrap_or(self.through) {
+            0 => Err(failure::invalid("no entry precedes this `position`: stop at the page without `more`")),
+            next => Ok(Index(next)),
+        }
+    }
+
+    /// For a feed that continues here.
+    pub(crate) fn feed(&self, history: &History) -> ResumeToken {
+        match self.feed_stamp {
+            Some(stamp) => ResumeToken { seen: self.seen(), stamp, accepted: Index(self.accepted) },
+            None => ResumeToken::of_feed(history, self.seen()),
+        }
+    }
+
+    /// For a read of a state that continues here. The caller says that its copy was current at `current`, or later.
+    pub(crate) fn copy(&self, is_backward: bool, current: Index) -> ReaderCopy {
+        match self.page_stamp {
+            Some(stamp) if is_backward == self.is_backward() => {
+                ReaderCopy::Pages(ResumeToken { seen: self.seen(), stamp, accepted: Index(0) })
+            }
+            _ => ReaderCopy::Snapshot(self.seen().max(current)),
+        }
+    }
+
+    /// The text that clients get.
+    pub(crate) fn to_text(self, log: ClusterId) -> String {
+        let log = u128::from_be_bytes(log.0);
+        let position = Position { log_high: Some((log >> 64) as u64), log_low: Some(log as u64), ..self };
+        URL_SAFE_NO_PAD.encode(position.encode_to_vec())
+    }
+
+    fn from_text(text: &str) -> Option<(Position, ClusterId)> {
+        if text.len() > MAX_BYTES {
+            return None;
+        }
+        let position = Position::decode(&URL_SAFE_NO_PAD.decode(text).ok()?[..]).ok()?;
+        let log = u128::from(position.log_high?) << 64 | u128::from(position.log_low?);
+        let has_successors = position.through().max(position.seen()).0.max(position.accepted) < u64::MAX;
+        has_successors.then_some((position, ClusterId(log.to_be_bytes())))
+    }
+
+    /// The position in a request; `None` if it is empty. Fails if it is damaged, or of another log.
+    pub(crate) fn parse(shared: &Shared, text: &str) -> Result<Option<Position>> {
+        if text.is_empty() {
+            return Ok(None);
+        }
+        let Some((position, log)) = Position::from_text(text) else {
+            return Err(failure::invalid("`position` must be that of an earlier response, unchanged"));
+        };
+        log_id::check_id(shared, log)?;
+        Ok(Some(position))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_position_keeps_its_log_and_is_invalid_if_truncated() {
+        let log = ClusterId(*b"0123456789abcdef");
+        for seen in [0, 9, 1 << 40].map(Index) {
+            let text = Position::new(Index(9), seen).with_state_token(4).to_text(log);
+            let (position, its_log) = Position::from_text(&text).unwrap();
+            assert_eq!(
+                (position.through(), position.seen(), position.state_token, its_log),
+                (Index(9), seen, 4, log)
+            );
+            assert!((0..text.len()).all(|length| Position::from_text(&text[..length]).is_none()));
+        }
+    }
+}

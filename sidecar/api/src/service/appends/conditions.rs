@@ -1,0 +1,56 @@
+//! The two forms of a condition, which the core knows as one: a query and an index.
+
+use crate::position::Position;
+use synod_log::limits;
+use synod_log::value::Append;
+use synod_member::failure::{self, Result};
+use synod_member::replica::shared::Shared;
+use synod_proto::v1::{Condition, Query};
+
+/// Replaces `stream` by `fail_if`, and `position` by `after`. Returns the state token of the cached state on which the caller has
+/// decided, or 0.
+pub(super) fn resolve(shared: &Shared, conditions: &mut [Condition]) -> Result<u64> {
+    if conditions.len() > limits::CONDITIONS {
+        return Err(failure::invalid(format!("an append has at most {} `conditions`", limits::CONDITIONS)));
+    }
+    let (is_alone, mut state_token) = (conditions.len() == 1, 0);
+    for condition in conditions {
+        if condition.stream.is_empty() == condition.fail_if.is_none() {
+            return Err(failure::invalid("a condition needs either `stream`, or a query in `fail_if`"));
+        }
+        if condition.fail_if.is_none() {
+            condition.fail_if = Some(Query::of_stream(std::mem::take(&mut condition.stream)));
+            condition.version.get_or_insert(0);
+        }
+        let position = Position::parse(shared, &condition.position)?;
+        if condition.after != 0 && (condition.version.is_some() || position.is_some()) {
+            return Err(failure::invalid(
+                "`after` goes only with `fail_if`, in place of `position`: for a stream, set `version`",
+            ));
+        }
+        let Some(position) = position else { continue };
+        if condition.version.is_none() {
+            condition.after = position.through().0;
+        } else if is_alone {
+            state_token = position.state_token;
+        } else {
+            return Err(failure::invalid(
+                "only a lone condition can check a cached state: read the streams, and send their versions without `position`",
+            ));
+        }
+    }
+    Ok(state_token)
+}
+
+/// Makes an append fail if the state with this token has changed, even without a new version.
+pub(super) fn set_state_token(append: &mut Append, token: u64) -> Result<()> {
+    let has_version = append.expected_version().is_some();
+    let condition = append.preconditions.as_mut().and_then(|preconditions| preconditions.condition.as_mut());
+    let Some(condition) = condition.filter(|_| has_version) else {
+        return Err(failure::invalid(
+            "a condition with both `version` and `position` must name one `stream`",
+        ));
+    };
+    condition.state_token = token;
+    Ok(())
+}
