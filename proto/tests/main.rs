@@ -3,4 +3,6 @@
 
 mod compatible;
 mod documented;
+#[cfg(feature = "json")]
+mod json;
 mod lint;

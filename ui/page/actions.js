@@ -33,14 +33,14 @@ function offerCommand(title, subcommand, logId, operands) {
     element("button.primary", { onclick }, "Copy"));
 }
 
-/** By subcommand of `synod queue`. */
+/** `verb` is the subcommand of `synod queue`, and by default also the end of the request's path. */
 const QUEUE_ACTIONS = {
-  retry: { label: "Retry", path: "retry-now" },
-  cancel: { label: "Cancel", path: "cancel", isFinal: true },
-  requeue: { label: "Retry", path: "requeue", all: true },
-  discard: { label: "Discard", path: "discard", all: true, isFinal: true },
-  pause: { label: "Pause", path: "update", paused: true },
-  resume: { label: "Resume", path: "update", paused: false },
+  retry: { label: "Retry", verb: "retry" },
+  cancel: { label: "Cancel", verb: "cancel", isFinal: true },
+  retryAllDead: { label: "Retry", verb: "retry", all: true },
+  cancelAllDead: { label: "Cancel", verb: "cancel", all: true, isFinal: true },
+  pause: { label: "Pause", verb: "pause", path: "update", paused: true },
+  resume: { label: "Resume", verb: "resume", path: "update", paused: false },
 };
 
 /** Asks before an action on many jobs. */
@@ -57,7 +57,7 @@ function confirmAction(title, question, label, act) {
  * same index is another job.
  */
 export function queueButton(action, { logId, queue, index }, onChange) {
-  const { label, path, paused, all, isFinal } = QUEUE_ACTIONS[action];
+  const { label, verb, path = verb, paused, all, isFinal } = QUEUE_ACTIONS[action];
   const isBulk = all || Array.isArray(index);
   let subject = index ? `job ${index}` : "the queue";
   if (isBulk) subject = all ? "all dead letters" : `the ${index.length} on this page`;
@@ -65,8 +65,8 @@ export function queueButton(action, { logId, queue, index }, onChange) {
   async function act() {
     try {
       if (!cluster.reference) throw new Error("No member responds.");
-      if (!canAct()) return offerCommand(title, ["queue", action, ...(all ? ["--all"] : [])], logId, [queue, index ?? []].flat());
-      await postToMember(cluster.reference.source, logId, `queues/${encodeURIComponent(queue)}/${path}`, { index, paused, all });
+      if (!canAct()) return offerCommand(title, ["queue", verb, ...(all ? ["--all-dead"] : [])], logId, [queue, index ?? []].flat());
+      await postToMember(cluster.reference.source, logId, `queues/${encodeURIComponent(queue)}/${path}`, { indexes: index, paused, all_dead: all });
       onChange();
     } catch (error) {
       showDialog(title, notice(error.message));

@@ -10,7 +10,7 @@ const MIN_POINT_SECONDS = 0.7;
 /** A member whose status has been pending this long counts as not responding. */
 const SILENCE_MS = 1_500;
 /** The requests that append, as the metrics label them. */
-const APPEND_SERIES = /^synod_request_seconds_(sum|count|bucket)\{(?:le="([^"]+)",)?method="(?:Log\.Append|Log\.AppendStream \(one append\)|POST \/v1\/(?:entries|streams\/\{tag\}))"\}$/;
+const APPEND_SERIES = /^synod_request_seconds_(sum|count|bucket)\{(?:le="([^"]+)",)?method="(?:Log\.Append|Log\.AppendStream \(one append\)|POST \/v1\/(?:entries|streams\/\{stream\}))"\}$/;
 
 export const cluster = {
   title: "",
@@ -89,10 +89,10 @@ export async function refresh() {
     // Without the leader's last index, a member would only be compared with itself.
     member.lag = leader && !leader.source ? null : Math.max(0, lastIndex - member.lastIndex);
     member.problem ??= replicationProblem(member);
-    if (isLinkBroken(member)) member.detail = `${member.name} cannot reach the leader ${member.status.unreachable_leader.name}`;
+    if (isLinkBroken(member)) member.detail = `${member.name} cannot reach the leader ${nameOf(member.status.unreachable_leader, member.status)}`;
   }
   for (const member of members) {
-    const peer = reference?.status.members.find((peer) => peer.member === member.id);
+    const peer = reference?.status.peers.find((peer) => peer.member === member.id);
     member.roundTripMs = peer?.round_trip_ms;
     member.lagMs = peer?.lag_ms;
   }
@@ -136,13 +136,13 @@ function ownProblem({ state, ready, disk }) {
 
 /** Whether a member cannot reach the leader. If the page cannot either, the leader has failed, and not the link. */
 function isLinkBroken({ isUp, status: { unreachable_leader: leader } }) {
-  return isUp && Boolean(leader) && !cluster.members.some((other) => other.id === leader.member && other.source && !other.isUp);
+  return isUp && Boolean(leader) && !cluster.members.some((other) => other.id === leader && other.source && !other.isUp);
 }
 
 function replicationProblem(member) {
   if (member.faults?.is_cut) return "Cut off";
   if (isLinkBroken(member)) return "No link to the leader";
-  const peer = cluster.leader?.status?.members.find((peer) => peer.member === member.id);
+  const peer = cluster.leader?.status?.peers.find((peer) => peer.member === member.id);
   if (peer && !peer.connected) return "Disconnected";
   return member.status.behind ? "Behind" : null;
 }
@@ -151,13 +151,17 @@ function replicationProblem(member) {
 function peersOf(member) {
   if (!member) return [];
   const { status } = member;
-  return status.members.filter((peer) => !peer.this).map((peer) => ({
-    name: peer.name || peer.member, id: peer.member, isUp: peer.connected, metrics: {},
-    problem: peer.connected ? null : "Disconnected",
-    role: !peer.connected ? null : peer.leader ? "leader" : peer.voter ? "follower" : "learner",
-    lag: peer.lag_entries,
-  }));
+  return (status.configuration?.members ?? []).filter((other) => other.member !== status.member).map(({ member: id, voter }) => {
+    const { connected = false, lag_entries: lag } = status.peers.find((peer) => peer.member === id) ?? {};
+    return {
+      name: nameOf(id, status), id, isUp: connected, metrics: {}, lag,
+      problem: connected ? null : "Disconnected",
+      role: !connected ? null : id === status.leader ? "leader" : voter ? "follower" : "learner",
+    };
+  });
 }
+
+const nameOf = (id, { configuration }) => configuration?.members.find(({ member }) => member === id)?.name || id;
 
 /** Whether a member has run since the last sample with a leader. One that has just started knows no leader even if there is one. */
 function hasLostLeader(previous) {

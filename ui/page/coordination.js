@@ -34,11 +34,11 @@ export const schedules = listView({
   title: "Schedules",
   empty: "There are no schedules",
   columns: ["Cron", "Time zone", "Type", "Missed ticks", "Last tick", "Next tick"],
-  cells: ({ cron, type, last_index: index, ...schedule }) => [
+  cells: ({ config: { cron, time_zone: zone, missed = "once", entry: { type } = {} }, last_index: index, ...schedule }) => [
     element("code", {}, printable(cron)),
-    printable(schedule.time_zone || "UTC"),
-    type && element("a.chip.accent", { href: url("/entries", { type }) }, printable(type)),
-    schedule.missed,
+    printable(zone || "UTC"),
+    type && element("a.chip.accent", { href: url("/entries", { types: type }) }, printable(type)),
+    missed,
     index ? element("a", { href: url("/entries", { at: index, entry: index }) }, seconds(schedule.last_time)) : "Never",
     seconds(schedule.next_time),
   ].map((cell) => element("td", {}, cell)),

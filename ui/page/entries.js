@@ -1,5 +1,5 @@
 // Entries, newest first. The URL has the whole state of the view:
-//   tag, type, query   the filter
+//   tags, categories, types, query   the filter
 //   to=N | from=N      a page that ends or begins at an index
 //   at=N | time=T      a page around an index or a time; with none of these four, the live tail
 //   entry=N, format    the entry whose details are open
@@ -13,13 +13,14 @@ import { download, formatPayload, formatsOf, payloadSize, preview } from "./payl
 /** How many newer entries are shown above the target of a jump. */
 const CONTEXT_ENTRIES = 5;
 const MAX_ROW_TAGS = 2;
+const FILTER_LABELS = { tags: "tag", categories: "category", types: "type", query: "query" };
 
 /** Accepts an index as the page prints it, with commas. Returns NaN for anything else. */
 const parseIndex = (text) => (/^\d[\d,]{0,24}$/.test(text) ? Number(text.replaceAll(",", "")) : NaN);
 
 function parseState(parameters) {
   const index = (name) => (parameters.has(name) ? parseIndex(parameters.get(name)) : null);
-  const filter = { tag: parameters.getAll("tag"), type: parameters.getAll("type"), query: parameters.get("query") };
+  const filter = { tags: parameters.getAll("tags"), categories: parameters.getAll("categories"), types: parameters.getAll("types"), query: parameters.get("query") };
   const position = { to: index("to"), from: index("from"), at: index("at"), time: parameters.get("time") };
   const isLive = Object.values(position).every((value) => value === null);
   return { filter, position, isLive, entry: index("entry"), format: parameters.get("format") };
@@ -100,8 +101,9 @@ export function entries(root) {
 
   root.append(
     element("div.toolbar", {},
-      field("Stream or tag", { placeholder: "e.g. order:17, order:*" }, (tag) => withTerm("tag", tag)),
-      field("Type", { placeholder: "e.g. withdrawn" }, (type) => withTerm("type", type)),
+      field("Stream or tag", { placeholder: "e.g. order:17" }, (tag) => withTerm("tags", tag)),
+      field("Category", { placeholder: "e.g. order" }, (category) => withTerm("categories", category)),
+      field("Type", { placeholder: "e.g. withdrawn" }, (type) => withTerm("types", type)),
       field("Go to index", { placeholder: "e.g. 1200", inputmode: "numeric", pattern: "[0-9][0-9,]{0,18}" }, (index) => link({ at: index.replaceAll(",", "") })),
       field("Go to time", { type: "datetime-local", step: 1, max: "9999-12-31T23:59" }, (time) => link({ time: new Date(time).toISOString() })),
       controls),
@@ -116,9 +118,9 @@ export function entries(root) {
       state.isLive ? element("a.button.live", { href: here() }, "Pause") : element("a.button.primary", { href: link() }, "Live tail"));
     const chip = (kind, term, rest) =>
       element("a.chip.removable", { href: link({ ...state.position, [kind]: rest }), title: "Remove this filter" },
-        element("span.note", {}, kind), printable(term));
+        element("span.note", {}, FILTER_LABELS[kind]), printable(term));
     const terms = (kind) => state.filter[kind].map((term) => chip(kind, term, state.filter[kind].filter((other) => other !== term)));
-    render(chips, terms("tag"), terms("type"), state.filter.query && chip("query", state.filter.query, null));
+    render(chips, terms("tags"), terms("categories"), terms("types"), state.filter.query && chip("query", state.filter.query, null));
   }
 
   function row(entry) {
@@ -129,14 +131,14 @@ export function entries(root) {
     return element(`tr.${index === state.entry ? "selected" : index === page.target ? "target" : ""}`, { onclick, "data-index": index },
       element("td.index.number", {}, element("a", { href }, count(index))),
       element("td.time", {}, element("span.date", {}, `${date} `), time),
-      element("td.type", {}, element("div", {}, type && element("a.chip.accent", { href: withTerm("type", type) }, printable(type)))),
+      element("td.type", {}, element("div", {}, type && element("a.chip.accent", { href: withTerm("types", type) }, printable(type)))),
       element("td.tags", {}, element("div", {}, tags.slice(0, MAX_ROW_TAGS).map(tagChip),
         tags.length > MAX_ROW_TAGS && element("span.note", {}, `+${tags.length - MAX_ROW_TAGS}`))),
       element("td.payload.mono", {}, preview(entry)),
       element("td.size.number", {}, bytes(payloadSize(entry))));
   }
 
-  const tagChip = (tag) => element("a.chip", { href: withTerm("tag", tag) }, printable(tag));
+  const tagChip = (tag) => element("a.chip", { href: withTerm("tags", tag) }, printable(tag));
 
   function drawList() {
     drawControls();

@@ -22,14 +22,14 @@ export function jobsPanel(page, { logId, name, state, after }, onChange) {
     state === "dead" && page.jobs.length > 0 && bulkButtons(page.jobs, { logId, queue: name }, onChange),
     page.jobs.length ? table("jobs", COLUMNS, page.jobs.map((job) => row(job, { logId, queue: name }, onChange)))
       : emptyState(`There are no ${state ?? "unfinished"} jobs${isPartial ? " on this page" : ""}`),
-    isPartial && element("footer.buttons", {}, after && link("First page"), page.next && link("Next page", page.next)));
+    isPartial && element("footer.buttons", {}, after && link("First page"), page.next > 0 && link("Next page", page.next)));
 }
 
 function bulkButtons(jobs, target, onChange) {
   const index = jobs.map((job) => job.entry.index);
   return element("div.buttons.bulk", {},
     ["retry", "cancel"].map((action) => queueButton(action, { ...target, index }, onChange)),
-    ["requeue", "discard"].map((action) => queueButton(action, target, onChange)));
+    ["retryAllDead", "cancelAllDead"].map((action) => queueButton(action, target, onChange)));
 }
 
 /** The state of an unfinished job, or the outcome of a finished one. */

@@ -21,7 +21,7 @@ export async function scan({ filter, from, until, reverse, limit = PAGE_ENTRIES 
   for (let request = 0; request < PAGE_REQUESTS; request++) {
     if (!isInRange(next) || entries.length >= limit || characters >= PAGE_CHARACTERS) break;
     const most = Math.min(limit - entries.length, Math.abs(until - next) + 1);
-    const page = await read("entries", { ...filter, from: next, reverse, limit: most, max_bytes: 1 << 20, retained_only: true }, signal);
+    const page = await read("entries", { ...filter, mode: "events", from: next, reverse, limit: most, max_bytes: 1 << 20, retained_only: true }, signal);
     entries.push(...page.entries.filter((entry) => isInRange(entry.index)));
     characters += page.entries.reduce((sum, entry) => sum + payloadLength(entry), 0);
     next = page.next;

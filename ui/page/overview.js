@@ -53,7 +53,7 @@ function keyNumbers() {
   const { leader, members, reference, lastIndex } = cluster;
   const { rate, latency } = cluster.timeline.at(-1) ?? { rate: {}, latency: {} };
   const healthy = members.filter((member) => !member.problem).length;
-  const voters = reference?.status.configuration?.voters.length;
+  const voters = reference?.status.configuration?.members.filter((member) => member.voter).length;
   const firstIndex = reference?.metrics.synod_first_index;
   const free = members.filter((member) => member.status?.disk).map((member) => member.status.disk.free_bytes);
   return [

@@ -84,27 +84,28 @@ function keyNumbers(queue, rate) {
     tile("Retrying", count(queue.retrying), "in backoff, or snoozed"),
     tile("Oldest job", oldestAge(queue), oldest),
     tile("Done", count(queue.acknowledged), rate === undefined ? null : `${compact(rate)} per second`),
-    tile("Dead letters", count(queue.dead_letters), `at most ${count(queue.max_dead_letters)}`, queue.dead_letters ? "bad" : ""),
+    tile("Dead letters", count(queue.dead_letters), `at most ${count(queue.config.max_dead_letters)}`, queue.dead_letters ? "bad" : ""),
   ];
 }
 
 /** The parameters of the entries view that select a queue's jobs. */
-function filterOf({ query }) {
-  if (query.length > 1) return { query: JSON.stringify(query) };
-  return { type: query[0]?.types, tag: query[0]?.tags };
+function filterOf({ config: { query } }) {
+  if (query?.items.length > 1) return { query: JSON.stringify(query) };
+  return query?.items[0] ?? {};
 }
 
 function settingsPanel(queue) {
-  const item = ({ types, tags }) => element("div", {},
-    types.map((type) => element("span.chip.accent", {}, printable(type))), tags.map((tag) => element("span.chip", {}, printable(tag))));
+  const item = ({ types, tags, categories }) => element("div", {},
+    types.map((type) => element("span.chip.accent", {}, printable(type))), tags.map((tag) => element("span.chip", {}, printable(tag))),
+    categories.map((category) => element("span.chip", {}, printable(`category ${category}`))));
   return panel("Settings", element("a", { href: url("/entries", filterOf(queue)) }, "Show its entries"), facts([
-    ["Jobs", queue.query.length ? queue.query.map(item) : "All entries"],
-    ["Lease", duration(queue.lease_ms / 1000)],
-    ["Attempts", count(queue.max_attempts)],
-    ["Redacted jobs", queue.run_redacted ? "run without their payload" : "are cancelled"],
-    ["Backoff", `${duration(queue.backoff_ms / 1000)} to ${duration(queue.max_backoff_ms / 1000)}`],
-    ["Groups", queue.order_by ? printable(`by ${queue.order_by}, ${count(queue.max_per_group)} at a time in each`) : "None"],
-    queue.dead_letter_type && ["A dead job appends", element("span.chip.accent", {}, printable(queue.dead_letter_type))],
-    ["In flight", `at most ${count(queue.max_in_flight)}`],
+    ["Jobs", queue.config.query?.items.length ? queue.config.query.items.map(item) : "All entries"],
+    ["Lease", duration(queue.config.lease_ms / 1000)],
+    ["Attempts", count(queue.config.max_attempts)],
+    ["Redacted jobs", queue.config.run_redacted ? "run without their payload" : "are cancelled"],
+    ["Backoff", `${duration(queue.config.backoff_ms / 1000)} to ${duration(queue.config.max_backoff_ms / 1000)}`],
+    ["Groups", queue.config.order_by ? printable(`by ${queue.config.order_by}, ${count(queue.config.max_per_group)} at a time in each`) : "None"],
+    queue.config.dead_letter_type && ["A dead job appends", element("span.chip.accent", {}, printable(queue.config.dead_letter_type))],
+    ["In flight", `at most ${count(queue.config.max_in_flight)}`],
   ]));
 }

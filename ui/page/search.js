@@ -58,9 +58,11 @@ async function find(target, signal) {
   return { ...page, jobs, problems };
 }
 
-function matches({ query }, { type, tags = [] }) {
-  const hasTag = (wanted) => tags.some((tag) => (/^[^:]+:\*$/.test(wanted) ? tag.startsWith(wanted.slice(0, -1)) : tag === wanted));
-  return !query.length || query.some((item) => (!item.types.length || item.types.includes(type)) && item.tags.every(hasTag));
+function matches({ config: { query } }, { type, tags = [] }) {
+  const hasCategory = (category) => tags.some((tag) => tag.startsWith(`${category}:`));
+  const matchesItem = (item) =>
+    (!item.types.length || item.types.includes(type)) && item.tags.every((tag) => tags.includes(tag)) && item.categories.every(hasCategory);
+  return !query?.items.length || query.items.some(matchesItem);
 }
 
 /** Returns {queue, index, job, outcome} for each of the entries that is or was a job of the queue. */
@@ -104,7 +106,7 @@ function jobLine({ queue, index, job, outcome }, logId) {
     job?.attempts > 0 && `${count(job.attempts)} attempt${job.attempts > 1 ? "s" : ""}`,
     job?.worker && printable(job.worker),
     job?.next_time && `until ${timestamp(job.next_time).slice(0, 19)}`,
-    !job && { dead: "discarded", unknown: "the queue has no record of it" }[outcome],
+    !job && { dead: "cancelled as a dead letter", unknown: "the queue has no record of it" }[outcome],
   ];
   return element("div.job", { "data-queue": queue },
     element("div", {},

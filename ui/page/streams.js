@@ -39,7 +39,7 @@ function streamsPanel(page, { category }) {
 function row({ name, version, time }) {
   const category = /^([^:]+):/.exec(name)?.[1];
   return element("tr", {},
-    element("td.name", {}, element("a", { href: url("/entries", { tag: name }) }, printable(name))),
+    element("td.name", {}, element("a", { href: url("/entries", { tags: name }) }, printable(name))),
     element("td.name", {}, category && element("a.chip", { href: url("/streams", { category }) }, printable(category))),
     element("td.number", {}, count(version)),
     element("td", {}, timestamp(time).slice(0, 19)));
@@ -47,7 +47,7 @@ function row({ name, version, time }) {
 
 function typesPanel(page) {
   if (page instanceof Error) return panel("Types", null, notice(page.message));
-  const chip = (type) => element("a.chip.accent", { href: url("/entries", { type }) }, printable(type));
+  const chip = (type) => element("a.chip.accent", { href: url("/entries", { types: type }) }, printable(type));
   return panel("Types", page.next && "the first ones; synod types lists all",
     page.types.length ? facts([["Stored", page.types.map(chip)]]) : emptyState("No entry has a type"));
 }
@@ -59,7 +59,7 @@ function describeRule({ types, category, max_age_ms: age, max_idle_ms: idle, kee
   return element("div", {}, element("code", {}, printable(category ? `${category}:*` : types.join(", "))), ` ${lifetime}`);
 }
 
-function describeTiering({ enabled, recalling, damaged_files: damaged, ...sizes }) {
+function describeTiering({ enabled, recalling, damaged_files: damaged, ...sizes } = {}) {
   if (!enabled && !recalling) return "Off";
   return [
     `${recalling ? "Ending: " : ""}${bytes(sizes.local_bytes)} local, ${bytes(sizes.remote_bytes)} remote `,
@@ -67,8 +67,9 @@ function describeTiering({ enabled, recalling, damaged_files: damaged, ...sizes 
   ];
 }
 
-function describeCopy({ kind, name, state, waits_for: delay, due_in_ms: due }) {
-  const deadline = due === null ? "no deadline" : due ? `due in ${span(due)}` : "due now";
+function describeCopy({ kind, name, unknown, clean_through: cleanThrough, waits_for: delay, due_in_ms: due }, deletedThrough) {
+  const state = cleanThrough >= deletedThrough ? "clean" : unknown ? "unknown" : "pending";
+  const deadline = due === undefined ? "no deadline" : due ? `due in ${span(due)}` : "due now";
   const details = state === "clean" ? "" : `: waits for ${delay} (${deadline})`;
   return element("div", {}, badge(state, state === "clean" ? "" : "warning"), printable(` ${kind} ${name}${details}`));
 }
@@ -76,14 +77,14 @@ function describeCopy({ kind, name, state, waits_for: delay, due_in_ms: due }) {
 function retentionPanel({ history, settings } = {}) {
   if (!history || !settings) return panel("Retention", null, emptyState("Unknown", "On a client port, this needs a grant with allConsumers."));
   const { policy, purge, grace_left_ms: grace } = history;
-  const { retain_age_ms: age, retain_entries: entries, retain_bytes: size } = settings;
+  const { age_ms: age, entries, bytes: size } = settings.retention ?? {};
   const bounds = [age && span(age), entries && `${count(entries)} entries`, size && bytes(size)].filter(Boolean);
   return panel("Retention", grace ? badge(`stricter rules apply in ${span(grace)}`, "warning") : null, facts([
-    ["Rules", policy.rules.length ? policy.rules.map(describeRule) : "None"],
+    ["Rules", policy?.rules.length ? policy.rules.map(describeRule) : "None"],
     ["Default", bounds.join(", ") || "Forever"],
     ["History", `${bytes(history.bytes)} in ${count(history.files)} files, up to index ${count(history.sealed_through)}`],
     ["Tiering", describeTiering(history.tiering)],
-    ["Purge", purge.complete ? "Nothing to purge" : printable(`Waits for ${purge.waits_for.join("; ")}`)],
-    ...(purge.deleted_through > 0 ? [["Deleted entries", purge.copies.map(describeCopy)]] : []),
+    ["Purge", purge.purged_through >= purge.deleted_through ? "Nothing to purge" : printable(`Waits for ${purge.waits_for.join("; ")}`)],
+    ...(purge.deleted_through > 0 ? [["Deleted entries", purge.copies.map((copy) => describeCopy(copy, purge.deleted_through))]] : []),
   ]));
 }

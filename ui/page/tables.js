@@ -6,7 +6,7 @@ import { count, printable, timestamp } from "./format.js";
 import { preview } from "./payload.js";
 
 /** A table needs no creation, so only those with a retention rule can be listed. */
-const knownTables = () => (cluster.reference?.status?.history?.policy.rules ?? []).filter((rule) => rule.keep_last === 1).map((rule) => rule.category);
+const knownTables = () => (cluster.reference?.status?.history?.policy?.rules ?? []).filter((rule) => rule.keep_last === 1).map((rule) => rule.category);
 
 export function tables(root) {
   const [nameInput, prefixInput] = [element("input", { required: true, placeholder: "config" }), element("input")];

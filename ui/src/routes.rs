@@ -31,13 +31,8 @@ const MEMBER_ROUTES: [&str; 11] = [
     "/v1/locks",
 ];
 /// Those that it may post to if actions are allowed. A member records each in its audit log.
-const ACTION_ROUTES: [&str; 5] = [
-    "/v1/queues/{queue}/retry-now",
-    "/v1/queues/{queue}/cancel",
-    "/v1/queues/{queue}/requeue",
-    "/v1/queues/{queue}/discard",
-    "/v1/queues/{queue}/update",
-];
+const ACTION_ROUTES: [&str; 3] =
+    ["/v1/queues/{queue}/retry", "/v1/queues/{queue}/cancel", "/v1/queues/{queue}/update"];
 const MEMBERS_PREFIX: &str = "/api/members/";
 const JSON: [(axum::http::HeaderName, &str); 1] = [(CONTENT_TYPE, "application/json")];
 
@@ -122,7 +117,8 @@ async fn forward_post(
     body: Bytes,
 ) -> Response {
     // An update can also replace a queue's query or position, which the page never does.
-    if uri.path().ends_with("/update") && !matches!(uri.query(), Some("paused=true" | "paused=false")) {
+    let is_pause = body.is_empty() && matches!(uri.query(), Some("paused=true" | "paused=false"));
+    if uri.path().ends_with("/update") && !is_pause {
         return problem(StatusCode::FORBIDDEN, "the page may only pause and resume a queue");
     }
     forward(&context, &uri, Some(Write { body, log_id: headers.get(LOG_ID_HEADER).cloned() })).await

@@ -15,9 +15,9 @@ const tileValue = (label) => `[data-tile="${label}"] .value`;
 const memberState = (name) => `[data-member="${name}"] .state .dot`;
 const click = (page, name, role = "link") => page.getByRole(role, { name, exact: true }).click();
 /** The status of a POST to the first member, with the page's token. */
-async function post(url, path) {
+async function post(url, path, body) {
   const headers = { authorization: `Bearer ${url.split("#token=")[1]}` };
-  return (await fetch(new URL(`/api/members/dev-0/v1/${path}`, url), { method: "POST", headers })).status;
+  return (await fetch(new URL(`/api/members/dev-0/v1/${path}`, url), { method: "POST", headers, body })).status;
 }
 const POSITIVE = /^[0-9.,]*[1-9]/;
 
@@ -26,13 +26,13 @@ async function addWorkers(dev, { consumer = "billing", queue = "fulfilment", err
   const path = `/v1/queues/${encodeURIComponent(queue)}`;
   await dev.call("PUT", `/v1/consumers/${encodeURIComponent(consumer)}?index=150`);
   await dev.call("PUT", "/v1/consumers/search-index?index=400&expiry_ms=3600000");
-  await dev.call("PUT", `${path}?type=order-placed&lease_ms=600000`);
-  await dev.call("PUT", `${path.replace("queues", "schedules")}?cron=0+0+1+1+*&time_zone=Europe/Berlin&type=report`);
+  await dev.call("PUT", `${path}?types=order-placed&config.lease_ms=600000`);
+  await dev.call("PUT", `${path.replace("queues", "schedules")}?config.cron=0+0+1+1+*&config.time_zone=Europe/Berlin&config.entry.type=report`);
   await dev.call("POST", `${path.replace("queues", "locks")}/acquire?holder=pod-1&ttl_ms=600000`);
   const { jobs } = await dev.call("POST", `${path}/claim?max=10`);
-  const receipts = (from, to) => jobs.slice(from, to).map((job) => `receipt=${job.receipt}`).join("&");
-  await dev.call("POST", `${path}/dead-letters?${receipts(0, 3)}&error=${encodeURIComponent(error)}`);
-  await dev.call("POST", `${path}/retry?${receipts(3, 4)}&delay_ms=600000`);
+  const receipts = (from, to) => jobs.slice(from, to).map((job) => `receipts=${job.receipt}`).join("&");
+  await dev.call("POST", `${path}/dead-letter?${receipts(0, 3)}&error=${encodeURIComponent(error)}`);
+  await dev.call("POST", `${path}/fail?${receipts(3, 4)}&delay_ms=600000`);
   await dev.call("POST", `${path}/ack?${receipts(4, 6)}`);
 }
 
@@ -172,14 +172,14 @@ test("an open page follows the ends of the log as it grows and is trimmed", asyn
   await dev.append(shopEntries(32, 8));
   await expectText(page, "tr.target .index", "35");
   assert.equal(await page.locator(".list .notice").count(), 0);
-  await visit("tag=order-1000&from=1,200");
+  await visit("tags=order-1000&from=1,200");
   await expectText(page, ".list .notice", /no entry 1,200/);
   await expectIndexes(page, descending(4, 1));
   await visit("at=-5");
   await expectText(page, ".list .notice", /not valid/);
 
   const configure = (...settings) => execFileSync(SYNOD, ["admin", "settings", "--data-dir", join(dev.dir, "dev-0"), ...settings]);
-  await visit("tag=order-1000");
+  await visit("tags=order-1000");
   await expectIndexes(page, descending(4, 1));
   configure("--retain-entries", "500", "--deduplication-window", "0");
   const appendAndWait = async () => {
@@ -374,10 +374,10 @@ test("a read-only page offers commands that work, whatever the name of the queue
       await click(page, "Copy", "button");
       await expectText(page, "dialog button", "Copied");
       if (field === "cancelled") await screenshot(page, "command");
-      assert.notEqual((await state())[field], expected);
+      assert.notEqual((await state()).queue[field], expected);
       const command = await page.evaluate(() => navigator.clipboard.readText());
       execFileSync("bash", ["-c", command], { env: { PATH: `${dirname(SYNOD)}:${process.env.PATH}` } });
-      assert.equal((await state())[field], expected);
+      assert.equal((await state()).queue[field], expected);
       await click(page, "Close", "button");
     }
   }
@@ -428,7 +428,7 @@ test("a button from before a restore does not change the restored log", async (t
   await expectText(page, "#banner", /was restored/);
   await click(page, "Cancel job 5", "button");
   await expectText(page, "dialog .notice", new RegExp(`the request is for log ${logId}`));
-  assert.equal((await dev.call("GET", "/v1/queues/fulfilment")).cancelled, 0);
+  assert.equal((await dev.call("GET", "/v1/queues/fulfilment")).queue.cancelled, 0);
 });
 
 test("synod ui --log-id does not show a restored log", async (t) => {
@@ -462,7 +462,7 @@ test("kubectl synod ui reuses its connections, and shows why a pod is unreachabl
   assert.ok(execs.length >= 4 && execs.length <= 6, "for each pod: the status, the metrics, and at most one for the dead letters");
   await click(page, "Entries");
   await until(() => shownIndexes(page), (shown) => shown.length === 100);
-  await dev.call("PUT", "/v1/queues/mail?type=mail");
+  await dev.call("PUT", "/v1/queues/mail?types=mail");
   await click(page, "Queues");
   await click(page, "Pause the queue", "button");
   await expectText(page, "dialog pre", /^kubectl exec dev-\d -c synod -- synod queue pause --log-id=\S+ -- mail$/);
@@ -479,15 +479,15 @@ test("an entry of a remote client names its grant", async (t) => {
 
 test("the search shows what happened to an order", async (t) => {
   const dev = await startDev(t, 1);
-  for (const queue of ["charge?type=placed", "ship?type=paid", "mail?category=order"]) await dev.call("PUT", `/v1/queues/${queue}`);
+  for (const queue of ["charge?types=placed", "ship?types=paid", "mail?categories=order"]) await dev.call("PUT", `/v1/queues/${queue}`);
   const event = (type, order) => ({ type, tags: [`order:${order}`, "customer:4"], text: JSON.stringify({ order, total: 25 }) });
   await dev.append([event("placed", 39), event("paid", 39), { ...event("reminder", 39), delay_ms: 3_600_000 }]);
   await dev.append(descending(70, 41).map((order) => event("placed", order)));
-  for (const [queue, settle] of [["charge", "ack?"], ["ship", "dead-letters?error=no+such+address&"], ["mail", "retry?delay_ms=600000&error=SMTP+451&"]]) {
+  for (const [queue, settle] of [["charge", "ack?"], ["ship", "dead-letter?error=no+such+address&"], ["mail", "fail?delay_ms=600000&error=SMTP+451&"]]) {
     const { jobs } = await dev.call("POST", `/v1/queues/${queue}/claim`);
-    await dev.call("POST", `/v1/queues/${queue}/${settle}receipt=${jobs[0].receipt}`);
+    await dev.call("POST", `/v1/queues/${queue}/${settle}receipts=${jobs[0].receipt}`);
   }
-  await dev.call("POST", "/v1/queues/mail/cancel?index=2");
+  await dev.call("POST", "/v1/queues/mail/cancel?indexes=2");
   const page = await open(t, dev.url);
   const expectStates = (expected) => until(() => page.locator(".job .badge").allTextContents(), (shown) => shown.join(" ") === expected);
   await expectText(page, "#health", "Healthy");
@@ -527,10 +527,10 @@ test("the rows of a table are listed, paged and filtered", async (t) => {
 test("kubectl synod ui --allow-actions settles dead letters in bulk, as its user and while they may exec", async (t) => {
   const dev = await startDev(t, 1, () => ["--log", "synod::audit=info"]);
   await dev.append(shopEntries(0, 400));
-  await dev.call("PUT", "/v1/queues/ship?type=order-placed");
+  await dev.call("PUT", "/v1/queues/ship?types=order-placed");
   async function fail(count) {
     const { jobs } = await dev.call("POST", `/v1/queues/ship/claim?max=${count}`);
-    await dev.call("POST", `/v1/queues/ship/dead-letters?error=timeout&${jobs.map((job) => `receipt=${job.receipt}`).join("&")}`);
+    await dev.call("POST", `/v1/queues/ship/dead-letter?error=timeout&${jobs.map((job) => `receipts=${job.receipt}`).join("&")}`);
   }
   await fail(65);
   const env = { PATH: `${join(ROOT, "ui/tests")}:${process.env.PATH}`, SYNOD, DEV_DIR: dev.dir, HEALTH_PORT: "1" };
@@ -542,21 +542,22 @@ test("kubectl synod ui --allow-actions settles dead letters in bulk, as its user
   async function settle(action, expected) {
     await click(page, action, "button");
     await page.locator("dialog .primary").click();
-    await until(() => dev.call("GET", "/v1/queues/ship"), (queue) => [queue.dead_letters, queue.backlog, queue.cancelled].join() === expected.join());
+    await until(() => dev.call("GET", "/v1/queues/ship"), ({ queue }) => [queue.dead_letters, queue.backlog, queue.cancelled].join() === expected.join());
   }
   await settle("Cancel the 20 on this page", [45, 35, 20]);
   await expectText(page, ".jobs td.index", "81");
   await settle("Retry the 20 on this page", [25, 55, 20]);
   await settle("Retry all dead letters", [0, 80, 20]);
   await fail(30);
-  await settle("Discard all dead letters", [0, 50, 20]);
+  await settle("Cancel all dead letters", [0, 50, 20]);
   const audited = () => dev.log().split("\n").filter((line) => line.includes("claimed:alice@example.com"));
   await until(audited, (lines) => lines.map((line) => /Queues\.(\w+)/.exec(line)[1]).join() === "CancelJobs,RetryJobs,RetryJobs,CancelJobs");
 
-  assert.deepEqual([await post(url, "entries"), await post(url, "queues/ship/update?type=other")], [405, 403]);
+  assert.deepEqual([await post(url, "entries"), await post(url, "queues/ship/update?types=other")], [405, 403]);
+  assert.equal(await post(url, "queues/ship/update?paused=true", '{"after": 0}'), 403);
   // The open connections still read, but an action needs the permission now.
   writeFileSync(join(dev.dir, "revoked"), "");
   await click(page, "Pause the queue", "button");
   await expectText(page, "dialog .notice", /pods\/exec/);
-  assert.equal((await dev.call("GET", "/v1/queues/ship")).paused, false);
+  assert.equal((await dev.call("GET", "/v1/queues/ship")).queue.paused, false);
 });

@@ -40,7 +40,7 @@ test("the page's work is bounded with ten million entries and 10,000 appends a s
     await expectText(page, "tr.target .index", middle.toLocaleString("en-US"));
   });
   await measure("a filter that matches the first entry only", Infinity, async () => {
-    await page.goto(new URL("/entries?tag=rare", dev.url).href);
+    await page.goto(new URL("/entries?tags=rare", dev.url).href);
     await expectIndexes(page, [1]);
   });
   assert.ok(Math.max(...sizes) < 16 << 10, "no response has more than one page");

@@ -4,9 +4,9 @@
 //!
 //! | in the proto | in JSON |
 //! |---|---|
-//! | a field | its name in the proto; absent if it is unset; with its default value, except in entries |
+//! | a field | its name in the proto; absent if it is unset; with its default value, except in entries and failures |
 //! | `uint32`, `uint64`, `double` | a number |
-//! | `fixed64`, an id that uses all 64 bits | 16 hexadecimal digits |
+//! | `fixed64` and `session`, ids that use all 64 bits | 16 hexadecimal digits |
 //! | an enum value, `JOB_STATE_DEAD` | `"dead"`; absent if it is unspecified |
 //! | `Duration lease` | `lease_ms`, a number |
 //! | `Timestamp` | RFC 3339 |

@@ -1,4 +1,5 @@
-//! From JSON to the protobuf encoding. Anything unknown or ambiguous is rejected, never ignored.
+//! From JSON to the protobuf encoding. Anything unknown or ambiguous is rejected, never ignored. So is `null`:
+//! as a version or a stream it is most likely a bug of the client, and to read it as unset would drop a check.
 
 use super::shape::{Cardinality, Field, Kind, Shape};
 use base64::Engine;
@@ -41,6 +42,11 @@ impl Parser {
         input.end()
     }
 
+    /// Whether an object had this field.
+    pub fn has(&self, name: &str) -> bool {
+        self.given.iter().any(|field| field.name == name)
+    }
+
     /// The encoded message.
     pub fn finish(self) -> Bytes {
         self.encoded.into()
@@ -76,18 +82,14 @@ impl<'de> Visitor<'de> for &mut Parser {
                 let known = Vec::from_iter(self.shape.fields.iter().flat_map(Field::names)).join(", ");
                 return Err(A::Error::custom(format_args!("unknown field `{name:.100}`; known: {known}")));
             };
-            let length_before = self.encoded.len();
+            self.note_given(field)?;
             object.next_value_seed(Value {
                 name: &name,
                 kind: &field.kind,
                 cardinality: field.cardinality,
                 number: field.number,
-                is_nullable: true,
                 out: &mut self.encoded,
             })?;
-            if self.encoded.len() > length_before {
-                self.note_given(field)?;
-            }
         }
         Ok(())
     }
@@ -99,8 +101,6 @@ struct Value<'a> {
     kind: &'a Kind,
     cardinality: Cardinality,
     number: u32,
-    /// A field that is `null` is unset. An element cannot be.
-    is_nullable: bool,
     out: &'a mut Vec<u8>,
 }
 
@@ -111,7 +111,7 @@ impl<'a> Value<'a> {
     }
 
     fn element(&mut self) -> Value<'_> {
-        Value { cardinality: Cardinality::Single, is_nullable: false, out: self.out, ..*self }
+        Value { cardinality: Cardinality::Single, out: self.out, ..*self }
     }
 
     fn put_bytes(&mut self, bytes: &[u8]) {
@@ -131,9 +131,12 @@ impl<'a> Value<'a> {
             Kind::Text | Kind::Content => self.put_bytes(text.as_bytes()),
             Kind::Hex => self.put_bytes(&hex::decode(text).ok()?),
             Kind::Uuid => self.put_bytes(uuid::Uuid::try_parse(text).ok()?.as_bytes()),
-            Kind::Id => {
+            Kind::Id(wire_type) => {
                 let id = u64::from_be_bytes(hex::FromHex::from_hex(text).ok()?);
-                encoding::fixed64::encode(self.number, &id, self.out);
+                match wire_type {
+                    WireType::Varint => encoding::uint64::encode(self.number, &id, self.out),
+                    _ => encoding::fixed64::encode(self.number, &id, self.out),
+                }
             }
             Kind::Enum(names) => {
                 let (value, _) = names.iter().find(|(_, name)| name == text)?;
@@ -190,7 +193,7 @@ impl<'de> Visitor<'de> for Value<'_> {
             Some(Kind::Bool) => f.write_str("true or false"),
             Some(Kind::Unsigned(max)) => write!(f, "a number from 0 to {max}"),
             Some(Kind::Double) => f.write_str("a number"),
-            Some(Kind::Id) => f.write_str("16 hexadecimal digits"),
+            Some(Kind::Id(_)) => f.write_str("16 hexadecimal digits"),
             Some(Kind::Content) if self.name == "base64" => f.write_str("base64 with padding"),
             Some(Kind::Text | Kind::Content) => f.write_str("a string"),
             Some(Kind::Hex) => f.write_str("hexadecimal digits"),
@@ -201,10 +204,6 @@ impl<'de> Visitor<'de> for Value<'_> {
             Some(Kind::Duration) => f.write_str("a number of milliseconds"),
             Some(Kind::Timestamp) => f.write_str("an RFC 3339 time, such as 2030-01-31T12:00:00Z"),
         }
-    }
-
-    fn visit_unit<E: Error>(self) -> Result<(), E> {
-        if self.is_nullable { Ok(()) } else { Err(E::invalid_type(Unexpected::Unit, &self)) }
     }
 
     fn visit_bool<E: Error>(self, value: bool) -> Result<(), E> {

@@ -94,7 +94,8 @@ impl Serialize for List<'_> {
         let List(kind, records) = *self;
         let packed_type = match kind {
             Kind::Bool | Kind::Unsigned(_) | Kind::Enum(_) => WireType::Varint,
-            Kind::Double | Kind::Id => WireType::SixtyFourBit,
+            Kind::Double => WireType::SixtyFourBit,
+            Kind::Id(wire_type) => *wire_type,
             _ => return serializer.collect_seq(records.iter().map(|record| Value(kind, *record))),
         };
         let mut list = serializer.serialize_seq(None)?;
@@ -133,7 +134,7 @@ impl Serialize for Value<'_> {
             Kind::Bool => serializer.serialize_bool(bits != 0),
             Kind::Unsigned(_) => serializer.serialize_u64(bits),
             Kind::Double => serializer.serialize_f64(f64::from_bits(bits)),
-            Kind::Id => serializer.collect_str(&format_args!("{bits:016x}")),
+            Kind::Id(_) => serializer.collect_str(&format_args!("{bits:016x}")),
             Kind::Text | Kind::Content => {
                 serializer.serialize_str(str::from_utf8(bytes).map_err(S::Error::custom)?)
             }

@@ -1,13 +1,14 @@
 //! Decides the name and the form of each field in JSON.
 
+use prost::encoding::WireType;
 use prost_reflect::{DescriptorPool, EnumDescriptor, FieldDescriptor, MessageDescriptor};
 use std::collections::HashMap;
 use std::sync::{LazyLock, OnceLock};
 
 /// The names of `bytes` fields that hold an application's data. A message has at most one of them.
 const CONTENT_FIELDS: [&str; 3] = ["payload", "value", "key"];
-/// Messages that are printed without default values: there are thousands on a page, and most of their fields are rare.
-const SPARSE_MESSAGES: [&str; 2] = ["synod.v1.Entry", "synod.v1.NewEntry"];
+/// Messages that are printed without default values, because most of their fields are rare.
+const SPARSE_MESSAGES: [&str; 3] = ["synod.v1.Entry", "synod.v1.NewEntry", "synod.v1.Failure"];
 
 /// The descriptors of `synod.v1` and `synod.admin.v1`, without comments.
 pub fn descriptors() -> &'static DescriptorPool {
@@ -64,7 +65,7 @@ pub enum Kind {
     /// Any number.
     Double,
     /// 64 bits in hexadecimal, because JavaScript would round a number.
-    Id,
+    Id(WireType),
     /// A string.
     Text,
     /// Bytes in the field `text`, or else in the field `base64`.
@@ -145,9 +146,10 @@ impl Kind {
         match field.kind() {
             Proto::Bool => Kind::Bool,
             Proto::Uint32 => Kind::Unsigned(u32::MAX.into()),
+            Proto::Uint64 if field.name() == "session" => Kind::Id(WireType::Varint),
             Proto::Uint64 => Kind::Unsigned(u64::MAX),
             Proto::Double => Kind::Double,
-            Proto::Fixed64 => Kind::Id,
+            Proto::Fixed64 => Kind::Id(WireType::SixtyFourBit),
             Proto::String => Kind::Text,
             Proto::Bytes if CONTENT_FIELDS.contains(&field.name()) => Kind::Content,
             Proto::Bytes if field.name().ends_with("cluster_id") => Kind::Uuid,
@@ -170,8 +172,12 @@ fn value_names(values: &EnumDescriptor) -> Vec<(u64, String)> {
     let mut names = Vec::new();
     for value in values.values().filter(|value| value.number() > 0) {
         let name = value.name().strip_prefix(prefix).unwrap_or(value.name());
-        // A reason is spelled as in `google.rpc.ErrorInfo`.
-        let name = if values.name() == "Reason" { name.to_owned() } else { name.to_lowercase() };
+        // The words of a failure are spelled as in `google.rpc.ErrorInfo`.
+        let name = if values.parent_file().name() == "synod/v1/errors.proto" {
+            name.to_owned()
+        } else {
+            name.to_lowercase()
+        };
         names.push((value.number().unsigned_abs().into(), name));
     }
     names

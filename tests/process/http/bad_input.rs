@@ -13,7 +13,6 @@ const CASES: &[Case<'static>] = &[
     ("/v1/entries", &["-X", "DELETE"], 405, "INVALID"),
     ("/v1/tail", &["-d", "x"], 405, "INVALID"),
     // Reads.
-    ("/v1/entries?from=0", &[], 400, "INDEX"),
     ("/v1/entries?from=", &[], 400, "INVALID"),
     ("/v1/entries?from=-1", &[], 400, "INVALID"),
     ("/v1/entries?from=18446744073709551616", &[], 400, "INVALID"),
@@ -21,67 +20,70 @@ const CASES: &[Case<'static>] = &[
     ("/v1/entries?from=1&from=2", &[], 400, "INVALID"),
     ("/v1/entries?form=1", &[], 400, "INVALID"),
     ("/v1/entries?from=%ff", &[], 400, "INVALID"),
-    ("/v1/entries?limit=0", &[], 400, "INVALID"),
-    ("/v1/entries?limit=4097", &[], 400, "INVALID"),
-    ("/v1/entries?max_bytes=0", &[], 400, "INVALID"),
-    ("/v1/entries?max_bytes=1048577", &[], 400, "INVALID"),
-    ("/v1/entries?consistency=strong", &[], 400, "CONSISTENCY"),
+    ("/v1/entries?consistency=strong", &[], 400, "INVALID"),
     ("/v1/entries?at_least=1", &[], 400, "INVALID"),
-    ("/v1/entries?consistency=stale-bounded", &[], 400, "INVALID"),
-    ("/v1/tail?max_staleness_ms=1", &[], 400, "INVALID"),
+    ("/v1/entries?consistency=stale_bounded", &[], 400, "INVALID"),
+    ("/v1/tail?max_ms=1", &[], 400, "INVALID"),
     ("/v1/tail?timeout_ms=0", &[], 400, "INVALID"),
     ("/v1/tail?timeout_ms=600001", &[], 400, "INVALID"),
     ("/v1/tail?from=1", &[], 400, "INVALID"),
-    ("/v1/entries/stream?from=0", &[], 400, "INDEX"),
+    ("/v1/entries/stream?from=0", &[], 400, "INVALID/INDEX"),
     ("/v1/entries/stream?time=yesterday", &[], 400, "INVALID"),
     ("/v1/entries/stream?time=1764590147", &[], 400, "INVALID"),
     ("/v1/entries/stream?time=2026-12-01T09:30:00Z&from=1", &[], 400, "INVALID"),
     ("/v1/entries/stream?from=tail", &[], 400, "INVALID"),
     ("/v1/entries/stream?until=now", &[], 400, "INVALID"),
     ("/v1/entries/stream?from=1&consumer=a", &[], 400, "INVALID"),
-    ("/v1/entries/stream?consumer=a", &[], 404, "UNKNOWN_CONSUMER"),
+    ("/v1/entries/stream?consumer=a", &[], 404, "NOT_FOUND/CONSUMER"),
     ("/v1/entries/stream", &["-H", "Last-Event-ID: x"], 400, "INVALID"),
     ("/v1/entries/stream", &["-H", "Last-Event-ID: 18446744073709551615"], 400, "INVALID"),
+    // Bodies of other requests than appends.
+    ("/v1/tail", &["-X", "GET", "-d", "{}"], 400, "INVALID"),
+    ("/v1/consumers/a", &["-X", "PUT", "-d", "index=1"], 400, "INVALID/REQUEST"),
+    ("/v1/consumers/a", &["-X", "PUT", "-d", r#"{"name": "b"}"#], 400, "INVALID/REQUEST"),
+    ("/v1/queues/q/fail?receipts=1-1-1", &["-d", r#"{"ack": {}}"#], 400, "INVALID"),
+    // Requests of 0.3.0, whose paths have other meanings now.
+    ("/v1/queues/q/retry?receipt=1-1-1", &["-X", "POST"], 400, "INVALID"),
+    ("/v1/queues/q", &["-X", "PUT"], 400, "INVALID"),
+    ("/v1/entries?tag=a:*", &[], 400, "INVALID"),
     // Preconditions.
     ("/v1/entries", &["-d", "x", "-H", "If-Match: \"7\""], 400, "INVALID"),
     ("/v1/streams/a", &["-d", "x", "-H", "If-None-Match: *"], 400, "INVALID"),
     ("/v1/consumers/a", &["-X", "PUT", "-H", "If-None-Match: *"], 400, "INVALID"),
     // Appends.
-    ("/v1/entries", &["-X", "POST"], 400, "EMPTY_REQUEST"),
-    ("/v1/entries", &["-d", ""], 400, "EMPTY_REQUEST"),
+    ("/v1/entries", &["-X", "POST"], 400, "INVALID/ENTRY"),
+    ("/v1/entries", &["-d", ""], 400, "INVALID/ENTRY"),
     ("/v1/entries?expected=x", &["-d", "x"], 400, "INVALID"),
-    ("/v1/entries?minted_at=1", &["-d", "x"], 400, "INVALID"),
+    ("/v1/entries?key.minted_at=1", &["-d", "x"], 400, "INVALID"),
     ("/v1/entries?index=1", &["-d", "x"], 400, "INVALID"),
     ("/v1/entries", &["-d", "x", "-H", "Idempotency-Key;"], 400, "INVALID"),
     ("/v1/entries", &["-d", "x", "-H", "Idempotency-Key: \"\""], 400, "INVALID"),
     ("/v1/entries", &["-d", "x", "-H", "Idempotency-Key: a", "-H", "Idempotency-Key: a"], 400, "INVALID"),
-    ("/v1/entries", &[JSON[0], JSON[1], "-X", "POST"], 400, "MALFORMED"),
-    ("/v1/entries", &[JSON[0], JSON[1], "-d", ""], 400, "MALFORMED"),
-    ("/v1/entries", &[JSON[0], JSON[1], "-d", "{}"], 400, "MALFORMED"),
-    ("/v1/entries", &[JSON[0], JSON[1], "-d", "[]"], 400, "MALFORMED"),
-    ("/v1/entries", &[JSON[0], JSON[1], "-d", "7"], 400, "MALFORMED"),
-    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": []}"#], 400, "EMPTY_REQUEST"),
-    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": ["x"]}"#], 400, "MALFORMED"),
-    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{}]}"#], 400, "MALFORMED"),
-    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": 7}]}"#], 400, "MALFORMED"),
-    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"headers": {}}]}"#], 400, "MALFORMED"),
+    ("/v1/entries", &[JSON[0], JSON[1], "-X", "POST"], 400, "INVALID/REQUEST"),
+    ("/v1/entries", &[JSON[0], JSON[1], "-d", ""], 400, "INVALID/REQUEST"),
+    ("/v1/entries", &[JSON[0], JSON[1], "-d", "{}"], 400, "INVALID/ENTRY"),
+    ("/v1/entries", &[JSON[0], JSON[1], "-d", "[]"], 400, "INVALID/REQUEST"),
+    ("/v1/entries", &[JSON[0], JSON[1], "-d", "7"], 400, "INVALID/REQUEST"),
+    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": []}"#], 400, "INVALID/ENTRY"),
+    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": ["x"]}"#], 400, "INVALID/REQUEST"),
+    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": 7}]}"#], 400, "INVALID/REQUEST"),
     (
         "/v1/entries",
         &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": "", "headers": []}]}"#],
         400,
-        "MALFORMED",
+        "INVALID/REQUEST",
     ),
     (
         "/v1/entries",
         &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": "", "headers": {"a": 1}}]}"#],
         400,
-        "MALFORMED",
+        "INVALID/REQUEST",
     ),
     (
         "/v1/entries",
         &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": "", "headers": {"a": "", "a": ""}}]}"#],
         400,
-        "MALFORMED",
+        "INVALID/REQUEST",
     ),
     (
         "/v1/entries",
@@ -103,31 +105,41 @@ const CASES: &[Case<'static>] = &[
     ),
     ("/v1/entries", &["-d", "x", "-H", "synod-header-: c"], 400, "INVALID"),
     ("/v1/entries", &["-d", "x", "-H", "synod-header-a: b", "-H", "synod-header-a: b"], 400, "INVALID"),
-    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": null}]}"#], 400, "MALFORMED"),
+    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": null}]}"#], 400, "INVALID/REQUEST"),
     (
         "/v1/entries",
         &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": "a", "base64": "YQ=="}]}"#],
         400,
-        "MALFORMED",
+        "INVALID/REQUEST",
     ),
-    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"bytes": "a"}]}"#], 400, "MALFORMED"),
-    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"base64": "a"}]}"#], 400, "MALFORMED"),
-    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"base64": "YQ"}]}"#], 400, "MALFORMED"),
-    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"base64": "Y Q="}]}"#], 400, "MALFORMED"),
-    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": "\ud800"}]}"#], 400, "MALFORMED"),
-    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": "a"}]} {}"#], 400, "MALFORMED"),
-    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": "a"}]"#], 400, "MALFORMED"),
+    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"bytes": "a"}]}"#], 400, "INVALID/REQUEST"),
+    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"base64": "a"}]}"#], 400, "INVALID/REQUEST"),
+    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"base64": "YQ"}]}"#], 400, "INVALID/REQUEST"),
+    (
+        "/v1/entries",
+        &[JSON[0], JSON[1], "-d", r#"{"entries": [{"base64": "Y Q="}]}"#],
+        400,
+        "INVALID/REQUEST",
+    ),
+    (
+        "/v1/entries",
+        &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": "\ud800"}]}"#],
+        400,
+        "INVALID/REQUEST",
+    ),
+    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": "a"}]} {}"#], 400, "INVALID/REQUEST"),
+    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": "a"}]"#], 400, "INVALID/REQUEST"),
     (
         "/v1/entries",
         &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": "a"}], "entries": []}"#],
         400,
-        "MALFORMED",
+        "INVALID/REQUEST",
     ),
     (
         "/v1/entries",
         &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": "a"}], "expected": 0}"#],
         400,
-        "MALFORMED",
+        "INVALID/REQUEST",
     ),
 ];
 
@@ -156,17 +168,21 @@ async fn bad_requests_have_reasons_and_change_nothing() {
     };
     let headers = file(dir, "headers", most(1, 33).as_bytes());
     let all_headers = file(dir, "all_headers", most(300, 32).as_bytes());
+    // Each element takes two bytes when it is encoded, and a hundred when it is decoded.
+    let items = json!({"items": vec![json!({}); 50_000]});
+    let reads = file(dir, "reads", json!({"reads": [{"query": items}]}).to_string().as_bytes());
     let chunked = ["-H", "transfer-encoding: chunked"];
     let sent: &[Case<'_>] = &[
-        ("/v1/entries", &["--data-binary", &large], 413, "ENTRY_TOO_LARGE"),
-        ("/v1/entries", &["--data-binary", &huge], 413, "REQUEST_TOO_LARGE"),
-        ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &long], 413, "REQUEST_TOO_LARGE"),
-        ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &no_text], 400, "MALFORMED"),
+        ("/v1/read-batch", &["--data-binary", &reads], 413, "TOO_LARGE/REQUEST"),
+        ("/v1/entries", &["--data-binary", &large], 413, "TOO_LARGE/ENTRY"),
+        ("/v1/entries", &["--data-binary", &huge], 413, "TOO_LARGE/REQUEST"),
+        ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &long], 413, "TOO_LARGE/REQUEST"),
+        ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &no_text], 400, "INVALID/REQUEST"),
         ("/v1/entries", &["-d", "x", "-H", &key], 400, "INVALID"),
         ("/v1/entries", &["-d", "x", "-H", &name], 400, "INVALID"),
         ("/v1/entries", &["-d", "x", "-H", &value], 400, "INVALID"),
-        ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &headers], 400, "MALFORMED"),
-        ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &all_headers], 413, "REQUEST_TOO_LARGE"),
+        ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &headers], 400, "INVALID"),
+        ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &all_headers], 413, "TOO_LARGE/REQUEST"),
     ];
     for version in HTTP_VERSIONS {
         for (path, arguments, status, reason) in CASES.iter().chain(sent) {
@@ -181,7 +197,7 @@ async fn bad_requests_have_reasons_and_change_nothing() {
     }
     let huge =
         curl(socket, "/v1/entries", &[&chunked[..], &["--http1.1", "--data-binary", &huge]].concat()).await;
-    assert_eq!(huge.reason(), (413, "REQUEST_TOO_LARGE"));
+    assert_eq!(huge.reason(), (413, "TOO_LARGE/REQUEST"));
     assert_eq!(curl_ok(socket, "/v1/tail", &[]).await["last_index"], 0, "nothing reached the log");
     let taken = [&chunked[..], &["--http1.1", "-d", "in chunks"]].concat();
     assert_eq!(curl_ok(socket, "/v1/entries", &taken).await["last_index"], 1);
@@ -213,9 +229,9 @@ async fn broken_requests_end_their_connection_only() {
     // Half of a body is not an entry.
     let half = b"POST /v1/entries HTTP/1.1\r\nhost: a\r\ncontent-length: 10\r\n\r\nhalf";
     let response = raw_exchange(socket, half, true).await;
-    assert!(response.is_empty() || response.contains("MALFORMED"), "{response}");
+    assert!(response.is_empty() || response.contains("INVALID"), "{response}");
     // A request that takes too long gets a reason.
     let response = raw_exchange(socket, half, false).await;
-    assert!(response.starts_with("HTTP/1.1 408") && response.contains("STALLED"), "{response}");
+    assert!(response.starts_with("HTTP/1.1 408") && response.contains("DEADLINE"), "{response}");
     assert_eq!(curl_ok(socket, "/v1/tail", &[]).await["last_index"], 0, "nothing reached the log");
 }

@@ -50,7 +50,7 @@ async fn checkpoint_round_trips() {
             let arguments = [&[version, "-X", "PUT", "--data-binary", &sent], response].concat();
             let saved = curl_ok(socket, &path, &arguments).await;
             let expected =
-                json!({"index": index, "length": state.len(), "digest": digest(&state), "here": true});
+                json!({"checkpoint": {"index": index, "length": state.len(), "digest": digest(&state)}});
             assert_eq!(saved, expected);
         }
         for path in [format!("/v1/checkpoints/{index}"), "/v1/checkpoints/newest".to_owned()] {
@@ -112,11 +112,11 @@ async fn interrupted_upload_resumes() {
         }
     })
     .await;
-    assert_eq!(curl(socket, "/v1/checkpoints/newest", &[]).await.reason(), (404, "NO_CHECKPOINT"));
+    assert_eq!(curl(socket, "/v1/checkpoints/newest", &[]).await.reason(), (404, "NOT_FOUND/CHECKPOINT"));
     let rest = dir.join("rest");
     std::fs::write(&rest, &state[usize::try_from(stands).unwrap()..]).unwrap();
     let path = format!("/v1/checkpoints/3?digest={}&offset={stands}", digest(&state));
-    let saved = curl_ok(socket, &path, &["-T", rest.to_str().unwrap()]).await;
+    let saved = curl_ok(socket, &path, &["-T", rest.to_str().unwrap()]).await["checkpoint"].take();
     assert_eq!((saved["index"].as_u64(), saved["length"].as_u64()), (Some(3), Some(6_000_000)));
     assert!(curl_bytes(socket, "/v1/checkpoints/3", &[]).await == state);
     // Over gRPC, the same question begins a save, which ends at once.
@@ -141,10 +141,10 @@ async fn invalid_checkpoint_is_rejected() {
     for (path, expected) in [
         ("/v1/checkpoints/9".to_owned(), (409, "BEYOND_TAIL")),
         ("/v1/checkpoints/x".to_owned(), (400, "INVALID")),
-        (format!("/v1/checkpoints/1?digest={wrong}"), (409, "MISMATCH")),
+        (format!("/v1/checkpoints/1?digest={wrong}"), (503, "INTERRUPTED/CHECKPOINT")),
         ("/v1/checkpoints/1?digest=12".to_owned(), (400, "INVALID")),
         ("/v1/checkpoints/1?offset=1".to_owned(), (400, "INVALID")),
-        (format!("/v1/checkpoints/1?digest={wrong}&offset=1"), (409, "OFFSET")),
+        (format!("/v1/checkpoints/1?digest={wrong}&offset=1"), (503, "INTERRUPTED/TRANSFER")),
         ("/v1/checkpoints/newest".to_owned(), (405, "INVALID")),
     ] {
         for version in HTTP_VERSIONS {
@@ -153,8 +153,8 @@ async fn invalid_checkpoint_is_rejected() {
         }
     }
     for (path, expected) in [
-        ("/v1/checkpoints/newest", (404, "NO_CHECKPOINT")),
-        ("/v1/checkpoints/1", (404, "NO_CHECKPOINT")),
+        ("/v1/checkpoints/newest", (404, "NOT_FOUND/CHECKPOINT")),
+        ("/v1/checkpoints/1", (404, "NOT_FOUND/CHECKPOINT")),
         ("/v1/checkpoints/x", (400, "INVALID")),
         ("/v1/checkpoints/1/2", (404, "INVALID")),
     ] {

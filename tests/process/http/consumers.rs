@@ -14,37 +14,38 @@ async fn consumers_block_trimming_and_trims_are_reported() {
     }
     let name = "/v1/consumers/a%2Fb%20c";
     for version in HTTP_VERSIONS {
-        let response = curl(socket, "/v1/consumers/nobody?index=1", &[version, "-X", "POST"]).await;
-        assert_eq!(response.reason(), (404, "UNKNOWN_CONSUMER"));
+        let response = curl(socket, "/v1/consumers/nobody/advance?index=1", &[version, "-X", "POST"]).await;
+        assert_eq!(response.reason(), (404, "NOT_FOUND/CONSUMER"));
         let response = curl(socket, "/v1/consumers/nobody", &[version]).await;
-        assert_eq!(response.reason(), (404, "UNKNOWN_CONSUMER"));
+        assert_eq!(response.reason(), (404, "NOT_FOUND/CONSUMER"));
     }
     let registered = |created| json!({"index": 0, "created": created, "lag": 100});
     assert_eq!(curl_ok(socket, name, &["-X", "PUT"]).await, registered(true));
     assert_eq!(curl_ok(socket, name, &["-X", "PUT"]).await, registered(false));
-    // An advance (POST) never moves it back; a seek (PATCH) does.
-    for (method, requested, index) in [("POST", 60, 60), ("POST", 7, 60), ("PATCH", 7, 7), ("PATCH", 60, 60)]
+    // An advance never moves it back; a seek does.
+    for (verb, requested, index) in
+        [("advance", 60, 60), ("advance", 7, 60), ("seek", 7, 7), ("seek", 60, 60)]
     {
-        let moved = curl_ok(socket, &format!("{name}?index={requested}"), &["-X", method]).await;
+        let moved = curl_ok(socket, &format!("{name}/{verb}?index={requested}"), &["-X", "POST"]).await;
         assert_eq!(moved, json!({"index": index, "lag": 100 - index}));
     }
     let put = curl_ok(socket, &format!("{name}?expiry_ms=60000"), &["-X", "PUT"]).await;
     assert_eq!(put, json!({"index": 60, "created": false, "lag": 40}));
-    assert_eq!(curl_ok(socket, name, &[]).await["expiry_ms"], 60_000);
+    assert_eq!(curl_ok(socket, name, &[]).await["consumer"]["expiry_ms"], 60_000);
     curl_ok(socket, &format!("{name}?expiry_ms=0"), &["-X", "PUT"]).await;
     let consumer = json!({"name": "a/b c", "index": 60, "lag": 40});
-    assert_eq!(curl_ok(socket, name, &[]).await, consumer);
+    assert_eq!(curl_ok(socket, name, &[]).await["consumer"], consumer);
     let all = curl_ok(socket, "/v1/consumers", &[]).await;
     assert_eq!(all, json!({"consumers": [consumer], "first_index": 1, "last_index": 100}));
     for (path, arguments, status, reason) in [
-        ("?index=101", &["-X", "POST"][..], 409, "BEYOND_TAIL"),
+        ("/advance?index=101", &["-X", "POST"][..], 409, "BEYOND_TAIL"),
         ("?index=101", &["-X", "PUT"], 409, "BEYOND_TAIL"),
         ("?index=x", &["-X", "PUT"], 400, "INVALID"),
         ("?expiry_ms=9999", &["-X", "PUT"], 400, "INVALID"),
-        ("?index=101", &["-X", "PATCH"], 409, "BEYOND_TAIL"),
-        ("", &["-X", "PATCH"], 400, "INVALID"),
-        ("x?index=1", &["-X", "PATCH"], 404, "UNKNOWN_CONSUMER"),
-        ("", &["-X", "POST"], 400, "INVALID"),
+        ("/seek?index=101", &["-X", "POST"], 409, "BEYOND_TAIL"),
+        ("/seek", &["-X", "POST"], 400, "INVALID"),
+        ("x/seek?index=1", &["-X", "POST"], 404, "NOT_FOUND/CONSUMER"),
+        ("?index=1", &["-X", "POST"], 405, "INVALID"),
         ("/x", &["-X", "PUT"], 404, "INVALID"),
         ("%ff", &["-X", "PUT"], 400, "INVALID"),
         ("%0a", &["-X", "PUT"], 400, "INVALID"),
@@ -56,25 +57,26 @@ async fn consumers_block_trimming_and_trims_are_reported() {
     assert!(output.status.success(), "{}", stderr(&output));
     let first = until("the log is trimmed", || async {
         let appended = curl_ok(socket, "/v1/entries", &[JSON[0], JSON[1], "-d", &many]).await;
-        curl_ok(socket, &format!("{name}?index={}", appended["first_index"]), &["-X", "POST"]).await;
+        curl_ok(socket, &format!("{name}/advance?index={}", appended["first_index"]), &["-X", "POST"]).await;
         let first = curl_ok(socket, "/v1/tail", &[]).await["first_index"].as_u64().unwrap();
         if first > 1 { Ok(first) } else { Err(first) }
     })
     .await;
-    let position = curl_ok(socket, name, &[]).await["index"].as_u64().unwrap();
+    let position = curl_ok(socket, name, &[]).await["consumer"]["index"].as_u64().unwrap();
     assert!(first <= position, "{first} {position}");
     for path in ["/v1/entries?from=1", "/v1/entries/stream?from=1"] {
         let response = curl(socket, path, &[]).await;
         assert_eq!(response.reason(), (410, "COMPACTED"), "{path}");
         assert!(response.body["first_index"].as_u64().unwrap() >= first, "{response:?}");
     }
-    let page = curl_ok(socket, "/v1/entries?limit=1", &[]).await;
+    let page = curl_ok(socket, "/v1/entries?limit=1&retained_only=true", &[]).await;
     // The log is trimmed further.
     let index = page["entries"][0]["index"].as_u64().unwrap();
-    assert!((first..=page["first_index"].as_u64().unwrap()).contains(&index), "{page}");
+    let now = curl_ok(socket, "/v1/tail", &[]).await["first_index"].as_u64().unwrap();
+    assert!((first..=now).contains(&index), "{page}");
     assert_eq!(curl_ok(socket, name, &["-X", "DELETE"]).await, json!({}));
     assert_eq!(curl_ok(socket, name, &["-X", "DELETE"]).await, json!({}));
-    assert_eq!(curl(socket, name, &[]).await.reason(), (404, "UNKNOWN_CONSUMER"));
+    assert_eq!(curl(socket, name, &[]).await.reason(), (404, "NOT_FOUND/CONSUMER"));
     assert_eq!(curl_ok(socket, "/v1/checkpoints", &[]).await, json!({"checkpoints": []}));
 }
 
@@ -97,18 +99,18 @@ async fn a_stream_goes_from_a_position_to_an_end() {
         ids.join(" ")
     };
     for (path, ids) in [
-        ("until=tail", "1 2 3 4 end"),
+        ("tail=true", "1 2 3 4 end"),
         ("from=2&until=3", "2 3 end"),
-        ("consumer=billing&until=tail", "3 4 end"),
+        ("consumer=billing&tail=true", "3 4 end"),
         ("time=2020-01-01T00:00:00Z&until=1", "1 end"),
-        ("from=now&until=tail", "end"),
+        ("now=true&tail=true", "end"),
         ("from=3&until=0", "end"),
     ] {
         for version in HTTP_VERSIONS {
             assert_eq!(read(path, &[version]).await, ids, "{path}");
         }
     }
-    assert_eq!(read("consumer=billing&until=tail", &["-H", "Last-Event-ID: 3"]).await, "4 end");
+    assert_eq!(read("consumer=billing&tail=true", &["-H", "Last-Event-ID: 3"]).await, "4 end");
 }
 
 /// Everything that `Cluster.ServerInfo` and `Cluster.History` tell over gRPC.
@@ -126,7 +128,6 @@ async fn member_reports_features_limits_and_history() {
     let limits = response.limits.unwrap();
     assert_eq!(info["limits"]["request_entries"], limits.request_entries);
     assert_eq!(info["limits"]["header_value_bytes"], limits.header_value_bytes);
-    assert!(info["entry_bytes"].as_u64().is_some_and(|bytes| bytes <= limits.entry_bytes), "{info}");
     let history = curl_ok(socket, "/v1/history", &[]).await;
     assert_eq!(history["configurations"][0]["version"], 1);
     assert!(history["leaders"][0]["fencing_epoch"].as_u64().is_some_and(|epoch| epoch > 0), "{history}");
@@ -139,7 +140,7 @@ async fn member_without_cluster_reports_its_state() {
     let socket = &cluster.members[0].socket;
     assert_eq!(curl_ok(socket, "/v1/status", &[]).await["state"], "uninitialized");
     let info = curl_ok(socket, "/v1/info", &[]).await;
-    assert_eq!((&info["entry_bytes"], &info["log"]), (&Value::Null, &Value::Null), "{info}");
+    assert_eq!(info["log"], "", "{info}");
     assert_eq!(info["state"], "uninitialized");
     assert_eq!(curl_ok(socket, "/v1/history", &[]).await, json!({"configurations": [], "leaders": []}));
     let response = curl(socket, "/v1/entries?timeout_ms=500", &["-d", "x"]).await;
@@ -158,7 +159,7 @@ async fn other_users_are_rejected() {
     until("the socket is there", || async { UnixStream::connect(&member.socket).await }).await;
     for version in HTTP_VERSIONS {
         let response = curl(&member.socket, "/v1/info", &[version]).await;
-        assert_eq!(response.reason(), (403, "UID"));
+        assert_eq!(response.reason(), (403, "PERMISSION_DENIED/CONNECTION"));
     }
 }
 

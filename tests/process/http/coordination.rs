@@ -19,12 +19,12 @@ async fn waiter_that_disconnects_is_not_given_the_lock() {
         await_waiters(&lock, 0).await;
     }
     let (row, put) =
-        ("/v1/tables/t/row?key=a/b&lock=l&lock_token=1", ["-X", "PUT", JSON[0], JSON[1], "-d", "{}"]);
+        ("/v1/tables/t/row?key=a/b&lock.name=l&lock.token=1", ["-X", "PUT", JSON[0], JSON[1], "-d", "{}"]);
     curl_ok(socket, row, &put).await;
     assert_eq!(curl_ok(socket, "/v1/locks/l/release?token=1", &POST).await["released"], true);
-    assert_eq!(curl_ok(socket, "/v1/locks/l", &[]).await["token"], 0);
-    assert_eq!(curl(socket, row, &put).await.reason(), (409, "LOCK_LOST"));
-    assert_eq!(curl_ok(socket, "/v1/tables/t/row?key=a/b", &[]).await["text"], "{}");
+    assert_eq!(curl_ok(socket, "/v1/locks/l", &[]).await["lock"]["token"], 0);
+    assert_eq!(curl(socket, row, &put).await.reason(), (409, "LEASE_LOST/LOCK"));
+    assert_eq!(curl_ok(socket, "/v1/tables/t/rows?keys=a/b", &[]).await["rows"][0]["text"], "{}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -66,7 +66,7 @@ async fn request_whose_waiter_was_removed_or_replaced_is_proposed_again() {
         let response = tokio::join!(waiting, other_attempts).0.unwrap();
         assert_eq!(response["acquired"], true);
         // It is the time from the request's first proposal to its last.
-        assert_ne!(response["waited_ms"].as_u64().unwrap(), 0);
+        assert_ne!(response["waited_ms"].as_f64().unwrap(), 0.0);
         curl_ok(socket, "/v1/locks/l/release?holder=second", &POST).await;
     }
 }
@@ -77,7 +77,8 @@ async fn lock_expires_in_an_idle_log() {
     let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
     curl_ok(socket, "/v1/locks/l/acquire?ttl_ms=1000", &POST).await;
-    let next = curl_ok(socket, "/v1/locks/l/acquire?ttl_ms=3600000&wait_ms=300000", &POST).await;
+    let next =
+        curl_ok(socket, "/v1/locks/l/acquire", &["-d", r#"{"ttl_ms": 3600000, "wait_ms": 300000}"#]).await;
     assert_eq!((&next["acquired"], &next["lock"]["token"]), (&json!(true), &json!(2)));
 }
 
@@ -108,7 +109,7 @@ async fn holders_with_a_prefix_come_as_events() {
 async fn two_rows_change_only_at_their_versions() {
     let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
-    let absent = |stream| json!({"fail_if": [{"streams": [stream]}], "after": 0, "exact": true});
+    let absent = |stream| json!({"stream": stream});
     let body =
         json!({"entries": [{"text": "x", "tags": ["t:b"]}], "conditions": [absent("t:a"), absent("t:b")]})
             .to_string();

@@ -29,14 +29,21 @@ struct HttpResponse {
     status: u16,
     kind: String,
     body: Value,
+    /// The reason of a problem, with its resource as in `NOT_FOUND/QUEUE`.
+    error: String,
 }
 
 impl HttpResponse {
     fn reason(&self) -> (u16, &str) {
         assert_eq!(self.kind, "application/problem+json", "{self:?}");
         assert_eq!(self.body["status"], self.status, "{self:?}");
-        (self.status, self.body["reason"].as_str().unwrap())
+        (self.status, &self.error)
     }
+}
+
+/// Replaces the part of a route's path that is in braces.
+pub(crate) fn with_variable(path: &str, value: &str) -> String {
+    Vec::from_iter(path.split('/').map(|part| if part.starts_with('{') { value } else { part })).join("/")
 }
 
 fn curl_command(socket: &Path, path: &str, arguments: &[&str]) -> Command {
@@ -55,8 +62,10 @@ async fn curl(socket: &Path, path: &str, arguments: &[&str]) -> HttpResponse {
     let text = String::from_utf8(output.stdout).unwrap();
     let (body, response) = text.rsplit_once('\n').unwrap();
     let (status, kind) = response.split_once(' ').unwrap();
-    let body = serde_json::from_str(body).unwrap_or_else(|error| panic!("{error}: {text}"));
-    HttpResponse { status: status.parse().unwrap(), kind: kind.to_owned(), body }
+    let body: Value = serde_json::from_str(body).unwrap_or_else(|error| panic!("{error}: {text}"));
+    let error =
+        Vec::from_iter(["reason", "resource"].iter().filter_map(|name| body[name].as_str())).join("/");
+    HttpResponse { status: status.parse().unwrap(), kind: kind.to_owned(), body, error }
 }
 
 /// The body of a successful response.
@@ -77,6 +86,12 @@ async fn raw_exchange(socket: &Path, request: &[u8], closes: bool) -> String {
     // A member that closes the connection with unread data resets it.
     drop(tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut response)).await.expect("it is closed"));
     String::from_utf8(response).unwrap()
+}
+
+/// Removes the position, which is opaque.
+fn without_position(mut response: Value) -> Value {
+    assert_ne!(response.as_object_mut().unwrap().remove("position").unwrap(), "");
+    response
 }
 
 /// Removes the times from entries, and checks that each is valid and none precedes the one before it.
@@ -114,10 +129,10 @@ async fn entries_round_trip() {
             {"index": base + 3, "base64": "/wA="},
             {"index": base + 4, "text": ""},
         ]);
-        let expected = json!({"entries": entries, "next": base + 5, "through": base + 4, "first_index": 1, "last_index": base + 4});
-        assert_eq!(page, expected);
+        let expected = json!({"entries": entries, "next": base + 5, "more": false, "cacheable": false, "through": base + 4, "first_index": 1, "last_index": base + 4});
+        assert_eq!(without_position(page), expected);
         let tail = curl_ok(socket, "/v1/tail?consistency=sequential&at_least=1", &[version]).await;
-        assert_eq!(tail, json!({"first_index": 1, "last_index": base + 4}));
+        assert_eq!(without_position(tail), json!({"first_index": 1, "last_index": base + 4}));
     }
     let page = curl_ok(socket, "/v1/entries?limit=2", &[]).await;
     assert_eq!((page["entries"].as_array().unwrap().len(), &page["next"]), (2, &json!(3)));
@@ -125,11 +140,17 @@ async fn entries_round_trip() {
     let page = curl_ok(socket, "/v1/entries?from=1&max_bytes=1", &[]).await;
     assert_eq!((page["entries"].as_array().unwrap().len(), &page["next"]), (1, &json!(2)));
     let ahead = curl_ok(socket, "/v1/entries?from=100", &[]).await;
-    assert_eq!(ahead, json!({"entries": [], "next": 100, "through": 8, "first_index": 1, "last_index": 8}));
+    assert_eq!(
+        json!([ahead["entries"], ahead["next"], ahead["through"], ahead["more"]]),
+        json!([[], 100, 8, false])
+    );
     let status = curl_ok(socket, "/v1/status", &[]).await;
     assert_eq!((&status["state"], &status["last_index"]), (&json!("active"), &json!(8)));
     let info = curl_ok(socket, "/v1/info", &[]).await;
-    assert_eq!((&info["limits"]["request_entries"], &info["entry_bytes"]), (&json!(4096), &json!(1 << 20)));
+    assert_eq!(
+        (&info["limits"]["request_entries"], &status["settings"]["limits"]["entry_bytes"]),
+        (&json!(4096), &json!(1 << 20))
+    );
 }
 
 /// docs: socket.md, "An entry": the headers of an entry are stored and returned with it.
@@ -159,7 +180,10 @@ async fn headers_round_trip() {
     let keyed = |header: &'static str| ["-H", "Idempotency-Key: k", "-d", "x", "-H", header];
     curl_ok(socket, "/v1/entries", &keyed("synod-header-n: 1")).await;
     assert_eq!(curl_ok(socket, "/v1/entries", &keyed("synod-header-n: 1")).await["duplicate"], true);
-    assert_eq!(curl(socket, "/v1/entries", &keyed("synod-header-n: 2")).await.reason(), (409, "KEY_REUSED"));
+    assert_eq!(
+        curl(socket, "/v1/entries", &keyed("synod-header-n: 2")).await.reason(),
+        (409, "CONFLICT/KEY")
+    );
 }
 
 /// docs: socket.md, "Log id": every response names it, also a rejection, and a request that demands
@@ -175,6 +199,11 @@ async fn another_log_is_rejected() {
         let output = curl_command(socket, path, &show).output().await.unwrap();
         String::from_utf8(output.stdout).unwrap()
     };
+    let resume_at_tail = async |socket: &Path| {
+        format!("Last-Event-ID: 0@{}", curl_ok(socket, "/v1/tail", &[]).await["position"].as_str().unwrap())
+    };
+    let own_id = resume_at_tail(socket).await;
+    let other_id = resume_at_tail(&Cluster::start_formed(1).await.members[0].socket).await;
     let log = named("/v1/tail").await;
     assert_eq!(log, cluster.cluster_id.to_string());
     assert_eq!(named("/v1/nothing").await, log);
@@ -187,10 +216,10 @@ async fn another_log_is_rejected() {
         assert_eq!(other.reason().1, "OTHER_LOG", "{other:?}");
         let tail = curl_ok(socket, "/v1/tail", &[version, "-H", &wants(&log)]).await;
         assert_eq!(tail["last_index"], 0);
-        let stream = "/v1/entries/stream?until=tail";
-        let other = curl(socket, stream, &[version, "-H", &format!("Last-Event-ID: 0@{OTHER}")]).await;
+        let stream = "/v1/entries/stream?tail=true";
+        let other = curl(socket, stream, &[version, "-H", &other_id]).await;
         assert_eq!(other.reason().1, "OTHER_LOG", "{other:?}");
-        let mut resumed = Events::open(socket, stream, &[version, "-H", &format!("Last-Event-ID: 0@{log}")]);
+        let mut resumed = Events::open(socket, stream, &[version, "-H", &own_id]);
         assert_eq!(resumed.next().await.unwrap().0, "end");
     }
 }
@@ -208,7 +237,7 @@ async fn idempotency_key_deduplicates_retries() {
         assert_eq!(appended, json!({"first_index": 1, "last_index": 1, "duplicate": duplicate}));
     }
     let other = curl(socket, "/v1/entries", &["-H", "Idempotency-Key: a", "-d", "other"]).await;
-    assert_eq!(other.reason(), (409, "KEY_REUSED"));
+    assert_eq!(other.reason(), (409, "CONFLICT/KEY"));
     for version in HTTP_VERSIONS {
         let rejected = curl(socket, "/v1/entries?expected=0", &[version, "-d", "x"]).await;
         assert_eq!(rejected.reason(), (412, "CONDITION_FAILED"));
@@ -236,7 +265,7 @@ async fn exceeded_deadline_is_reported() {
     let tail = curl(socket, "/v1/tail?timeout_ms=500", &[]).await;
     assert!([(503, "NO_LEADER"), (504, "DEADLINE")].contains(&tail.reason()), "{tail:?}");
     let local = curl_ok(socket, "/v1/tail?consistency=sequential", &[]).await;
-    assert_eq!(local, json!({"first_index": 1, "last_index": 0}));
+    assert_eq!(without_position(local), json!({"first_index": 1, "last_index": 0}));
     let ahead = curl(socket, "/v1/tail?consistency=sequential&at_least=9&timeout_ms=100", &[]).await;
     assert_eq!(ahead.reason(), (503, "BEHIND"));
 }
@@ -299,7 +328,8 @@ async fn roles_come_as_events() {
     };
     let (epoch, id) = leading(&mut old).await;
     let (name, role) = first.next().await.unwrap();
-    let follows = json!({"role": "follower", "leads": false, "fencing_epoch": epoch, "leader": id});
+    let follows =
+        json!({"role": "follower", "leads": false, "fencing_epoch": epoch, "leader": id, "remote": false});
     assert_eq!((name.as_str(), role), ("role", follows));
     cluster.members[leader].kill();
     let (later, other) = tokio::select! {
@@ -346,7 +376,7 @@ async fn events_continue_after_leader_kill() {
     cluster.members[(leader + 1) % 3].terminate();
     for events in &mut streams {
         let (name, problem) = events.next().await.unwrap();
-        assert_eq!((name.as_str(), &problem["reason"]), ("failure", &json!("STOPPING")));
+        assert_eq!((name.as_str(), &problem["reason"]), ("failure", &json!("INTERRUPTED")));
         assert_eq!(events.next().await, None);
     }
 }
@@ -366,4 +396,25 @@ async fn an_append_is_read_at_another_member() {
     let mut page = request(1, "GET /v1/entries?from=1", "").await;
     without_times(&mut page["entries"]);
     assert_eq!(page["entries"], json!([{"index": 1, "text": "hello"}]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn sessions_keys_and_batches_are_transcoded() {
+    let cluster = Cluster::start_formed(1).await;
+    let socket = &cluster.members[0].socket;
+    let opened = curl_ok(socket, "/v1/sessions", &["-X", "POST"]).await;
+    let session = opened["session"].as_str().unwrap();
+    let in_session = format!("/v1/streams/a?session.session={session}&session.sequence=1");
+    for duplicate in [false, true] {
+        assert_eq!(curl_ok(socket, &in_session, &["-d", "one"]).await["duplicate"], duplicate);
+    }
+    curl_ok(socket, &format!("/v1/sessions/{session}"), &["-X", "DELETE"]).await;
+    assert_eq!(curl(socket, &in_session, &["-d", "one"]).await.reason(), (409, "FORGOTTEN/SESSION"));
+
+    curl_ok(socket, "/v1/streams/b", &["-d", "two", "-H", "Idempotency-Key: k"]).await;
+    assert_eq!(curl_ok(socket, "/v1/keys?text=k", &[]).await["appended"]["first_index"], 2);
+    let batch =
+        curl_ok(socket, "/v1/read-batch", &["-d", r#"{"reads": [{"stream": "b"}, {"stream": "a"}]}"#]).await;
+    assert_eq!([0, 1].map(|page| &batch["pages"][page]["entries"][0]["text"]), ["two", "one"]);
 }

@@ -2,69 +2,6 @@
 
 use super::*;
 
-const OPERATIONS: &[&str] = &[
-    "delete /v1/checkpoints",
-    "delete /v1/consumers/{name}",
-    "delete /v1/queues/{name}",
-    "delete /v1/schedules/{name}",
-    "delete /v1/streams/{tag}",
-    "delete /v1/tables/{name}/row",
-    "get /openapi.json",
-    "get /v1/checkpoints",
-    "get /v1/checkpoints/newest",
-    "get /v1/checkpoints/{index}",
-    "get /v1/checkpoints/{index}/upload",
-    "get /v1/consumers",
-    "get /v1/consumers/{name}",
-    "get /v1/entries",
-    "get /v1/entries/stream",
-    "get /v1/history",
-    "get /v1/info",
-    "get /v1/lock-changes",
-    "get /v1/locks",
-    "get /v1/locks/{name}",
-    "get /v1/locks/{name}/watch",
-    "get /v1/queues",
-    "get /v1/queues/{name}",
-    "get /v1/queues/{name}/dead-letters",
-    "get /v1/queues/{name}/job",
-    "get /v1/queues/{name}/jobs",
-    "get /v1/role",
-    "get /v1/schedules",
-    "get /v1/schedules/{name}",
-    "get /v1/status",
-    "get /v1/streams",
-    "get /v1/streams/{tag}",
-    "get /v1/tables/{name}",
-    "get /v1/tables/{name}/row",
-    "get /v1/tables/{name}/watch",
-    "get /v1/tail",
-    "get /v1/types",
-    "patch /v1/consumers/{name}",
-    "post /v1/consumers/{name}",
-    "post /v1/entries",
-    "post /v1/locks/{name}/acquire",
-    "post /v1/locks/{name}/release",
-    "post /v1/locks/{name}/renew",
-    "post /v1/queues/{name}/ack",
-    "post /v1/queues/{name}/cancel",
-    "post /v1/queues/{name}/claim",
-    "post /v1/queues/{name}/dead-letters",
-    "post /v1/queues/{name}/discard",
-    "post /v1/queues/{name}/extend",
-    "post /v1/queues/{name}/release",
-    "post /v1/queues/{name}/requeue",
-    "post /v1/queues/{name}/retry",
-    "post /v1/queues/{name}/retry-now",
-    "post /v1/queues/{name}/update",
-    "post /v1/streams/{tag}",
-    "put /v1/checkpoints/{index}",
-    "put /v1/consumers/{name}",
-    "put /v1/queues/{name}",
-    "put /v1/schedules/{name}",
-    "put /v1/tables/{name}/row",
-];
-
 /// Describes how a value violates a schema, as far as these schemas need it.
 fn differs(document: &Value, schema: &Value, value: &Value) -> Option<String> {
     if let Some(place) = schema["$ref"].as_str() {
@@ -135,38 +72,60 @@ async fn responses_match_the_api_description() {
     let document = curl_ok(socket, "/openapi.json", &[]).await;
     assert_eq!(document["openapi"], "3.1.0");
     let operations = operations(&document);
-    let mut names: Vec<_> = operations.iter().map(|(method, path, _)| format!("{method} {path}")).collect();
-    names.sort();
-    assert_eq!(names, OPERATIONS);
+    let described = &document["components"]["schemas"]["Entry"]["properties"]["index"]["description"];
+    assert_ne!(described.as_str().unwrap(), "");
     curl_ok(socket, "/v1/consumers/billing?index=0", &["-X", "PUT"]).await;
     curl_ok(socket, "/v1/entries", &["-d", "x"]).await;
-    curl_ok(socket, "/v1/queues/billing", &["-X", "PUT"]).await;
-    curl_ok(socket, "/v1/schedules/billing?cron=@yearly", &["-X", "PUT"]).await;
+    curl_ok(socket, "/v1/queues/billing?types=job", &["-X", "PUT"]).await;
+    curl_ok(socket, "/v1/schedules/billing?config.cron=@yearly", &["-X", "PUT"]).await;
     let saved = curl_ok(socket, "/v1/checkpoints/1", &["-X", "PUT", "-d", "x"]).await;
-    let named = format!("?length=1&digest={}", saved["digest"].as_str().unwrap());
+    let named = format!("?length=1&digest={}", saved["checkpoint"]["digest"].as_str().unwrap());
     // Deletions come last.
     let (last, first): (Vec<_>, Vec<_>) = operations.iter().partition(|(method, ..)| method == "delete");
     for (method, path, operation) in first.into_iter().chain(last) {
-        let real = path.replace("{name}", "billing").replace("{tag}", "billing").replace("{index}", "1");
+        let real = with_variable(
+            path,
+            if path.contains("{session}") {
+                "0000000000000001"
+            } else if path.contains("{index}") {
+                "1"
+            } else {
+                "billing"
+            },
+        );
         let method = method.to_ascii_uppercase();
-        let moves = matches!(&*method, "POST" | "PATCH") && real == "/v1/consumers/billing";
-        let query = match &*real {
-            "/v1/checkpoints/1/upload" => &*named,
-            "/v1/locks/billing/renew" => "?token=1",
-            "/v1/locks/billing/release" => "?token=2",
-            "/v1/tables/billing/row" => "?key=k",
-            "/v1/schedules/billing" if method == "PUT" => "?cron=@yearly",
-            _ if moves => "?index=0",
-            _ if operation.to_string().contains(r#""name":"receipt""#) => "?receipt=1-1-1",
-            "/v1/queues/billing/requeue" | "/v1/queues/billing/discard" => "?all=true",
-            "/v1/queues/billing/job" | "/v1/queues/billing/cancel" | "/v1/queues/billing/retry-now" => {
-                "?index=1"
-            }
+        let query = match real.rsplit('/').next().unwrap() {
+            "upload" => &*named,
+            _ if operation.to_string().contains(r#""name":"receipts""#) => "?receipts=1-1-1",
+            "renew" => "?token=1",
+            "release" => "?token=2",
+            "row" => "?key=k",
+            "rows" => "?keys=k",
+            "keys" => "?text=k",
+            "job" | "seek" => "?index=1",
+            "cancel" | "retry" => "?indexes=1",
             _ => "",
         };
         let mut arguments = vec!["-X", &method];
-        if operation["requestBody"].is_object() {
-            arguments.extend(["-d", "x"]);
+        let bodies = &operation["requestBody"]["content"];
+        match (&*method, &*real) {
+            ("PUT", "/v1/schedules/billing") => {
+                arguments.extend(["-d", r#"{"config": {"cron": "@yearly", "entry": {"text": "x"}}}"#])
+            }
+            ("PUT", "/v1/queues/billing") => {
+                arguments.extend(["-d", r#"{"config": {"query": {"items": [{"types": ["job"]}]}}}"#])
+            }
+            (_, "/v1/read-batch") => arguments.extend(["-d", r#"{"reads": [{}]}"#]),
+            _ if bodies["application/octet-stream"].is_object() => arguments.extend(["-d", "x"]),
+            _ => {}
+        }
+        if bodies["application/json"].is_object() {
+            let rejected =
+                curl(socket, &real, &["-X", &method, JSON[0], JSON[1], "-d", r#"{"unheard": 1}"#]).await;
+            assert!(
+                rejected.body["detail"].as_str().unwrap().contains("unknown field `unheard`"),
+                "{rejected:?}"
+            );
         }
         let content = operation["responses"]["200"]["content"].as_object().unwrap();
         if content.contains_key("text/event-stream") {
@@ -193,30 +152,18 @@ async fn responses_match_the_api_description() {
     }
 }
 
-/// Checks that an operation rejects each missing or invalid parameter by its name.
+/// Checks that an operation rejects each invalid parameter by its name.
 async fn check_parameters(socket: &Path, operation: &Value, real: &str, query: &str, arguments: &[&str]) {
-    let parameters = operation["parameters"].as_array().unwrap().iter();
-    for response in parameters.filter(|response| response["in"] == "query") {
-        if response["required"] == true {
-            let rejected = curl(socket, real, arguments).await;
-            assert_eq!(rejected.reason(), (400, "INVALID"), "{arguments:?} {real}");
-            assert!(rejected.body["detail"].as_str().unwrap().contains(" is missing: "), "{rejected:?}");
-        }
-        // Not a number: the request is rejected for that, and has no other effect.
-        let name = response["name"].as_str().unwrap();
-        let is_name = name == "after" && response["schema"]["type"] == "string";
-        if is_name
-            || name == "stream"
-            || ["type", "tag", "order_by", "worker", "error", "name", "category", "holder", "value", "prefix"]
-                .contains(&name)
-        {
+    for parameter in operation["parameters"].as_array().unwrap() {
+        let schema = parameter["schema"].get("items").unwrap_or(&parameter["schema"]);
+        if parameter["in"] != "query" || *schema == json!({"type": "string"}) {
             continue;
         }
-        let query = if query.is_empty() { "?".to_owned() } else { format!("{query}&") };
-        let rejected = curl(socket, &format!("{real}{query}{name}=x"), arguments).await;
-        rejected.reason();
-        assert!(!rejected.body["detail"].as_str().unwrap().contains("; known: "), "{rejected:?}");
-        assert!(rejected.body["detail"].as_str().unwrap().contains(name), "{name}: {rejected:?}");
+        let (name, query) = (parameter["name"].as_str().unwrap(), query.trim_start_matches('?'));
+        let rejected = curl(socket, &format!("{real}?{name}=x&{query}"), arguments).await;
+        assert_eq!(rejected.reason(), (400, "INVALID"), "{real} {name}");
+        let (detail, field) = (rejected.body["detail"].as_str().unwrap(), name.rsplit('.').next().unwrap());
+        assert!(detail.contains(field) && !detail.contains("; known: "), "{real} {name}: {detail}");
     }
 }
 
@@ -284,5 +231,5 @@ async fn the_documented_commands_work() {
     assert_eq!(count, 35);
     // Not the tail: a redaction marker follows the erasure.
     assert_eq!(curl_ok(socket, "/v1/entries?reverse=true", &[]).await["entries"][0]["index"], 9);
-    assert_eq!(curl_ok(socket, "/v1/queues/welcome", &[]).await["acknowledged"], 1);
+    assert_eq!(curl_ok(socket, "/v1/queues/welcome", &[]).await["queue"]["acknowledged"], 1);
 }

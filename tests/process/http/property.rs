@@ -52,7 +52,7 @@ async fn all_responses_conform_to_the_schema() {
         "/v1/role",
         "/v1/lock-changes",
         "/v1/locks/{name}/watch",
-        "/v1/tables/{name}/watch",
+        "/v1/tables/{table}/watch",
     ] {
         tester.args(["--exclude-path", stream]);
     }

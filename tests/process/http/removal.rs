@@ -11,28 +11,26 @@ async fn pages_of_a_stream_restart_only_if_it_has_ended() {
     let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
     let get = async |query: &str| curl_ok(socket, &format!("/v1/streams/cart:1?limit=1&{query}"), &[]).await;
-    for path in ["/v1/streams/cart:1?tag=user:1", "/v1/streams/cart:1"] {
+    for path in ["/v1/streams/cart:1?tags=user:1", "/v1/streams/cart:1"] {
         curl_ok(socket, path, &["-d", "old"]).await;
     }
     curl_ok(socket, "/v1/streams/user:1?erase=true", &DELETE).await;
     administer(&cluster, &["purge", "--timeout=60s"]).await;
     let first = get("").await;
-    let continuations = [
-        format!("from=2&resume_token={}", first["resume_token"].as_str().unwrap()),
-        format!("from=2&seen={}", curl_ok(socket, "/v1/streams/cart:1", &[]).await["through"]),
-        "from=2".to_owned(),
-    ];
-    for query in &continuations {
-        let page = get(query).await;
-        assert!(page["entries"][0]["index"] == 2 && page["restarted"].is_null(), "{query}: {page}");
-    }
+    let continuation = format!("position={}", first["position"].as_str().unwrap());
+    assert_eq!(get(&continuation).await["entries"][0]["index"], 2);
     curl_ok(socket, "/v1/streams/cart:1", &DELETE).await;
     curl_ok(socket, "/v1/streams/cart:1", &["-d", "new"]).await;
     for _ in 0..2 {
-        for query in &continuations {
-            let page = get(query).await;
-            assert!(page["entries"][0]["text"] == "new" && page["restarted"] == true, "{query}: {page}");
+        for query in [&continuation, "from=2"] {
+            let stale = curl(socket, &format!("/v1/streams/cart:1?{query}"), &[]).await;
+            assert_eq!(
+                (stale.reason(), &stale.body["can_reload"]),
+                ((410, "COMPACTED"), &json!(true)),
+                "{query}"
+            );
         }
+        assert_eq!(get("").await["entries"][0]["text"], "new");
         administer(&cluster, &["purge", "--timeout=60s"]).await;
     }
 }
@@ -44,7 +42,7 @@ async fn subscription_resumes_only_if_it_has_missed_no_tombstone() {
     let socket = &cluster.members[0].socket;
     let follow = async |arguments: &[&str]| {
         let output =
-            curl_command(socket, "/v1/entries/stream?category=cart&until=tail", arguments).output().await;
+            curl_command(socket, "/v1/entries/stream?categories=cart&tail=true", arguments).output().await;
         String::from_utf8(output.unwrap().stdout).unwrap()
     };
     let after_first_event = async || {

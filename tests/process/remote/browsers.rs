@@ -19,9 +19,10 @@ async fn foreign_pages_can_neither_append_nor_read() {
         ("POST", "Host: 127.0.0.1:7403\r\nOrigin: http://localhost:5173", 200),
     ] {
         let (mut stream, mut response) = (std::net::TcpStream::connect(port).unwrap(), String::new());
+        let body = if method == "POST" { "x" } else { "" };
         write!(
             stream,
-            "{method} /v1/entries HTTP/1.1\r\n{headers}\r\nConnection: close\r\nContent-Length: 1\r\n\r\nx"
+            "{method} /v1/entries HTTP/1.1\r\n{headers}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}", body.len()
         )
         .unwrap();
         stream.read_to_string(&mut response).unwrap();

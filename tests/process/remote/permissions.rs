@@ -73,9 +73,9 @@ async fn member_exports_what_the_permission_table_says() {
     let secured = SecuredCluster::start(1, &grants).await;
     let mut table = format!("| request | {} |\n|---|---|---|---|---|---|---|\n", SEPARATE.join(" | "));
     for (method, path) in all_requests(&secured).await {
-        let uri = path.replace("{name}", "x").replace("{tag}", "x").replace("{index}", "0");
+        let uri = crate::http::with_variable(&path, if path.contains("{index}") { "0" } else { "x" });
         let uri = match (&*method, &*uri) {
-            ("PUT", "/v1/schedules/x") => uri + "?cron=@yearly",
+            ("PUT", "/v1/schedules/x") => uri + "?config.cron=@yearly",
             (_, "/v1/tables/x/row") => uri + "?key=k",
             _ => uri,
         };

@@ -126,8 +126,8 @@ async fn synod_ui_changes_nothing_and_has_no_faults() {
     for request in [
         "PUT /api/members/member/v1/consumers/c",
         "POST /api/members/member/v1/queues/q/claim",
-        "POST /api/members/member/v1/queues/q/cancel?index=1",
-        "POST /api/members/member/v1/queues/q/retry-now?index=1",
+        "POST /api/members/member/v1/queues/q/cancel?indexes=1",
+        "POST /api/members/member/v1/queues/q/retry?indexes=1",
         "POST /api/members/member/v1/queues/q/update?paused=true",
         "POST /api/members/member/faults/kill",
         "GET /api/members/member/v1/checkpoints",
@@ -155,12 +155,10 @@ async fn dev_injects_faults_and_a_paused_member_does_not_block_the_report() {
     let inject = |fault: &str| ui.request(&format!("POST /api/members/dev-0/faults/{fault}")).status;
     assert_eq!(ui.send("POST /api/members/dev-0/faults/kill", &ui.address, None).status, 401);
     assert_eq!(ui.request("GET /api/members/dev-0/faults/kill").status, 405);
-    for path in ["entries", "queues/q/cancel", "queues/q/retry-now", "queues/q/update"] {
+    for path in ["entries", "queues/q/cancel", "queues/q/retry", "queues/q/update"] {
         assert_eq!(ui.send(&format!("POST /api/members/dev-0/v1/{path}"), &ui.address, None).status, 401);
     }
-    assert!(
-        ui.request("POST /api/members/dev-0/v1/queues/q/cancel?index=1").body.contains("NOT_FOUND/QUEUE")
-    );
+    assert!(ui.request("POST /api/members/dev-0/v1/queues/q/cancel?indexes=1").body.contains("NOT_FOUND"));
     assert!(ui.request("POST /api/members/dev-0/v1/queues/q/claim").body.contains("no such path"));
     assert_eq!((inject("restore"), inject("start")), (404, 409));
     ui.until_member("it has metrics", |member| member["metrics"]["synod_first_index"] == 1.0).await;

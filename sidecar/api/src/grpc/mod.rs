@@ -74,7 +74,11 @@ pub(crate) fn routes(service: &Arc<Service>, metrics: &RequestMetrics) -> Routes
 }
 
 /// Splits a request into its context and its message.
-pub(crate) fn split_request<T>(request: Request<T>) -> (RequestContext, T) {
+pub(crate) fn split_request<T>(mut request: Request<T>) -> (RequestContext, T) {
+    // A request that was transcoded from HTTP has its context already.
+    if let Some(context) = request.extensions_mut().remove() {
+        return (context, request.into_inner());
+    }
     let timeout = deadline::requested_timeout(request.metadata().as_ref());
     (RequestContext::new(request.extensions(), timeout), request.into_inner())
 }

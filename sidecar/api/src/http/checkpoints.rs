@@ -1,122 +1,33 @@
-//! Checkpoints over HTTP: the list, and states as the bodies of requests and responses.
+//! Checkpoints over HTTP: states as the bodies of requests and responses.
 
 use super::problem::Problem;
-use super::{ApiRequest, ApiResult, Service, json_response};
-use crate::service::checkpoints::{CHUNK_TIMEOUT, stalled};
+use super::{ApiRequest, ApiResult, Service, input, json_response};
+use crate::service::checkpoints::{CHUNK_TIMEOUT, parse_digest, stalled};
 use crate::service::{RequestContext, ResponseStream};
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt};
-use schemars::JsonSchema;
-use serde::Serialize;
 use std::future::ready;
 use std::ops::Range;
 use synod_log::Digest;
 use synod_log::value::Checkpoint as CheckpointId;
 use synod_member::failure;
-use synod_member::maintenance::checkpoints::CHUNK_BYTES;
+use synod_member::maintenance::checkpoints::{CHUNK_BYTES, to_proto};
+use synod_proto::json::Json;
 use synod_proto::v1::{
-    self, DeleteCheckpointsRequest, FetchCheckpointRequest, FetchCheckpointResponse, GetUploadRequest,
-    ListCheckpointsRequest, Reason, SaveBegin,
+    self, FetchCheckpointRequest, FetchCheckpointResponse, Reason, SaveBegin, SaveCheckpointResponse,
 };
 use tonic::Status;
 
 /// Bytes of a state that are collected before they are written to the disk.
 const WRITE_BUFFER_BYTES: usize = 256 << 10;
 const _: () = assert!(WRITE_BUFFER_BYTES < CHUNK_BYTES);
-/// Maximum bytes drained from a rejected body, so that the client can still read the error.
-const MAX_DRAIN_BYTES: usize = 4 << 20;
-
-/// The newest checkpoints.
-#[derive(Debug, Serialize, JsonSchema)]
-pub(super) struct Checkpoints {
-    /// The checkpoints, ordered by name and index. The log is not trimmed past the last one of any name.
-    checkpoints: Vec<Checkpoint>,
-}
-
-/// A checkpoint.
-#[derive(Debug, Serialize, JsonSchema)]
-pub(super) struct Checkpoint {
-    /// Its name, in a list.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    name: Option<String>,
-    /// The last index that the state includes.
-    index: u64,
-    /// Length of the state in bytes.
-    length: u64,
-    /// SHA-256 of the state, in hexadecimal.
-    digest: String,
-    /// Whether this member has it on disk.
-    here: bool,
-}
-
-/// The received part of a state.
-#[derive(Debug, Serialize, JsonSchema)]
-#[schemars(rename = "Standing")]
-pub(super) struct UploadProgress {
-    /// Number of bytes that the member has. Send the rest with this as `offset`.
-    bytes: u64,
-}
-
-/// The name has no checkpoints now.
-#[derive(Debug, Serialize, JsonSchema)]
-pub(super) struct CheckpointsDeleted {}
-
-fn name_from_query(incoming: &ApiRequest) -> Result<String, Problem> {
-    Ok(incoming.query.nonempty_text("name")?.unwrap_or_default().to_owned())
-}
-
-fn to_json(checkpoint: &v1::Checkpoint, here: bool) -> Checkpoint {
-    let v1::Checkpoint { index, length, digest } = checkpoint;
-    Checkpoint { name: None, index: *index, length: *length, digest: hex::encode(digest), here }
-}
-
-pub(super) async fn list(service: &Service, incoming: ApiRequest) -> ApiResult {
-    let request = ListCheckpointsRequest {
-        consistency: Some(incoming.query.consistency()?),
-        name: name_from_query(&incoming)?,
-        all: incoming.query.flag("all")?,
-    };
-    let listed = service.list_checkpoints(&incoming.context, request).await?;
-    let checkpoints = listed.checkpoints.iter();
-    let checkpoints = checkpoints.filter_map(|listed| {
-        Some(Checkpoint {
-            name: Some(listed.name.clone()),
-            ..to_json(listed.checkpoint.as_ref()?, listed.here)
-        })
-    });
-    json_response(&Checkpoints { checkpoints: checkpoints.collect() })
-}
-
-pub(super) async fn delete(service: &Service, incoming: ApiRequest) -> ApiResult {
-    let request = DeleteCheckpointsRequest { name: name_from_query(&incoming)? };
-    service.delete_checkpoints(&incoming.context, request).await?;
-    json_response(&CheckpointsDeleted {})
-}
-
-/// The index from the path.
-fn index_from_path(incoming: &ApiRequest) -> Result<u64, Problem> {
-    let is_number = !incoming.name.is_empty() && incoming.name.bytes().all(|byte| byte.is_ascii_digit());
-    let index = incoming.name.parse().ok().filter(|_| is_number);
-    index.ok_or_else(|| Problem::invalid("the index in the path is not a number from 0 to 2^64 - 1"))
-}
-
-/// Reports how many bytes of a state are already here. The state is identified by index, length and digest.
-pub(super) async fn upload_progress(service: &Service, incoming: ApiRequest) -> ApiResult {
-    let digest = incoming.query.digest("digest")?.unwrap_or(Digest([0; 32]));
-    let length = incoming.query.number("length")?.unwrap_or_default();
-    let checkpoint =
-        Some(v1::Checkpoint { index: index_from_path(&incoming)?, length, digest: digest.0.to_vec().into() });
-    json_response(&UploadProgress {
-        bytes: service.get_upload(&incoming.context, GetUploadRequest { checkpoint }).await?.bytes,
-    })
-}
 
 /// Saves the body as a state.
-pub(super) async fn save(service: &Service, incoming: ApiRequest) -> ApiResult {
+pub(super) async fn save(service: &Service, incoming: ApiRequest, body: Body) -> ApiResult {
     let parsed = parse_save(&incoming);
-    let mut parts = incoming.body.into_data_stream();
+    let mut parts = body.into_data_stream();
     let shared = service.shared.clone();
     let saved = async {
         let (begin, digest) = parsed?;
@@ -126,9 +37,9 @@ pub(super) async fn save(service: &Service, incoming: ApiRequest) -> ApiResult {
         }
     };
     match saved.await {
-        Ok(saved) => json_response(&to_json(&synod_member::maintenance::checkpoints::to_proto(&saved), true)),
+        Ok(saved) => json_response(&Json(&SaveCheckpointResponse { checkpoint: Some(to_proto(&saved)) })),
         Err(problem) => {
-            drain(&mut parts).await;
+            input::drain(&mut parts).await;
             Err(problem)
         }
     }
@@ -139,9 +50,8 @@ type Parts = axum::body::BodyDataStream;
 /// The checkpoint to save, and its digest. If the length is given as well, an interrupted
 /// transfer can be resumed.
 fn parse_save(incoming: &ApiRequest) -> Result<(SaveBegin, Option<Digest>), Problem> {
-    let index = index_from_path(incoming)?;
-    let digest = incoming.query.digest("digest")?;
-    let offset = incoming.query.number("offset")?.unwrap_or_default();
+    let begin: SaveBegin = incoming.message(None)?;
+    let (digest, offset) = (parse_digest(&begin.digest)?, begin.offset);
     let length =
         incoming.headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
     let length = length.and_then(|rest: u64| offset.checked_add(rest));
@@ -152,7 +62,7 @@ fn parse_save(incoming: &ApiRequest) -> Result<(SaveBegin, Option<Digest>), Prob
         }
         _ => (None, Bytes::new()),
     };
-    Ok((SaveBegin { index, length, digest: announced, offset, name: name_from_query(incoming)? }, digest))
+    Ok((SaveBegin { length, digest: announced, ..begin }, digest))
 }
 
 async fn receive_state(
@@ -184,22 +94,6 @@ async fn receive_state(
     Ok(upload.finish(length, digest).await?)
 }
 
-/// Drains a rejected body: a client that gets its response while it still sends may mistake that for a broken connection.
-async fn drain(parts: &mut Parts) {
-    let mut drained = 0;
-    while drained < MAX_DRAIN_BYTES
-        && let Ok(Some(Ok(part))) = tokio::time::timeout(CHUNK_TIMEOUT, parts.next()).await
-    {
-        drained += part.len();
-    }
-}
-
-/// Drains the body of a rejected upload, up to a limit.
-pub(super) async fn discard(body: Body) -> Body {
-    drain(&mut body.into_data_stream()).await;
-    Body::empty()
-}
-
 type Chunks = ResponseStream<FetchCheckpointResponse>;
 
 async fn open(
@@ -215,17 +109,8 @@ async fn open(
 
 /// Returns a state, or the requested range of it.
 pub(super) async fn fetch(service: &Service, incoming: ApiRequest) -> ApiResult {
-    let index = match incoming.name.as_str() {
-        "" => None,
-        _ => Some(index_from_path(&incoming)?),
-    };
-    let (consistency, context) = (Some(incoming.query.consistency()?), &incoming.context);
-    let request = FetchCheckpointRequest {
-        index,
-        consistency,
-        name: name_from_query(&incoming)?,
-        ..FetchCheckpointRequest::default()
-    };
+    let request: FetchCheckpointRequest = incoming.message(None)?;
+    let context = &incoming.context;
     let (found, chunks) = open(service, context, request.clone()).await?;
     let tag = format!("\"{}\"", hex::encode(&found.digest));
     let wanted = requested_range(&incoming.headers, &tag, found.length)?;

@@ -1,17 +1,133 @@
-//! Server-sent events from a stream of messages.
+//! Subscriptions and watches as server-sent events.
 
 use super::problem::Problem;
+use super::{ApiRequest, ApiResult, Service};
+use crate::log_id;
 use crate::service::ResponseStream;
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, header};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use std::convert::Infallible;
-use synod_proto::v1::Failure;
+use std::sync::Arc;
+use synod_proto::json::Json;
+use synod_proto::v1::subscribe_request::Start;
+use synod_proto::v1::subscribe_response::Event;
+use synod_proto::v1::{Failure, FirstRetained, SubscribeRequest, SubscribeResponse, WatchTableRequest};
+
+/// A comment, which tells a client that the connection works.
+const HEARTBEAT: &str = ": alive\n\n";
+
+/// Sends an event for each entry. Its id is `INDEX@POSITION`, because a connection can break within a message. Events between
+/// messages have the id `@POSITION`.
+pub(super) async fn subscribe(service: &Service, request: ApiRequest) -> ApiResult {
+    let mut subscription: SubscribeRequest = request.message(None)?;
+    if let Some((index, position)) = last_event_id(&request)? {
+        subscription.start = index.map(|index| Start::From(index + 1));
+        position.clone_into(&mut subscription.position);
+    }
+    if subscription.position.is_empty() {
+        subscription.start.get_or_insert(Start::FirstRetained(FirstRetained {}));
+    }
+    let is_filtered = subscription.query.is_some() || subscription.stream.is_some();
+    let messages = service.subscribe(&request.context, subscription).await?;
+    Ok(response(messages, move |message| entry_events(&message, is_filtered).into()))
+}
+
+fn entry_events(message: &SubscribeResponse, is_filtered: bool) -> String {
+    let SubscribeResponse { entries, through, position, event } = message;
+    let mut text = String::new();
+    for entry in entries {
+        text.push_str(&format!("id: {}@{position}\n{}", entry.index, data(entry)));
+    }
+    match event {
+        // With an id, a client that began at the tail and has no entry yet resumes here, and not at a later tail.
+        Some(Event::CaughtUp(caught_up)) => {
+            text.push_str(&format!("event: caught-up\nid: @{position}\n{}", data(caught_up)))
+        }
+        Some(Event::Heartbeat(_)) => text.push_str(HEARTBEAT),
+        None => {}
+    }
+    // Without a filter, progress is news only after a gap.
+    if (is_filtered || event.is_none()) && *through > entries.last().map_or(0, |entry| entry.index) {
+        text.push_str(&progress_event(&format!("@{position}"), *through));
+    }
+    text
+}
+
+/// Sends an event for each row. The id of a progress event is `INDEX@LOG`, so that no client resumes in a restored log.
+pub(super) async fn watch_table(service: &Arc<Service>, request: ApiRequest) -> ApiResult {
+    let mut watch: WatchTableRequest = request.message(None)?;
+    if let Some((index, log)) = last_event_id(&request)? {
+        if !log.is_empty() {
+            log_id::check(&service.shared, log)?;
+        }
+        watch.after = Some(index.ok_or_else(invalid_event_id)?);
+    }
+    let log = log_id::log_id(&service.shared).ok_or_else(|| log_id::no_log_failure(&service.shared))?;
+    Ok(response(service.watch_table(&request.context, watch).await?, move |message| {
+        let mut text = String::from_iter(message.rows.iter().map(data));
+        match message.through {
+            Some(through) => text.push_str(&progress_event(&format!("{through}@{log}"), through)),
+            None => text.push_str(HEARTBEAT),
+        }
+        text.into()
+    }))
+}
+
+pub(super) async fn watch_role(service: &Service, request: ApiRequest) -> ApiResult {
+    let roles = service.watch_role(&request.context, request.message(None)?).await?;
+    Ok(response(roles, |role| format!("event: role\n{}", data(&role)).into()))
+}
+
+pub(super) async fn watch_lock(service: &Service, request: ApiRequest) -> ApiResult {
+    let messages = service.watch_lock(&request.context, request.message(None)?).await?;
+    Ok(response(messages, |message| {
+        format!("event: lock\n{}", data(&message.lock.unwrap_or_default())).into()
+    }))
+}
+
+pub(super) async fn watch_locks(service: &Arc<Service>, request: ApiRequest) -> ApiResult {
+    let messages = service.watch_locks(&request.context, request.message(None)?).await?;
+    Ok(response(messages, |message| {
+        let mut text = String::from(if message.restart { "event: restart\ndata: {}\n\n" } else { "" });
+        for change in message.changes {
+            let event = if change.ended { "ended" } else { "acquired" };
+            text.push_str(&format!("event: {event}\n{}", data(&change.lock.unwrap_or_default())));
+        }
+        text.push_str(if message.complete { "event: complete\ndata: {}\n\n" } else { HEARTBEAT });
+        text.into()
+    }))
+}
+
+/// The line that ends an event.
+fn data(message: &impl prost::Name) -> String {
+    format!("data: {}\n\n", serde_json::to_string(&Json(message)).unwrap_or_default())
+}
+
+fn progress_event(id: &str, through: u64) -> String {
+    format!("event: progress\nid: {id}\ndata: {{\"through\":{through}}}\n\n")
+}
+
+/// The parts of the header Last-Event-ID before and after its `@`. One of them may be missing.
+fn last_event_id(request: &ApiRequest) -> Result<Option<(Option<u64>, &str)>, Problem> {
+    let Some(id) = request.headers.get("last-event-id") else { return Ok(None) };
+    let id = id.to_str().map_err(|_| invalid_event_id())?;
+    let (index, rest) = id.split_once('@').unwrap_or((id, ""));
+    match index.parse() {
+        Ok(index) if index < u64::MAX => Ok(Some((Some(index), rest))),
+        _ if index.is_empty() && !rest.is_empty() => Ok(Some((None, rest))),
+        _ => Err(invalid_event_id()),
+    }
+}
+
+fn invalid_event_id() -> Problem {
+    Problem::invalid("the header Last-Event-ID is neither the id of an event nor an index")
+}
 
 /// A response with one event for each message. The last event is `end`, or `failure` with the problem as its data:
 /// without either, the connection was cut.
-pub(super) fn response<T: 'static>(
+fn response<T: 'static>(
     messages: ResponseStream<T>,
     text: impl Fn(T) -> Bytes + Send + 'static,
 ) -> Response<Body> {

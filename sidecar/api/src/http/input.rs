@@ -1,197 +1,183 @@
-//! Parses the query string and the headers of a request. Anything unknown is rejected, never ignored.
+//! Turns the URL and the body of a request into its message. Anything unknown is rejected, never ignored.
 
-use super::parameters::{Parameter, Value};
+use super::parameters::{Form, Origin, Parameter, REQUEST, Step};
 use super::problem::Problem;
-use crate::entry_json;
-use axum::body::Body;
-use axum::http::HeaderMap;
+use super::routes::{Handler, Route};
+use crate::service::RequestContext;
+use crate::service::checkpoints::CHUNK_TIMEOUT;
+use axum::body::{Body, BodyDataStream};
+use axum::http::{HeaderMap, Uri};
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
-use std::collections::BTreeMap;
+use prost::Message;
+use serde_json::{Number, Value, json};
 use std::time::Duration;
-use synod_paxos::{Digest, Time};
-use synod_proto::v1::consistency::Kind;
-use synod_proto::v1::{Consistency, Linearizable, Reason, Sequential, StaleBounded};
+use synod_net::connections::has_too_many_fields;
+use synod_proto::json::{Kind, Parser};
+use synod_proto::v1::{Reason, Resource};
 
 /// Longest timeout that a caller may set, in milliseconds.
 const MAX_TIMEOUT_MS: u64 = 600_000;
 /// Timeout of a request that sets none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum bytes drained from a rejected body, so that the client can still read the error.
+const MAX_DRAIN_BYTES: usize = 4 << 20;
+/// Fields whose empty value is natural. Elsewhere it is more likely an unset shell variable, which must not select a default.
+const MAY_BE_EMPTY: [&str; 5] = ["after", "error", "position", "prefix", "text"];
 
-/// A log position in a query parameter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum IndexOrKeyword {
-    Index(u64),
-    /// The keyword that the parameter accepts instead of an index.
-    Keyword,
+/// A request without its body.
+pub(super) struct ApiRequest {
+    pub(super) route: &'static Route,
+    /// The values of the parameters, each at its [`Parameter::place`].
+    pub(super) arguments: Value,
+    pub(super) headers: HeaderMap,
+    pub(super) context: RequestContext,
 }
 
-/// The parameters of the query string.
-#[derive(Debug)]
-pub(super) struct Query(BTreeMap<String, Vec<String>>);
+impl ApiRequest {
+    /// Encodes the message that the parameters and a JSON body describe together.
+    pub(super) fn encode(&self, body: Option<&[u8]>) -> Result<Bytes, Problem> {
+        let mut parser = Parser::new(self.route.request);
+        if let Some(fields) = self.arguments.get(REQUEST) {
+            parser.merge_value(fields).map_err(Problem::invalid)?;
+        }
+        if let Some(body) = body {
+            parser.merge_text(body).map_err(|error| self.malformed(&error))?;
+        }
+        if let Handler::UnaryWith(name) = self.route.handler
+            && !parser.has(name)
+        {
+            parser.merge_value(&json!({ name: {} })).map_err(Problem::invalid)?;
+        }
+        let message = parser.finish();
+        // The listener counts the fields only of requests that arrive as gRPC.
+        if has_too_many_fields(self.route.rpc_path.path(), &message) {
+            let advice = "the request has too many entries or other values: split it into several requests";
+            return Err(Problem::new(Reason::TooLarge.of(Resource::Request), advice));
+        }
+        Ok(message)
+    }
 
-impl Query {
-    /// # Errors
-    /// If a parameter is not one of `known`, is given too often, or cannot be decoded.
-    pub(super) fn parse(text: Option<&str>, known: &[&Parameter]) -> Result<Query, Problem> {
-        let mut found = BTreeMap::<String, Vec<String>>::new();
-        for pair in text.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let undecodable = || Problem::invalid(format!("{pair} is not percent-encoded UTF-8"));
-            let name = percent_decode(name, true).ok_or_else(undecodable)?;
-            let value = percent_decode(value, true).ok_or_else(undecodable)?;
-            let Some(parameter) = known.iter().find(|known| known.name == name) else {
-                let known: Vec<&str> = known.iter().map(|known| known.name).collect();
-                let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-                return Err(Problem::invalid(format!(
-                    "the parameter {name} is not known here; known: {known}"
-                )));
-            };
-            let values = found.entry(name.clone()).or_default();
-            values.push(value);
-            match parameter.value {
-                Value::List(_, max) if values.len() > max => {
-                    return Err(Problem::invalid(format!(
-                        "the parameter {name} is given more than {max} times"
-                    )));
+    /// As [`ApiRequest::encode`], for a handler that knows the message's type.
+    pub(super) fn message<M: Message + Default>(&self, body: Option<&[u8]>) -> Result<M, Problem> {
+        M::decode(self.encode(body)?).map_err(Problem::internal)
+    }
+
+    fn malformed(&self, error: &serde_json::Error) -> Problem {
+        let mut message = format!("the body is no {} in JSON: {error}", self.route.request.descriptor.name());
+        if self.route.handler == Handler::Append {
+            message.push_str("; to append a JSON text as one entry, send it as application/octet-stream");
+        }
+        Problem::new(Reason::Invalid.of(Resource::Request), message)
+    }
+}
+
+/// Returns the arguments in the path and the query string.
+pub(super) fn parse_url(route: &Route, url: &Uri) -> Result<Value, Problem> {
+    let undecodable = || Problem::invalid("the URL is not percent-encoded UTF-8");
+    let mut given = Vec::new();
+    if let Some(variable) = route.variable {
+        let text = variable.value(url.path()).and_then(|text| percent_decode(text, false));
+        given.push((find_parameter(route, variable.name)?, text.ok_or_else(undecodable)?));
+    }
+    for pair in url.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
+        let (name, text) = pair.split_once('=').unwrap_or((pair, ""));
+        let (name, text) =
+            percent_decode(name, true).zip(percent_decode(text, true)).ok_or_else(undecodable)?;
+        given.push((find_parameter(route, &name)?, text));
+    }
+    // In the route's order, a choice comes before its fields. The values of a list keep their order.
+    given.sort_by_key(|(position, _)| *position);
+    let mut arguments = Value::Null;
+    for (position, text) in given {
+        let parameter = &route.parameters[position];
+        insert(&mut arguments, parameter, parse_value(parameter, text)?)?;
+    }
+    Ok(arguments)
+}
+
+fn find_parameter(route: &Route, name: &str) -> Result<usize, Problem> {
+    route.parameters.iter().position(|known| known.name == name).ok_or_else(|| {
+        let known = Vec::from_iter(route.parameters.iter().map(|known| known.name.as_str())).join(", ");
+        Problem::invalid(format!("the parameter {name} is not known here; known: {known}"))
+    })
+}
+
+/// Gives a text its JSON type. [`Parser`] checks the rest.
+fn parse_value(parameter: &Parameter, text: String) -> Result<Value, Problem> {
+    let must_be = |what: &str| Problem::invalid(format!("{} must be {what}", parameter.name));
+    if text.is_empty() && !may_be_empty(parameter) {
+        return Err(Problem::invalid(format!("{} is empty: give a value, or omit it", parameter.name)));
+    }
+    match parameter.form {
+        Form::Marker if text == "true" => Ok(json!({})),
+        Form::Marker => Err(must_be("true, or be omitted")),
+        Form::Choice(shape) if shape.field(&text).is_some() => Ok(json!({ text: {} })),
+        Form::Choice(shape) => {
+            Err(must_be(&Vec::from_iter(shape.fields.iter().map(|field| field.name.as_str())).join(" or ")))
+        }
+        Form::Value(Kind::Bool) => text.parse().map(Value::Bool).map_err(|_| must_be("true or false")),
+        Form::Value(Kind::Unsigned(max)) => {
+            let number = text.parse().ok().filter(Number::is_u64);
+            number.map(Value::Number).ok_or_else(|| must_be(&format!("a number from 0 to {max}")))
+        }
+        Form::Value(Kind::Double | Kind::Duration) => {
+            text.parse().map(Value::Number).map_err(|_| must_be("a number"))
+        }
+        Form::Value(Kind::Message(shape)) => {
+            // A `Value` would silently keep only the last of two fields with the same name.
+            let value = Parser::new(shape).merge_text(text.as_bytes()).and_then(|()| text.parse());
+            value.map_err(|error| must_be(&format!("a {} in JSON: {error}", shape.descriptor.name())))
+        }
+        Form::Value(_) => Ok(Value::String(text)),
+    }
+}
+
+fn may_be_empty(parameter: &Parameter) -> bool {
+    let Origin::Field(field) = parameter.origin else { return false };
+    // The service can tell an empty optional field from an unset one.
+    field.descriptor.supports_presence() || MAY_BE_EMPTY.contains(&field.name.as_str())
+}
+
+fn insert(arguments: &mut Value, parameter: &Parameter, value: Value) -> Result<(), Problem> {
+    let name = &parameter.name;
+    let mut slot = arguments;
+    for step in &parameter.place {
+        slot = match step {
+            Step::Field(field) => &mut slot[*field],
+            Step::OnlyItem => {
+                if slot.is_null() {
+                    *slot = json!([{}]);
                 }
-                Value::List(..) => {}
-                _ if values.len() > 1 => {
-                    return Err(Problem::invalid(format!("the parameter {name} is given twice")));
-                }
-                _ => {}
+                &mut slot[0]
             }
-        }
-        Ok(Query(found))
-    }
-
-    /// Whether the parameter is present.
-    pub(super) fn has(&self, name: &str) -> bool {
-        self.0.contains_key(name)
-    }
-
-    /// A numeric parameter, if present.
-    pub(super) fn number(&self, name: &str) -> Result<Option<u64>, Problem> {
-        self.text(name).map(|value| parse_number(name, value)).transpose()
-    }
-
-    /// All values of a numeric parameter that may be repeated.
-    pub(super) fn numbers(&self, name: &str) -> Result<Vec<u64>, Problem> {
-        self.texts(name).iter().map(|value| parse_number(name, value)).collect()
-    }
-
-    /// An index or `keyword`, if present.
-    pub(super) fn index_or_keyword(
-        &self,
-        name: &str,
-        keyword: &str,
-    ) -> Result<Option<IndexOrKeyword>, Problem> {
-        if self.text(name) == Some(keyword) {
-            return Ok(Some(IndexOrKeyword::Keyword));
-        }
-        let index = self.number(name);
-        let index =
-            index.map_err(|_| Problem::invalid(format!("{name} is neither an index nor {keyword}")))?;
-        Ok(index.map(IndexOrKeyword::Index))
-    }
-
-    /// A text, if present.
-    pub(super) fn text(&self, name: &str) -> Option<&str> {
-        self.texts(name).first().map(String::as_str)
-    }
-
-    /// All values of a parameter that may be repeated.
-    pub(super) fn texts(&self, name: &str) -> &[String] {
-        self.0.get(name).map_or(&[], Vec::as_slice)
-    }
-
-    /// A text that must not be empty, if present.
-    pub(super) fn nonempty_text(&self, name: &str) -> Result<Option<&str>, Problem> {
-        match self.text(name) {
-            Some("") => Err(Problem::invalid(format!("{name} is empty: give a value, or omit it"))),
-            text => Ok(text),
-        }
-    }
-
-    /// A SHA-256 in hexadecimal, if present.
-    pub(super) fn digest(&self, name: &str) -> Result<Option<Digest>, Problem> {
-        let Some(value) = self.text(name) else { return Ok(None) };
-        let digest = value.parse::<Digest>().map(Some);
-        digest.map_err(|_| Problem::invalid(format!("{name} is not a SHA-256 in 64 hexadecimal digits")))
-    }
-
-    /// A time, if present.
-    pub(super) fn time(&self, name: &str) -> Result<Option<Time>, Problem> {
-        let Some(value) = self.text(name) else { return Ok(None) };
-        let time = entry_json::read_time(value);
-        let message =
-            || Problem::invalid(format!("{name} is not an RFC 3339 time, such as 2026-12-01T09:30:00Z"));
-        time.map(Some).ok_or_else(message)
-    }
-
-    /// A number from 1 to `max`.
-    pub(super) fn bounded_number(&self, name: &str, default: u64, max: u64) -> Result<u64, Problem> {
-        match self.number(name)? {
-            None => Ok(default),
-            Some(number) if (1..=max).contains(&number) => Ok(number),
-            Some(_) => Err(Problem::invalid(format!("{name} must be between 1 and {max}"))),
-        }
-    }
-
-    /// The timeout of the request.
-    pub(super) fn timeout(&self) -> Result<Duration, Problem> {
-        let default = u64::try_from(DEFAULT_TIMEOUT.as_millis()).unwrap_or(MAX_TIMEOUT_MS);
-        Ok(Duration::from_millis(self.bounded_number("timeout_ms", default, MAX_TIMEOUT_MS)?))
-    }
-
-    /// A boolean parameter; absent means no.
-    pub(super) fn flag(&self, name: &str) -> Result<bool, Problem> {
-        match self.text(name) {
-            None | Some("false") => Ok(false),
-            Some("true") => Ok(true),
-            Some(_) => Err(Problem::invalid(format!("{name} is true or false"))),
-        }
-    }
-
-    /// The requested freshness of the response.
-    pub(super) fn consistency(&self) -> Result<Consistency, Problem> {
-        let (at_least, bound) = (self.number("at_least")?, self.number("max_staleness_ms")?);
-        let kind = match self.text("consistency") {
-            None | Some("linearizable") => Kind::Linearizable(Linearizable {}),
-            Some("sequential") => Kind::Sequential(Sequential { at_least: at_least.unwrap_or_default() }),
-            Some("stale-bounded") => {
-                let max = bound.map(|bound| {
-                    let bound = u32::try_from(bound)
-                        .map_err(|_| Problem::invalid("max_staleness_ms must be at most 4294967295"))?;
-                    Ok::<_, Problem>(synod_proto::duration(Duration::from_millis(bound.into())))
-                });
-                Kind::StaleBounded(StaleBounded { max: max.transpose()?, at_least: 0 })
-            }
-            Some(_) => {
-                let message = "unknown consistency: use linearizable, sequential or stale-bounded";
-                return Err(Problem::new(Reason::Invalid, message));
+            Step::Chosen => {
+                let chosen = slot.as_object_mut().and_then(|choice| choice.values_mut().next());
+                chosen
+                    .ok_or_else(|| Problem::invalid(format!("{name} requires the parameter consistency")))?
             }
         };
-        if at_least.is_some() && !matches!(kind, Kind::Sequential(_)) {
-            return Err(Problem::invalid("at_least requires consistency=sequential"));
-        }
-        if bound.is_some() != matches!(kind, Kind::StaleBounded(_)) {
-            let message = "max_staleness_ms and consistency=stale-bounded require each other";
-            return Err(Problem::invalid(message));
-        }
-        Ok(Consistency { kind: Some(kind) })
     }
+    match slot {
+        Value::Null if parameter.is_list() => *slot = Value::Array(vec![value]),
+        Value::Null => *slot = value,
+        Value::Array(values) => values.push(value),
+        _ => return Err(Problem::invalid(format!("{name} is given twice, or also by another parameter"))),
+    }
+    Ok(())
 }
 
-fn parse_number(name: &str, value: &str) -> Result<u64, Problem> {
-    // The standard parser accepts a plus sign.
-    let is_number = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_digit());
-    let number = value.parse().ok().filter(|_| is_number);
-    number.ok_or_else(|| Problem::invalid(format!("{name} is not a number from 0 to 2^64 - 1")))
+/// The timeout of a request.
+pub(super) fn timeout(arguments: &Value) -> Result<Duration, Problem> {
+    match arguments["timeout_ms"].as_u64() {
+        None => Ok(DEFAULT_TIMEOUT),
+        Some(millis @ 1..=MAX_TIMEOUT_MS) => Ok(Duration::from_millis(millis)),
+        Some(_) => Err(Problem::invalid(format!("timeout_ms must be between 1 and {MAX_TIMEOUT_MS}"))),
+    }
 }
 
 /// Decodes percent-encoding.
-pub(super) fn percent_decode(text: &str, plus_is_space: bool) -> Option<String> {
+fn percent_decode(text: &str, plus_is_space: bool) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();
     while let Some(byte) = rest.next() {
@@ -218,44 +204,20 @@ pub(super) async fn read_body(body: Body) -> Result<Bytes, Problem> {
     Ok(buffer.freeze())
 }
 
-/// Reads and discards an unexpected body, so that its sender gets to read the response. Returns whether it had any bytes.
-pub(super) async fn discard_body(body: Body) -> bool {
-    let (mut parts, mut has_bytes) = (body.into_data_stream(), false);
-    while let Some(Ok(part)) = parts.next().await {
-        has_bytes |= !part.is_empty();
+/// Drains a rejected body: a client that gets its response while it still sends may mistake that for a broken connection.
+pub(super) async fn drain(parts: &mut BodyDataStream) {
+    let mut drained = 0;
+    while drained < MAX_DRAIN_BYTES
+        && let Ok(Some(Ok(part))) = tokio::time::timeout(CHUNK_TIMEOUT, parts.next()).await
+    {
+        drained += part.len();
     }
-    has_bytes
-}
-
-/// The idempotency key, which identifies retries of a request.
-pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<Bytes>, Problem> {
-    let mut keys = headers.get_all("idempotency-key").iter();
-    let Some(key) = keys.next() else { return Ok(None) };
-    if keys.next().is_some() {
-        return Err(Problem::invalid("the header Idempotency-Key is given twice"));
-    }
-    let key = key.as_bytes();
-    // The quotes of a structured field (RFC 8941) are not part of the key.
-    let key = key.strip_prefix(b"\"").and_then(|key| key.strip_suffix(b"\"")).unwrap_or(key);
-    if !(1..=64).contains(&key.len()) {
-        return Err(Problem::invalid("the header Idempotency-Key has 1 to 64 bytes"));
-    }
-    Ok(Some(Bytes::copy_from_slice(key)))
-}
-
-/// Whether the body is JSON: `application/json`, with or without parameters.
-pub(super) fn is_json(headers: &HeaderMap) -> bool {
-    let kind = headers.get("content-type").and_then(|kind| kind.to_str().ok()).unwrap_or_default();
-    kind.split(';').next().unwrap_or_default().trim().eq_ignore_ascii_case("application/json")
 }
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
-    use super::super::parameters::param;
     use super::*;
-
-    const N: &Parameter = &param("n", Value::Number(0, u64::MAX), "");
+    use crate::http::routes;
 
     #[test]
     fn percent_encoding_is_decoded() {
@@ -266,22 +228,52 @@ mod tests {
         }
     }
 
-    #[test]
-    fn list_is_repeated_up_to_its_bound() {
-        let parse = |text| Query::parse(Some(text), &[&param("n", Value::List(&Value::AnyText, 2), "")]);
-        assert_eq!(parse("n=2&n=1").unwrap().numbers("n").unwrap(), [2, 1]);
-        assert!(parse("n=1&n=2&n=3").is_err());
+    fn fields(method: &str, url: &str) -> Result<Value, String> {
+        let url: Uri = url.parse().unwrap();
+        let route = routes::find(&method.parse().unwrap(), url.path()).unwrap();
+        parse_url(route, &url)
+            .map(|arguments| arguments[REQUEST].clone())
+            .map_err(|problem| problem.to_json_line())
     }
 
     #[test]
-    fn numbers_are_digits() {
-        let number = |text| Query::parse(Some(text), &[N]).unwrap().number("n");
-        assert_eq!(number("n=18446744073709551615").unwrap(), Some(u64::MAX));
-        for bad in ["n=", "n", "n=+1", "n=-1", "n=1.0", "n=18446744073709551616", "n=0x1"] {
-            assert!(number(bad).is_err(), "{bad}");
-        }
-        for bad in ["m=1", "n=1&n=2", "n=%ff"] {
-            assert!(Query::parse(Some(bad), &[N]).is_err(), "{bad}");
+    fn parameters_become_fields() {
+        let check = |method, url, expected| assert_eq!(fields(method, url), Ok(expected), "{url}");
+        check(
+            "GET",
+            "/v1/tail?at_least=4&consistency=sequential",
+            json!({"consistency": {"sequential": {"at_least": 4}}}),
+        );
+        check("GET", "/v1/entries/stream?tail=true&stream=7", json!({"tail": {}, "stream": "7"}));
+        check("POST", "/v1/queues/c%2F1/claim?queues=b&queues=a", json!({"queues": ["c/1", "b", "a"]}));
+        check("POST", "/v1/queues/q/fail?delay_ms=0", json!({"queue": "q", "fail": {"delay_ms": 0}}));
+        let config = json!({"rate": 0.5, "query": {"items": [{"types": ["a"], "tags": ["b"]}]}});
+        check("PUT", "/v1/queues/q?types=a&config.rate=0.5&tags=b", json!({"name": "q", "config": config}));
+    }
+
+    #[test]
+    fn error_names_the_parameter() {
+        let numbers = [
+            "from=",
+            "from=%2B1",
+            "from=-1",
+            "from=1.0",
+            "from=18446744073709551616",
+            "from=0x1",
+            "from=1&from=1",
+        ];
+        let others = [
+            "form=1",
+            "tags=",
+            "at_least=1",
+            "consistency=x",
+            "query=7&tags=a",
+            "query=%7B%7D&tags=a",
+            "stream=b",
+        ];
+        for query in numbers.into_iter().chain(others) {
+            let error = fields("GET", &format!("/v1/streams/a?{query}")).unwrap_err();
+            assert!(error.contains(query.split('=').next().unwrap()), "{query}: {error}");
         }
     }
 }

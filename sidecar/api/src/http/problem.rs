@@ -3,13 +3,11 @@
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};
 use axum::response::IntoResponse;
-use schemars::JsonSchema;
-use serde::Serialize;
 use std::error::Error;
 use std::time::Duration;
 use synod_member::failure;
 use synod_proto::ErrorKind;
-use synod_proto::v1::{Failure, MemberState, Outcome, Reason, Resource};
+use synod_proto::v1::{Failure, Outcome, Reason, Resource};
 use tonic::{Code, Status};
 
 /// The failure reason of an HTTP response, for the metrics.
@@ -27,51 +25,6 @@ pub(super) struct Problem {
     status: Option<StatusCode>,
     /// The allowed methods, if the request's method is not among them.
     allow: Option<String>,
-}
-
-/// Why a request failed (RFC 9457).
-#[derive(Debug, Serialize, JsonSchema)]
-pub(super) struct ProblemDetails {
-    /// The reason phrase of the HTTP status.
-    title: String,
-    /// The HTTP status.
-    status: u16,
-    /// What happened and what to do, for people.
-    detail: String,
-    /// The reason, for programs: see the table of reasons.
-    reason: String,
-    /// Whether a failed append may be in the log: `NOT_APPENDED` or `UNKNOWN`. Only for appends.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    outcome: Option<String>,
-    /// With `NOT_ACTIVE`, the member's state.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    state: Option<String>,
-    /// With `BEYOND_TAIL`, the last index; with `BEHIND`, the last one that this member
-    /// has applied.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    tail: Option<u64>,
-    /// With `COMPACTED`, the first index that can still be read.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    first_index: Option<u64>,
-    /// With `SEQUENCE_GAP`, the number that is due.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expected_sequence: Option<u64>,
-    /// The index of the newest checkpoint: with `SUPERSEDED`, of the name; with `COMPACTED`, of the default name, if any.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    checkpoint: Option<u64>,
-    /// With `SLOW_READER`, the index to continue from.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    next: Option<u64>,
-    /// With `FENCED`, the newest leadership.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    fencing_epoch: Option<u64>,
-    /// With `CONDITION_FAILED`, the index of an entry that matches the condition; absent if the stream never had the
-    /// expected version.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    conflict: Option<u64>,
-    /// The earliest time for a retry, in milliseconds from now.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    retry_after_ms: Option<u64>,
 }
 
 /// The HTTP status for a reason.
@@ -104,7 +57,7 @@ impl Problem {
         failure::rejected(reason, message).into()
     }
 
-    /// The problem for a status with which the listener rejected a request.
+    /// The problem for a status with which the listener or a service rejected a request.
     pub(super) fn from_status(status: &Status) -> Problem {
         Failure::from_status(status)
             .map_or_else(|| Problem::new(Reason::Internal, status.message()), Problem::from)
@@ -113,6 +66,11 @@ impl Problem {
     /// A value of the request is invalid.
     pub(super) fn invalid(message: impl ToString) -> Problem {
         Problem::new(Reason::Invalid, message)
+    }
+
+    /// This member has a bug.
+    pub(super) fn internal(message: impl ToString) -> Problem {
+        Problem::new(Reason::Internal, message)
     }
 
     pub(super) fn with_status(self, status: StatusCode) -> Problem {
@@ -154,36 +112,17 @@ impl Problem {
 
     /// The problem as one line of JSON, for a response that has already begun.
     pub(super) fn to_json_line(&self) -> String {
-        serde_json::to_string(&self.body(self.status())).unwrap_or_default()
+        // RFC 9457 has its own names for the code and the message.
+        let failure = Failure { code: 0, message: String::new(), ..*self.failure };
+        let mut body = synod_proto::json::to_value(&failure);
+        body["title"] = self.status().canonical_reason().unwrap_or_default().into();
+        body["status"] = self.status().as_u16().into();
+        body["detail"] = self.failure.message.as_str().into();
+        body.to_string()
     }
 
     fn status(&self) -> StatusCode {
         self.status.unwrap_or_else(|| http_status(self.failure.kind()))
-    }
-
-    fn body(&self, status: StatusCode) -> ProblemDetails {
-        let failure = &*self.failure;
-        let state = (failure.state() != MemberState::Unspecified).then(|| {
-            let word = failure.state().as_str_name();
-            word.strip_prefix("MEMBER_STATE_").unwrap_or(word).to_owned()
-        });
-        let outcome = failure.outcome();
-        ProblemDetails {
-            title: status.canonical_reason().unwrap_or_default().to_owned(),
-            status: status.as_u16(),
-            detail: failure.message.clone(),
-            reason: failure.reason().word().to_owned(),
-            outcome: (outcome != Outcome::Unspecified).then(|| outcome.word().to_owned()),
-            state,
-            tail: failure.tail,
-            first_index: failure.first_index,
-            expected_sequence: failure.expected_sequence,
-            checkpoint: failure.checkpoint,
-            next: failure.next,
-            fencing_epoch: failure.fencing_epoch,
-            conflict: failure.conflict,
-            retry_after_ms: failure.retry_hint().map(millis),
-        }
     }
 }
 
@@ -223,7 +162,6 @@ impl IntoResponse for Problem {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use prost::Message;
 
     #[test]
     fn problem_carries_the_reason_and_message_of_the_failure() {
@@ -240,38 +178,5 @@ mod tests {
             "reason": "CONDITION_FAILED", "outcome": "NOT_APPENDED", "conflict": 7, "retry_after_ms": 50,
         });
         assert_eq!(body, expected);
-    }
-
-    /// Every detail of a failure over gRPC has the same name over HTTP.
-    #[test]
-    fn a_problem_has_every_detail_of_a_failure() {
-        let failure = Failure {
-            tail: Some(1),
-            first_index: Some(2),
-            expected_sequence: Some(3),
-            checkpoint: Some(4),
-            next: Some(5),
-            fencing_epoch: Some(6),
-            conflict: Some(7),
-            state: MemberState::Quarantined.into(),
-            outcome: Outcome::Unknown.into(),
-            ..failure::rejected(Reason::Fenced, "a later leadership has begun")
-        };
-        let problem = Problem::from(failure.retry_after(Duration::from_millis(7)));
-        let body: serde_json::Value = serde_json::from_str(&problem.to_json_line()).unwrap();
-        let set = prost_types::FileDescriptorSet::decode(synod_proto::DESCRIPTORS).unwrap();
-        let messages =
-            set.file.iter().filter(|file| file.package() == "synod.v1").flat_map(|file| &file.message_type);
-        let described = messages.into_iter().find(|message| message.name() == "Failure").unwrap();
-        for field in &described.field {
-            let name = match field.name() {
-                // HTTP uses its own status.
-                "code" => "status",
-                "message" => "detail",
-                "retry_after" => "retry_after_ms",
-                same => same,
-            };
-            assert!(body.get(name).is_some(), "{name} is missing in {body}");
-        }
     }
 }

@@ -76,7 +76,9 @@ pub enum DemotionRejected {
     #[error("{0}: name that log as the successor, or end its demotion first")]
     OtherSuccessor(Demotion),
     /// The demotion is past the phase that the operation needs.
-    #[error("{0}, so that log may accept writes: use it, or stop it and run `synod admin demotion resume` here")]
+    #[error(
+        "{0}, so that log may accept writes: use it, or stop it and run `synod admin demotion resume` here"
+    )]
     TooLate(Demotion),
 }
 

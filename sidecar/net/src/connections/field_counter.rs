@@ -52,6 +52,11 @@ pub(super) fn request_shape(path: &str) -> &'static Shape {
     }
 }
 
+/// Whether a whole request of the RPC with this path has too many fields to be decoded.
+pub fn has_too_many_fields(path: &str, message: &[u8]) -> bool {
+    FieldCounter::new(request_shape(path)).take(message).is_err()
+}
+
 /// The message has more fields than it may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TooMany;

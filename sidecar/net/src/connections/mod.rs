@@ -17,6 +17,7 @@ pub mod tunnel;
 
 pub use admission::{ConnectionLimit, ConnectionTable, Source, Usage};
 pub use authority::AuthorityRewriter;
+pub use field_counter::has_too_many_fields;
 pub use gate::Gate;
 pub use metrics::REASON_OK;
 pub use metrics::{RequestMetrics, RequestObserver};

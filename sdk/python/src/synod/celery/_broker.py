@@ -30,7 +30,7 @@ Binding = tuple[str, str | None, str]
 #: Maximum number of jobs in a request. Their receipts must fit into a URL.
 MAX_JOBS = 100
 #: Celery has its own time limits and retries, so the log's apply only to a task that keeps crashing its workers.
-_QUEUE_OPTIONS = {"job_timeout_ms": 30 * 86_400_000, "max_attempts": 1_000, "max_backoff_ms": 10_000}
+_QUEUE_OPTIONS = {"timeout_ms": 30 * 86_400_000, "max_attempts": 1_000, "max_backoff_ms": 10_000}
 #: The property in which a message keeps its idempotency key after a failed publication.
 _RETRY_KEY = "synod_retry_key"
 
@@ -85,7 +85,7 @@ class Broker:
 
     def publish(self, message: RawMessage, tags: Sequence[str]) -> None:
         """Appends a message once, also if the request has to be retried."""
-        parameters: dict[str, Any] = {"type": f"{self.namespace}.message", "tag": tags}
+        parameters: dict[str, Any] = {"type": f"{self.namespace}.message", "tags": tags}
         if (due := _due_time(message)) is not None:
             parameters["due_time"] = due.isoformat()
         key = message["properties"].pop(_RETRY_KEY, None) or uuid4().hex
@@ -101,17 +101,18 @@ class Broker:
 
     def read(self, tags: Sequence[str], after: int, retained_only: bool = True) -> Iterator[dict[str, Any]]:
         """The entries that have any of these tags. Without `retained_only`, raises if some may have expired."""
-        start = after + 1
+        parameters = selection(tags, after + 1, retained_only)
         while True:
-            page = self.http.request("GET", "entries", **selection(tags, start, retained_only))
+            page = self.http.request("GET", "entries", **parameters)
             yield from page["entries"]
-            if (start := page["next"]) > page["last_index"]:
+            if not page["more"]:
                 return
+            parameters |= {"from": 0, "position": page["position"]}
 
     def _status(self, queue: str, step: int) -> dict[str, Any] | None:
         """The counts of one of the log's queues; None if it does not exist."""
         try:
-            return dict(self.http.request("GET", queue_path(self.queue_name(queue, step))))
+            return dict(self.http.request("GET", queue_path(self.queue_name(queue, step)))["queue"])
         except SynodError as error:
             if error.reason is Reason.NOT_FOUND:
                 return None
@@ -144,10 +145,11 @@ class Broker:
                 # forgotten which messages are finished, so it must skip them all.
                 start: dict[str, Any] = {"after": self.tail()} if step in former_steps else {}
                 path = queue_path(self.queue_name(queue, step))
-                self.http.request("PUT", path, tag=self.queue_tag(queue, step), **options, **start)
+                config = {"query": _any_of([self.queue_tag(queue, step)]), **options}
+                self.http.request("PUT", path, json.dumps({"config": config, **start}).encode())
         self._declared.add(queue)
         if not former_steps.issuperset(self.steps):
-            self.http.request("POST", "entries", json.dumps(self.steps).encode(), uuid4().hex, tag=steps_tag)
+            self.http.request("POST", "entries", json.dumps(self.steps).encode(), uuid4().hex, tags=steps_tag)
 
     def recreate_if_deleted(self, queue: str, priority: int) -> None:
         """Celery declares a queue once for each connection, and would not notice that its tasks go nowhere.
@@ -179,8 +181,8 @@ class Broker:
             while after < end:
                 page = self.http.request("GET", f"{path}/jobs", after=after, limit=MAX_JOBS)
                 if waiting := [job["entry"]["index"] for job in page["jobs"] if job["state"] != "leased"]:
-                    count += self.http.request("POST", f"{path}/cancel", index=waiting)["count"]
-                after = page.get("next", end)
+                    count += self.http.request("POST", f"{path}/cancel", indexes=waiting)["count"]
+                after = page["next"] or end
         return count
 
     def bindings(self, exchange: str, retained_only: bool = True) -> set[Binding]:
@@ -210,13 +212,17 @@ class Broker:
     def set_binding(self, exchange: str, binding: Binding, is_bound: bool) -> None:
         if (binding in self.bindings(exchange)) != is_bound:
             change = json.dumps({"binding": binding, "bound": is_bound}).encode()
-            self.http.request("POST", "entries", change, uuid4().hex, tag=self._bindings_tag(exchange))
+            self.http.request("POST", "entries", change, uuid4().hex, tags=self._bindings_tag(exchange))
 
     def _bindings_tag(self, exchange: str) -> str:
         return f"{self.namespace}.bindings:{exchange}"
 
 
+def _any_of(tags: Sequence[str]) -> dict[str, Any]:
+    return {"items": [{"tags": [tag]} for tag in tags]}
+
+
 def selection(tags: Sequence[str], start: int, retained_only: bool = True) -> dict[str, Any]:
     """The parameters of a read or a subscription of the entries that have any of these tags."""
-    query = [{"streams": [tag]} for tag in tags]
-    return {"from": start, "query": json.dumps(query), "retained_only": json.dumps(retained_only)}
+    query = json.dumps(_any_of(tags))
+    return {"from": start, "query": query, "mode": "events", "retained_only": json.dumps(retained_only)}

@@ -210,7 +210,7 @@ class Channel(virtual.Channel):
     def _restore(self, message: Any) -> None:
         """Requeues a message. For a temporary queue that means to publish it again, to that queue alone."""
         if (queue := message.delivery_info.get("temporary_queue")) is None:
-            self._settle(message.delivery_tag, "retry")
+            self._settle(message.delivery_tag, "fail")
             return
         again = message.serializable()
         again["properties"]["delivery_info"].update(exchange="", routing_key=queue, redelivered=True)

@@ -75,20 +75,20 @@ class Consumer:
         self._thread.join()
         # These may have started, so their next delivery must count as a redelivery.
         for delivery_tag in list(self._unsettled):
-            self.settle(delivery_tag, "retry")
+            self.settle(delivery_tag, "fail")
         self._leases.close()
 
     def claim(self, queues: Sequence[str], count: int, wait_ms: int) -> list[tuple[str, RawMessage]]:
         """One attempt to lease messages: by priority, and then in the order of `queues`."""
         sources = {self._broker.queue_name(queue, step): queue for step in self._broker.steps for queue in queues}
         first, *others = sources
-        parameters: dict[str, Any] = {"queue": others, "max": count, "wait_ms": wait_ms, "worker": WORKER_NAME}
+        parameters: dict[str, Any] = {"queues": others, "max": count, "wait_ms": wait_ms, "worker": WORKER_NAME}
         claimed = self._broker.http.attempt("POST", f"{queue_path(first)}/claim", **parameters)
         messages = []
         for job in claimed["jobs"]:
-            lease = Lease(claimed.get("queue", first), job["receipt"], is_redelivery=job["attempt"] > 1)
+            lease = Lease(claimed["queue"], job["receipt"], is_redelivery=job["attempt"] > 1)
             if (message := decode_message(job["entry"])) is None:
-                self._leases.settle(lease, "dead-letters")
+                self._leases.settle(lease, "dead-letter")
                 continue
             # The publisher's tag would be the same for each delivery, and in each queue.
             message["properties"]["delivery_tag"] = delivery_tag = f"{lease.queue}/{lease.receipt}"

@@ -15,10 +15,10 @@ from synod.celery._broker import MAX_JOBS, queue_path
 from synod.celery._http import HttpClient
 
 #: What to do with a job, as the last part of the request's path.
-Action = Literal["extend", "ack", "retry", "release", "dead-letters"]
+Action = Literal["extend", "ack", "fail", "release", "dead-letter"]
 _PARAMETERS: dict[Action, dict[str, Any]] = {
-    "retry": {"delay_ms": 0, "error": "the worker has requeued the message"},
-    "dead-letters": {"error": "the entry is no message of Celery"},
+    "fail": {"delay_ms": 0, "error": "the worker has requeued the message"},
+    "dead-letter": {"error": "the entry is no message of Celery"},
 }
 
 
@@ -50,7 +50,7 @@ class Leases:
 
     def settle(self, lease: Lease, action: Action) -> None:
         # One counted attempt marks a message as redelivered. Counting each requeue would make it a dead letter.
-        if action == "retry" and lease.is_redelivery:
+        if action == "fail" and lease.is_redelivery:
             action = "release"
         with self._changed:
             self._actions[lease] = action
@@ -98,7 +98,7 @@ class Leases:
     def _send(self, queue: str, action: Action, leases: list[Lease]) -> None:
         path, receipts = f"{queue_path(queue)}/{action}", [lease.receipt for lease in leases]
         try:
-            lost = self._http.request("POST", path, receipt=receipts, **_PARAMETERS.get(action, {}))["lost"]
+            lost = self._http.request("POST", path, receipts=receipts, **_PARAMETERS.get(action, {}))["lost"]
         except SynodError as error:
             if not is_final(error):
                 raise
