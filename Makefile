@@ -16,6 +16,7 @@ TARPAULIN_VERSION := 0.37.5
 CYCLONEDX_VERSION := 0.5.10
 MDBOOK_VERSION := 0.5.2
 LYCHEE_VERSION := 0.23.0
+BUF_VERSION := 1.66.0
 NEXTEST := $(CACHE)/tools/cargo-nextest-$(NEXTEST_VERSION)/bin/cargo-nextest
 DENY := $(CACHE)/tools/cargo-deny-$(DENY_VERSION)/bin/cargo-deny
 FUZZ := $(CACHE)/tools/cargo-fuzz-$(FUZZ_VERSION)/bin/cargo-fuzz
@@ -23,6 +24,7 @@ TARPAULIN := $(CACHE)/tools/cargo-tarpaulin-$(TARPAULIN_VERSION)/bin/cargo-tarpa
 CYCLONEDX := $(CACHE)/tools/cargo-cyclonedx-$(CYCLONEDX_VERSION)/bin/cargo-cyclonedx
 MDBOOK := $(CACHE)/tools/mdbook-$(MDBOOK_VERSION)/bin/mdbook
 LYCHEE := $(CACHE)/tools/lychee-$(LYCHEE_VERSION)/bin/lychee
+BUF := $(CACHE)/tools/buf-$(BUF_VERSION)/bin/buf
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 BIN := $(TARGET)/debug
@@ -64,8 +66,9 @@ fix: rust ## Format the code and regenerate the generated files
 	@SYNOD_WRITE=1 cargo test --locked --workspace --test proto > /dev/null
 	@SYNOD_WRITE=1 cargo test --locked --workspace --test process --test operator -- --include-ignored _exports_what_ > /dev/null
 
-verify: rust $(NEXTEST) $(DENY) ## Check without changing: format, clippy, bans, licences, sources, generated files, suites
+verify: rust $(NEXTEST) $(DENY) $(BUF) ## Check without changing: format, clippy, protos, bans, licences, sources, generated files, suites
 	@cargo fmt --all --check
+	@$(BUF) lint proto
 	@cargo clippy --workspace --all-targets --locked -- --deny warnings
 	@$(DENY) --log-level warn check bans licenses sources
 	@$(call run,crdgen) --check
@@ -173,7 +176,7 @@ advisories: rust $(DENY) ## Check the lock files against the current RustSec dat
 
 # Prerequisites of the targets above.
 
-$(NEXTEST) $(DENY) $(FUZZ) $(TARPAULIN) $(CYCLONEDX) $(MDBOOK) $(LYCHEE): | rust
+$(NEXTEST) $(DENY) $(FUZZ) $(TARPAULIN) $(CYCLONEDX) $(MDBOOK) $(LYCHEE) $(BUF): | rust
 	@tests/tools/install '$(patsubst %/bin/,%,$(dir $@))'
 
 # Checks the prerequisites that cargo cannot install.

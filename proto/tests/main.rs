@@ -5,4 +5,3 @@ mod compatible;
 mod documented;
 #[cfg(feature = "json")]
 mod json;
-mod lint;
